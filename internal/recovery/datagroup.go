@@ -23,8 +23,8 @@ const keyspaceLevel = level.Version05
 // ReplicaReport describes a node's replica of a data group, if it has one.
 type ReplicaReport struct {
 	HasReplica bool
-	// Report describes that replica in place of the one of group 0. Of the node it has only Level,
-	// Removed and Connected.
+	// Report describes that replica instead of the replica of group 0. Of the fields about the
+	// node, only Node, Level, Removed and Connected are set.
 	Report Report
 	// Top is the highest upgrade level that the node knows. It and the later fields are zero from
 	// version 0.4.
@@ -32,8 +32,8 @@ type ReplicaReport struct {
 	Applied wire.Index  `record:",optional"`
 	// Closed says that the group has committed its end, as the first step of a deletion.
 	Closed bool `record:",optional"`
-	// Revision and Link are what a keyspace has applied. Only a plan asks for them, and they are
-	// zero if the replica is slow to answer.
+	// Revision and Link are the applied revision and link state of a keyspace. They are filled in
+	// only for a plan, and stay zero if the replica is slow to answer.
 	Revision int64          `record:",optional"`
 	Link     linkwire.State `record:",optional"`
 	// LastCommand is an index after which the log has no command.
@@ -61,7 +61,8 @@ func (s *Survivor) reportGroups(ids []wire.GroupID) []ReplicaReport {
 		r.HasReplica = runs || stored
 		if r.HasReplica {
 			s.describeReplica(&r.Report, id, &status)
-			r.Applied, r.Closed = status.Applied, errors.Is(status.Err, multiraft.ErrGroupClosed)
+			r.Applied = status.Applied
+			r.Closed = errors.Is(status.Err, multiraft.ErrGroupClosed)
 			r.LastCommand = r.Report.Last
 			applied, known := s.Engine.LastCommand(id)
 			if known && applied > 0 && status.Applied == r.Report.Last {
@@ -94,22 +95,26 @@ func (s *Survivor) LeadGroup(o GroupOrder) error {
 	return s.Engine.Rescue(o.Group, o.Survivors, o.First)
 }
 
-// FirstOfKeyspace returns the command that begins the new term of a keyspace. shipped is the
-// highest revision that its backup knows. The keyspace itself takes its own revision into account,
-// since only it knows that of the end of its log.
+// FirstOfKeyspace returns the command that begins the new term of a recovered keyspace, and raises
+// its revision. shipped is the highest revision in its backup. The keyspace takes its own revision
+// into account when it applies the command, since nobody else knows the revision at the end of
+// its log.
 func FirstOfKeyspace(shipped int64, now time.Time) []byte {
-	// Fresh would look like a restore by version 0.3 to the backup, and the keyspace's margin
-	// is enough
+	// Ignore a long revision. The result of Fresh would look to the backup like a restore by
+	// version 0.3, and the margin that the keyspace adds is enough.
 	if revisions.Long(shipped) {
 		shipped = 0
 	}
 	return mvccwire.Recover(revisions.Fresh(shipped, now), now.UnixMilli())
 }
 
-// NextGroup returns the next step for a data group, given the answers of the nodes that are not
-// removed. It is Done, or Source is to get an order with Survivors, or no replica is left and there
-// is no Source. With an error there must be no step, and the rest of the plan only describes the
-// replicas.
+// NextGroup decides the next step in the recovery of a data group (any group but group 0), given
+// the answers of the nodes that are not removed. There are three outcomes:
+//   - Done is set: the group needs no recovery.
+//   - Source is set: that node is to be elected by Survivors.
+//   - Neither is set: no replica is left.
+//
+// After an error no step may be taken, and the plan only describes the replicas.
 //
 // As for Next, the answers need not be current. Safety rests on every survivor refusing the
 // removed nodes.
@@ -121,7 +126,8 @@ func NextGroup(
 	plan := ops.GroupRecovery{Group: g.ID, Keyspace: g.Name}
 	var replicas []Report
 	var unanswered, removed []wire.NodeID
-	// the newest that a replica acts on; after a crash, that can be older than the catalog's
+	// members is the newest membership that any replica acts on. After a crash it can be older than
+	// the catalog's.
 	var members wire.Membership
 	for _, n := range nodes {
 		a, answered := answers[n]
@@ -131,7 +137,7 @@ func NextGroup(
 		} else if a.HasReplica && !slices.Contains(g.Lost, n) {
 			replicas = append(replicas, a.Report)
 			plan.Survivors = append(plan.Survivors, n)
-			plan.Done = plan.Done || a.Closed // its node finishes the deletion
+			plan.Done = plan.Done || a.Closed // The replica's node finishes the deletion.
 			if a.Report.Members.Index > members.Index || len(members.Voters) == 0 {
 				members = a.Report.Members
 			}
@@ -139,7 +145,7 @@ func NextGroup(
 	}
 
 	if len(unanswered) > 0 {
-		return ops.GroupRecovery{Group: g.ID, Keyspace: g.Name}, silent(unanswered)
+		return ops.GroupRecovery{Group: g.ID, Keyspace: g.Name}, noAnswerError(unanswered)
 	}
 	hasQuorum := func(m *wire.Membership) bool {
 		return isMajority(without(m.Members(), union(removed, g.Lost)), m)
@@ -148,14 +154,17 @@ func NextGroup(
 		members = g.Members
 	}
 
-	plan.Done = plan.Done || hasQuorum(&members) && (members.Index >= g.Members.Index || hasQuorum(&g.Members))
+	if !plan.Done && hasQuorum(&members) {
+		// If the catalog has a newer membership, that one needs a quorum too.
+		plan.Done = members.Index >= g.Members.Index || hasQuorum(&g.Members)
+	}
 	if plan.Done || len(replicas) == 0 {
 		return plan, nil
 	}
 
 	source := mostUpToDate(replicas)
 	isWorking := !slices.ContainsFunc(replicas, func(r Report) bool { return r.Fault != "" })
-	// new replicas that have received nothing
+	// If even the best replica is new and has received nothing, there are no survivors.
 	if isWorking && source.Last == 0 && !source.Members.Contains(source.Node) {
 		plan.Survivors = nil
 		return plan, nil
@@ -189,8 +198,8 @@ func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []w
 		}
 	}
 
-	// The catalog takes only memberships with a higher index than the one it has, so it would never
-	// follow a log that ends before that.
+	// The catalog accepts only a membership with a higher index than its current one, so it would
+	// never follow a log that ends before that index.
 	if source.Last < g.Members.Index || !source.Members.Contains(source.Node) {
 		return refusal("the most up-to-date replica, at node %d, has not followed the group's last change of members: %s",
 			source.Node, advice)
@@ -198,7 +207,7 @@ func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []w
 	return nil
 }
 
-func silent(nodes []wire.NodeID) error {
+func noAnswerError(nodes []wire.NodeID) error {
 	return refusal("nodes %s do not answer, and may have a replica: start them with flotilla 0.4 or later, "+
 		"or if they are gone for good, name them in `flotilla cluster recover --gone`", ops.NodeList(nodes))
 }

@@ -4,11 +4,11 @@
 // # The folder
 //
 //	.                what the nodes do during `flotilla cluster recover`
-//	disaster         what that command does at the client: plan, ask for consent, fall back on the backup
+//	disaster         that command at the client: plan, ask for consent, fall back on the backup
 //	clusterrestore   `flotilla cluster restore`: a new cluster from what is left of a lost one
 //	keyspacerestore  `flotilla keyspace restore`: one keyspace from a backup or an archive
 //	saved            a backup, an archive or data directories, described in one form
-//	carry            which properties of a keyspace each way back keeps, and the notes on the others
+//	carry            which properties of a keyspace each way back keeps
 //	revisions        the revision at which a restored keyspace goes on
 //
 // Two packages of this feature are public, and so keep their released paths. flotilla/salvage reads
@@ -32,11 +32,11 @@
 //
 // # Files
 //
-//	survivor.go   what a node reports and does when it is asked; it has no clock, so the simulator runs it too
+//	survivor.go   what a node reports and does; it has no clock, so the simulator runs it too
 //	next.go       the checks and the next step, as a pure function
 //	run.go        the calls between nodes, and the loop
 //	summary.go    the summary for the operator
-//	datagroup.go  what a node reports of a data group, and that group's next step as a pure function
+//	datagroup.go  the report on a data group, and its next step as a pure function
 //	groupcalls.go the calls between nodes about data groups
 //	groupplan.go  what each of them comes back from: a survivor, the backup, or nothing
 //	grouprun.go   the loop that recovers them in place

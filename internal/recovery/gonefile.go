@@ -14,10 +14,12 @@ import (
 	"flotilla/raft/wire"
 )
 
+// goneFile is the file in the data directory that lists the permanently lost nodes, whose
+// connections this node refuses ("shuts out").
 const goneFile = "gone"
 
-// goneFormat is that of level 4 at any level of the cluster, because a recovery takes the
-// cluster there.
+// goneFormat returns the format of the file. It is always that of upgrade level 4, because a
+// recovery raises the cluster to that level.
 func goneFormat() uint64 { return level.Numbered.Format(goneFile) }
 
 // goneRecord is the content of goneFile, after its checksum. The list is valid for one data

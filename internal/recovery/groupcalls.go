@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// parallelCalls bounds the calls about single groups that are under way. Those that write share
-	// the syncs of the log.
+	// parallelCalls limits the concurrent calls about single groups. Concurrent calls that write
+	// share the syncs of the log.
 	parallelCalls = 128
 	// queryTimeout bounds the queries that describe one keyspace, and describeTimeout those of one
 	// request.
@@ -48,6 +48,8 @@ type replicasRequest struct {
 // replicaReports has the reports in the order of the request.
 type replicaReports struct{ Reports []ReplicaReport }
 
+// serveDataGroups answers the calls with which another survivor plans and directs the recovery of
+// data groups.
 func (s *Survivor) serveDataGroups(at peerrpc.Server) {
 	replicasService.Serve(at, func(ctx context.Context, _ wire.NodeID, q replicasRequest) (replicaReports, error) {
 		reports := s.reportGroups(q.Groups)
@@ -72,7 +74,8 @@ func (s *Survivor) serveDataGroups(at peerrpc.Server) {
 	})
 }
 
-// describeKeyspace adds to r what the replica answers at once.
+// describeKeyspace adds the revision and link state of a leaderless keyspace to r, if its replica
+// answers within queryTimeout.
 func (s *Survivor) describeKeyspace(ctx context.Context, id wire.GroupID, r *ReplicaReport) {
 	status, runs := s.Engine.GroupStatus(id)
 	if !runs || status.Leader != wire.NoNode || s.View().NameOf(id) == "" {
@@ -87,8 +90,8 @@ func (s *Survivor) describeKeyspace(ctx context.Context, id wire.GroupID, r *Rep
 	}
 }
 
-// remainingNodes returns the nodes that may have a replica, without gone. All are asked about every
-// group, because the catalog may not have heard of its last move.
+// remainingNodes returns the nodes that may have a replica, except those in gone. Each of them is
+// asked about every group, because the catalog may not have heard of a group's last move.
 func remainingNodes(v *catalog.View, gone []wire.NodeID) []wire.NodeID {
 	return without(union(joinedNodes(v), []wire.NodeID{v.Identity.NodeID}), gone)
 }
@@ -110,19 +113,21 @@ func askReplicas(ctx context.Context, at Node, nodes []wire.NodeID, q replicasRe
 		}
 	}
 
-	// Version 0.4 reports one group a call. A node that has failed once is not waited for again.
+	// Ask the other nodes about one group per call, which is all that version 0.4 can do. A node
+	// that fails once is not asked again.
 	for i := 0; i < len(answers) && len(rest) > 0; i++ {
 		replies := gather(ctx, at, replicaService, rest, q.Groups[i])
 		rest = rest[:0]
 		for n, r := range replies {
-			answers[i][n], rest = r, append(rest, n)
+			answers[i][n] = r
+			rest = append(rest, n)
 		}
 	}
 	return answers
 }
 
-// sideBySide calls do for all items, and returns when all calls have.
-func sideBySide[T any](items []T, do func(T)) {
+// concurrently calls do for each item, up to parallelCalls at a time, and waits for all the calls.
+func concurrently[T any](items []T, do func(T)) {
 	var running sync.WaitGroup
 	slots := make(chan struct{}, parallelCalls)
 	for _, item := range items {

@@ -20,16 +20,20 @@ type CatalogNode interface {
 	View() *catalog.View
 }
 
-// Groups plans and directs the recovery of data groups at one survivor. It keeps no state.
+// Groups plans and directs the recovery of data groups that have lost their majority. It runs at
+// one surviving node, At, and keeps no state.
+//
+// The plan chooses where each group comes back from: a surviving replica ("in place"), the backup,
+// an empty state, or nowhere. See groupPlan.choose.
 type Groups struct {
 	At CatalogNode
 	// FirstOfKV is a command of package kv that changes no key. CheckKV, unless nil, fails for a
 	// group with another machine, which that command could take out of service.
 	FirstOfKV []byte
 	CheckKV   func(context.Context, wire.GroupID) error
-	// CompareBackup may be nil. So may PrepareBackup, which keeps the backup from burying a state
-	// that is later than the survivors'. It reports whether the backup has begun a new life
-	// for that.
+	// CompareBackup compares the surviving replicas with the backup. PrepareBackup keeps a
+	// recovered group from superseding a later state in the backup, and reports whether the backup
+	// began a new life (a separate history) for that purpose. Both may be nil.
 	CompareBackup ops.CompareBackup
 	PrepareBackup func(ctx context.Context, group wire.GroupID, keptUpTo wire.Index) (bool, error)
 }
@@ -40,14 +44,14 @@ type groupPlan struct {
 	remains ops.Remains
 	// err is why the group cannot be recovered in place.
 	err error
-	// coveredFrom, unless 0, is the index from which on a backup has every command that a
-	// survivor has.
+	// coveredFrom is the index that a backup must reach to contain every command that any survivor
+	// has, or 0 if that is unknown.
 	coveredFrom wire.Index
 	// faulty says that a survivor's replica does not work. A comparison then cannot tell what that
 	// replica has.
 	faulty bool
-	// stalled is set for a group that needs no recovery by its members, but has no quorum of
-	// replicas that work.
+	// stalled is set if a majority of the group's voters survives, but too few of their
+	// replicas work.
 	stalled error
 }
 
@@ -64,10 +68,10 @@ func (p *groupPlan) result() ops.GroupRecovery {
 
 // Plan returns a page of the groups that have no quorum without the nodes q.Gone and the removed
 // ones. It changes nothing, and does not need group 0.
-func (d Groups) Plan(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, error) {
+func (gs Groups) Plan(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, error) {
 	var next wire.GroupID
 	q.Groups = nil
-	for g := range d.At.View().Live() {
+	for g := range gs.At.View().Live() {
 		if len(q.Groups) == ops.MaxGroupsPerRequest {
 			next = q.Groups[len(q.Groups)-1]
 			break
@@ -76,7 +80,7 @@ func (d Groups) Plan(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, err
 		}
 	}
 
-	plans, reply, err := d.plan(ctx, q)
+	plans, reply, err := gs.plan(ctx, q)
 	for _, p := range plans {
 		if p.stalled != nil {
 			p.Done = false
@@ -97,8 +101,8 @@ func (d Groups) Plan(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, err
 
 // PlanOne returns the plan of a group of kv whose majority was removed, whatever the backup has, or
 // why it cannot be recovered.
-func (d Groups) PlanOne(ctx context.Context, id wire.GroupID) (ops.GroupRecovery, error) {
-	switch g, found := d.At.View().FindGroup(id); {
+func (gs Groups) PlanOne(ctx context.Context, id wire.GroupID) (ops.GroupRecovery, error) {
+	switch g, found := gs.At.View().FindGroup(id); {
 	case id == wire.MetadataGroup:
 		return ops.GroupRecovery{}, &wire.Error{
 			Code:   wire.CodeConflict,
@@ -118,7 +122,7 @@ func (d Groups) PlanOne(ctx context.Context, id wire.GroupID) (ops.GroupRecovery
 		}
 	}
 
-	plans, _, err := d.plan(ctx, ops.LostGroups{Groups: []wire.GroupID{id}, WithoutBackup: true})
+	plans, _, err := gs.plan(ctx, ops.LostGroups{Groups: []wire.GroupID{id}, WithoutBackup: true})
 	if err != nil {
 		return ops.GroupRecovery{}, inGroup(id, err)
 	}
@@ -132,54 +136,58 @@ func inGroup(id wire.GroupID, err error) error {
 	return err
 }
 
-// plan plans q.Groups as if the nodes were removed and the upgrade finalized. The reply has
-// everything but its Groups.
-func (d Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan, reply ops.GroupPlans, _ error) {
-	v := d.At.View()
+// plan plans q.Groups as if the lost nodes were already removed and the upgrade finalized. It fills
+// in all of the reply except Groups.
+func (gs Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan, reply ops.GroupPlans, _ error) {
+	v := gs.At.View()
 	gone := union(q.Gone, removedNodes(v))
 	nodes := remainingNodes(v, gone)
-	for i, answers := range askReplicas(ctx, d.At, nodes, replicasRequest{q.Groups, true}) {
-		top := keyspaceLevel
+	for i, answers := range askReplicas(ctx, gs.At, nodes, replicasRequest{q.Groups, true}) {
+		commonLevel := keyspaceLevel
 		var unanswered []wire.NodeID
 		for _, n := range nodes {
 			a, answered := answers[n]
-			top = min(top, a.Top)
+			commonLevel = min(commonLevel, a.Top)
 			if !answered {
 				unanswered = append(unanswered, n)
 			}
 		}
 		if len(unanswered) > 0 {
-			return nil, reply, silent(unanswered)
+			return nil, reply, noAnswerError(unanswered)
 		}
 
+		// Change the reports to what they will be after the removal and the upgrade.
 		for n, a := range answers {
-			a.Report.Level = max(a.Report.Level, top)
+			a.Report.Level = max(a.Report.Level, commonLevel)
 			a.Report.Removed = gone
 			a.Report.Connected = nil
 			answers[n] = a
 		}
 		p := planGroup(v, q.Groups[i], nodes, answers)
 		plans = append(plans, p)
-		reply.Finalizes = reply.Finalizes || !p.Done && p.Keyspace != "" && v.Level() < top && top == keyspaceLevel
+		isLostKeyspace := !p.Done && p.Keyspace != ""
+		if isLostKeyspace && v.Level() < commonLevel && commonLevel == keyspaceLevel {
+			reply.Finalizes = true
+		}
 	}
 
 	lost := slices.DeleteFunc(slices.Clone(plans), func(p *groupPlan) bool { return p.Done })
-	sideBySide(lost, func(p *groupPlan) {
-		if p.Keyspace == "" && p.Source != wire.NoNode && p.err == nil && d.CheckKV != nil {
+	concurrently(lost, func(p *groupPlan) {
+		if p.Keyspace == "" && p.Source != wire.NoNode && p.err == nil && gs.CheckKV != nil {
 			ctx, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
-			p.err = d.CheckKV(ctx, p.Group)
+			p.err = gs.CheckKV(ctx, p.Group)
 		}
 	})
-	d.compare(ctx, lost, &reply)
+	gs.compare(ctx, lost, &reply)
 	for _, p := range lost {
 		p.choose(v, q.WithoutBackup)
 	}
 	return plans, reply, nil
 }
 
-// planGroup is NextGroup for a group that may be deleted by now, with what the furthest replica
-// has said.
+// planGroup calls NextGroup, and adds what the most up-to-date replica has reported. A group that
+// has been deleted is Done.
 func planGroup(
 	v *catalog.View,
 	id wire.GroupID,
@@ -201,17 +209,17 @@ func planGroup(
 	p.faulty = slices.ContainsFunc(p.Survivors, func(n wire.NodeID) bool {
 		return answers[n].Report.Fault != ""
 	})
-	a := answers[p.Source]
-	p.Revision, p.Follows, p.Switching = a.Revision, linkwire.Link{
-		State: a.Link,
-	}.Follows(), a.Link == linkwire.Switching
+	source := answers[p.Source]
+	p.Revision = source.Revision
+	p.Follows = linkwire.Link{State: source.Link}.Follows()
+	p.Switching = source.Link == linkwire.Switching
 	p.remains = ops.Remains{
 		Group:    id,
 		Keyspace: g.Name,
 		Source:   p.Source,
-		LastTerm: a.Report.LastTerm,
-		Last:     a.Report.Last,
-		Applied:  a.Applied,
+		LastTerm: source.Report.LastTerm,
+		Last:     source.Report.Last,
+		Applied:  source.Applied,
 	}
 	return p
 }
@@ -229,9 +237,9 @@ func lastCommand(survivors []wire.NodeID, answers map[wire.NodeID]ReplicaReport)
 	return last
 }
 
-// whyStalled names a replica that does not work, if a group that has lost a voter needs it for its
-// quorum. No election is forced then: that replica may have the last writes, and repairing it loses
-// nothing.
+// whyStalled returns an error if a group has lost a voter, and needs a faulty replica for its
+// quorum. No election is forced in that case: the faulty replica may have the last writes, and
+// repairing it loses nothing.
 func whyStalled(g *catalog.Group, answers map[wire.NodeID]ReplicaReport) (why error) {
 	var working []wire.NodeID
 	hasLost := false
@@ -256,8 +264,8 @@ func whyStalled(g *catalog.Group, answers map[wire.NodeID]ReplicaReport) (why er
 }
 
 // compare adds what the backup has to the plans and to the reply.
-func (d Groups) compare(ctx context.Context, plans []*groupPlan, reply *ops.GroupPlans) {
-	if d.CompareBackup == nil {
+func (gs Groups) compare(ctx context.Context, plans []*groupPlan, reply *ops.GroupPlans) {
+	if gs.CompareBackup == nil {
 		return
 	}
 	remains := make([]ops.Remains, len(plans))
@@ -265,14 +273,15 @@ func (d Groups) compare(ctx context.Context, plans []*groupPlan, reply *ops.Grou
 		remains[i] = p.remains
 	}
 
-	// a bucket that hangs leaves time for the answer, and for a recovery without it
+	// Keep a third of the time, so that we can still answer, or recover without the backup, if the
+	// bucket hangs.
 	if end, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(end)*2/3)
 		defer cancel()
 	}
 
-	compared, err := d.CompareBackup(ctx, remains)
+	compared, err := gs.CompareBackup(ctx, remains)
 	if err != nil {
 		reply.BackupError = cmp.Or(err.Error(), "unknown error")
 		return
@@ -284,8 +293,8 @@ func (d Groups) compare(ctx context.Context, plans []*groupPlan, reply *ops.Grou
 	reply.OnlyInBackup = compared.OnlyInBackup
 }
 
-// minBump is less than any recovery adds to a revision that the lost replicas had: the clock counts
-// that many revisions a second.
+// minBump is a lower bound on how far a recovery raises the revision above that of the lost
+// replicas. The revision clock advances by this much per second.
 const minBump = 100_000
 
 // isNewerThanEarlierLife reports whether the keyspace was recovered without its copy in an earlier
@@ -296,14 +305,14 @@ func (p *groupPlan) isNewerThanEarlierLife() bool {
 	return b.Earlier && b.Group == p.Group && b.Doubt == "" && !p.Follows && p.Revision > b.Revision+minBump
 }
 
-// prefersBackup reports whether the backup is to replace the group. A restore deletes the
-// survivors' replicas, so it must be known to have all that they have committed.
+// prefersBackup reports whether the group should be restored from the backup. A restore deletes the
+// surviving replicas, so the backup must be known to have everything that they have committed.
 func (p *groupPlan) prefersBackup() bool {
 	covered := p.coveredFrom > 0 && p.Backup.Index >= p.coveredFrom
 	if p.Backup.Ahead && (!p.faulty || covered || p.Backup.Group != p.Group) {
 		return true
 	}
-	// it cannot be elected, and loses nothing by a restore
+	// No survivor can be elected, and a restore loses nothing.
 	return covered && p.err != nil && p.Keyspace != ""
 }
 
@@ -320,7 +329,8 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 	case p.Source != wire.NoNode:
 		p.From = ops.FromSurvivor
 	case p.Keyspace != "":
-		p.From, p.err = ops.FromNothing, refusal(
+		p.From = ops.FromNothing
+		p.err = refusal(
 			"no replica is left: use `flotilla keyspace restore %s` with a backup or a file, "+
 				"or give it up with `flotilla keyspace delete %[1]s --unsafe-force`",
 			p.Keyspace,
@@ -328,7 +338,8 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 	case slices.Contains(v.Routing.Shards[:], p.Group):
 		p.From = ops.FromEmpty
 	default:
-		p.From, p.err = ops.FromNothing, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(
+		p.From = ops.FromNothing
+		p.err = &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(
 			"no replica is left, and no keys are routed to it: give it up with `flotilla group delete %d --unsafe-force`",
 			p.Group,
 		)}

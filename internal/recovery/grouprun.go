@@ -12,18 +12,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// roundTimeout bounds the orders and barriers of one round, so that slow groups delay the next
-// steps of the others only so long.
+// roundTimeout limits one round, in which each group takes one step, so that slow groups do not
+// hold up the others for long.
 const roundTimeout = time.Second
 
-// Recover recovers those of q.Groups in place that come from a survivor, side by side. The lost
-// nodes must be removed, and the catalog of d.At should be current. It returns shortly before ctx
-// ends: a group that is neither Done nor has a Problem needs another call, at any survivor.
+// Recover recovers in place, and concurrently, each of q.Groups that can come back from a surviving
+// replica. The lost nodes must have been removed, and the catalog of gs.At should be current.
+// Recover returns shortly before ctx ends. A group that is neither Done nor has a Problem then
+// needs another call, at any survivor.
 //
-// It plans again, so that a group whose backup is newer than its survivors is recovered only with
-// q.WithoutBackup.
-func (d Groups) Recover(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, error) {
-	plans, reply, err := d.recover(ctx, q)
+// Recover makes a fresh plan, so a group whose backup is newer than its survivors is recovered only
+// with q.WithoutBackup.
+func (gs Groups) Recover(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, error) {
+	plans, reply, err := gs.recover(ctx, q)
 	for _, p := range plans {
 		reply.Groups = append(reply.Groups, p.result())
 	}
@@ -31,8 +32,8 @@ func (d Groups) Recover(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, 
 }
 
 // RecoverOne carries out the plan of PlanOne, if that comes from a survivor.
-func (d Groups) RecoverOne(ctx context.Context, id wire.GroupID) (ops.GroupRecovery, error) {
-	plans, _, err := d.recover(ctx, ops.LostGroups{Groups: []wire.GroupID{id}, WithoutBackup: true})
+func (gs Groups) RecoverOne(ctx context.Context, id wire.GroupID) (ops.GroupRecovery, error) {
+	plans, _, err := gs.recover(ctx, ops.LostGroups{Groups: []wire.GroupID{id}, WithoutBackup: true})
 	if err != nil {
 		return ops.GroupRecovery{}, inGroup(id, err)
 	}
@@ -46,7 +47,7 @@ func (d Groups) RecoverOne(ctx context.Context, id wire.GroupID) (ops.GroupRecov
 	return p.GroupRecovery, inGroup(id, p.err)
 }
 
-func (d Groups) recover(ctx context.Context, q ops.LostGroups) ([]*groupPlan, ops.GroupPlans, error) {
+func (gs Groups) recover(ctx context.Context, q ops.LostGroups) ([]*groupPlan, ops.GroupPlans, error) {
 	q.Groups, q.Gone = union(q.Groups), nil
 	if len(q.Groups) > ops.MaxGroupsPerRequest {
 		return nil, ops.GroupPlans{}, &wire.Error{
@@ -60,23 +61,25 @@ func (d Groups) recover(ctx context.Context, q ops.LostGroups) ([]*groupPlan, op
 		defer cancel()
 	}
 
-	plans, reply, err := d.plan(ctx, q)
+	plans, reply, err := gs.plan(ctx, q)
 	if err != nil {
 		return nil, reply, err
 	}
 
 	reply.OnlyInBackup = nil
-	d.protectBackup(ctx, plans, q.WithoutBackup, reply.BackupError)
+	gs.protectBackup(ctx, plans, q.WithoutBackup, reply.BackupError)
 	var rescues []*rescue
 	for _, p := range plans {
-		// an earlier call may have ended before the barrier
+		// Include the groups that look done: an earlier call may have ended before their final
+		// barrier.
 		if p.err == nil && (p.From == ops.FromSurvivor || p.Done) {
-			p.Done, rescues = false, append(rescues, &rescue{plan: p})
+			p.Done = false
+			rescues = append(rescues, &rescue{plan: p})
 		}
 	}
 
 	for len(rescues) > 0 {
-		d.runRound(ctx, rescues)
+		gs.runRound(ctx, rescues)
 		rescues = slices.DeleteFunc(rescues, func(r *rescue) bool {
 			return r.plan.Done || r.plan.err != nil
 		})
@@ -87,8 +90,10 @@ func (d Groups) recover(ctx context.Context, q ops.LostGroups) ([]*groupPlan, op
 	return plans, reply, nil
 }
 
-// protectBackup gives an error to each plan that would lose what the backup has, or bury it there.
-func (d Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutBackup bool, unreadable string) {
+// protectBackup sets the error of each plan that would lose writes which only the backup has. Where
+// the operator accepts that loss, it calls PrepareBackup, so that those writes stay in the bucket.
+// unreadable says why the backup could not be read, or is empty.
+func (gs Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutBackup bool, unreadable string) {
 	var prepared, newLife bool
 	var failed error
 	for _, p := range plans {
@@ -98,14 +103,16 @@ func (d Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutBa
 		case p.From == ops.FromEmpty:
 			p.err = refusal("no replica is left: repeat the command with --accept-empty")
 		case p.From != ops.FromSurvivor:
+			// The group is not recovered in place.
 		case unreadable != "" && !withoutBackup:
 			p.err = refusal("the backup cannot be read (%.200s): fix that and repeat the command, or add --without-backup",
 				unreadable)
-		case d.PrepareBackup == nil,
-			d.CompareBackup != nil && unreadable == "" && (!p.Backup.Ahead || p.Backup.Earlier):
+		case gs.PrepareBackup == nil,
+			gs.CompareBackup != nil && unreadable == "" && (!p.Backup.Ahead || p.Backup.Earlier):
+			// There is no backup, or its current life is known to have no later state.
 		default:
-			if !prepared { // one new life serves all groups, and one failure would be that of all
-				newLife, failed = d.PrepareBackup(ctx, p.Group, p.KeptUpTo)
+			if !prepared { // One new life serves all groups, and so does one failure.
+				newLife, failed = gs.PrepareBackup(ctx, p.Group, p.KeptUpTo)
 				prepared = newLife || failed != nil
 			}
 			p.NewIncarnation = newLife
@@ -119,7 +126,7 @@ func (d Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutBa
 // rescue is the recovery of one group within one call.
 type rescue struct {
 	plan *groupPlan
-	// step and leader are from the last reports.
+	// step is the plan according to the latest reports, and leader is the leader that they name.
 	step   *groupPlan
 	leader wire.NodeID
 	// refusedSince is zero unless the last step was a refusal.
@@ -127,17 +134,17 @@ type rescue struct {
 }
 
 // runRound asks the survivors about all groups at once, and takes the next step of each.
-func (d Groups) runRound(ctx context.Context, rescues []*rescue) {
-	// those that hang are not always first
+func (gs Groups) runRound(ctx context.Context, rescues []*rescue) {
+	// Shuffle, so that groups which hang do not take the first slots in every round.
 	rand.Shuffle(len(rescues), func(i, j int) { rescues[i], rescues[j] = rescues[j], rescues[i] })
 	ids := make([]wire.GroupID, len(rescues))
 	for i, r := range rescues {
 		ids[i] = r.plan.Group
 	}
 
-	v := d.At.View()
+	v := gs.At.View()
 	nodes := remainingNodes(v, nil)
-	for i, answers := range askReplicas(ctx, d.At, nodes, replicasRequest{Groups: ids}) {
+	for i, answers := range askReplicas(ctx, gs.At, nodes, replicasRequest{Groups: ids}) {
 		r := rescues[i]
 		r.step = planGroup(v, ids[i], nodes, answers)
 		r.leader = wire.NoNode
@@ -147,7 +154,7 @@ func (d Groups) runRound(ctx context.Context, rescues []*rescue) {
 			}
 			r.plan.Done = r.plan.Done || a.Closed
 		}
-		// deleted: nothing is left to commit
+		// A deleted group has nothing left to commit.
 		if _, live := v.FindGroup(ids[i]); r.step.Done && (!live || len(r.step.Survivors) == 0) {
 			r.plan.Done = true
 		}
@@ -158,11 +165,13 @@ func (d Groups) runRound(ctx context.Context, rescues []*rescue) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
 	defer cancel()
-	sideBySide(rescues, func(r *rescue) { d.takeStep(ctx, r) })
+	concurrently(rescues, func(r *rescue) { gs.takeStep(ctx, r) })
 }
 
-// takeStep returns no error: the next reports show what a failed call has left undone.
-func (d Groups) takeStep(ctx context.Context, r *rescue) {
+// takeStep takes the next step for one group: it orders a survivor to lead, or, once the group has
+// a quorum and a leader, commits a final barrier. It ignores failed calls, because the next reports
+// show what is left to do.
+func (gs Groups) takeStep(ctx context.Context, r *rescue) {
 	p, step := r.plan, r.step
 	if step.err == nil {
 		r.refusedSince = time.Time{}
@@ -180,18 +189,19 @@ func (d Groups) takeStep(ctx context.Context, r *rescue) {
 		// A replica stores its commit index only along with a write. Without one more entry, a
 		// crash could take the survivors back to the joint membership, which needs the votes of the
 		// removed nodes.
-		_, err := barrierService.Call(ctx, d.At, r.leader, p.Group)
+		_, err := barrierService.Call(ctx, gs.At, r.leader, p.Group)
 		p.Done = err == nil
 	case step.Done:
+	// Wait for a leader.
 	case p.From != ops.FromSurvivor ||
 		step.Source == wire.NoNode ||
 		step.KeptUpTo < p.KeptUpTo && step.remains.LastTerm <= p.remains.LastTerm:
 		p.err = refusal("its replicas have changed since they were compared with the backup: repeat the command")
 	default:
-		order := GroupOrder{p.Group, step.Survivors, d.FirstOfKV}
+		order := GroupOrder{p.Group, step.Survivors, gs.FirstOfKV}
 		if p.Keyspace != "" {
 			order.First = FirstOfKeyspace(p.Backup.Revision, time.Now())
 		}
-		_, _ = leadGroupService.Call(ctx, d.At, step.Source, order)
+		_, _ = leadGroupService.Call(ctx, gs.At, step.Source, order)
 	}
 }

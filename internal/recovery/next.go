@@ -11,12 +11,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Step is what to do next. If no field is set, the survivors need time.
+// Step is the next action in the recovery of group 0. First every survivor shuts out the lost
+// nodes. Then one survivor is ordered to lead, and removes them. If no field is set, the caller
+// waits and asks again.
 type Step struct {
 	// ShutOutAt are the survivors that have yet to shut out (refuse connections from) the
 	// permanently lost nodes.
 	ShutOutAt []wire.NodeID
-	// Leader is to get Order.
+	// Leader is the survivor that Order is to be sent to.
 	Leader wire.NodeID
 	Order  Order
 	// Remove says that group 0 has its quorum, and is to remove the lost nodes by ordinary commits.
@@ -26,12 +28,12 @@ type Step struct {
 	Done bool
 }
 
-// Next returns the next step of the recovery from the loss of some nodes, or the reason why there
-// must be none. reports are those of all nodes that have answered, and at least one.
+// Next returns the next step in recovering group 0 from the loss of the nodes in gone, or the
+// reason to refuse. reports has one entry for each node that answered, and must not be empty.
 //
-// The reports need not be current or of the same moment. Safety rests on only one thing in them,
-// which never ceases to be true: that every survivor has shut out the lost nodes. The election then
-// checks whose log is the most up to date.
+// The reports need not be current or of the same moment. Safety rests on only one fact in them,
+// which stays true permanently: that every survivor has shut out the lost nodes. The election
+// itself checks whose log is the most up to date.
 func Next(gone []wire.NodeID, reports []Report) (Step, error) {
 	all, survivors := merge(reports)
 	working := slices.DeleteFunc(without(union(survivors, all.Connected), all.ShutOut), func(n wire.NodeID) bool {
@@ -49,8 +51,8 @@ func Next(gone []wire.NodeID, reports []Report) (Step, error) {
 	return nextRescue(gone, reports)
 }
 
-// NextOrRemove is Next that also accepts a group 0 with a quorum among the survivors. The lost
-// nodes are shut out all the same.
+// NextOrRemove is like Next, but does not refuse if group 0 has a quorum among the survivors. The
+// lost nodes are still shut out, and are then removed by ordinary commits.
 func NextOrRemove(gone []wire.NodeID, reports []Report) (Step, error) {
 	step, err := nextRescue(gone, reports)
 	all, survivors := merge(reports)
@@ -58,23 +60,25 @@ func NextOrRemove(gone []wire.NodeID, reports []Report) (Step, error) {
 		return step, err
 	}
 
-	var open []wire.NodeID
+	var stillAccepting []wire.NodeID
 	for i := range reports {
 		if r := &reports[i]; len(without(gone, union(r.ShutOut, r.Recovery.Gone))) > 0 {
-			open = append(open, r.Node)
+			stillAccepting = append(stillAccepting, r.Node)
 		}
 	}
 
+	allRemoved := len(without(gone, all.Removed)) == 0
+	allListed := len(without(gone, all.Recovery.Gone)) == 0
 	switch {
-	case len(open) > 0:
-		return Step{ShutOutAt: open}, nil
-	case len(without(gone, all.Removed)) > 0, listsGone(all.Level) && len(without(gone, all.Recovery.Gone)) > 0:
+	case len(stillAccepting) > 0:
+		return Step{ShutOutAt: stillAccepting}, nil
+	case !allRemoved, listsGone(all.Level) && !allListed:
 		return Step{Remove: true}, nil
 	}
 	return Step{Done: step.Done}, nil
 }
 
-// nextRescue is Next without the question whether group 0 needs a rescue.
+// nextRescue returns the next step of a forced election, without asking whether group 0 needs one.
 func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 	all, survivors := merge(reports)
 	if all.Starting {
@@ -114,6 +118,7 @@ func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 	return step, nil
 }
 
+// checkKnown returns an error if gone has a node that no survivor has heard of.
 func checkKnown(gone []wire.NodeID, all *Report) error {
 	unknown := without(gone, union(all.Expected, all.Announced, all.Removed, all.ShutOut, all.Connected))
 	if len(unknown) > 0 {
@@ -163,18 +168,19 @@ func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
 	return nil
 }
 
-// merge returns what the nodes know together, and who they are.
+// merge combines the reports into one, and returns the nodes that sent them. Lists are united, and
+// for the membership and the catalog the newest report wins.
 func merge(reports []Report) (all Report, nodes []wire.NodeID) {
 	for i := range reports {
 		r := &reports[i]
 		nodes = append(nodes, r.Node)
 		all.Starting = all.Starting || r.Starting
-		all.Expected, all.Announced, all.Removed = union(all.Expected, r.Expected), union(
-			all.Announced, r.Announced,
-		), union(all.Removed, r.Removed)
-		all.Connected, all.ShutOut, all.Unknown = union(
-			all.Connected, r.Connected,
-		), union(all.ShutOut, r.ShutOut), union(all.Unknown, r.Unknown)
+		all.Expected = union(all.Expected, r.Expected)
+		all.Announced = union(all.Announced, r.Announced)
+		all.Removed = union(all.Removed, r.Removed)
+		all.Connected = union(all.Connected, r.Connected)
+		all.ShutOut = union(all.ShutOut, r.ShutOut)
+		all.Unknown = union(all.Unknown, r.Unknown)
 		all.Observed = max(all.Observed, r.Observed)
 		if r.Members.Index >= all.Members.Index {
 			all.Members = r.Members
@@ -190,8 +196,8 @@ func merge(reports []Report) (all Report, nodes []wire.NodeID) {
 	return all, union(nodes)
 }
 
-// toAsk returns the nodes that must take part. A connected one counts even if no catalog knows it:
-// it may have joined last.
+// toAsk returns the nodes that must take part. A connected node counts even if no catalog knows it,
+// because its joining may be among the lost changes.
 func toAsk(gone []wire.NodeID, all *Report) []wire.NodeID {
 	return without(union(all.Expected, all.Connected), union(gone, all.Removed))
 }

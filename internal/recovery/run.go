@@ -20,8 +20,8 @@ const (
 	stepInterval = 100 * time.Millisecond
 	// callTimeout is how long a node may take to answer before it counts as unreachable.
 	callTimeout = 5 * time.Second
-	// refusalTimeout is how long a reason to refuse must last. The connection of a node that has
-	// just died still stands for a moment.
+	// refusalTimeout is how long a reason to refuse must persist before it is reported. A node that
+	// has just died still looks connected for a moment.
 	refusalTimeout = 2 * time.Second
 )
 
@@ -127,8 +127,8 @@ func runStep(ctx context.Context, at Node, gone []wire.NodeID, step *Step) error
 	return nil
 }
 
-// decide asks the survivors and calls Next. It waits for those that are starting, and returns only
-// a refusal that lasts.
+// decide collects the survivors' reports and returns the next step. It waits for nodes that are
+// starting, and returns a refusal only after refusalTimeout.
 func decide(ctx context.Context, at Node, q ops.LostNodes) (Step, []Report, error) {
 	gone, next := q.Nodes, Next
 	if q.WithQuorum {
@@ -158,8 +158,8 @@ func decide(ctx context.Context, at Node, q ops.LostNodes) (Step, []Report, erro
 	}
 }
 
-// collectReports returns the reports of this node and of every node that a report names, as far as
-// they answer.
+// collectReports asks this node for its report, then every node that a report names, and so on.
+// Nodes that do not answer are left out.
 func collectReports(ctx context.Context, at Node, gone []wire.NodeID) (reports []Report) {
 	var asked []wire.NodeID
 	for next := []wire.NodeID{at.NodeID()}; len(next) > 0; {
@@ -174,8 +174,8 @@ func collectReports(ctx context.Context, at Node, gone []wire.NodeID) (reports [
 	return reports
 }
 
-// gather is Service.Gather within callTimeout. It asks again where this node has yet to apply the
-// epoch that the other has.
+// gather calls service at each of the nodes, and returns the replies that arrive within
+// callTimeout. It retries a node that rejects the call because our epoch is behind.
 func gather[Request, Reply any](
 	ctx context.Context,
 	at Node,

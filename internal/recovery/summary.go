@@ -36,34 +36,35 @@ func (s *Survivor) groups() (list groupList) {
 	return list
 }
 
-// summarize describes a recovery that is planned, or done.
+// summarize describes a planned or finished recovery of group 0 for the operator: whose log is
+// kept, and which data groups have no quorum among the survivors.
 func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, done bool) (ops.Recovery, error) {
 	all, survivors := merge(reports)
 	source := mostUpToDate(reports)
-	// The catalog does not say which nodes a rescue has shut out, so any that it lists may have
-	// cost group 0 its last changes.
+	// The catalog lists the nodes that are shut out, but not whether a forced election was needed.
+	// So if it lists these nodes, assume that group 0 may have lost its last changes.
 	wasRescued := all.Recovery.Index > 0 && len(without(q.Nodes, all.Recovery.Gone)) == 0
-	kept := q.WithQuorum && isMajority(survivors, &all.Members) && !wasRescued
-	sum := ops.Recovery{
+	keptQuorum := q.WithQuorum && isMajority(survivors, &all.Members) && !wasRescued
+	summary := ops.Recovery{
 		Done:       done,
 		Gone:       q.Nodes,
 		Survivors:  survivors,
 		Source:     source.Node,
 		KeptUpTo:   source.Last,
 		Epoch:      uint64(all.Epoch),
-		Finalizes:  !kept && all.Level < level.Numbered,
+		Finalizes:  !keptQuorum && all.Level < level.Numbered,
 		Unknown:    all.Unknown,
-		KeptQuorum: kept,
+		KeptQuorum: keptQuorum,
 	}
-	if done && !kept && all.Recovery.Index > 0 {
-		sum.Source = wire.NoNode
-		sum.KeptUpTo = all.Recovery.Index - 1
-		sum.FirstFree = all.Recovery.FirstFree
+	if done && !keptQuorum && all.Recovery.Index > 0 {
+		summary.Source = wire.NoNode
+		summary.KeptUpTo = all.Recovery.Index - 1
+		summary.FirstFree = all.Recovery.FirstFree
 	}
 
 	lists := gather(ctx, at, groupsService, survivors, peerrpc.None{})
 	if len(lists) < len(survivors) {
-		return sum, &wire.Error{
+		return summary, &wire.Error{
 			Code:   wire.CodeUnreachable,
 			Detail: "a survivor has not listed its groups: repeat the command",
 		}
@@ -79,22 +80,22 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 	}
 
 	for _, g := range lists[all.Node].Groups {
-		if g.Name != "" && (sum.FirstFree == 0 || g.ID < sum.FirstFree) {
-			sum.NewestKeyspace = g.Name
+		if g.Name != "" && (summary.FirstFree == 0 || g.ID < summary.FirstFree) {
+			summary.NewestKeyspace = g.Name
 		}
 		switch members, working := newest[g.ID], without(survivors, g.Lost); {
 		case isMajority(working, &members):
-			sum.Serving++
-		case len(sum.WithoutQuorum) == maxListedGroups:
-			sum.MoreWithoutQuorum++
+			summary.Serving++
+		case len(summary.WithoutQuorum) == maxListedGroups:
+			summary.MoreWithoutQuorum++
 		default:
 			row := ops.GroupWithoutQuorum{
 				ID:        g.ID,
 				Keyspace:  g.Name,
 				Survivors: common(working, members.Members()),
 			}
-			sum.WithoutQuorum = append(sum.WithoutQuorum, row)
+			summary.WithoutQuorum = append(summary.WithoutQuorum, row)
 		}
 	}
-	return sum, nil
+	return summary, nil
 }

@@ -22,7 +22,9 @@ type Log interface {
 	Term(wire.GroupID, wire.Index) (wire.Term, error)
 }
 
-// Survivor is one node's part in a recovery. Its methods are safe for concurrent use.
+// Survivor is one node's part in a recovery from the permanent loss of other nodes. It reports the
+// node's state, and carries out the steps that the directing node asks for: ShutOut, Lead and
+// LeadGroup. Its methods are safe for concurrent use.
 type Survivor struct {
 	Engine *multiraft.Engine
 	Log    Log
@@ -37,7 +39,7 @@ type Survivor struct {
 	// Gone are the lost nodes, whose connections are refused (shut out), sorted. Only the Survivor
 	// uses the field once it is set.
 	Gone []wire.NodeID
-	// Store makes a longer list durable, and has the transport refuse those nodes.
+	// Store durably replaces the list of lost nodes, and makes the transport refuse them.
 	Store func(gone []wire.NodeID) error
 	// Propose commits a command of group 0 by the ordinary rules, and returns its result. Only
 	// Step.Remove needs it.
@@ -74,7 +76,8 @@ type Report struct {
 
 // Report describes the node as it is now.
 func (s *Survivor) Report() Report {
-	// before the view, which then knows every replica that it has caused
+	// Read the replicas before the view. The view then knows the group of every replica that the
+	// catalog has caused to start.
 	replicas := s.Engine.Status()
 	v := s.View()
 	meta, _ := v.FindGroup(wire.MetadataGroup)
@@ -119,7 +122,7 @@ func (s *Survivor) describeReplica(r *Report, group wire.GroupID, status *multir
 	var err error
 	r.LastTerm, err = s.Log.Term(group, log.Last)
 	if errors.Is(err, wire.ErrCompacted) || errors.Is(err, wire.ErrUnavailable) {
-		err = nil // the log has just moved, and the next report has its end
+		err = nil // The log has just changed. The next report will have its end.
 	}
 	err = cmp.Or(status.Err, s.Engine.DiskErr(), err)
 	if err != nil {
@@ -127,8 +130,8 @@ func (s *Survivor) describeReplica(r *Report, group wire.GroupID, status *multir
 	}
 }
 
-// joinedNodes returns every node that has joined and is not removed. Those are the doubtful ones
-// under a test that no node passes.
+// joinedNodes returns every node that has joined and is not removed. Doubtful returns the joined
+// nodes that fail a test, so it is given a test that every node fails.
 func joinedNodes(v *catalog.View) []wire.NodeID {
 	return v.Doubtful(func(catalog.Node) bool { return false })
 }
@@ -195,7 +198,7 @@ func (s *Survivor) Lead(o Order) error {
 }
 
 // remove takes nodes out of a cluster whose group 0 has its quorum. Before the upgrade is
-// finalized, the catalog can only call them removed.
+// finalized, the catalog can only mark them as removed, and cannot list them as shut out.
 func (s *Survivor) remove(ctx context.Context, gone []wire.NodeID) error {
 	changes := []catalog.Change{catalog.ShutOut{Gone: gone}}
 	if !listsGone(s.View().Level()) {

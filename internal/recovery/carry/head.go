@@ -1,8 +1,12 @@
-// Package carry applies the table of package property to the head of a keyspace's state and to the
-// catalog, and writes the notes that a recovery, a restore or a copy prints.
+// Package carry decides which properties of a keyspace or a cluster survive a recovery, a restore
+// or a copy, and writes the notes that tell the operator about the others.
+//
+// Each such way of bringing data back is a property.Path, and the tables of package property have a
+// rule for each path and property. Properties are stored in the catalog, or in the "head" of a
+// keyspace's state: the part before the keys, with the quota, the alarms and the link to a source.
 //
 //	head.go     what a path does to a head
-//	values.go   the properties of a tenant and of a cluster as texts, and the notes on those that a path drops
+//	values.go   properties as texts, and the notes on those that a path drops
 //	missing.go  what status says of protections that are not back
 package carry
 
@@ -42,14 +46,14 @@ func Peek(r io.Reader) (_ state.Head, whole io.Reader, _ error) {
 // Head turns a saved head into the one that a path gives the keyspace. live is the head of the
 // keyspace that is replaced, or nil if that is not known. raise sets the revision. It is not called
 // for a keyspace that follows a source, whose revisions are the source's.
-func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error) (o Outcome, _ error) {
+func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error) (outcome Outcome, _ error) {
 	saved := *h
 	was, err := linkwire.Read([]byte(saved.Link))
 	if err != nil {
-		return o, state.ErrInvalid
+		return outcome, state.ErrInvalid
 	}
 
-	h.Link = "" // if the live link is not known, the saved one must not take its place
+	h.Link = "" // The saved link must not stand in for a live link that is unknown.
 	property.Tenant.Carry(path, h, &saved, live)
 	switch {
 	case path == property.FromBackup:
@@ -62,35 +66,35 @@ func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error
 
 	now, err := linkwire.Read([]byte(h.Link))
 	if err != nil {
-		return o, err
+		return outcome, err
 	}
 
-	o.Follows, o.Notes = now.Follows(), linkNotes(path, was, now)
-	// only a link replaces a placeholder by the real TTL
+	outcome.Follows, outcome.Notes = now.Follows(), linkNotes(path, was, now)
+	// Only a running link replaces a lease's placeholder TTL by the real one.
 	if hadLeases := saved.Stamp > 0; hadLeases && was.Follows() && !now.Follows() {
-		o.Notes = append(o.Notes, "the original was following a source: "+
+		outcome.Notes = append(outcome.Notes, "the original was following a source: "+
 			linkwire.LeaseWarning("a lease that was granted there in the last seconds"))
 	}
 
 	// A live keyspace without a link has ended the saved one on purpose.
 	if was.State != linkwire.None && now.State == linkwire.None && path != property.Copy && live == nil {
-		o.LostSource = strings.Join(was.Endpoints, ",")
+		outcome.LostSource = strings.Join(was.Endpoints, ",")
 	}
 	if h.Fenced() {
-		o.Notes = append(o.Notes, "the keyspace is fenced by the alarm CORRUPT of a switch, and takes no writes: "+
+		outcome.Notes = append(outcome.Notes, "the keyspace is fenced by the alarm CORRUPT of a switch, and takes no writes: "+
 			"run `etcdctl alarm disarm` only if the keyspace that has taken over from it is given up")
 	}
 	if live != nil {
-		o.Notes = append(o.Notes, revertedNotes(path, h, live)...)
+		outcome.Notes = append(outcome.Notes, revertedNotes(path, h, live)...)
 	}
-	if o.Follows {
-		return o, nil
+	if outcome.Follows {
+		return outcome, nil
 	}
-	return o, raise(h)
+	return outcome, raise(h)
 }
 
-// withFences returns the saved alarms with the fences among the live ones. If there are too many,
-// the live ones win.
+// withFences returns the saved alarms plus each live alarm that is a fence, which stops writes
+// after a switch to another keyspace. If there are too many alarms, the fences are kept.
 func withFences(saved, live []state.Alarm) (all []state.Alarm) {
 	for _, a := range live {
 		if a.IsFence() && !slices.Contains(saved, a) {
@@ -101,6 +105,7 @@ func withFences(saved, live []state.Alarm) (all []state.Alarm) {
 	return all[:min(len(all), state.MaxAlarms)]
 }
 
+// linkNotes tells the operator how the keyspace's link differs from the saved link was.
 func linkNotes(path property.Path, was, now linkwire.Link) (notes []string) {
 	switch {
 	case was.State == linkwire.None:

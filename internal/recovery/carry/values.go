@@ -14,13 +14,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TenantValues returns the properties that are set for a keyspace, by name, without the
-// bookkeeping. The texts are for comparing.
+// TenantValues returns the properties of a keyspace (its quota, trust, settings and so on) as a map
+// from name to text, so that two keyspaces can be compared. g is the keyspace's entry in the
+// catalog, and h is the head of its state. Properties that are unset, or are only internal
+// bookkeeping, are left out.
 func TenantValues(g catalog.Group, h state.Head) map[string]string {
 	return values(property.Tenant, func(p *property.Property) string {
 		if p.Name != property.Trust {
 			return cmp.Or(p.Value(&g), headValue(p, &h))
 		}
+		// Trust is shown as the fingerprints of the trusted CAs.
 		var fingerprints []string
 		for _, ca := range g.Access.Authorities {
 			fingerprints = append(fingerprints, fmt.Sprintf("%.8x", ca.Fingerprint()))
@@ -32,7 +35,9 @@ func TenantValues(g catalog.Group, h state.Head) map[string]string {
 	})
 }
 
-// headValue is Property.Value without what a keyspace changes by itself.
+// headValue returns the text of a property that is stored in the head of a keyspace's state. It
+// shows only what an operator has chosen. So it leaves out the alarms that the keyspace raised
+// automatically, the default quota, and the progress of a link.
 func headValue(p *property.Property, h *state.Head) string {
 	chosen := *h
 	chosen.Alarms = slices.DeleteFunc(slices.Clone(h.Alarms), func(a state.Alarm) bool {
@@ -48,13 +53,14 @@ func headValue(p *property.Property, h *state.Head) string {
 	return p.Value(&chosen)
 }
 
-// ClusterValues is TenantValues for a cluster.
+// ClusterValues returns the properties of a cluster in the same form as TenantValues.
 func ClusterValues(v *catalog.View) map[string]string {
 	parts := partsOf(v)
 	return values(property.Cluster, func(p *property.Property) string { return p.Value(parts...) })
 }
 
-// partsOf returns the structs that hold the properties of a cluster.
+// partsOf returns the structs whose fields hold the properties of a cluster: the catalog, the entry
+// of group 0, and each node that is not removed. Property.Value picks its fields from them by type.
 func partsOf(v *catalog.View) []any {
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	parts := []any{v, &meta}
@@ -66,6 +72,8 @@ func partsOf(v *catalog.View) []any {
 	return parts
 }
 
+// values maps the name of each property in t to its text, except for unset properties and
+// bookkeeping.
 func values(t property.Table, value func(*property.Property) string) map[string]string {
 	all := map[string]string{}
 	for _, p := range t {
@@ -76,7 +84,8 @@ func values(t property.Table, value func(*property.Property) string) map[string]
 	return all
 }
 
-// TenantNotes names the access and settings of g that a path does not carry over.
+// TenantNotes returns a note for the operator that lists the access and settings which the keyspace
+// g loses on path, a kind of restore or copy. It returns nil if nothing is lost.
 func TenantNotes(path property.Path, g catalog.Group) []string {
 	if dropped := property.Tenant.Dropped(path, &g); len(dropped) > 0 {
 		return []string{"not carried over from the original: " + dropped.Names()}
@@ -84,7 +93,8 @@ func TenantNotes(path property.Path, g catalog.Group) []string {
 	return nil
 }
 
-// ClusterNotes names what a path does not carry over of the cluster v.
+// ClusterNotes returns a note for each property that the cluster v loses on path, with the command
+// that brings the property back, if there is one.
 func ClusterNotes(path property.Path, v *catalog.View) (notes []string) {
 	for _, p := range property.Cluster.Dropped(path, partsOf(v)...) {
 		note := "not carried over: the " + p.Name

@@ -16,7 +16,7 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// addNamedBackup adds the backup that the catalog of the other sources names.
+// addNamedBackup adds the backup that is configured in the newest catalog of the other sources.
 func (s *sources) addNamedBackup(ctx context.Context, q *Request) error {
 	b := s.newest().Catalog.Backup()
 	if b.IsZero() {
@@ -33,6 +33,9 @@ func (s *sources) addNamedBackup(ctx context.Context, q *Request) error {
 	return fmt.Errorf("%w: %s: %w", ErrBackup, b.To, err)
 }
 
+// addBackup adds the backup at place as a source. A bucket can hold several lives, which are
+// separate histories of a cluster. Unless the request chooses a life, addBackup uses the one that
+// the other sources belong to, and refuses if a later life exists.
 func (s *sources) addBackup(ctx context.Context, q *Request, place string) (err error) {
 	source := q.Backup
 	source.URL = place
@@ -61,7 +64,7 @@ func (s *sources) addBackup(ctx context.Context, q *Request, place string) (err 
 	if err != nil {
 		return err
 	}
-	if own != "" && own != r.Life() { // the logs of two lives cannot be compared
+	if own != "" && own != r.Life() { // The logs of two lives cannot be compared.
 		r.Close()
 		return fmt.Errorf("%w: the backup is read from life %s, but the other sources belong to life %s",
 			ErrMismatch, r.Life(), own)
@@ -96,8 +99,8 @@ func (s *sources) ownLife() string {
 	return ""
 }
 
-// laterLives returns those that may continue the life own: they began after it, under the same
-// name. lives is sorted by age.
+// laterLives returns the lives that may continue the life own: they began after it, and have the
+// same cluster name or id. lives is sorted oldest first.
 func laterLives(lives []backup.Life, own string) []backup.Life {
 	i := slices.IndexFunc(lives, func(l backup.Life) bool { return l.ID == own })
 	if i < 0 {
@@ -116,7 +119,7 @@ func describeLives(lives []backup.Life) string {
 	return strings.Join(all, ", ")
 }
 
-// noteOtherLives names the choice among the lives of the cluster, if there was one.
+// noteOtherLives tells the operator which life was used, if the cluster has several.
 func (s *sources) noteOtherLives(lives []backup.Life) {
 	i := slices.IndexFunc(lives, func(l backup.Life) bool { return l.ID == s.life })
 	if i < 0 {
@@ -131,6 +134,8 @@ func (s *sources) noteOtherLives(lives []backup.Life) {
 	}
 }
 
+// addHistory records the revisions that r has for each keyspace name. A restored keyspace must
+// continue above them.
 func (s *sources) addHistory(ctx context.Context, r *backup.Reader) error {
 	spans, err := r.List(ctx, "")
 	for _, span := range spans {

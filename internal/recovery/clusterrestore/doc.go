@@ -14,7 +14,7 @@
 // # Files
 //
 //	restore.go   Run, its request and its result
-//	sources.go   tells the kinds of sources apart, opens them, and checks that they belong together
+//	sources.go   opens the sources, and checks that they belong together
 //	backup.go    finds the backup and its life, and the revisions that it has of each name
 //	file.go      an archive as a source
 //	machines.go  the state machines that rebuild groups from data directories

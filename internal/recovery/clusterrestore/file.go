@@ -50,7 +50,7 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 			Position: saved.Position{Index: h.Index, Term: h.Term, Committed: h.Index}, From: path,
 			Lacks: "writes after " + m.Saved.Format(time.RFC3339) + ", and what its own source lacked then",
 		}
-		if h.Term == 1 { // an archive that was assembled has this for a term that it does not know
+		if h.Term == 1 { // An assembled archive has 1 in place of an unknown term.
 			g.Term = 0
 		}
 		g.Open = func(ctx context.Context) (saved.State, error) { return a.open(ctx, h) }
@@ -62,14 +62,14 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 		c.Notes = append(c.Notes, path+" was saved with --partial, and lacks the groups that had no leader")
 		for g := range c.Catalog.Live() {
 			if g.Until == 0 {
-				c.Groups[g.ID].NewName = g.Name // in case an older catalog is used
+				c.Groups[g.ID].NewName = g.Name // The name is needed if an older catalog is used.
 			}
 		}
 	}
 	return c, nil
 }
 
-// open skips to the group of want.
+// open advances the second reader to the group that want describes, and returns its state.
 func (a *archiveFile) open(ctx context.Context, want snapshotstream.Header) (_ saved.State, err error) {
 	if a.second == nil {
 		a.second, err = archive.NewReader(a.fromStart(ctx))
@@ -94,17 +94,17 @@ func (a *archiveFile) open(ctx context.Context, want snapshotstream.Header) (_ s
 }
 
 func (a *archiveFile) fromStart(ctx context.Context) io.Reader {
-	return untilDone{ctx, io.NewSectionReader(a.file, 0, 1<<62)}
+	return contextReader{ctx, io.NewSectionReader(a.file, 0, 1<<62)}
 }
 
-// untilDone is a reader that fails once ctx has ended.
-type untilDone struct {
+// contextReader is a reader that fails once ctx has ended.
+type contextReader struct {
 	ctx  context.Context
 	from io.Reader
 }
 
 // Read implements io.Reader.
-func (u untilDone) Read(p []byte) (int, error) {
+func (u contextReader) Read(p []byte) (int, error) {
 	if err := context.Cause(u.ctx); err != nil {
 		return 0, err
 	}

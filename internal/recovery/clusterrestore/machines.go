@@ -18,8 +18,8 @@ import (
 // ErrKind says that data directories have a group that only another program can rebuild.
 var ErrKind = errors.New("this program has no state machine")
 
-// Machines makes the machines that package salvage rebuilds groups in, one at a time. That of a
-// keyspace needs a scratch directory.
+// Machines makes the state machines in which package salvage rebuilds groups, one at a time. A
+// keyspace's machine needs a scratch directory.
 type Machines struct {
 	// Parent is where the scratch directory is made.
 	Parent string
@@ -27,7 +27,7 @@ type Machines struct {
 	store  *mvcc.Store
 }
 
-// Next is for salvage.Config.NewMachine. It discards the machine before.
+// Next returns a new machine, and discards the previous one. It fits salvage.Config.NewMachine.
 func (m *Machines) Next(id flotilla.GroupID, kind string) (_ flotilla.StateMachine, err error) {
 	m.Discard()
 	switch kind {
@@ -54,12 +54,12 @@ func (m *Machines) Discard() {
 	if m.store != nil {
 		m.store.Abandon()
 	}
-	_ = os.RemoveAll(m.dir) // what is left does not spoil the archive
+	_ = os.RemoveAll(m.dir) // Leftover files do not affect the result.
 	m.dir, m.store = "", nil
 }
 
-// KeyspaceFiles lists the files of keyspaces in a data directory. Those set aside count too: their
-// damage may lie in a part that the state does not need.
+// KeyspaceFiles lists the files of keyspaces in a data directory. It includes the files that were
+// set aside as damaged, because the damage may lie in a part that the state does not need.
 func KeyspaceFiles(dir string, cluster wire.ClusterID) (states []salvage.Kept, err error) {
 	files, err := mvcc.Files(filepath.Join(dir, flotilla.KeyspaceDir), cluster)
 	for _, f := range files {

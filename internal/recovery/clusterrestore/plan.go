@@ -16,22 +16,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-// plan has the catalog of the new cluster, and what the sources have of each group in it.
+// plan decides what the new cluster consists of. It takes the newest catalog among the sources
+// (backup, archives and data directories). For each group in that catalog, it collects the states
+// that the sources offer, of which choice.best picks one.
 type plan struct {
 	*sources
-	// base is the source of the catalog. view also has the keyspaces that are newer than that.
+	// base is the source of the catalog. view is a copy of that catalog, which the plan edits: it
+	// adds newer keyspaces, and deletes the groups that cannot be restored.
 	base *saved.Cluster
 	view *catalog.View
 	// choices has the data groups, by rising ids.
 	choices []*choice
 }
 
-// choice is what the sources have of one group.
+// choice holds the states that the sources offer for one group.
 type choice struct {
 	group  catalog.Group
 	offers []*saved.Group
-	// remark is added to what the group lacks. replaces says that the keyspace has lost its
-	// properties, which is a loss.
+	// remark is set for a keyspace that is newer than the catalog, and is added to Group.Lacks.
+	// replaces says that such a keyspace replaces one of the same name, whose properties are
+	// then lost.
 	remark   string
 	replaces bool
 }
@@ -39,7 +43,8 @@ type choice struct {
 func newPlan(ctx context.Context, s *sources) (*plan, error) {
 	p := &plan{sources: s, base: s.newest()}
 	view := *p.base.Catalog
-	p.view, view.Groups = &view, slices.Clone(view.Groups)
+	view.Groups = slices.Clone(view.Groups)
+	p.view = &view
 	adopted := p.adoptNewKeyspaces()
 	for g := range p.view.Live() {
 		if g.ID == wire.MetadataGroup {
@@ -58,23 +63,23 @@ func newPlan(ctx context.Context, s *sources) (*plan, error) {
 	return p, cmp.Or(p.dropLeftOut(), context.Cause(ctx))
 }
 
-// adoptNewKeyspaces adds the keyspaces that were shipped, but that no saved catalog has under their
-// name. They get no trust or settings: an earlier keyspace of that name may have been another
-// tenant's.
+// adoptNewKeyspaces adds to the catalog the keyspaces that a source has, but that were created or
+// restored after the catalog was saved. They get no trust or settings, because an earlier keyspace
+// of that name may have been another tenant's.
 func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
 	adopted := map[wire.GroupID]*choice{}
-	holders := map[string]wire.GroupID{}
+	groupByName := map[string]wire.GroupID{}
 	for _, k := range p.view.Keyspaces() {
-		holders[k.Name] = k.Group
+		groupByName[k.Name] = k.Group
 	}
 
 	for _, source := range p.all {
 		for _, id := range slices.Sorted(maps.Keys(source.Groups)) {
 			name := source.Groups[id].NewName
 			g, _ := p.view.FindGroup(id)
-			if name == "" || g.Deleted || g.FormerName != "" || holders[name] >= id {
+			if name == "" || g.Deleted || g.FormerName != "" || groupByName[name] >= id {
 				continue
-			} else if source.Groups[id].Open == nil && holders[name] != 0 {
+			} else if source.Groups[id].Open == nil && groupByName[name] != 0 {
 				source.Faults = append(source.Faults, fmt.Sprintf(
 					"keyspace %s is as it was before its last restore: %s",
 					name,
@@ -85,22 +90,26 @@ func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
 
 			c := &choice{
 				remark:   "its trust and settings, because it is newer than the saved catalog",
-				replaces: holders[name] != 0,
+				replaces: groupByName[name] != 0,
 			}
 			if c.replaces {
-				p.put(catalog.Group{ID: holders[name], Deleted: true})
+				p.put(catalog.Group{ID: groupByName[name], Deleted: true})
 			}
 			// The restore places each group anew, but a catalog without voters is not valid.
 			meta, _ := p.view.FindGroup(wire.MetadataGroup)
 			p.put(catalog.Group{ID: id, Kind: catalog.KeyspaceKind, Name: name, Voters: meta.Voters}.Founded())
-			adopted[id], holders[name], p.view.UsesKeyspaces = c, id, true
+			adopted[id] = c
+			groupByName[name] = id
+			p.view.UsesKeyspaces = true
 		}
 	}
-	// they end with the cluster, and one may have the id of an adopted keyspace
+	// Drop the unfinished imports. They end with the cluster, and one of them may have the id of an
+	// adopted keyspace.
 	p.view.Imports = nil
 	return adopted
 }
 
+// put adds g to the catalog, or replaces the group with its id.
 func (p *plan) put(g catalog.Group) {
 	i, found := slices.BinarySearchFunc(p.view.Groups, g.ID, func(g catalog.Group, id wire.GroupID) int {
 		return cmp.Compare(g.ID, id)
@@ -112,8 +121,8 @@ func (p *plan) put(g catalog.Group) {
 	}
 }
 
-// dropLeftOut deletes the groups that do not come back from the catalog. It then encodes and
-// decodes that, which checks it.
+// dropLeftOut deletes from the catalog the groups that cannot be restored, and records what is
+// missing. It then encodes and decodes the catalog to validate it.
 func (p *plan) dropLeftOut() (err error) {
 	var missing []catalog.Missing
 	for _, c := range p.choices {
@@ -145,16 +154,18 @@ func (p *plan) dropLeftOut() (err error) {
 	return nil
 }
 
-// recordMissing has status report what does not come back. That needs upgrade level 5, also for the
-// backup, which package restore records. No node of an earlier version runs in the new cluster, so
-// raising the level takes none away.
+// recordMissing records in the catalog what is not restored, so that status reports it. Such
+// records need upgrade level 5, as does the record of the missing backup, which package restore
+// adds. Raising the level is harmless, because no node of an earlier version runs in the new
+// cluster.
 func (p *plan) recordMissing(missing []catalog.Missing) {
 	if !p.view.Upgraded || len(missing)+len(carry.ClusterMissing(property.WholeCluster, p.view)) == 0 {
 		return
 	}
 	meta, _ := p.view.FindGroup(wire.MetadataGroup)
 	if was := p.view.Level(); was < level.Version05 {
-		p.view.Finalized, meta.Access = level.Version05, meta.Access.Packed()
+		p.view.Finalized = level.Version05
+		meta.Access = meta.Access.Packed()
 		p.notes = append(p.notes, fmt.Sprintf(
 			"the upgrade level rises from %d to %d, so that status can report what is missing: all nodes need this version",
 			was,
@@ -172,7 +183,7 @@ func (p *plan) position() saved.Position {
 	return saved.Position{Index: max(at.Index, 1), Term: max(at.Term, p.base.Catalog.EpochTerm, 1)}
 }
 
-// findTerms asks for the terms that are needed to compare the offers.
+// findTerms looks up the Raft terms of the offers, if they differ in index and so must be compared.
 func (c *choice) findTerms(ctx context.Context) {
 	for _, g := range c.offers {
 		differs := func(o *saved.Group) bool { return o.Open != nil && o.Index != g.Index }
@@ -194,13 +205,13 @@ func (c *choice) best() (best *saved.Group) {
 	return best
 }
 
-// leftOut reports whether the new cluster lacks the group. One of kv stays, empty, because keys are
-// routed to it.
+// leftOut reports whether the new cluster lacks the group. A group of kv without a state is kept,
+// empty, because keys are routed to it.
 func (c *choice) leftOut() bool { return c.best() == nil && c.group.Kind != "" }
 
-// describe says what the group comes back from. A group is not listed if it is left out and nothing
-// says that it is missed: a restore had set it aside, or it did not exist yet at the moment that is
-// restored.
+// describe says which source the group comes back from, and what it lacks. listed is false for a
+// group that is left out but that nobody will miss: a restore had set it aside, or it did not exist
+// yet at the restored point in time.
 func (c *choice) describe() (_ Group, listed bool) {
 	g, best := Group{ID: c.group.ID, Keyspace: c.group.Name}, c.best()
 	if best == nil {
@@ -212,7 +223,9 @@ func (c *choice) describe() (_ Group, listed bool) {
 		return g, g.Lost && c.group.Until == 0
 	}
 
-	g.From, g.Lacks, g.Lost = best.From, cmp.Or(best.Fault, best.Lacks), best.Fault != "" || c.replaces
+	g.From = best.From
+	g.Lacks = cmp.Or(best.Fault, best.Lacks)
+	g.Lost = best.Fault != "" || c.replaces
 	var committed wire.Index
 	for _, offer := range c.offers {
 		committed = max(committed, offer.Committed)

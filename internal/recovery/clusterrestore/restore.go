@@ -49,7 +49,7 @@ type Request struct {
 	DryRun bool
 	// AcceptLoss restores what is left although something is known to be lost.
 	AcceptLoss bool
-	// WithoutBackup leaves the backup unread that the catalog names.
+	// WithoutBackup skips the backup that the catalog names.
 	WithoutBackup bool
 	// Progress, if not nil, is called before each group is written.
 	Progress func(done, all int)
@@ -142,7 +142,7 @@ func Run(ctx context.Context, q Request) (Result, error) {
 	return r, err
 }
 
-// check refuses what needs no source to be found wrong.
+// check finds the mistakes that show without opening a source.
 func (q *Request) check() error {
 	switch {
 	case len(q.From) == 0:

@@ -20,8 +20,8 @@ type sources struct {
 	// all has the directories, then the archives, then the backup. Of two states that are equally
 	// new, the earlier one is used.
 	all []*saved.Cluster
-	// backup and life say which backup is among them, and history has its revisions by the
-	// keyspaces' names.
+	// backup and life identify the backup among the sources. history maps each keyspace name to its
+	// revisions in that backup.
 	backup, life string
 	history      map[string][]revisions.Seen
 	notes        []string
@@ -101,6 +101,8 @@ func openSources(ctx context.Context, q *Request) (*sources, error) {
 	return s, s.addNamedBackup(ctx, q)
 }
 
+// openDirectories opens the data directories of stopped nodes as a single source. The scratch files
+// of a group are discarded when its state is closed.
 func openDirectories(ctx context.Context, dirs []string) (*saved.Cluster, error) {
 	machines := &Machines{}
 	c, err := salvage.Open(ctx, salvage.Config{
@@ -113,7 +115,8 @@ func openDirectories(ctx context.Context, dirs []string) (*saved.Cluster, error)
 	}
 
 	closeFiles := c.Close
-	c.Begin, c.Close = func(scratch string) { machines.Parent = scratch }, func() {
+	c.Begin = func(scratch string) { machines.Parent = scratch }
+	c.Close = func() {
 		machines.Discard()
 		closeFiles()
 	}
@@ -152,9 +155,9 @@ func (s *sources) add(c *saved.Cluster, err error) error {
 	return nil
 }
 
-// shareDisk reports whether two catalogs know the same data directory. A cluster that is founded
-// again has the id of the lost one, and its groups have the same numbers, so only this shows that
-// they are of one history.
+// shareDisk reports whether two catalogs know the same data directory. A cluster that is
+// bootstrapped again has the id and the group numbers of the lost one, so only a shared disk shows
+// that two catalogs belong to one history.
 func shareDisk(a, b *catalog.View) bool {
 	return slices.ContainsFunc(a.Topology.Nodes, func(n catalog.Node) bool {
 		other, _ := b.Topology.Find(n.ID)
@@ -162,15 +165,16 @@ func shareDisk(a, b *catalog.View) bool {
 	})
 }
 
-// newest returns the source with the newest catalog. That of an archive has the groups as deleted
-// that were left out of it. So it is not used if another is as new, or if the archive is known to
-// be partial.
+// newest returns the source with the newest catalog. An archive's catalog shows the groups that
+// were left out of the archive as deleted. So an archive loses a tie, and a partial archive loses
+// to any complete source.
 func (s *sources) newest() *saved.Cluster {
 	best := s.all[0]
 	for _, c := range s.all[1:] {
-		a := c.Groups[wire.MetadataGroup].Position
-		b := best.Groups[wire.MetadataGroup].Position
-		if best.Partial && !c.Partial || best.Partial == c.Partial && (a.Newer(b) || best.Archive && !b.Newer(a)) {
+		at := c.Groups[wire.MetadataGroup].Position
+		bestAt := best.Groups[wire.MetadataGroup].Position
+		isNewer := at.Newer(bestAt) || best.Archive && !bestAt.Newer(at)
+		if best.Partial && !c.Partial || best.Partial == c.Partial && isNewer {
 			best = c
 		}
 	}

@@ -15,7 +15,9 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// stream is the saved.Stream of a plan. Damage that it meets changes the plan.
+// stream implements saved.Stream: it passes the state that the plan has chosen for each group to
+// package restore, which writes the new data directory. If a state turns out to be damaged, stream
+// updates the plan and tries the next best source.
 type stream struct {
 	*plan
 	ctx     context.Context
@@ -26,7 +28,7 @@ type stream struct {
 
 func newStream(ctx context.Context, p *plan, q *Request) *stream {
 	s := &stream{plan: p, ctx: ctx, request: q}
-	_, _ = rand.Read(s.sum[:]) // it never fails
+	_, _ = rand.Read(s.sum[:]) // Read never fails.
 	return s
 }
 
@@ -120,7 +122,7 @@ func closeState(state saved.State) error {
 	return state.Close()
 }
 
-// pass gives write the snapshot of a state.
+// pass calls write with a snapshot whose body is piped from state.
 func (s *stream) pass(c *choice, state saved.State, write func(saved.Snapshot) error) error {
 	return byteio.Pipe(func(w io.Writer) error {
 		counted := &byteio.CountingWriter{To: w}
@@ -131,7 +133,7 @@ func (s *stream) pass(c *choice, state saved.State, write func(saved.Snapshot) e
 			Group:   c.group.ID,
 			Index:   max(state.Index, 1),
 			Term:    max(state.Term, 1),
-			Body:    untilDone{s.ctx, body},
+			Body:    contextReader{s.ctx, body},
 			History: s.history[c.group.Name],
 		})
 	})

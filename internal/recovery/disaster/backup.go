@@ -28,16 +28,21 @@ type BackupOptions struct {
 	WithoutBackup bool
 }
 
-// Bucket is the Backup of a cluster, as the machine of the command reaches it. It serves one
+// Bucket implements Backup. It reads the cluster's backup from the machine on which the command
+// runs, and restores the groups whose backup is newer than their surviving replicas. It serves one
 // recovery, and must be closed.
+//
+// A "life" is one history of the cluster in the bucket. Different groups may come from
+// different lives.
 type Bucket struct {
 	cluster *client.Client
 	options BackupOptions
-	// readers has one for each life that was opened.
+	// readers caches an open reader for each life.
 	readers map[string]*backup.Reader
 	// deleted has the keyspaces that only the backup knows, and that were deleted before the loss.
 	deleted map[string]bool
-	// unsettled says that Restrict has found something that a recovery has lost.
+	// unsettled says that the backup has changes which a recovery has lost, so Finish has to
+	// report them.
 	unsettled bool
 }
 
@@ -110,7 +115,8 @@ func remedy(err error) string {
 	return "fix that and repeat the command, perhaps with --from or --credentials" + orGoOn
 }
 
-// leaveUndecided gives a group its Problem. The cause is cut so that the remedy stays.
+// leaveUndecided records err and its remedy as the Problem of a group. The text of err is
+// truncated, so that the remedy stays visible.
 func leaveUndecided(g *ops.GroupRecovery, err error) {
 	g.Problem = fmt.Sprintf("%s, but this has failed: %.400v; %s", g.Backup.Describe(), err, remedy(err))
 }
@@ -142,16 +148,16 @@ func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (Backup
 		}
 	}
 
-	for life, some := range keyspacesByLife(groups) {
+	for life, keyspaces := range keyspacesByLife(groups) {
 		var problems []error
 		r, err := b.reader(ctx, life)
 		if err == nil {
-			problems, err = r.CheckCopies(ctx, copiesOf(some))
+			problems, err = r.CheckCopies(ctx, copiesOf(keyspaces))
 		}
 		if err == nil {
-			b.markDeleted(ctx, r, some)
+			b.markDeleted(ctx, r, keyspaces)
 		}
-		for i, g := range some {
+		for i, g := range keyspaces {
 			switch {
 			case err != nil:
 				leaveUndecided(g, err)
@@ -168,8 +174,8 @@ func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (Backup
 	return plan, ctx.Err()
 }
 
-// markDeleted leaves out the keyspaces that the lost nodes have created and deleted again. Only the
-// saved catalog shows that.
+// markDeleted marks as Done the keyspaces that the lost nodes created and deleted again, so that
+// they are not restored. Only the saved catalog shows such deletions.
 func (b *Bucket) markDeleted(ctx context.Context, r *backup.Reader, groups []*ops.GroupRecovery) {
 	var ids []wire.GroupID
 	for _, g := range groups {
@@ -180,7 +186,7 @@ func (b *Bucket) markDeleted(ctx context.Context, r *backup.Reader, groups []*op
 	if len(ids) == 0 {
 		return
 	}
-	deleted, _ := r.Deleted(ctx, ids) // in doubt a keyspace comes back
+	deleted, _ := r.Deleted(ctx, ids) // After an error, the keyspaces are restored.
 	for _, g := range groups {
 		if g.Backup.Only && slices.Contains(deleted, g.Backup.Group) {
 			g.Done, b.deleted[g.Keyspace] = true, true
@@ -190,31 +196,31 @@ func (b *Bucket) markDeleted(ctx context.Context, r *backup.Reader, groups []*op
 
 // Restore implements Backup.
 func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (notes []string) {
-	for life, some := range keyspacesByLife(groups) {
+	for life, keyspaces := range keyspacesByLife(groups) {
 		r, err := b.reader(ctx, life)
 		if err != nil {
-			for _, g := range some {
+			for _, g := range keyspaces {
 				leaveUndecided(g, err)
 			}
 			continue
 		}
 
-		saved := &savedTerms{
+		saved := &policyReader{
 			turn: make(chan struct{}, 1),
 			open: func() (*backup.Reader, error) { return b.open(ctx, life) },
 		}
-		said := make([][]string, len(some))
-		problems := r.RestoreCopies(ctx, copiesOf(some), func(i int, s *backup.State, bump int64) (err error) {
-			said[i], err = b.restoreKeyspace(ctx, some[i], s, savedKeyspace{saved, bump})
+		notesOf := make([][]string, len(keyspaces))
+		problems := r.RestoreCopies(ctx, copiesOf(keyspaces), func(i int, s *backup.State, bump int64) (err error) {
+			notesOf[i], err = b.restoreKeyspace(ctx, keyspaces[i], s, savedKeyspace{saved, bump})
 			return err
 		})
 		saved.close()
-		for i, g := range some {
+		for i, g := range keyspaces {
 			g.Done = problems[i] == nil
 			if !g.Done {
 				leaveUndecided(g, problems[i])
 			}
-			for _, note := range said[i] {
+			for _, note := range notesOf[i] {
 				notes = append(notes, g.Name()+": "+note)
 			}
 		}
@@ -228,18 +234,18 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 	return notes
 }
 
-// restoreGroup has a node restore a group of kv. If the command cannot read the backup, the node
-// still can unless it is encrypted.
+// restoreGroup asks a node to restore a group of kv. It does so even if the command cannot read the
+// backup, because the node needs our key only for an encrypted backup.
 func (b *Bucket) restoreGroup(ctx context.Context, g *ops.GroupRecovery) {
 	q := ops.SavedGroup{Group: g.Group}
-	r, unread := b.reader(ctx, g.Backup.Life)
-	if unread == nil {
-		q.FileKey, unread = r.GroupKey(ctx, g.Group)
+	r, readErr := b.reader(ctx, g.Backup.Life)
+	if readErr == nil {
+		q.FileKey, readErr = r.GroupKey(ctx, g.Group)
 	}
 	restored, err := ops.RestoreGroup.Call(ctx, b.cluster, q)
 	g.Done, g.Successor = err == nil, restored.Successor
-	if err != nil && unread != nil {
-		leaveUndecided(g, unread)
+	if err != nil && readErr != nil {
+		leaveUndecided(g, readErr)
 	} else if err != nil {
 		g.Problem = fmt.Sprintf("%s, but this has failed: %.400v; --without-backup goes on without it, and leaves it in the backup",
 			g.Backup.Describe(), err)
@@ -247,14 +253,15 @@ func (b *Bucket) restoreGroup(ctx context.Context, g *ops.GroupRecovery) {
 }
 
 // restoreKeyspace gives the keyspace's name to a new group with the state s, and removes the old
-// group, of which s has all that was committed.
+// group. s contains everything that the old group committed. It returns notes for the operator.
 func (b *Bucket) restoreKeyspace(
 	ctx context.Context,
 	g *ops.GroupRecovery,
 	s *backup.State,
 	saved keyspacerestore.Backup,
 ) ([]string, error) {
-	// a restore has replaced it already, perhaps that of a command which was interrupted
+	// The names differ if a restore, perhaps an interrupted one, has already replaced the keyspace.
+	// Only the deletion of the old group is left.
 	if g.Keyspace != g.Backup.Name {
 		note := fmt.Sprintf("it had been replaced, and is removed; life %s of the backup has it as %s, up to revision %d",
 			g.Backup.Life, g.Backup.Name, s.Revision)
@@ -291,47 +298,47 @@ func (b *Bucket) restoreKeyspace(
 	return slices.Concat(s.Avoided, result.Imported.Notes, result.Notes), err
 }
 
-// unsurveyed saves each restore a survey of all keyspaces. That would only find the survivor's
-// revision, and the backup has a later one.
+// unsurveyed is a client whose Survey does nothing, which saves each restore a survey of all
+// keyspaces. The survey would only find the survivor's revision, and the backup has a later one.
 type unsurveyed struct{ *client.Client }
 
 func (unsurveyed) Survey(context.Context) (client.Status, error) { return client.Status{}, nil }
 
-// savedTerms reads the terms of keyspaces one at a time. It has a reader of its own, because the
-// other one is restoring.
-type savedTerms struct {
+// policyReader reads the saved policies (access and settings) of keyspaces, one at a time. It opens
+// a backup.Reader of its own, because the Bucket's reader is busy restoring.
+type policyReader struct {
 	open func() (*backup.Reader, error)
-	// turn is held during a read. That may wait for the network, so it is a channel, at which a
-	// caller can give up.
+	// turn is a lock that is held during a read. It is a channel so that a caller can give up while
+	// a read waits for the network.
 	turn   chan struct{}
 	reader *backup.Reader
 }
 
-func (t *savedTerms) Terms(ctx context.Context, name string, id wire.GroupID) (_ backup.Terms, err error) {
+func (p *policyReader) Terms(ctx context.Context, name string, id wire.GroupID) (_ backup.Terms, err error) {
 	select {
-	case t.turn <- struct{}{}:
-		defer func() { <-t.turn }()
+	case p.turn <- struct{}{}:
+		defer func() { <-p.turn }()
 	case <-ctx.Done():
 		return backup.Terms{}, context.Cause(ctx)
 	}
-	if t.reader == nil {
-		t.reader, err = t.open()
+	if p.reader == nil {
+		p.reader, err = p.open()
 		if err != nil {
 			return backup.Terms{}, err
 		}
 	}
-	return t.reader.Terms(ctx, name, id)
+	return p.reader.Terms(ctx, name, id)
 }
 
-func (t *savedTerms) close() {
-	if t.reader != nil {
-		t.reader.Close()
+func (p *policyReader) close() {
+	if p.reader != nil {
+		p.reader.Close()
 	}
 }
 
 // savedKeyspace is the keyspacerestore.Backup of one keyspace.
 type savedKeyspace struct {
-	*savedTerms
+	*policyReader
 	bump int64
 }
 

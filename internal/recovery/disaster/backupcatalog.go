@@ -15,12 +15,13 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// The backup may have a later catalog than the survivors. Whatever keeps clients out there is
-// repeated before any keyspace serves again. All other changes are only named: nothing is deleted
-// and nobody is let in on the word of a catalog that the cluster has not committed.
+// The backup may have a later catalog than the survivors. Each change in it that keeps clients out,
+// such as a revocation, is repeated before any keyspace serves again. All other changes are only
+// reported: we delete nothing and admit nobody on the basis of a catalog that the cluster has not
+// committed.
 
-// lostChange is a difference between that catalog and the cluster's. repeat is nil unless it keeps
-// clients out.
+// lostChange is a change that the backup's catalog has and the cluster's lacks. repeat makes the
+// change again. It is nil unless the change keeps clients out.
 type lostChange struct {
 	what   string
 	repeat func(context.Context) error
@@ -38,7 +39,7 @@ func (b *Bucket) review(ctx context.Context) (review ops.BackupReview, err error
 	return review, err
 }
 
-// findLostChanges compares the cluster's catalog with each later one.
+// findLostChanges compares the cluster's catalog with each later catalog in the backup.
 func (b *Bucket) findLostChanges(ctx context.Context) (changes []lostChange, _ error) {
 	review, err := b.review(ctx)
 	b.unsettled = len(review.Lives()) > 0
@@ -87,12 +88,12 @@ func (b *Bucket) liveCatalog(ctx context.Context) (view *catalog.View, err error
 	return view, err
 }
 
+// lostRevocations returns the unexpired revocations that later has and live lacks.
 func (b *Bucket) lostRevocations(live, later *catalog.View) (changes []lostChange) {
 	for _, r := range later.Revocations() {
 		known, found := live.FindRevocation(r.Kind, r.Name)
-		if certauth.IsRecord(r) ||
-			r.Until < uint64(time.Now().Unix()) ||
-			found && (r.Kind != catalog.RevokedKeyspace || known.At >= r.At) {
+		isKnown := found && (r.Kind != catalog.RevokedKeyspace || known.At >= r.At)
+		if certauth.IsRecord(r) || r.Until < uint64(time.Now().Unix()) || isKnown {
 			continue
 		}
 
@@ -111,51 +112,54 @@ func (b *Bucket) lostRevocations(live, later *catalog.View) (changes []lostChang
 	return changes
 }
 
+// lostGroupChanges returns the differences in settings, access, groups and routes.
 func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChange) {
-	name := func(format string, args ...any) {
+	report := func(format string, args ...any) {
 		changes = append(changes, lostChange{what: fmt.Sprintf(format, args...)})
 	}
 	for g := range live.Live() {
 		id, exists := later.Keyspace(g.Name)
 		saved, _ := later.FindGroup(id)
-		same, _ := later.FindGroup(g.ID)
+		sameID, _ := later.FindGroup(g.ID)
 		switch {
 		case g.ID == wire.MetadataGroup:
 			saved, _ = later.FindGroup(g.ID)
 			if !saved.Wishes.Equal(g.Wishes) {
-				name("a change of the cluster's settings")
+				report("a change of the cluster's settings")
 			}
 			saved.Backup.Life = g.Backup.Life
 			saved.Backup.Series = g.Backup.Series
 			if !saved.Backup.Equal(g.Backup) {
-				name("a change of the backup's settings")
+				report("a change of the backup's settings")
 			}
 			saved.Standby.Life = g.Standby.Life
 			if !saved.Standby.Equal(g.Standby) {
-				name("a change of the standby declaration")
+				report("a change of the standby declaration")
 			}
 		case g.Name == "" || g.Until != 0:
+			// The group is not a keyspace, or a restore has set it aside.
 		case exists:
 			changes = append(changes, b.lostAccessChanges(g.Name, g.Access, saved.Access)...)
 			if !saved.Wishes.Equal(g.Wishes) {
-				name("a change of the settings of keyspace %s", g.Name)
+				report("a change of the settings of keyspace %s", g.Name)
 			}
-		case same.Deleted || later.Swept(g.ID):
-			name("the deletion of keyspace %s", g.Name)
+		case sameID.Deleted || later.Swept(g.ID):
+			report("the deletion of keyspace %s", g.Name)
 		}
 	}
 
 	for g := range later.Live() {
 		if _, known := live.FindGroup(g.ID); !known && g.Name == "" && !live.Swept(g.ID) {
-			name("the creation of group %d, which is not a keyspace", g.ID)
+			report("the creation of group %d, which is not a keyspace", g.ID)
 		}
 	}
 	if !slices.Equal(live.Routing.Shards[:], later.Routing.Shards[:]) && live.Routing.Version < later.Routing.Version {
-		name("a change of the routes of kv")
+		report("a change of the routes of kv")
 	}
 	return changes
 }
 
+// lostAccessChanges returns the differences in who may use the keyspace name.
 func (b *Bucket) lostAccessChanges(name string, live, later catalog.Access) (changes []lostChange) {
 	add := func(differs bool, what string, repeat func(context.Context) error) {
 		if differs {

@@ -27,7 +27,8 @@ func (r *run) plan(ctx context.Context) (err error) {
 	}
 
 	r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lost)
-	// either all nodes run version 0.4, or the same error comes again
+	// Nodes of version 0.4 reject WithQuorum, so try without it. If the usage error has another
+	// cause, it comes again.
 	if errors.Is(err, client.ErrUsage) {
 		r.lost.WithQuorum = false
 		r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lost)
@@ -41,7 +42,8 @@ func (r *run) plan(ctx context.Context) (err error) {
 	return r.planGroups(ctx)
 }
 
-// leaveGroups names the groups that nodes of version 0.4 leave without a quorum.
+// leaveGroups gives a Problem to each data group without a quorum. It is for nodes of version 0.4,
+// which recover only group 0.
 func (r *run) leaveGroups() {
 	r.Groups = nil
 	for _, g := range r.WithoutQuorum {
@@ -107,8 +109,8 @@ func (r *run) planGroups(ctx context.Context) error {
 	return r.planUndrain(ctx)
 }
 
-// planUndrain ends the drains of the survivors if groups have to be made anew, and no survivor
-// takes replicas.
+// planUndrain plans to end the drains of the survivors if groups have to be created, and every
+// survivor is draining or leaving.
 func (r *run) planUndrain(ctx context.Context) error {
 	r.drained = nil
 	if len(r.from(ops.FromBackup))+len(r.from(ops.FromEmpty)) == 0 {
@@ -143,6 +145,8 @@ func (r *run) planUndrain(ctx context.Context) error {
 	return nil
 }
 
+// checkBackup has the Backup verify that it can restore the groups that are planned to come
+// from it.
 func (r *run) checkBackup(ctx context.Context) error {
 	groups := r.from(ops.FromBackup)
 	if r.request.Backup == nil {

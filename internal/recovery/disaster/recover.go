@@ -20,7 +20,7 @@ type run struct {
 	Result
 	cluster Cluster
 	request Request
-	// lost has WithQuorum unless all nodes run version 0.4.
+	// lost names the lost nodes. Its WithQuorum is set unless the nodes run version 0.4.
 	lost ops.LostNodes
 	// needsLevel says that a keyspace waits for the upgrade to be finalized.
 	needsLevel bool
@@ -84,6 +84,8 @@ func (r *run) note(notes ...string) {
 	}
 }
 
+// carryOut executes the plan: it recovers group 0, finalizes the upgrade if necessary, repeats the
+// restrictions that only the backup has, and then recovers the other groups.
 func (r *run) carryOut(ctx context.Context) error {
 	if !r.Done {
 		if err := r.recoverCatalog(ctx); err != nil {
@@ -96,7 +98,8 @@ func (r *run) carryOut(ctx context.Context) error {
 		return r.incomplete()
 	}
 	if r.needsLevel {
-		// the groups of kv do without it, and the nodes refuse the keyspaces
+		// Go on after a failure. Groups of kv do not need the new level, and the nodes refuse to
+		// recover the keyspaces without it.
 		if err := r.finalize(ctx); err != nil {
 			r.note("finalizing the upgrade has failed: " + err.Error())
 		}
@@ -104,16 +107,16 @@ func (r *run) carryOut(ctx context.Context) error {
 
 	r.undrain(ctx)
 	backup := r.request.Backup
-	var restricted error
+	var restrictErr error
 	if backup != nil {
 		var notes []string
-		notes, restricted = backup.Restrict(ctx)
+		notes, restrictErr = backup.Restrict(ctx)
 		r.note(notes...)
 	}
 
 	r.recoverGroups(ctx)
 	crashpoint.Here(crashpoint.RecoverGroups)
-	if err := cmp.Or(context.Cause(ctx), r.incomplete(), restricted); err != nil || backup == nil {
+	if err := cmp.Or(context.Cause(ctx), r.incomplete(), restrictErr); err != nil || backup == nil {
 		return err
 	}
 	notes, err := backup.Finish(ctx)
@@ -121,9 +124,9 @@ func (r *run) carryOut(ctx context.Context) error {
 	return err
 }
 
-// recoverCatalog shuts the lost nodes out and removes them. It then plans the groups again: group 0
-// has now applied the end of its log, and the lost nodes can ship nothing that the survivors still
-// hear of.
+// recoverCatalog shuts the lost nodes out and removes them. It then plans the groups again, because
+// only at this point has group 0 applied the end of its log, and the survivors ignore whatever the
+// lost nodes still ship to the backup.
 func (r *run) recoverCatalog(ctx context.Context) error {
 	done, err := call(ctx, r, ops.Recover, r.lost)
 	if err != nil {
@@ -143,8 +146,9 @@ func (r *run) recoverCatalog(ctx context.Context) error {
 	return r.checkReadable()
 }
 
-// finalize raises the upgrade level. Only then can a group 0 that has kept its quorum list the lost
-// nodes for those that join later.
+// finalize raises the upgrade level. If group 0 has kept its quorum, it then repeats the recovery:
+// only at the new level can the catalog list the lost nodes, so that nodes which join later refuse
+// them too.
 func (r *run) finalize(ctx context.Context) error {
 	_, err := call(ctx, r, ops.FinalizeUpgrade, ops.None{})
 	if err == nil && r.KeptQuorum && len(r.lost.Nodes) > 0 {
@@ -189,6 +193,8 @@ func (r *run) recoverGroups(ctx context.Context) {
 	}
 
 	running.Wait()
+
+	// Count the recovered groups as serving.
 	back := map[wire.GroupID]bool{}
 	for _, g := range r.Groups {
 		back[g.Group] = g.Done
@@ -209,8 +215,8 @@ func (r *run) recoverGroups(ctx context.Context) {
 	}
 }
 
-// rescue has the survivors recover groups in place. It asks again for as long as some group has
-// come back within the timeout.
+// rescue asks the survivors to recover groups in place. It repeats the request until all groups
+// have a result, or until none has got one for the length of the timeout.
 func (r *run) rescue(ctx context.Context, groups []*ops.GroupRecovery) {
 	waiting := map[wire.GroupID]*ops.GroupRecovery{}
 	for _, g := range groups {
@@ -218,7 +224,7 @@ func (r *run) rescue(ctx context.Context, groups []*ops.GroupRecovery) {
 	}
 
 	problem := "its recovery has begun, and goes on when you repeat the command"
-	for progress := time.Now(); len(waiting) > 0 && time.Since(progress) < r.request.Timeout; {
+	for lastProgress := time.Now(); len(waiting) > 0 && time.Since(lastProgress) < r.request.Timeout; {
 		q := ops.LostGroups{WithoutBackup: r.request.WithoutBackup}
 		for id := range waiting {
 			q.Groups = append(q.Groups, id)
@@ -231,14 +237,14 @@ func (r *run) rescue(ctx context.Context, groups []*ops.GroupRecovery) {
 			break
 		}
 
-		for _, now := range reply.Groups {
-			if g := waiting[now.Group]; g != nil {
-				g.Done = now.Done
-				g.Problem = now.Problem
-				g.NewIncarnation = g.NewIncarnation || now.NewIncarnation
+		for _, latest := range reply.Groups {
+			if g := waiting[latest.Group]; g != nil {
+				g.Done = latest.Done
+				g.Problem = latest.Problem
+				g.NewIncarnation = g.NewIncarnation || latest.NewIncarnation
 				if g.Done || g.Problem != "" {
-					delete(waiting, now.Group)
-					progress = time.Now()
+					delete(waiting, latest.Group)
+					lastProgress = time.Now()
 				}
 			}
 		}

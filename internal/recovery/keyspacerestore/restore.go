@@ -1,15 +1,14 @@
-// Package keyspacerestore restores one keyspace from a backup or an archive, under the rules that a
-// node cannot apply, because it sees only the saved data:
+// Package keyspacerestore restores one keyspace from a backup or an archive. It runs in the client,
+// and applies the rules that a node cannot, because the node sees only the saved data:
 //
-//   - The revision rises above the last one that the backup has of the name, so no client sees a
+//   - The revision rises above the last one that the backup has for the name, so no client sees a
 //     revision twice.
-//   - A keyspace that replaces a live one keeps the trust and the settings of that one, which
-//     are newer.
-//   - A keyspace whose name is free gets its saved ones. Revocations are applied before the data
-//     arrives, then whatever restricts access, and last whatever widens it. Nothing widens it
-//     unless the caller has confirmed that.
-//   - What it should get and does not is recorded in the catalog, so that status reports it.
-//     Package property has the rules.
+//   - A keyspace that replaces a live one keeps the live trust and settings, which are newer.
+//   - A keyspace whose name is free gets its saved policy (trust, settings and revocations).
+//     Revocations are applied before the data arrives, then whatever restricts access, and last
+//     whatever widens it. Access is widened only if the caller confirms.
+//   - Any part of the policy that is not restored is recorded in the catalog, so that status
+//     reports it. Package property has the rules.
 package keyspacerestore
 
 import (
@@ -56,9 +55,9 @@ type Request struct {
 	// Confirm is called before anything is changed, and its error ends the restore. replaces says
 	// that a live keyspace has the name.
 	Confirm func(replaces bool) error
-	// ConfirmAccess is called if the saved terms let anybody in, because that may have been
-	// withdrawn since they were saved. If it returns an error, the restore goes on without that
-	// access, and gives the error as the reason.
+	// ConfirmAccess is called if the saved policy lets anybody in, because that access may have
+	// been withdrawn since. If it returns an error, the restore goes on without that access, and
+	// gives the error as the reason.
 	ConfirmAccess func(backup.Terms) error
 	// Data returns what is restored. It is called after the confirmations.
 	Data func() io.Reader
@@ -67,8 +66,8 @@ type Request struct {
 // Result says what a restore has done.
 type Result struct {
 	Imported client.Imported
-	// Applied and Withheld are the saved trust, settings and revocations that the restore has
-	// applied, and has not, with the reason.
+	// Applied lists the saved trust, settings and revocations that the restore has applied.
+	// Withheld lists the others, each with the reason.
 	Applied, Withheld []string
 	// Notes has both as sentences, and what the trust does to the clients of other keyspaces.
 	Notes []string
@@ -105,7 +104,8 @@ func Keyspace(ctx context.Context, c Cluster, q Request) (r Result, err error) {
 func (a *applier) liveRevision(ctx context.Context) int64 {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	st, _ := a.cluster.Survey(ctx) // a revision of 0 can only make the bump larger
+	// After an error the revision is 0, which can only make the bump larger.
+	st, _ := a.cluster.Survey(ctx)
 	for _, k := range st.Keyspaces {
 		if k.Name == a.name {
 			return k.Revision
@@ -115,7 +115,7 @@ func (a *applier) liveRevision(ctx context.Context) int64 {
 }
 
 // prepare gets the confirmations. If the restore brings back a keyspace whose name is free, it also
-// loads the saved terms and applies their revocations.
+// loads the saved policy and applies its revocations.
 func (a *applier) prepare(ctx context.Context, q *Request) error {
 	if !q.Options.Replace {
 		return a.prepareCopy(ctx, q)
@@ -133,11 +133,11 @@ func (a *applier) prepare(ctx context.Context, q *Request) error {
 		return a.prepareCopy(ctx, q)
 	}
 
-	if err := q.Confirm(false); err != nil || q.Source.terms == nil {
+	if err := q.Confirm(false); err != nil || q.Source.policy == nil {
 		return err
 	}
-	terms, err := q.Source.terms(ctx)
-	if backup.IsUnsound(err) { // the data is of use without them
+	policy, err := q.Source.policy(ctx)
+	if backup.IsUnsound(err) { // The data is useful without the policy.
 		a.unreadable = true
 		a.withheld = append(a.withheld, fmt.Sprintf("any trust, settings and revocations: %v", err))
 		return nil
@@ -145,23 +145,23 @@ func (a *applier) prepare(ctx context.Context, q *Request) error {
 		return err
 	}
 
-	a.terms = terms
-	if terms.Access.Open || len(terms.Access.Authorities)+len(terms.Access.Issuers) > 0 {
-		a.denied = q.ConfirmAccess(terms)
+	a.policy = policy
+	if policy.Access.Open || len(policy.Access.Authorities)+len(policy.Access.Issuers) > 0 {
+		a.denied = q.ConfirmAccess(policy)
 	}
 	return a.revoke(ctx)
 }
 
-// prepareCopy is prepare for a keyspace that gets none of the saved terms. It reads them only to
-// say what is left out.
+// prepareCopy is prepare for a keyspace that does not get the saved policy. It reads the policy
+// only to say what is left out.
 func (a *applier) prepareCopy(ctx context.Context, q *Request) error {
-	if err := q.Confirm(false); err != nil || q.Source.terms == nil {
+	if err := q.Confirm(false); err != nil || q.Source.policy == nil {
 		return err
 	}
-	if terms, err := q.Source.terms(ctx); err != nil {
+	if policy, err := q.Source.policy(ctx); err != nil {
 		a.warnings = append(a.warnings, "not carried over from the original: any "+property.Terms)
 	} else {
-		a.warnings = append(a.warnings, carry.TenantNotes(property.Copy, groupOf(terms))...)
+		a.warnings = append(a.warnings, carry.TenantNotes(property.Copy, groupOf(policy))...)
 	}
 	return nil
 }

@@ -31,11 +31,11 @@ type fake struct {
 	// old says that the nodes lack ops.RepeatRevocation.
 	old bool
 	// refused is the change that fails.
-	refused  string
-	changes  []string
-	bump     int64
-	terms    backup.Terms
-	termsErr error
+	refused   string
+	changes   []string
+	bump      int64
+	policy    backup.Terms
+	policyErr error
 	// missing is what is recorded now, and missingAtData what was when the data arrived.
 	missing       []catalog.Missing
 	missingAtData []string
@@ -131,7 +131,7 @@ func (f *fake) TrustAuthorities(context.Context, string, ...*x509.Certificate) e
 }
 
 func (f *fake) Terms(context.Context, string, wire.GroupID) (backup.Terms, error) {
-	return f.terms, f.termsErr
+	return f.policy, f.policyErr
 }
 
 // RevisionBump returns a number that shows its arguments.
@@ -191,8 +191,8 @@ func TestWhichSavedTermsReturn(t *testing.T) {
 		"a copy":                {func(_ *fake, q *Request) { q.Options.Replace = false }, "data", 0, false},
 		"data only":             {func(_ *fake, q *Request) { q.DataOnly = true }, "data", 0, false},
 		"a snapshot of etcd":    {func(_ *fake, q *Request) { q.Source = Source{} }, "data", 0, false},
-		"a damaged catalog":     {func(f *fake, _ *Request) { f.termsErr = backup.ErrNoMoment }, "data", 1, false},
-		"an unreadable catalog": {func(f *fake, _ *Request) { f.termsErr = context.DeadlineExceeded }, "", 0, true},
+		"a damaged catalog":     {func(f *fake, _ *Request) { f.policyErr = backup.ErrNoMoment }, "data", 1, false},
+		"an unreadable catalog": {func(f *fake, _ *Request) { f.policyErr = context.DeadlineExceeded }, "", 0, true},
 		"restore declined":      {func(_ *fake, q *Request) { q.Confirm = func(bool) error { return declined } }, "", 0, true},
 		"access declined": {
 			func(_ *fake, q *Request) { q.ConfirmAccess = func(backup.Terms) error { return declined } },
@@ -203,30 +203,30 @@ func TestWhichSavedTermsReturn(t *testing.T) {
 		"a revocation fails":  {func(f *fake, _ *Request) { f.refused = "serial:1f" }, "serial:1f", 1, true},
 		"the data is refused": {func(f *fake, _ *Request) { f.refused = "data" }, "serial:1f data", 0, true},
 		"suspending fails":    {func(f *fake, _ *Request) { f.refused = "suspend" }, restricting, 3, false},
-		"a shared CA":         {func(f *fake, _ *Request) { f.terms.Shared = trusted }, restricting + " open", 1, false},
+		"a shared CA":         {func(f *fake, _ *Request) { f.policy.Shared = trusted }, restricting + " open", 1, false},
 		"a shared CA with routes": {func(f *fake, _ *Request) {
-			f.terms.Shared, f.terms.Routes = trusted, routes
+			f.policy.Shared, f.policy.Routes = trusted, routes
 		}, restricting + " foreign:62 trust open", 0, false},
 		"a route fails": {func(f *fake, _ *Request) {
-			f.terms.Shared, f.terms.Routes, f.refused = trusted, routes, "foreign:62"
+			f.policy.Shared, f.policy.Routes, f.refused = trusted, routes, "foreign:62"
 		}, restricting + " foreign:62 open", 1, false},
-		"a shared, bound CA": {func(f *fake, _ *Request) { f.terms.Shared, f.bound = trusted, true }, all, 0, false},
+		"a shared, bound CA": {func(f *fake, _ *Request) { f.policy.Shared, f.bound = trusted, true }, all, 0, false},
 		"certificates revoked since": {func(f *fake, _ *Request) {
 			f.revoked = []catalog.Revocation{revocation(catalog.RevokedKeyspace, "a", now)}
 		}, restricting, 2, false},
 		"an old revocation of the keyspace": {func(f *fake, _ *Request) {
-			f.terms.Revoked = append(f.terms.Revoked, revocation(catalog.RevokedKeyspace, "a", 7))
+			f.policy.Revoked = append(f.policy.Revoked, revocation(catalog.RevokedKeyspace, "a", 7))
 		}, strings.Replace(all, "data", "keyspace:a@7 data", 1), 0, false},
 		"the same at old nodes": {func(f *fake, _ *Request) {
-			f.old, f.terms.Revoked = true, append(f.terms.Revoked, revocation(catalog.RevokedKeyspace, "a", 7))
+			f.old, f.policy.Revoked = true, append(f.policy.Revoked, revocation(catalog.RevokedKeyspace, "a", 7))
 		}, strings.Replace(all, "data", "keyspace:a data", 1), 0, false},
 		"the cluster's own backup": {func(f *fake, q *Request) {
 			q.Source = FromBackup(f, "a", &backup.State{}, true)
 		}, strings.TrimPrefix(all, "serial:1f "), 0, false},
 		"revocations that are known, ended or of others": {func(f *fake, _ *Request) {
 			f.revoked = []catalog.Revocation{revocation(catalog.RevokedSerial, "2f", now)}
-			f.terms.Revoked = append(
-				f.terms.Revoked,
+			f.policy.Revoked = append(
+				f.policy.Revoked,
 				f.revoked[0],
 				catalog.Revocation{Kind: catalog.RevokedSerial, Name: "3f", Until: now - 1},
 				revocation(catalog.RevokedKeyspace, "b", now),
@@ -239,7 +239,7 @@ func TestWhichSavedTermsReturn(t *testing.T) {
 			)
 		}, all, 0, false},
 	} {
-		f := &fake{terms: backup.Terms{
+		f := &fake{policy: backup.Terms{
 			Access:  catalog.Access{Open: true, Suspended: true, Authorities: trusted},
 			Wishes:  catalog.Wishes{AuditWrites: true},
 			Saved:   time.Now().Add(-time.Minute),
@@ -261,7 +261,7 @@ func TestWhatIsNotGivenBackStaysMissing(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	terms := backup.Terms{
+	policy := backup.Terms{
 		Access: catalog.Access{
 			Open:        true,
 			Suspended:   true,
@@ -298,7 +298,7 @@ func TestWhatIsNotGivenBackStaysMissing(t *testing.T) {
 		},
 		"one of two CAs fails": {
 			func(f *fake, _ *Request) {
-				f.terms.Access.Authorities = append([]catalog.Authority{"bad"}, terms.Access.Authorities...)
+				f.policy.Access.Authorities = append([]catalog.Authority{"bad"}, policy.Access.Authorities...)
 			},
 			all,
 			[]string{property.Trust},
@@ -306,7 +306,7 @@ func TestWhatIsNotGivenBackStaysMissing(t *testing.T) {
 		},
 		"the data is refused": {func(f *fake, _ *Request) { f.refused = "data" }, all, nil, ""},
 		"a damaged catalog": {
-			func(f *fake, _ *Request) { f.termsErr = backup.ErrNoMoment },
+			func(f *fake, _ *Request) { f.policyErr = backup.ErrNoMoment },
 			[]string{property.Terms},
 			[]string{property.Terms},
 			"any trust",
@@ -320,7 +320,7 @@ func TestWhatIsNotGivenBackStaysMissing(t *testing.T) {
 			"certificate: no",
 		},
 	} {
-		f := &fake{terms: terms}
+		f := &fake{policy: policy}
 		q := f.request()
 		c.arrange(f, &q)
 		r, _ := Keyspace(t.Context(), f, q)

@@ -16,16 +16,18 @@ import (
 // Source is what is known of a saved keyspace besides its data. The zero value knows nothing, as
 // for a snapshot of etcd.
 type Source struct {
-	terms func(context.Context) (backup.Terms, error)
-	bump  func(ctx context.Context, live int64) (int64, error)
+	// policy reads the saved access, settings and revocations.
+	policy func(context.Context) (backup.Terms, error)
+	// bump returns how far the revision must be raised, given the live keyspace's revision.
+	bump func(ctx context.Context, live int64) (int64, error)
 }
 
-// Locate gives source the location in a cluster's settings. The credentials are those of the nodes,
-// if this machine has that file too.
+// Locate returns source with the location from a cluster's backup settings filled in. Unless source
+// has credentials, it gets the nodes' credentials file, if that exists on this machine too.
 func Locate(source backup.Source, b catalog.Backup) backup.Source {
-	source.URL, source.Endpoint, source.Region = b.To, cmp.Or(
-		source.Endpoint, b.Endpoint,
-	), cmp.Or(source.Region, b.Region)
+	source.URL = b.To
+	source.Endpoint = cmp.Or(source.Endpoint, b.Endpoint)
+	source.Region = cmp.Or(source.Region, b.Region)
 	if _, err := os.Stat(b.Credentials); err == nil && b.Credentials != bucket.Metadata {
 		source.Credentials = cmp.Or(source.Credentials, b.Credentials)
 	}
@@ -43,12 +45,12 @@ type Backup interface {
 // ones, so one that was taken back does not return.
 func FromBackup(b Backup, name string, state *backup.State, own bool) Source {
 	return Source{
-		terms: func(ctx context.Context) (backup.Terms, error) {
-			terms, err := b.Terms(ctx, name, state.Group)
+		policy: func(ctx context.Context) (backup.Terms, error) {
+			policy, err := b.Terms(ctx, name, state.Group)
 			if own {
-				terms.Revoked = nil
+				policy.Revoked = nil
 			}
-			return terms, err
+			return policy, err
 		},
 		bump: func(ctx context.Context, live int64) (int64, error) {
 			return b.RevisionBump(ctx, name, state.Revision, live)
@@ -59,7 +61,7 @@ func FromBackup(b Backup, name string, state *backup.State, own bool) Source {
 // FromArchive returns the source of the group id in an archive. An archive has one moment, so it
 // knows of no later revisions.
 func FromArchive(saved *archive.Reader, id wire.GroupID) Source {
-	return Source{terms: func(context.Context) (backup.Terms, error) {
+	return Source{policy: func(context.Context) (backup.Terms, error) {
 		g, _ := saved.Catalog().FindGroup(id)
 		return backup.Terms{
 			Access:  g.Access,

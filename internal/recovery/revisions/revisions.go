@@ -1,5 +1,9 @@
-// Package revisions chooses the revision at which a restored keyspace goes on. ADR 0035 has the
-// reasons.
+// Package revisions chooses the revision at which a restored keyspace continues. It must be above
+// every revision that clients have seen under the keyspace's name, even those that were lost, so it
+// is derived from the clock. A "bump" is that jump in the revision.
+//
+// A revision is "short" if it has at most 14 digits, and "long" otherwise. Version 0.3 restored to
+// long revisions, which some clients cannot handle. ADR 0035 has the reasons.
 package revisions
 
 import (
@@ -32,10 +36,10 @@ func Long(revision int64) bool { return revision >= 1e14 }
 // them. That is right unless a keyspace has made more than one revision a tick, on average since
 // its last restore.
 func Fresh(known int64, now time.Time) int64 {
-	// the milliseconds keep a clock rising that is set to before origin
+	// The Unix milliseconds keep the result rising if the clock is set to before origin.
 	clock := max(int64(now.Sub(origin)/tick), now.UnixMilli())
 	if Long(known) {
-		clock = now.UnixMicro() // version 0.3 has restored to this clock
+		clock = now.UnixMicro() // Version 0.3 restored to this clock.
 	}
 	if known >= clock {
 		return known + safetyMargin
@@ -76,7 +80,7 @@ type Seen struct {
 func BumpAbove(history []Seen, saved int64) (bump int64) {
 	for _, s := range slices.Backward(history) {
 		bump = max(bump, Floor(s.Revision, s.At)-saved)
-		if FromClock(s.Revision) { // any long revisions before this one have been renumbered
+		if FromClock(s.Revision) { // Any earlier long revisions have been renumbered.
 			break
 		}
 	}

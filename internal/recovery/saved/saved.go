@@ -1,4 +1,4 @@
-// Package saved describes what is left of a lost cluster in the same terms, whether that is a
+// Package saved describes the surviving data of a lost cluster in one form, whether the source is a
 // backup, an archive or data directories. So a restore can take each group from the source that has
 // the most of it, and write it without a copy in between.
 package saved
@@ -90,8 +90,8 @@ type Cluster struct {
 	Groups  map[wire.GroupID]*Group
 	// Epoch is the highest that the source has seen.
 	Epoch epoch.Epoch
-	// Archive says that the source is one, and Partial that groups without a leader were left out
-	// of it.
+	// Archive says that the source is an archive, and Partial that groups without a leader were
+	// left out of it.
 	Archive, Partial bool
 	// Faults are known losses that belong to no single group. Notes are what else an operator
 	// should know.
@@ -118,8 +118,8 @@ type Stream interface {
 	Manifest() archive.Manifest
 	// Epoch is the highest that group 0's state has seen.
 	Epoch() epoch.Epoch
-	// Catalog returns group 0's state, and the entry at which it ends. After Each, it has the
-	// groups as deleted that Each has left out.
+	// Catalog returns group 0's state, and the entry at which it ends. After Each, the groups that
+	// Each left out are marked as deleted.
 	Catalog() (*catalog.View, Position)
 	// Each passes the snapshot of each data group to write. scratch is an empty directory on the
 	// node's disk.

@@ -35,14 +35,19 @@ func (e *RevokeError) Unwrap() error { return e.Err }
 
 var errRevokedSince = errors.New("the keyspace's certificates were revoked since")
 
-// applier gives a restored keyspace its saved terms (trust, settings and revocations), with the
-// same requests as an operator would make.
+// applier gives a restored keyspace its saved policy (trust, settings and revocations), with the
+// same requests as an operator would make. A restore calls it in this order:
+//
+//  1. revoke repeats the saved revocations.
+//  2. announce records in the catalog that the rest of the policy is missing.
+//  3. Once the data is restored, finish applies the rest. If the data was refused, withdraw removes
+//     the records instead.
 type applier struct {
 	cluster Cluster
 	name    string
 	timeout time.Duration
-	// terms stays zero for a keyspace that is to get none.
-	terms backup.Terms
+	// policy is the saved policy. It stays zero if the keyspace is not to get it.
+	policy backup.Terms
 	// applied and withheld say what was done, and what was not and why.
 	applied, withheld []string
 	// warnings are further notes, such as what the restored trust does to the clients of other
@@ -50,12 +55,12 @@ type applier struct {
 	warnings []string
 	// denied is the reason why access must not be widened, or nil.
 	denied error
-	// unreadable says that the keyspace should get its saved terms, and that they cannot be read.
+	// unreadable says that the keyspace should get its saved policy, but that cannot be read.
 	unreadable bool
-	// announced is what was recorded as missing before the data arrived, unless unrecorded says why
-	// it was not.
-	announced  []catalog.Missing
-	unrecorded error
+	// announced lists the properties that announce tried to record as missing, and recordErr is the
+	// error of that attempt.
+	announced []catalog.Missing
+	recordErr error
 }
 
 func (a *applier) call(ctx context.Context, request func(context.Context) error) error {
@@ -64,6 +69,7 @@ func (a *applier) call(ctx context.Context, request func(context.Context) error)
 	return request(ctx)
 }
 
+// apply makes a request, and lists what as applied or as withheld.
 func (a *applier) apply(ctx context.Context, what string, request func(context.Context) error) error {
 	err := a.call(ctx, request)
 	if err != nil {
@@ -86,12 +92,13 @@ func (a *applier) revoke(ctx context.Context) error {
 		return err
 	}
 
-	madeAt := map[[2]string]uint64{} // both lists have an entry for each past tenant
+	// A map, because both lists have an entry for each past tenant.
+	madeAt := map[[2]string]uint64{}
 	for _, p := range present {
 		madeAt[[2]string{p.Kind, p.Name}] = p.At
 	}
 
-	for _, r := range a.terms.Revoked {
+	for _, r := range a.policy.Revoked {
 		at, found := madeAt[[2]string{r.Kind, r.Name}]
 		known := found && (r.Kind != catalog.RevokedKeyspace || at >= r.At)
 		if known || !a.concerns(r) || r.Until < uint64(time.Now().Unix()) {
@@ -105,16 +112,18 @@ func (a *applier) revoke(ctx context.Context) error {
 		}
 	}
 
-	for _, r := range slices.Concat(present, a.terms.Revoked) {
-		// as by delete --revoke
-		if r.Kind == catalog.RevokedKeyspace && r.Name == a.name && r.At >= uint64(a.terms.Saved.Unix()) {
+	for _, r := range slices.Concat(present, a.policy.Revoked) {
+		// If the keyspace's certificates were revoked after the save, as by "delete --revoke", let
+		// nobody in.
+		if r.Kind == catalog.RevokedKeyspace && r.Name == a.name && r.At >= uint64(a.policy.Saved.Unix()) {
 			a.denied = errRevokedSince
 		}
 	}
 	return nil
 }
 
-// repeat makes a saved revocation. That of a keyspace keeps its time, which decides what it covers.
+// repeat makes a saved revocation again. The revocation of a keyspace keeps its original time,
+// which decides which certificates it covers.
 func (a *applier) repeat(ctx context.Context, r catalog.Revocation) error {
 	if r.Kind != catalog.RevokedKeyspace {
 		return a.cluster.Revoke(ctx, r)
@@ -139,14 +148,14 @@ func (a *applier) repeat(ctx context.Context, r catalog.Revocation) error {
 	return err
 }
 
-// concerns reports whether a revoked certificate might open the keyspace. A serial does not say
-// whose it is.
+// concerns reports whether a revoked certificate might give access to the keyspace. A serial number
+// does not say which keyspace it belongs to, so it counts unless it is a node's.
 func (a *applier) concerns(r catalog.Revocation) bool {
 	switch r.Kind {
 	case catalog.RevokedKeyspace:
 		return r.Name == a.name
 	case catalog.RevokedForeign:
-		return len(a.terms.Access.Authorities) > 0 && !certauth.IsRecord(r)
+		return len(a.policy.Access.Authorities) > 0 && !certauth.IsRecord(r)
 	}
 	return r.Node == wire.NoNode
 }
@@ -163,70 +172,44 @@ type item struct {
 	request    func(context.Context) error
 }
 
-// items returns the requests that give back the saved properties, in the order of their table.
+// items returns the requests that restore the saved properties, in the order of property.Tenant.
 func (a *applier) items() (items []item) {
-	saved := groupOf(a.terms)
+	saved := groupOf(a.policy)
 	for _, p := range property.Tenant {
 		if p.Rules[property.FreeName] != property.Saved || p.Value(&saved) == "" {
 			continue
 		}
 		switch p.Name {
 		case property.Suspension:
-			items = append(
-				items,
-				item{
-					property: p.Name,
-					what:     "its suspension",
-					request: func(ctx context.Context) error {
-						return a.cluster.SetKeyspaceSuspended(ctx, a.name, true)
-					},
-				},
-			)
+			suspend := func(ctx context.Context) error {
+				return a.cluster.SetKeyspaceSuspended(ctx, a.name, true)
+			}
+			items = append(items, item{property: p.Name, what: "its suspension", request: suspend})
 		case property.Trust:
 			for _, der := range controllersFirst(saved.Access.Authorities) {
 				items = append(items, a.trustItem(der))
 			}
-			q := (ops.IssuersRequest{Keyspace: a.name, Issuers: saved.Access.Issuers})
+			q := ops.IssuersRequest{Keyspace: a.name, Issuers: saved.Access.Issuers}
 			if len(q.Issuers) > 0 {
 				what := "trust in its certificates of cluster " + q.Issuers[0].Cluster
-				items = append(
-					items,
-					item{
-						property: p.Name,
-						what:     what,
-						widens:   true,
-						request: func(ctx context.Context) error {
-							_, err := ops.SetIssuers.Call(ctx, a.cluster, q)
-							return err
-						},
-					},
-				)
+				trust := func(ctx context.Context) error {
+					_, err := ops.SetIssuers.Call(ctx, a.cluster, q)
+					return err
+				}
+				items = append(items, item{property: p.Name, what: what, widens: true, request: trust})
 			}
 		case property.Open:
-			items = append(
-				items,
-				item{
-					property: p.Name,
-					what:     "access without a certificate",
-					widens:   true,
-					request: func(ctx context.Context) error {
-						return a.cluster.SetKeyspaceOpen(ctx, a.name, true)
-					},
-				},
-			)
+			open := func(ctx context.Context) error {
+				return a.cluster.SetKeyspaceOpen(ctx, a.name, true)
+			}
+			what := "access without a certificate"
+			items = append(items, item{property: p.Name, what: what, widens: true, request: open})
 		default:
 			value := steward.SettingOf(saved.Wishes, p.Name)
-			items = append(
-				items,
-				item{
-					property: p.Name,
-					value:    value,
-					what:     p.Name + "=" + value,
-					request: func(ctx context.Context) error {
-						return a.cluster.SetKeyspace(ctx, a.name, p.Name, value)
-					},
-				},
-			)
+			set := func(ctx context.Context) error {
+				return a.cluster.SetKeyspace(ctx, a.name, p.Name, value)
+			}
+			items = append(items, item{property: p.Name, value: value, what: p.Name + "=" + value, request: set})
 		}
 	}
 	return items
@@ -236,9 +219,10 @@ func groupOf(t backup.Terms) catalog.Group {
 	return catalog.Group{Access: t.Access, Wishes: t.Wishes}
 }
 
-// controllersFirst puts the newest CA of a Keyspace resource first. The trust in one CA ends the
-// record that trust is missing, and from then on the controller takes the lack of its CA for a
-// distrust.
+// controllersFirst sorts CAs so that the newest one that the Kubernetes controller made for a
+// Keyspace resource comes first. Trusting any CA removes the record that trust is missing. From
+// then on, the controller would conclude from the absence of its CA that an operator has
+// distrusted it.
 func controllersFirst(all []catalog.Authority) []catalog.Authority {
 	made := func(der catalog.Authority) int64 {
 		if ca, err := x509.ParseCertificate([]byte(der)); err == nil && certauth.MadeByController(ca) {
@@ -251,6 +235,7 @@ func controllersFirst(all []catalog.Authority) []catalog.Authority {
 	})
 }
 
+// trustItem returns the request that restores the trust in one CA.
 func (a *applier) trustItem(der catalog.Authority) item {
 	it := item{
 		property: property.Trust,
@@ -267,23 +252,24 @@ func (a *applier) trustItem(der catalog.Authority) item {
 	return it
 }
 
-// announce records all that is to be given back as missing, before the data arrives. So status
-// reports it if the restore is interrupted.
+// announce records every property that is to be restored as missing, before the data arrives. If
+// the restore is interrupted, status then reports them.
 func (a *applier) announce(ctx context.Context) {
 	var missing []catalog.Missing
 	if a.unreadable {
 		missing = append(missing, catalog.Missing{Name: property.Terms})
 	}
 	for _, it := range a.items() {
-		// Without the record, the controller would take an unconfirmed trust for a distrust, and
-		// end the resource's certificates for good.
+		// Access that was denied is not recorded, except for the CA of a Keyspace resource. Without
+		// that record, the controller would take the unconfirmed trust for a distrust, and end the
+		// resource's certificates permanently.
 		if !it.widens || a.denied == nil || it.ofResource && a.denied != errRevokedSince {
 			missing = catalog.WithMissing(missing, catalog.Missing{Name: it.property, Value: it.value})
 		}
 	}
 	a.announced = missing
 	if len(missing) > 0 {
-		a.unrecorded = a.record(ctx, missing)
+		a.recordErr = a.record(ctx, missing)
 	}
 }
 
@@ -301,13 +287,13 @@ func (a *applier) record(ctx context.Context, missing []catalog.Missing) error {
 
 // withdraw takes back what announce has recorded, after the cluster has refused the data.
 func (a *applier) withdraw(ctx context.Context) {
-	if len(a.announced) > 0 && a.unrecorded == nil {
-		_ = a.record(ctx, nil) // status shows the records only while a keyspace has the name
+	if len(a.announced) > 0 && a.recordErr == nil {
+		_ = a.record(ctx, nil) // Status shows leftover records only while a keyspace has the name.
 	}
 }
 
-// finish gives the properties back once the keyspace is there. Setting one ends its record, so only
-// failures stay missing.
+// finish restores the properties once the keyspace exists. Setting a property removes its record,
+// so only the failed ones stay missing.
 func (a *applier) finish(ctx context.Context) {
 	a.restoreTenantID(ctx)
 	failed := map[string]bool{property.Terms: a.unreadable}
@@ -330,8 +316,8 @@ func (a *applier) finish(ctx context.Context) {
 	if len(missing) == 0 {
 		return
 	}
-	// The trust in one CA has ended the record for all of them.
-	if err := a.record(ctx, missing); err != nil && a.unrecorded != nil {
+	// Record the failures again, because trusting one CA removes the record for all CAs.
+	if err := a.record(ctx, missing); err != nil && a.recordErr != nil {
 		a.warnings = append(a.warnings, fmt.Sprintf("status will not remind you of what was not restored: %v", err))
 	}
 }
@@ -339,7 +325,7 @@ func (a *applier) finish(ctx context.Context) {
 // restoreTenantID lets the links of other clusters know the keyspace again. If it fails, as it does
 // below upgrade level 5, they take the keyspace for a stranger and report that.
 func (a *applier) restoreTenantID(ctx context.Context) {
-	if q := (ops.TenantRequest{Keyspace: a.name, Tenant: a.terms.Tenant}); q.Tenant != 0 {
+	if q := (ops.TenantRequest{Keyspace: a.name, Tenant: a.policy.Tenant}); q.Tenant != 0 {
 		_ = a.call(ctx, func(ctx context.Context) error {
 			_, err := ops.SetTenant.Call(ctx, a.cluster, q)
 			return err
@@ -347,23 +333,23 @@ func (a *applier) restoreTenantID(ctx context.Context) {
 	}
 }
 
-// trustAgain restores the trust in a CA. A cluster that does not know a shared CA does not know its
-// other keyspaces either, and their clients would land in whichever is restored first. So that
-// cluster gets the CA's saved routes before it.
+// trustAgain restores the trust in a CA. If several keyspaces shared the CA and the cluster does
+// not know it yet, the clients of all of them would land in whichever keyspace is restored first.
+// In that case the CA's saved routes are restored before the trust.
 func (a *applier) trustAgain(ctx context.Context, ca *x509.Certificate) error {
 	plan, err := ops.PlanTrust.Call(ctx, a.cluster, ops.TrustRequest{Keyspace: a.name, Authority: ca.Raw})
 	switch der := catalog.Authority(ca.Raw); {
-	case errors.Is(err, client.ErrUsage): // the nodes are older than 0.4, and have no bindings
+	case errors.Is(err, client.ErrUsage): // Nodes older than 0.4 have no bindings.
 	case err != nil:
 		return err
-	case plan.Bound || !slices.Contains(a.terms.Shared, der):
-	case len(a.terms.Routes[der]) == 0:
+	case plan.Bound || !slices.Contains(a.policy.Shared, der):
+	case len(a.policy.Routes[der]) == 0:
 		return errors.New(
 			"too many other keyspaces shared it, and their clients would land in this one: restore them too, " +
 				"then run 'flotilla keyspace trust' for each, first for the one whose clients name no keyspace",
 		)
 	default:
-		for _, r := range a.terms.Routes[der] {
+		for _, r := range a.policy.Routes[der] {
 			if err := a.cluster.Revoke(ctx, r); err != nil {
 				return fmt.Errorf("keep out the clients of the other keyspaces that shared it: %w", err)
 			}
@@ -380,7 +366,7 @@ func (a *applier) trustAgain(ctx context.Context, ca *x509.Certificate) error {
 func (a *applier) notes() (notes []string) {
 	for _, what := range a.applied {
 		notes = append(notes, fmt.Sprintf("also restored, as saved at %s: %s",
-			a.terms.Saved.Format(time.RFC3339), what))
+			a.policy.Saved.Format(time.RFC3339), what))
 	}
 	for _, what := range a.withheld {
 		notes = append(notes, "not restored: "+what)

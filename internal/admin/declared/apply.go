@@ -38,12 +38,13 @@ const (
 type phase int
 
 const (
-	// protecting closes and suspends existing keyspaces, and sets their own values, which exempt
-	// them from the cluster's.
+	// protecting closes and suspends existing keyspaces. It also sets their own values of settings,
+	// so that the next phase does not affect them.
 	protecting phase = iota
 	// defaulting changes the settings of the cluster, one at a time.
 	defaulting
-	// creating makes keyspaces with their quota and settings, and lets existing ones inherit again.
+	// creating creates keyspaces with their quota and settings. It also lets existing keyspaces
+	// inherit the cluster's settings again.
 	creating
 	// bindingCAs adds the trusted CAs that decide which keyspace a CA's clients reach, one at
 	// a time.
@@ -70,6 +71,7 @@ type Target interface {
 	DistrustAuthorities(ctx context.Context, name string, fingerprints ...[32]byte) error
 }
 
+// step is a change, with the request that makes it.
 type step struct {
 	Change
 	do func(context.Context, Target) error
@@ -92,27 +94,34 @@ type run struct {
 	client Target
 
 	mu       sync.Mutex
-	failed   []string // keyspaces
+	failed   []string // the keyspaces with a failed step
 	failures []error
 }
 
-// Apply makes the changes. After a failure it leaves that keyspace alone, and goes on with the
-// others unless they depend on it. The error joins those of the client. A new plan has what
-// is left.
+// Apply makes the changes, phase by phase. After a failure it skips the remaining steps of that
+// keyspace, and goes on with the other keyspaces unless they depend on the failed step. It returns
+// all errors joined. A new plan will contain the changes that are left.
 func (p *Plan) Apply(ctx context.Context, c Target, o Options) error {
 	r := run{Options: o, client: c}
 	for when := range phases {
 		steps := p.steps[when]
 		if when != defaulting && when != bindingCAs {
 			r.concurrently(ctx, steps)
-		} else if when == defaulting && len(steps) > 0 && len(r.failed) > 0 || !r.inOrder(ctx, steps) {
+			continue
+		}
+		// A keyspace whose own settings could not be set must not get the cluster's new ones.
+		if when == defaulting && len(steps) > 0 && len(r.failed) > 0 {
+			break
+		}
+		if !r.inOrder(ctx, steps) {
 			break
 		}
 	}
 	return errors.Join(r.failures...)
 }
 
-// concurrently keeps the order within each keyspace, whose steps are next to each other.
+// concurrently runs the steps of different keyspaces concurrently, and those of one keyspace in
+// order. The steps of a keyspace must be adjacent.
 func (r *run) concurrently(ctx context.Context, steps []step) {
 	var running errgroup.Group
 	running.SetLimit(maxConcurrentKeyspaces)
@@ -128,7 +137,7 @@ func (r *run) concurrently(ctx context.Context, steps []step) {
 		})
 		steps = steps[n:]
 	}
-	_ = running.Wait() // the failures are in r
+	_ = running.Wait() // The failures are recorded in r.
 }
 
 // inOrder stops at the first step that fails or must be left out, and reports whether all
@@ -140,7 +149,8 @@ func (r *run) inOrder(ctx context.Context, steps []step) bool {
 			return false
 		}
 		timed, cancel := context.WithTimeoutCause(ctx, timeout, protocol.NoAnswer(timeout))
-		err := guard.Catch(func() error { return r.carryOut(timed, s) }) // a node runs plans too
+		// Nodes run plans too, and a panic must not end them.
+		err := guard.Catch(func() error { return r.carryOut(timed, s) })
 		cancel()
 		r.recordResult(s, err)
 		if err != nil {
@@ -159,6 +169,7 @@ func (r *run) carryOut(ctx context.Context, s step) error {
 	return s.do(ctx, r.client)
 }
 
+// skips reports whether s must be left out because of earlier failures.
 func (r *run) skips(ctx context.Context, s step) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -178,8 +189,8 @@ func (r *run) recordResult(s step, err error) {
 	}
 }
 
-// create also succeeds if the keyspace was created meanwhile: by a try whose answer was lost, or by
-// another run.
+// create creates a keyspace. It also succeeds if the keyspace was created meanwhile, by an attempt
+// whose answer was lost or by another run.
 func create(ctx context.Context, c Target, name string) error {
 	for {
 		_, err := c.CreateKeyspace(ctx, name)
@@ -197,8 +208,8 @@ func create(ctx context.Context, c Target, name string) error {
 	}
 }
 
-// setUnknownQuota waits until a replica reports the quota, so that a run right after a restart does
-// not set every quota again.
+// setUnknownQuota waits until a replica reports the current quota, and sets quota only if it
+// differs. Otherwise a run right after a restart would set every quota again.
 func setUnknownQuota(c Target, ctx context.Context, name string, quota int64) error {
 	for {
 		state, err := Read(ctx, c, name)

@@ -8,13 +8,14 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// origin says what a description stands for.
+// origin says where a File comes from: a real file, or a single command such as `flotilla keyspace
+// set`, which builds a File only to get the same warnings.
 type origin int
 
 const (
 	fromFile origin = iota
-	// fromChange is a command that changes keyspaces which exist, and fromCreation one that creates
-	// those which do not.
+	// fromChange is a command that changes existing keyspaces, and fromCreation is one that creates
+	// keyspaces.
 	fromChange
 	fromCreation
 )
@@ -23,13 +24,15 @@ const (
 // not hold up a suspension.
 const standbyTimeout = time.Second
 
-// Review returns the plan of a command that makes the changes of f in keyspaces that exist. It has
-// the warnings that the same changes get in a file. Where a file would be refused to protect its
-// author, a command only gets a notice, because it names its change explicitly.
+// Review returns the plan for a single command that makes the changes of f in existing keyspaces.
+// The plan has the warnings that the same changes would get in a file. Where a file would be
+// refused to protect its author, a command only gets a notice, because it names its change
+// explicitly.
 //
-// The command then sends its own request, and does not call Apply. So the cluster refuses a wrong
-// name or value with the class that scripts expect. And a request that changes nothing is still
-// audited, and still tells a restored cluster that the value is as intended.
+// The command then sends its own request instead of calling Apply, for two reasons. The cluster
+// refuses a wrong name or value with the error class that scripts expect. And a request that
+// changes nothing is still audited, and still tells a restored cluster that the value is as
+// intended.
 func Review(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
 	f.origin = fromChange
 	return review(ctx, c, &f)
@@ -47,7 +50,8 @@ func review(ctx context.Context, c ops.Sender, f *File) (*Plan, error) {
 		return nil, err
 	}
 	p.plan.accepted = p.acceptedSettings()
-	// These two only add warnings. If they fail, the others are still of use.
+	// addStandby and CheckPast only add warnings. If they fail, the other warnings are
+	// still useful.
 	timed, cancel := context.WithTimeout(ctx, standbyTimeout)
 	defer cancel()
 	_ = p.plan.addStandby(timed, c, f, p.described)
@@ -57,8 +61,8 @@ func review(ctx context.Context, c ops.Sender, f *File) (*Plan, error) {
 	return &p.plan, nil
 }
 
-// concerns reports whether f can change a keyspace. The cluster refuses a command for any other, so
-// there is nothing to warn of.
+// concerns reports whether f can change a keyspace that exists, or one that does not. If it cannot,
+// the cluster will refuse the command, so there is nothing to warn of.
 func (f *File) concerns(exists bool) bool {
 	return f.origin == fromFile || exists == (f.origin == fromChange)
 }

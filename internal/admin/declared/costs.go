@@ -10,34 +10,38 @@ import (
 	"flotilla/server/survey"
 )
 
-// warningSet collects warnings, so that one which applies to a thousand keyspaces is given once.
+// warningSet collects the warnings of a plan, so that one which applies to a thousand keyspaces is
+// given once.
 type warningSet struct {
+	// texts are the distinct warnings about keyspaces, in order. keyspaces maps each to the
+	// keyspaces that it applies to.
 	texts     []string
 	keyspaces map[string][]string
 	cluster   []string
 }
 
-// add ignores an empty text.
-func (n *warningSet) add(keyspace, text string) {
-	if n.keyspaces == nil {
-		n.keyspaces = map[string][]string{}
+// add adds a warning about a keyspace, or about the cluster if keyspace is empty. It ignores an
+// empty text.
+func (w *warningSet) add(keyspace, text string) {
+	if w.keyspaces == nil {
+		w.keyspaces = map[string][]string{}
 	}
 	switch {
 	case text == "":
 		return
 	case keyspace == "":
-		n.cluster = append(n.cluster, "cluster: "+text)
+		w.cluster = append(w.cluster, "cluster: "+text)
 		return
-	case n.keyspaces[text] == nil:
-		n.texts = append(n.texts, text)
+	case w.keyspaces[text] == nil:
+		w.texts = append(w.texts, text)
 	}
-	n.keyspaces[text] = append(n.keyspaces[text], keyspace)
+	w.keyspaces[text] = append(w.keyspaces[text], keyspace)
 }
 
-func (n *warningSet) sentences() []string {
-	all := n.cluster
-	for _, text := range n.texts {
-		all = append(all, survey.Names("keyspace", n.keyspaces[text])+": "+text)
+func (w *warningSet) sentences() []string {
+	all := w.cluster
+	for _, text := range w.texts {
+		all = append(all, survey.Names("keyspace", w.keyspaces[text])+": "+text)
 	}
 	return all
 }
@@ -49,9 +53,11 @@ var toggleEffects = map[string]string{
 	"suspended false": "the suspension ends, and clients are let in again",
 }
 
-// costlySettings are the settings whose change can give something up.
+// costlySettings are the settings whose change can have a cost: less redundancy, less history, or
+// less auditing.
 var costlySettings = map[string]struct {
-	// mayCost reports whether a change to this value can, whatever the present value is.
+	// mayCost reports whether a change to this value can have a cost, if the current value is
+	// unknown.
 	mayCost func(value string) bool
 	// cost says what a change gives up, or returns "". Neither of its values is "default".
 	cost func(Change) string
@@ -68,7 +74,7 @@ func isOff(value string) bool    { return strings.TrimSpace(value) == "off" }
 func isNotOff(value string) bool { return !isOff(value) }
 
 // settingCost says what a change of a setting gives up, or returns "". before and after are the
-// settings of the cluster.
+// cluster's settings before and after the plan, which the value "default" refers to.
 func settingCost(c Change, before, after map[string]string) string {
 	if c.From == "default" {
 		c.From = before[c.Field]
@@ -115,8 +121,8 @@ func auditWritesCost(c Change) string {
 	return "the audit log no longer records writes"
 }
 
-// MayCost reports whether a setting of f can give something up, whatever the present values are. It
-// stands in for settingCost where the cluster does not say what they are.
+// MayCost reports whether any setting in f can have a cost. It is for callers that cannot get the
+// current values from the cluster.
 func (f File) MayCost() bool {
 	return mayCost(f.Cluster.Settings) ||
 		slices.ContainsFunc(f.Keyspaces, func(k Keyspace) bool { return mayCost(k.Settings) })
@@ -141,12 +147,12 @@ func faultTolerance(voters int) string {
 	return fmt.Sprintf("the failure of %d nodes loses the quorum", (voters+1)/2)
 }
 
-// compactionCost is settingCost for a change whose values no longer refer to the cluster's.
+// compactionCost says which history a change of the setting "compaction" discards.
 func compactionCost(c Change) string {
 	if retention.Inherits(c.To) && c.From != c.To {
 		return "compaction then follows the nodes' --etcd-auto-compaction-retention, which discards older history if it is set"
 	}
-	// the nodes' flags are not known here, and may keep everything
+	// The nodes' flags are unknown here, so an inherited value counts as keeping everything.
 	earlier, _ := retention.Parse(c.From)
 	next, _ := retention.Parse(c.To)
 	if !next.KeepsLess(earlier) {

@@ -12,20 +12,22 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// File returns the description whose plan for s is empty. It omits a quota that is unknown. It also
-// omits that no node is in maintenance and that a keyspace is not suspended, so that a pipeline
-// which applies it does not undo an operator's emergency measure.
+// File returns a description of s: applying it to s would change nothing. It omits unknown quotas.
+// It also omits "maintenance: none" and "suspended: false", so that a pipeline which applies the
+// file does not undo an operator's emergency measure.
 //
-// The keyspaces of Keyspace resources are left out. Applied later, their entries would trust a
-// revoked CA, lock out the clients of the current one, and put an empty keyspace in the place of a
-// lost one.
+// Keyspaces that Kubernetes Keyspace resources manage are left out. If their entries were applied
+// later, they could trust a revoked CA, lock out the clients of the current CA, or put an empty
+// keyspace in the place of a lost one.
 func (s *State) File() File {
 	f := File{Cluster: Cluster{Settings: maps.Clone(s.Settings)}, Keyspaces: []Keyspace{}}
 	if f.Cluster.Settings["maintenance"] == "none" {
 		delete(f.Cluster.Settings, "maintenance")
 	}
 
-	elsewhere := map[certauth.ID]bool{} // the CAs that a keyspace trusts without being their home
+	// A CA's home is the keyspace that gets its clients if they name none. The file states the home
+	// only for CAs that another keyspace trusts too.
+	elsewhere := map[certauth.ID]bool{}
 	for _, a := range s.Keyspaces {
 		for i, ca := range a.Trust {
 			if !a.home[i] {
@@ -57,7 +59,7 @@ func (s *State) File() File {
 	return f
 }
 
-// Declare returns the entry of a file for one keyspace. It is the home of no CA.
+// Declare returns the entry of a file for one keyspace. The entry sets Home for none of its CAs.
 func (a Actual) Declare(name string) Keyspace {
 	k := Keyspace{Name: name, Settings: a.Settings, Trust: CAsOf(a.Trust), Open: &a.Open}
 	if a.Quota > 0 {

@@ -27,7 +27,7 @@ const (
 	// MaxQuota is the largest quota that an operator can set.
 	MaxQuota = 1 << 40
 
-	// minBareQuota is the smallest quota without a unit that is taken as bytes in silence. A
+	// minBareQuota is the smallest quota without a unit that is taken as bytes without a notice. A
 	// smaller one may be meant as MiB.
 	minBareQuota = 1 << 20
 	// maxSettings and maxSettingBytes are far above what a cluster accepts. With them, any keyspace
@@ -54,7 +54,7 @@ type File struct {
 
 	// places says where Parse has found each field.
 	places map[fieldRef]place
-	// origin says whether it stands for a single command.
+	// origin says whether the File stands for a single command.
 	origin origin
 }
 
@@ -85,8 +85,8 @@ type Keyspace struct {
 	Trust     CAs   `json:"trust,omitzero" yaml:"trust,omitempty"`
 	Open      *bool `json:"open,omitempty" yaml:"open,omitempty"`
 	Suspended *bool `json:"suspended,omitempty" yaml:"suspended,omitempty"`
-	// AllowEmpty lets the keyspace be created although an earlier one of its name had data. A file
-	// cannot say that, because it would then hold for every later loss too.
+	// AllowEmpty lets the keyspace be created although an earlier keyspace of its name had data. It
+	// cannot be set in a file, because it would then apply to every later loss too.
 	AllowEmpty bool `json:"-" yaml:"-"`
 }
 
@@ -189,9 +189,11 @@ func unknown(kind, word string, known []string) string {
 	return fmt.Sprintf("unknown %s %+.40q: the known ones are %s", kind, word, strings.Join(known, ", "))
 }
 
-// declaration checks f, and returns it as the nodes take it, with the keyspaces in the same order.
+// declaration checks f, and converts it to the request that the nodes take. The keyspaces keep
+// their order.
 func (f *File) declaration() (ops.Declaration, error) {
-	c, seen := checker{file: f}, map[string]bool{}
+	c := checker{file: f}
+	seen := map[string]bool{}
 	q := ops.Declaration{Settings: c.settings("", f.Cluster.Settings)}
 	if f.Standby != nil {
 		if err := f.Standby.stored().Check(); err != nil {
@@ -274,12 +276,11 @@ func indexOf(list []ops.TrustedCA, der []byte) int {
 // pemMarker finds the lines around a block, also where YAML has folded them into one.
 var pemMarker = regexp.MustCompile(`\s*(-----(?:BEGIN|END) [A-Z0-9 ]+-----)\s*`)
 
-// certificates returns all certificates in a text. Unlike pki.ParseAuthorities it skips none, since
-// to skip one would distrust it.
+// certificates returns all certificates in a PEM text. Unlike pki.ParseAuthorities it fails on a
+// damaged one, because skipping it would remove it from the trusted CAs.
 func certificates(text string) (certs []*x509.Certificate, _ error) {
-	for block, rest := pem.Decode([]byte(pemMarker.ReplaceAllString(
-		text, "\n$1\n",
-	))); block != nil; block, rest = pem.Decode(rest) {
+	unfolded := pemMarker.ReplaceAllString(text, "\n$1\n")
+	for block, rest := pem.Decode([]byte(unfolded)); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != "CERTIFICATE" {
 			continue
 		}

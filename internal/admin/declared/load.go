@@ -55,7 +55,8 @@ func Load(paths []string, stdin io.Reader) (_ File, warnings []string, _ error) 
 	return f, warnings, err
 }
 
-// realPath returns path itself if it cannot be resolved, like that of a pipe.
+// realPath returns the absolute path without symbolic links, or path itself if it cannot be
+// resolved, as for a pipe.
 func realPath(path string) string {
 	if absolute, err := filepath.Abs(path); err == nil && path != "-" {
 		if resolved, err := filepath.EvalSymlinks(absolute); err == nil {
@@ -92,7 +93,7 @@ func list(dir string) (files, subdirectories []string, _ error) {
 		case statErr == nil && info.IsDir():
 			subdirectories = append(subdirectories, path)
 		case !slices.Contains(extensions, strings.ToLower(filepath.Ext(path))):
-		case statErr == nil && !info.Mode().IsRegular(): // a pipe would wait for a writer
+		case statErr == nil && !info.Mode().IsRegular(): // Opening a pipe would wait for a writer.
 			return nil, nil, fmt.Errorf("%s is not a regular file", entry.Name())
 		default:
 			files = append(files, path)
@@ -108,7 +109,7 @@ func (l *loader) readDirectory(dir string) {
 	files, subdirectories, err := list(dir)
 	if err != nil {
 		l.refusePath(dir, err)
-	} else if len(files) == 0 { // as with an empty file, a volume or a checkout is usually missing
+	} else if len(files) == 0 { // This usually means that a volume or a checkout is missing.
 		l.refusePath(dir, fmt.Errorf("the directory has no file that ends in %s, and subdirectories are not read",
 			strings.Join(extensions, ", ")))
 	}

@@ -38,8 +38,8 @@ const (
 	maxCAFile = 384 << 10
 )
 
-// The settings with their defaults. A file may have a million unknown fields that are looked up
-// in them.
+// keyspaceSettings and clusterSettings return the settings with their defaults. They are computed
+// once, because each of a file's unknown fields is looked up in them.
 var (
 	keyspaceSettings = sync.OnceValue(defaultSettings)
 	clusterSettings  = sync.OnceValue(func() map[string]string {
@@ -47,11 +47,13 @@ var (
 	})
 )
 
-// parser takes every value as the text that was written. So `name: 007` and `compaction: off` mean
-// what they say, whatever type YAML would give them.
+// parser builds a File from YAML nodes, and collects all mistakes with their lines. It takes every
+// value as the text that was written, so `name: 007` and `compaction: off` mean what they say,
+// whatever type YAML would give them.
 type parser struct {
 	file     File
 	mistakes mistakes
+	// expanded counts the bytes read so far, towards maxExpanded.
 	expanded int
 	// name and dir are those of the text that is being read.
 	name, dir string
@@ -128,7 +130,7 @@ func (p *parser) refuse(n *yaml.Node, format string, args ...any) {
 	}
 	text := fmt.Sprintf("%v: ", p.placeOf(n)) + fmt.Sprintf(format, args...)
 	p.expanded += len(text)
-	// an alias repeats its anchor's mistake
+	// Skip duplicates, since each alias repeats the mistake of its anchor.
 	if !slices.Contains(p.mistakes[:min(len(p.mistakes), maxMistakes)], text) {
 		p.mistakes = append(p.mistakes, text)
 	}
@@ -148,7 +150,7 @@ func (p *parser) document(n *yaml.Node) {
 		case name == "apiVersion":
 			p.refuse(f.key, "this is a resource of Kubernetes: give it to kubectl apply")
 			return
-		case !strings.HasPrefix(name, "x-"): // a place for anchors
+		case !strings.HasPrefix(name, "x-"): // Fields that begin with x- are a place for anchors.
 			p.unknown(f, nil, "cluster", "standby", "keyspaces")
 		}
 	}
@@ -169,7 +171,8 @@ func (p *parser) standby(entry field) {
 		p.refuse(entry.key, "standby is already declared in %s, and a cluster has one source", first)
 	}
 	s, before := new(Standby), len(p.mistakes)
-	p.file.Standby, p.file.places[standbyField] = s, p.placeOf(entry.key)
+	p.file.Standby = s
+	p.file.places[standbyField] = p.placeOf(entry.key)
 	if entry.value.Kind == yaml.ScalarNode {
 		if entry.value.Value != "none" {
 			p.refuse(entry.key, "standby has the fields of, credentials, keyspaces and except, or is none to take the declaration away")
@@ -185,7 +188,8 @@ func (p *parser) standby(entry field) {
 			s.Credentials = p.text(f)
 		case "keyspaces":
 			s.Keyspaces = p.texts(f)
-			if len(s.Keyspaces) == 0 { // a template that has failed must not widen it to all
+			// An empty list from a failed template must not mean all keyspaces.
+			if len(s.Keyspaces) == 0 {
 				p.refuse(f.key, "keyspaces is empty: remove the line to follow all, or write `standby: none`")
 			}
 		case "except":
@@ -260,12 +264,13 @@ func (p *parser) settings(n *yaml.Node, keyspace string, values *map[string]stri
 		if _, twice := (*values)[at.field]; twice {
 			p.refuse(f.key, "%.40q is already set in %s", at.field, p.earlier(at))
 		}
-		if len(*values) > maxSettings { // File.declaration refuses that
+		if len(*values) > maxSettings { // File.declaration reports this mistake.
 			return
 		} else if *values == nil {
 			*values = map[string]string{}
 		}
-		(*values)[at.field], p.file.places[at] = strings.Join(p.texts(f), ","), p.placeOf(f.key)
+		(*values)[at.field] = strings.Join(p.texts(f), ",")
+		p.file.places[at] = p.placeOf(f.key)
 	}
 }
 
@@ -338,9 +343,10 @@ func (p *parser) certificatesOf(ca CA) ([]*x509.Certificate, error) {
 // field is an entry of a mapping. Neither node is an alias.
 type field struct{ key, value *yaml.Node }
 
-// unknown refuses f. settings are those that belong one level deeper.
+// unknown refuses the unknown field f. If f is one of settings, the message says that it belongs
+// below "settings:".
 func (p *parser) unknown(f field, settings map[string]string, known ...string) {
-	if p.overLimit() { // the search for a similar word is slow
+	if p.overLimit() { // The search for a similar word is slow.
 		return
 	} else if _, found := settings[f.key.Value]; found {
 		p.refuse(f.key, "%s is a setting: put it below `settings:`", f.key.Value)
@@ -399,7 +405,8 @@ func (p *parser) fields(n *yaml.Node, what string, depth int) (all []field) {
 	for _, source := range merged {
 		for _, f := range p.fields(source, "what << merges", depth+1) {
 			if lines[f.key.Value] == 0 {
-				all, lines[f.key.Value] = append(all, f), f.key.Line
+				all = append(all, f)
+				lines[f.key.Value] = f.key.Line
 			}
 		}
 	}

@@ -23,9 +23,9 @@ func (e *HadDataError) Error() string {
 	return lines.Error()
 }
 
-// Past returns those of some free names that belonged to a keyspace with data, as far as the
-// catalog and the backup know. Nodes that are too old for the question count as a backup that was
-// not read.
+// Past reports which of the given unused names once belonged to a keyspace with data, as far as the
+// catalog and the backup know. If the nodes are too old to answer, the result says that the backup
+// was not read.
 func Past(ctx context.Context, c ops.Sender, names ...string) (all ops.Pasts, _ error) {
 	for page := range slices.Chunk(names, ops.MaxPastNames) {
 		pasts, err := ops.ShowPast.Call(ctx, c, ops.PastRequest{Keyspaces: page, Unread: all.Unread})
@@ -43,9 +43,10 @@ func Past(ctx context.Context, c ops.Sender, names ...string) (all ops.Pasts, _ 
 	return all, nil
 }
 
-// CheckPast refuses to create a keyspace that had data, unless its entry allows that. A Keyspace
-// resource may also follow a keyspace that was deleted while no resource used it. The result has
-// the keyspaces that are so replaced by empty ones. It asks nothing if the plan creates none.
+// CheckPast refuses a plan that creates an empty keyspace under the name of one that had data.
+// There are two exceptions: the entry has AllowEmpty, or a Keyspace resource takes the name of a
+// keyspace that was deleted while no resource used it. CheckPast returns the earlier keyspaces that
+// are replaced in these ways. It sends no request if the plan creates no keyspace.
 func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastKeyspace, error) {
 	var created []string
 	allowed := map[string]bool{}
@@ -74,7 +75,7 @@ func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastK
 	}
 
 	p.Replaced = pasts.Keyspaces
-	if pasts.Unread != "" && f.origin == fromFile { // a command would not be refused anyway
+	if pasts.Unread != "" && f.origin == fromFile { // A command would not be refused anyway.
 		p.Notices = append(
 			p.Notices,
 			"cluster: the backup was not searched for earlier keyspaces with the new names: "+pasts.Unread,

@@ -23,9 +23,10 @@ type Plan struct {
 	// is a sentence.
 	Costs, Rights []string
 	// Notices are warnings about changes that give nothing up, such as a new keyspace with one
-	// replica. They are no reason to ask.
+	// replica. They need no confirmation.
 	Notices []string
-	// Replaced has the earlier keyspaces with data whose names the plan gives to empty ones.
+	// Replaced lists the earlier keyspaces that had data, and whose names the plan gives to empty
+	// keyspaces.
 	Replaced []ops.PastKeyspace
 	// Unmet says what PrepareWhatFits has left out.
 	Unmet []string
@@ -149,8 +150,8 @@ type planner struct {
 	created, trustBytes int
 }
 
-// newPlan is a pure function. q is the declaration of f, and d the cluster's answer to it. The
-// result has the mistakes.
+// newPlan compares f with the cluster, as a pure function. q is the request made from f, and d is
+// the cluster's answer. Mistakes in f are collected in the planner, and not returned as an error.
 func newPlan(f *File, q *ops.Declaration, d *ops.Description) (*planner, error) {
 	state, err := StateOf(d)
 	if err != nil {
@@ -181,7 +182,8 @@ func newPlan(f *File, q *ops.Declaration, d *ops.Description) (*planner, error) 
 		p.refuse(fieldRef{}, "the trusted CAs would grow by %d bytes, but only %d more fit",
 			p.trustBytes, d.FreeTrustBytes)
 	}
-	p.plan.Costs, p.plan.Rights = p.costs.sentences(), append(p.plan.Rights, p.rights.sentences()...)
+	p.plan.Costs = p.costs.sentences()
+	p.plan.Rights = append(p.plan.Rights, p.rights.sentences()...)
 	p.plan.Notices = p.notices.sentences()
 	return p, nil
 }
@@ -191,6 +193,8 @@ func (p *planner) exists(keyspace string) bool {
 	return found || keyspace == ""
 }
 
+// add adds a change to the plan, and the request that makes it to a phase. The changes of a new
+// keyspace come no earlier than its creation.
 func (p *planner) add(when phase, c Change, do func(context.Context, Target) error) {
 	if !p.exists(c.Keyspace) {
 		c.From, when = "", max(when, creating)
@@ -199,6 +203,7 @@ func (p *planner) add(when phase, c Change, do func(context.Context, Target) err
 	p.plan.steps[when] = append(p.plan.steps[when], step{c, do})
 }
 
+// keyspace plans the changes that turn current into want.
 func (p *planner) keyspace(want *Keyspace, trust []ops.TrustedCA, current *ops.DescribedKeyspace) {
 	name := want.Name
 	if current.NameRefusal != "" {
@@ -228,8 +233,9 @@ func (p *planner) keyspace(want *Keyspace, trust []ops.TrustedCA, current *ops.D
 	}
 }
 
-// changeSettings gets the settings as they are written, as they are, and the node's trials of those
-// that differ.
+// changeSettings plans the changes to the settings of a keyspace, or of the cluster if keyspace is
+// empty. written has the values in the file, and current those in the cluster. trials has the
+// node's verdict on each value that differs.
 func (p *planner) changeSettings(keyspace string, written, current map[string]string, trials []ops.Trial) {
 	for _, t := range trials {
 		change := Change{keyspace, t.Name, current[t.Name], t.Value}
@@ -271,7 +277,7 @@ func (p *planner) changeSettings(keyspace string, written, current map[string]st
 }
 
 func (p *planner) changeQuota(when phase, want *Keyspace, current, size int64) {
-	// a library may have set one that ParseQuota refuses
+	// Check for an unchanged quota first, since a program may have set one that ParseQuota refuses.
 	if n, _ := textutil.ParseSize(want.Quota); want.Quota == "" || n == current && current > 0 {
 		return
 	}
@@ -299,13 +305,15 @@ func (p *planner) changeQuota(when phase, want *Keyspace, current, size int64) {
 	})
 }
 
+// toggle plans a change of the field "open" or "suspended".
 func (p *planner) toggle(name, field string, to bool, set func(Target, context.Context, string, bool) error) {
 	change := Change{name, field, strconv.FormatBool(!to), strconv.FormatBool(to)}
 	when := admitting
 	if change.TakesAccessAway() {
 		when = protecting
 	}
-	// The commands suspend and resume do no more than their names say.
+	// Warn of the effect, unless the change only restricts a new keyspace, or the commands suspend
+	// and resume make it, whose names say what they do.
 	if (p.exists(name) || when == admitting) && (field != "suspended" || p.file.origin == fromFile) {
 		p.rights.add(name, toggleEffects[field+" "+change.To])
 	}

@@ -7,9 +7,9 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// resourceCA returns the CA of the Keyspace resource that manages a, or nil. A retained keyspace
-// has none, and a standby's copy has that of its original. Its common name is that of the
-// resource's main keyspace.
+// resourceCA returns the CA of the Kubernetes Keyspace resource that manages the keyspace, or nil.
+// A keyspace that was retained after its resource's deletion has none, and a standby's copy has the
+// CA of its original. The CA's common name is the name of the resource's main keyspace.
 func (a Actual) resourceCA() *x509.Certificate {
 	if i := slices.IndexFunc(a.Trust, certauth.MadeByController); i >= 0 {
 		return a.Trust[i]
@@ -17,9 +17,9 @@ func (a Actual) resourceCA() *x509.Certificate {
 	return nil
 }
 
-// leaveToResource refuses those of a keyspace's changes that only its resource may make. The
-// controller would undo a quota or a setting, and never trusts a CA again that was distrusted.
-// Opening and suspending are the operator's.
+// leaveToResource refuses changes to a keyspace that a Keyspace resource manages. The controller
+// would undo a changed quota or setting, and never trusts a distrusted CA again. Opening and
+// suspending remain up to the operator. A single command is not refused, but gets a notice.
 func (p *planner) leaveToResource(name string, changes []Change) {
 	ca := p.plan.State.Keyspaces[name].resourceCA()
 	if ca == nil || p.file.FromResource {

@@ -34,8 +34,9 @@ func (s *Standby) stored() catalog.Standby {
 
 var standbyField = fieldRef{field: "standby"}
 
-// addStandby completes a plan by the declaration of a standby. It asks the cluster to read its
-// source only if f has one, or if the plan changes a keyspace that the stored one covers.
+// addStandby adds the file's standby declaration to the plan, and checks the plan against the
+// keyspaces that the standby copies. The cluster is asked to read its source only if f has a
+// declaration, or if the plan changes a keyspace that the stored declaration covers.
 func (p *Plan) addStandby(ctx context.Context, c ops.Sender, f *File, d *ops.Description) (err error) {
 	concerned := slices.ContainsFunc(p.Changes, func(c Change) bool {
 		return c.Keyspace != "" && d.Standby.Covers(c.Keyspace)
@@ -48,7 +49,7 @@ func (p *Plan) addStandby(ctx context.Context, c ops.Sender, f *File, d *ops.Des
 		p.removeStandby(d)
 		return nil
 	case f.Standby == nil || isStored(f.Standby.stored(), d.Standby):
-		// a read-only certificate may ask that
+		// Unlike PlanStandby, this works with a read-only certificate.
 		s, err = ops.ShowStandby.Call(ctx, c, ops.StandbyRequest{})
 	default:
 		s, err = ops.PlanStandby.Call(ctx, c, f.Standby.stored())
@@ -67,8 +68,8 @@ func (p *Plan) addStandby(ctx context.Context, c ops.Sender, f *File, d *ops.Des
 	return check.mistakes.orNil()
 }
 
-// isStored reports whether a declaration of a file is the stored one, whose URLs have a scheme and
-// a port.
+// isStored reports whether the declaration in a file equals the stored one. Stored URLs always have
+// a scheme and a port, which the file may omit.
 func isStored(given, stored catalog.Standby) bool {
 	sameURL := func(given, stored string) bool {
 		_, address, _ := strings.Cut(stored, "://")
@@ -97,8 +98,8 @@ func (p *Plan) removeStandby(d *ops.Description) {
 	}
 }
 
-// declareStandby refuses a new source that cannot be read. The patterns can be changed while the
-// source is down.
+// declareStandby plans to store the declaration. It refuses a new source that cannot be read, but
+// lets the patterns of keyspaces change while the source is down.
 func (p *Plan) declareStandby(check *checker, s ops.StandbyPlan, d *ops.Description) {
 	was := d.Standby
 	p.Standby = &s

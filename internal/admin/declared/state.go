@@ -12,16 +12,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// State is what a cluster has of the things that a File can declare.
+// State is the current state of everything in a cluster that a File can declare.
 type State struct {
 	Level level.Level
 	// Settings are those of the cluster.
 	Settings map[string]string
 	Standby  catalog.Standby
-	// Keyspaces has those that were asked for and exist.
+	// Keyspaces has the requested keyspaces that exist.
 	Keyspaces map[string]Actual
-	// Deleted names those of the others that the cluster remembers deleting. One that was lost with
-	// the volumes is not among them.
+	// Deleted names the requested keyspaces that the cluster remembers deleting. A keyspace that
+	// was lost with the volumes is not among them.
 	Deleted []string
 }
 
@@ -88,8 +88,8 @@ func describe(ctx context.Context, c ops.Sender, q ops.Declaration) (all ops.Des
 	}
 }
 
-// firstRequest returns the keyspaces that fill a quarter of a request. The last one and the
-// cluster's settings fit the remainder.
+// firstRequest returns the first keyspaces of list, until they fill a quarter of a request. The
+// rest of the request leaves room for the last of them and for the cluster's settings.
 func firstRequest(list []ops.DeclaredKeyspace) []ops.DeclaredKeyspace {
 	n := 0
 	for bytes := 0; n < len(list) && bytes < ops.MaxRequestBytes/4; n++ {

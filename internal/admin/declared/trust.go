@@ -13,11 +13,14 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// issuer says how the keyspaces of a file use one CA. The first keyspace to trust a CA gets the
-// clients that name no keyspace (ADR 0033). So where keyspaces compete, the file must decide which
-// is first, and not a race between concurrent steps.
+// issuer says how the keyspaces of a file use one CA.
+//
+// The first keyspace to trust a CA becomes its "home": it gets the CA's clients that name no
+// keyspace (ADR 0033). So if several keyspaces trust a CA, the file must decide which is first, and
+// not a race between concurrent steps.
 type issuer struct {
-	// first is the keyspace that is declared as the home, or else the first in the file.
+	// first is the keyspace that the file declares as the home, in which case declared is set.
+	// Otherwise it is the first keyspace in the file that trusts the CA.
 	first    string
 	declared bool
 	// shared says that several keyspaces trust the CA, and chained that the file also has its
@@ -33,6 +36,7 @@ func parsed(ca ops.TrustedCA) *x509.Certificate {
 	return cert
 }
 
+// findIssuers fills p.issuers, and refuses a file that declares two homes for a CA.
 func (p *planner) findIssuers(q *ops.Declaration) {
 	p.issuers = issuers{}
 	parents := map[certauth.ID]certauth.ID{}
@@ -73,8 +77,9 @@ func (p *planner) addWarnings(warnings []string) {
 	}
 }
 
-// changeTrust adds CAs before it removes any, so that a rotation locks nobody out. Only as many go
-// first as the limit demands.
+// changeTrust plans the changes that make want the keyspace's list of trusted CAs. It adds CAs
+// before it removes any, so that a rotation locks nobody out. A CA is removed first only where the
+// list would otherwise exceed catalog.MaxAuthorities.
 func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspace) {
 	if current.TrustRefusal != "" {
 		p.refuse(fieldRef{current.Name, "trust"}, "trust: %s", current.TrustRefusal)
@@ -125,6 +130,8 @@ func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspa
 	}
 }
 
+// addTrust plans to trust cert in the keyspace name. If the order matters for the CA's home, the
+// home's step goes into an earlier phase.
 func (p *planner) addTrust(name string, cert *x509.Certificate) {
 	use, when := p.issuers[certauth.IDOf(cert)], admitting
 	if use.first == name && (use.shared || use.chained || use.declared) {

@@ -16,7 +16,8 @@ var DebugBundle = NewCommand[BundleRequest, BundleFile](Op{
 	Traits: LongTimeout | Anytime,
 })
 
-// BundleRequest names a file. Node 0 is the one that is asked, and the empty File is its index.
+// BundleRequest asks for one file of a node's debug bundle. Node 0 means the node that receives the
+// request, and an empty File means the index of the files.
 type BundleRequest struct {
 	Node wire.NodeID
 	File string
@@ -32,11 +33,11 @@ type BundleFile struct {
 	Gzip []byte
 	// Problem says why the file is missing or incomplete.
 	Problem string
-	// The index has the files that are ready at once, those that take ProfileMS, and the members of
-	// the cluster.
+	// Only the index has these. Files are ready immediately, Recordings take ProfileMS to record,
+	// and Nodes are the members of the cluster.
 	Files, Recordings []string
 	Nodes             []BundleNode
-	// Handle is 0 if Gzip ends the file. Otherwise it belongs into the request for the next part.
+	// Handle is 0 if Gzip ends the file. Otherwise, pass it in the request for the next part.
 	Handle uint32
 }
 

@@ -57,18 +57,20 @@ type Command[Request, Reply any] struct{ *Op }
 // None is the record of a command without arguments, or without a result.
 type None struct{}
 
-// FailureReporter is a reply that can report a failure, because the caller needs its other fields
-// then too. The audit log shows the error, so that names no key.
+// FailureReporter is implemented by a reply that carries its own failure, because the caller needs
+// the reply's other fields in that case too. The error appears in the audit log, so it must not
+// name a key.
 type FailureReporter interface{ Failure() error }
 
-// NewCommand adds a row to the table. Call it only to initialize a package variable. It panics if a
-// type cannot be a record, so that such a mistake fails every test and never reaches a
+// NewCommand adds o to the table of operations. Call it only to initialize a package variable. It
+// panics if a type cannot be a record, so that such a mistake fails every test and never reaches a
 // running node.
 func NewCommand[Request, Reply any](o Op) Command[Request, Reply] {
 	strict.Marshal(new(Request))
 	strict.Marshal(new(Reply))
 	o.since = CommandsSince
-	rows, byName[o.Name] = append(rows, &o), &o
+	rows = append(rows, &o)
+	byName[o.Name] = &o
 	return Command[Request, Reply]{&o}
 }
 

@@ -6,8 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Describe reads what `flotilla apply` can declare, and tries declared values without setting them
-// (ADR 0037).
+// Describe is the read behind `flotilla apply`. It returns the current settings and keyspaces, and
+// checks whether the declared values would be accepted, without setting them (ADR 0037).
 var Describe = NewCommand[Declaration, Description](Op{
 	Name:   "apply --dry-run",
 	Action: "read settings and keyspaces",
@@ -26,7 +26,7 @@ type Declaration struct {
 	After string `max:"text"`
 }
 
-// Setting is one of the cluster or of a keyspace.
+// Setting is a setting of the cluster or of a keyspace.
 type Setting struct {
 	Name, Value string `cut:"text"`
 }
@@ -53,21 +53,23 @@ type Description struct {
 	// Keyspaces are in the order of the request. More says that the rest did not fit.
 	Keyspaces []DescribedKeyspace
 	More      bool
-	// FreeGroups is set if a keyspace is missing, and FreeTrustBytes if a CA is.
+	// FreeGroups is how many more groups fit the cluster, and is set only if a declared keyspace is
+	// missing. FreeTrustBytes is the room left for trusted CAs, and is set only if a declared CA is
+	// missing.
 	FreeGroups, FreeTrustBytes uint64
 	// Standby is the cluster's declaration. StandbyMissing says that a restore has dropped one.
 	Standby        catalog.Standby `record:",optional"`
 	StandbyMissing bool            `record:",optional"`
 }
 
-// Trial is the result of trying a value that differs from the present one. Trials are listed in an
-// order in which they succeed.
+// Trial is the result of checking a declared value that differs from the current one. Trials are
+// listed in an order in which the changes would succeed.
 type Trial struct {
 	// Setting has the value as the cluster would show it.
 	Setting
 	Refusal string `cut:"text"`
-	// Early says that the value of a keyspace does not depend on the declared settings of the
-	// cluster.
+	// Early says that a keyspace's value does not depend on the declared settings of the cluster,
+	// so it can be set before them.
 	Early bool
 }
 

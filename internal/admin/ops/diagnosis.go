@@ -44,8 +44,8 @@ type Space struct {
 	Problem string `json:"problem,omitzero"`
 }
 
-// Retention is the effective value of the setting compaction, where it is set, and the history that
-// it keeps in words.
+// Retention describes the setting "compaction" of a keyspace: its effective Value, the Source of
+// that value, and in words how much history it Keeps.
 type Retention struct {
 	Value  string `json:"value"`
 	Source string `json:"source"`

@@ -9,9 +9,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The commands about the link between a keyspace and its source. A person may repeat any of them.
-// The client does not repeat a change by itself, because each attempt of a switch pauses the writes
-// of the source.
+// The commands about a link, with which a keyspace follows a source (an etcd or another keyspace)
+// and later takes over from it. The takeover is the "switch", and it "fences" the source, so that
+// the source accepts no more writes.
+//
+// An operator may repeat any of these commands. The client does not retry a change automatically,
+// because each attempt of a switch pauses the writes of the source.
 var (
 	Follow = NewCommand[FollowRequest, Followed](Op{
 		Name:   "keyspace follow",
@@ -26,7 +29,7 @@ var (
 		subject: followText,
 		admit:   admitFollow,
 	})
-	// Compare is a change, because the keyspace records its result.
+	// Compare counts as a change, because the keyspace records its result.
 	Compare = NewCommand[CompareRequest, Comparison](Op{
 		Name:   "keyspace compare",
 		Action: "compare",
@@ -36,7 +39,7 @@ var (
 		Audit:  LogChange,
 		Traits: Untimed,
 	}).inPart(partRow[CompareRequest, Comparison]{part: linkPart, subject: compareText})
-	// PlanSwitch is a change, because it compares.
+	// PlanSwitch counts as a change, because it runs a comparison.
 	PlanSwitch = NewCommand[SwitchRequest, Switchover](Op{
 		Name:   "keyspace switch --dry-run",
 		Action: "check the switch",
@@ -136,8 +139,8 @@ type FollowRequest struct {
 	Keyspace string `max:"text"`
 	Source   Source
 	Quota    int64
-	// Anew gives up the keyspace's content for a new copy, even if the source does not continue its
-	// history.
+	// Anew discards the keyspace's content and copies the source again, even if the source does not
+	// continue the keyspace's history.
 	Anew bool `record:",optional"`
 }
 
@@ -148,7 +151,8 @@ type Followed struct {
 	Notes    []string     `json:"notes,omitzero"`
 }
 
-// Link has what the status leaves out of a link. State is empty if the keyspace has no link.
+// Link has the details of a link that the status leaves out. State is empty if the keyspace has
+// no link.
 type Link struct {
 	State  string
 	Source Source
@@ -165,7 +169,7 @@ type CompareRequest struct {
 	Hash     bool
 }
 
-// Comparison is a link.Comparison.
+// Comparison is the result of Compare. It mirrors link.Comparison.
 type Comparison struct {
 	Equal      bool       `json:"equal"`
 	Revision   int64      `json:"revision"`
@@ -181,7 +185,7 @@ type Comparison struct {
 	Difference Difference `json:"difference,omitzero"`
 }
 
-// Difference is a link.Difference.
+// Difference says where a keyspace differs from its source. It mirrors link.Difference.
 type Difference struct {
 	Kind   string `json:"kind"`
 	Key    []byte `json:"key,omitzero"`
@@ -211,7 +215,7 @@ type SwitchRequest struct {
 	Rehearsed bool `record:",optional"`
 }
 
-// Switchover is a link.SwitchResult.
+// Switchover is the result of a switch or its dry run. It mirrors link.SwitchResult.
 type Switchover struct {
 	Switched bool     `json:"switched"`
 	Checks   []Check  `json:"checks,omitzero"`

@@ -38,8 +38,8 @@ type TenantRequest struct {
 	Tenant   uint64
 }
 
-// RepeatRevocation revokes the certificates of a keyspace as a saved revocation did. Revoke would
-// end those that were issued since, too.
+// RepeatRevocation repeats a saved revocation of a keyspace's certificates, with its original time.
+// Revoke would also revoke the certificates that were issued since.
 var RepeatRevocation = NewCommand[RevocationRequest, None](Op{
 	Name:   "cert revoke saved",
 	Action: "repeat the revocation of keyspace",

@@ -8,19 +8,22 @@
 //
 // # Files
 //
-//	op.go       the columns of a row, and how rows are found
-//	table.go    the rows, with the records of the commands
-//	describe.go the row and the records behind `flotilla apply`; past.go: which of its new names had data
-//	bundle.go   those behind `flotilla debug bundle`
-//	command.go  encodes and sends the typed request and reply of a command
-//	part.go     commands that an optional part of a node carries out; partaudit.go: their audit texts
-//	connect.go  those that say how a client reaches a keyspace
-//	diagnosis.go  the rows and records that explain a keyspace, and that compact it
-//	recovery.go those that bring groups back after the loss of their quorum; recoverybackup.go: what the backup has of them
-//	missing.go  those with which a restore records what it has not brought back
-//	revokednames.go  those that list the revocations of past tenants
-//	link.go     those with which a keyspace follows a source and takes over from it
-//	standby.go  those that make a cluster the standby of another, and what it reads of that one
+//	op.go              the columns of a row, and how rows are found
+//	table.go           the rows, with the records of the commands
+//	command.go         encodes and sends the typed request and reply of a command
+//	part.go            commands that an optional part of a node carries out
+//	partaudit.go       their texts in the audit log
+//	describe.go        the read behind `flotilla apply`
+//	past.go            which free names belonged to keyspaces with data
+//	bundle.go          `flotilla debug bundle`
+//	connect.go         how a client reaches a keyspace
+//	diagnosis.go       explaining and compacting a keyspace
+//	recovery.go        bringing groups back after the loss of their quorum
+//	recoverybackup.go  what the backup has of those groups
+//	missing.go         recording what a restore has not brought back
+//	revokednames.go    listing the revocations of past tenants
+//	link.go            following a source, and taking over from it
+//	standby.go         making a cluster the standby of another
 package ops
 
 import (
@@ -106,8 +109,8 @@ const (
 	AtNode
 	// WithValue appends Request.Value to a protocol.Keyspace.
 	WithValue
-	// Anytime lets a node answer that does not serve, because it has failed or has not heard from
-	// group 0 since its start.
+	// Anytime lets even a node answer that is not serving, because it has failed or has not heard
+	// from group 0 since its start.
 	Anytime
 	// Untimed lets a Command outlast the longest timeout. Like an import, it has a connection of
 	// its own, on which the node sends keep-alives. Closing that connection cancels it.
@@ -134,13 +137,15 @@ var (
 
 // admin adds the row of a protocol.AdminOp.
 func admin(number uint8, o Op) *Op {
-	rows, byAdmin[number] = append(rows, &o), &o
+	rows = append(rows, &o)
+	byAdmin[number] = &o
 	return &o
 }
 
 // keyspace adds the row of a protocol.KeyspaceOp.
 func keyspace(number uint8, o Op) *Op {
-	rows, byKeyspace[number] = append(rows, &o), &o
+	rows = append(rows, &o)
+	byKeyspace[number] = &o
 	return &o
 }
 
@@ -152,7 +157,7 @@ func Admin(number uint8) *Op {
 	if o := byAdmin[number]; o != nil {
 		return o
 	}
-	// an older node would close the connection
+	// A node before version 3 of the protocol would close the connection.
 	return unknown(fmt.Sprint("admin operation ", number), 3)
 }
 
@@ -163,7 +168,7 @@ func Keyspace(number uint8) *Op {
 		return o
 	}
 	since := uint16(5)
-	if number == 0 { // version 4 has the numbers below 8
+	if number == 0 { // Version 4 allows the numbers below 8.
 		since = 4
 	}
 	return unknown(fmt.Sprint("keyspace operation ", number), since)

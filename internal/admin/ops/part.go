@@ -9,8 +9,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// part is a part of a node that a program may leave out. Package server does not import the parts,
-// so that a program without keyspaces compiles neither a gRPC client nor one for buckets.
+// part identifies an optional component of a node: the backup, the links or the standby. Package
+// server does not import these, so that a program without keyspaces compiles neither a gRPC client
+// nor a client for buckets. A command reaches its part in three steps:
+//
+//  1. The command's declaration in this package names the part, with inPart.
+//  2. The part's package supplies the handler from its init function, with Register.
+//  3. Package server serves all PartCommands alike, by calling PartCommand.Do.
 type part uint8
 
 const (
@@ -87,8 +92,8 @@ type Node struct {
 	CheckTakesReplicas func() error
 }
 
-// partRow has the further columns of a command that a part carries out. They are here and not
-// beside the handler, because they also hold in a program that leaves the part out.
+// partRow is what a part's command declares in addition to its Op. It is declared here and not
+// beside the handler, because it also applies in a program that leaves the part out.
 type partRow[Request, Reply any] struct {
 	part part
 	// subject returns the keyspace and the arguments that the audit log shows. It may be nil. It
@@ -101,8 +106,8 @@ type partRow[Request, Reply any] struct {
 	withoutPart func(Parts) Reply
 }
 
-// PartCommand is a Command that a part carries out, with the types of its records left open.
-// Package server binds all of them alike.
+// PartCommand is a Command that a part carries out, without its type parameters, so that package
+// server can handle all such commands in one way.
 type PartCommand interface {
 	Row() *Op
 	// DecodeRequest and EncodeReply are those of the Command.

@@ -9,13 +9,18 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// followText leaves out what precedes an @, which may be a password in a refused URL.
+// The functions in this file describe a request for the audit log. Each returns the keyspace that
+// the request is about, and its arguments as they would appear on a command line.
+//
+// followText drops everything before an @, which may be a password in a refused URL.
 func followText(q FollowRequest) (keyspace, target string) {
 	from := strings.Join(q.Source.Endpoints, ",")
 	target = fmt.Sprintf("from %.1024s", textutil.Redact(from[strings.LastIndex(from, "@")+1:]))
 	target += textIf(q.Source.Credentials != "", fmt.Sprintf(" --credentials %.512s", q.Source.Credentials))
-	return q.Keyspace, target + textIf(q.Source.Forward, " --forward") + textIf(q.Anew, " --anew") +
-		textIf(q.Quota != 0, fmt.Sprint(" --quota ", q.Quota))
+	target += textIf(q.Source.Forward, " --forward")
+	target += textIf(q.Anew, " --anew")
+	target += textIf(q.Quota != 0, fmt.Sprint(" --quota ", q.Quota))
+	return q.Keyspace, target
 }
 
 func standbyText(q catalog.Standby) (keyspace, target string) {
@@ -23,8 +28,9 @@ func standbyText(q catalog.Standby) (keyspace, target string) {
 		return "", "none"
 	}
 	_, target = followText(FollowRequest{Source: Source{Endpoints: q.Of, Credentials: q.Credentials}})
-	return "", target + textIf(len(q.Keyspaces) > 0, fmt.Sprint(" keyspaces ", q.Keyspaces)) +
-		textIf(len(q.Except) > 0, fmt.Sprint(" except ", q.Except))
+	target += textIf(len(q.Keyspaces) > 0, fmt.Sprint(" keyspaces ", q.Keyspaces))
+	target += textIf(len(q.Except) > 0, fmt.Sprint(" except ", q.Except))
+	return "", target
 }
 
 func compareText(q CompareRequest) (keyspace, target string) {
@@ -32,9 +38,12 @@ func compareText(q CompareRequest) (keyspace, target string) {
 }
 
 func switchText(q SwitchRequest) (keyspace, target string) {
-	return q.Keyspace, textIf(q.Rehearsed || q.Failover, " --all") + textIf(q.SourceLost, " --source-lost") +
-		textIf(q.Bump != 0, fmt.Sprint(" --bump-revision ", q.Bump)) + textIf(q.IgnoreWriters, " --ignore-writers") +
-		textIf(q.QuietMS != 0, fmt.Sprint(" --quiet-period ", time.Duration(q.QuietMS)*time.Millisecond))
+	target = textIf(q.Rehearsed || q.Failover, " --all")
+	target += textIf(q.SourceLost, " --source-lost")
+	target += textIf(q.Bump != 0, fmt.Sprint(" --bump-revision ", q.Bump))
+	target += textIf(q.IgnoreWriters, " --ignore-writers")
+	target += textIf(q.QuietMS != 0, fmt.Sprint(" --quiet-period ", time.Duration(q.QuietMS)*time.Millisecond))
+	return q.Keyspace, target
 }
 
 func finishText(q FinishRequest) (keyspace, target string) {

@@ -5,8 +5,8 @@ import "flotilla/internal/format/level"
 // MaxPastNames bounds the names of one PastRequest, each of which costs a listing of the bucket.
 const MaxPastNames = 256
 
-// ShowPast says which of some free names belonged to a keyspace with data, so that no declaration
-// puts an empty one in its place (ADR 0037).
+// ShowPast reports which of the given unused names once belonged to a keyspace with data, so that
+// `flotilla apply` does not create an empty keyspace in its place (ADR 0037).
 var ShowPast = NewCommand[PastRequest, Pasts](Op{
 	Name:   "keyspace past",
 	Action: "look for earlier keyspaces",
@@ -20,7 +20,7 @@ var ShowPast = NewCommand[PastRequest, Pasts](Op{
 // PastRequest names keyspaces. Those that exist are ignored.
 type PastRequest struct {
 	Keyspaces []string `max:"groups"`
-	// Unread is that of an earlier reply. If it is set, the node does not wait for the
+	// Unread repeats Pasts.Unread of an earlier reply. If it is set, the node does not wait for the
 	// bucket again.
 	Unread string `cut:"text"`
 }
@@ -35,15 +35,16 @@ type Pasts struct {
 // PastKeyspace is a keyspace that had data and no longer exists.
 type PastKeyspace struct {
 	Name string `max:"text"`
-	// Known is a clause that says what is left of it, and Restore is the command that brings
+	// Known is a clause that says what is left of the keyspace. Restore is the command that brings
 	// it back.
 	Known, Restore string `cut:"text"`
-	// Moment is the flag that Restore needs once an empty keyspace has the name, or "" if it needs
-	// no more.
+	// Moment is the flag that the restore command also needs once an empty keyspace has taken the
+	// name. It is empty if no flag is needed.
 	Moment string `cut:"text"`
-	// Deleted says that it was deleted. Otherwise it was lost, with its cluster or by a recovery.
+	// Deleted says that the keyspace was deleted. Otherwise it was lost, with its cluster or in a
+	// recovery.
 	Deleted bool
-	// Uncertain says that the backup may have it, and cannot be read.
+	// Uncertain says that the backup may have the keyspace, but cannot be read.
 	Uncertain bool
 	// InUse says that a Keyspace resource still used it when it was deleted.
 	InUse bool `record:",optional"`

@@ -123,8 +123,8 @@ type GroupRecovery struct {
 	KeptUpTo wire.Index  `json:"kept_up_to,omitzero"`
 	// Successor is the empty group that has taken over the shards.
 	Successor wire.GroupID `json:"successor,omitzero"`
-	// NewIncarnation says that the backup has begun another incarnation, because it may have had a
-	// later state of the group than Source.
+	// NewIncarnation says that the backup has begun a new life (a separate history), because it may
+	// have had a later state of the group than Source.
 	NewIncarnation bool `json:"new_backup_life,omitzero"`
 
 	// Keyspace is empty for any other group.
@@ -189,7 +189,7 @@ const MaxGroupsPerRequest = 1000
 
 // LostGroups asks for many groups at once.
 type LostGroups struct {
-	// Gone are the nodes that a plan takes for removed, although they may not be yet.
+	// Gone are the nodes that a plan treats as removed, although they may not be yet.
 	Gone []wire.NodeID
 	// After is GroupPlans.Next of the page before, or 0.
 	After wire.GroupID

@@ -14,12 +14,12 @@ import (
 // and works while group 0 has no leader. An error means that the backup cannot be read.
 type CompareBackup func(context.Context, []Remains) (BackupComparison, error)
 
-// Remains is what the survivors have of a group without a quorum.
+// Remains describes the surviving data of a group without a quorum.
 type Remains struct {
 	Group    wire.GroupID
 	Keyspace string
-	// Source has the furthest replica, which the other fields describe. It is NoNode if no replica
-	// is left.
+	// Source is the node with the most up-to-date replica, which the other fields describe. It is
+	// NoNode if no replica is left.
 	Source        wire.NodeID
 	LastTerm      wire.Term
 	Last, Applied wire.Index
@@ -34,16 +34,17 @@ type BackupComparison struct {
 
 // BackupCopy is what the backup has of a group.
 type BackupCopy struct {
-	// Ahead says that it has more than the Remains.
+	// Ahead says that the copy has more than the surviving replicas.
 	Ahead bool       `json:"ahead"`
 	Index wire.Index `json:"up_to"`
 	// Revision is the highest that the backup knows the keyspace to have had.
 	Revision int64 `json:"revision,omitzero"`
-	// Life is the id of the life that has it. Earlier says that the cluster no longer ships there.
+	// Life identifies the life, one history of the cluster in the bucket, that has the copy.
+	// Earlier says that the cluster has since begun another life.
 	Life    string `json:"life" cut:"text"`
 	Earlier bool   `json:"earlier_life,omitzero"`
-	// Name and Group are those in the backup. The group is a later one than the cluster's if a
-	// restore was lost.
+	// Name and Group identify the keyspace in the backup. Group is newer than the cluster's group
+	// of that name if the cluster has lost a restore of the keyspace.
 	Name  string       `json:"keyspace,omitzero" cut:"text"`
 	Group wire.GroupID `json:"group"`
 	// Only says that the cluster has no keyspace of that name.
@@ -55,7 +56,7 @@ type BackupCopy struct {
 	Doubt string `json:"doubt,omitzero" cut:"text"`
 }
 
-// Describe says in a sentence what a copy has that is to take the survivors' place.
+// Describe says in a sentence what the copy has, compared with the survivors that it is to replace.
 func (c BackupCopy) Describe() string {
 	until := time.UnixMilli(c.Time).UTC().Format(time.RFC3339)
 	switch {
@@ -85,8 +86,8 @@ var (
 		Audit:  Quiet,
 		Traits: LongTimeout,
 	}).inPart(partRow[KeyspaceRequest, BackupReview]{part: backupPart, withoutPart: reviewWithoutBackup})
-	// SettleBackup records that what recoveries have lost of some lives is back, or was named to
-	// the operator.
+	// SettleBackup records that the changes in some lives which recoveries had lost are restored,
+	// or were reported to the operator.
 	SettleBackup = NewCommand[Lives, None](Op{
 		Name:   "backup settle",
 		Action: "close an earlier history of the backup",
@@ -113,8 +114,8 @@ var (
 	})
 )
 
-// reviewWithoutBackup is empty in a program that has no backup. A backup that has yet to start
-// counts as one that cannot be read.
+// reviewWithoutBackup answers ReviewBackup at a node where no backup runs. A backup that has yet to
+// start counts as unreadable. Otherwise the review is empty.
 func reviewWithoutBackup(p Parts) BackupReview {
 	if p.Starting {
 		return BackupReview{Error: ErrStarting.Error()}

@@ -11,7 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The commands about the declaration that makes a cluster the standby of another (ADR 0048).
+// The commands about a standby: a cluster that keeps copies of the keyspaces of another cluster,
+// its source. A declaration (catalog.Standby) names the source and the keyspaces (ADR 0048).
 var (
 	// ShowStandby compares the cluster with its declared source.
 	ShowStandby = NewCommand[StandbyRequest, StandbyPlan](Op{
@@ -23,8 +24,8 @@ var (
 		Audit:  Quiet,
 		Traits: LongTimeout,
 	}).inPart(partRow[StandbyRequest, StandbyPlan]{part: standbyPart})
-	// PlanStandby does so for a declaration that is not stored. It has a node show credentials to
-	// any address, so it needs all rights.
+	// PlanStandby is ShowStandby for a declaration that is not stored yet. It makes a node present
+	// credentials to an address of the caller's choice, so it needs all rights.
 	PlanStandby = NewCommand[catalog.Standby, StandbyPlan](Op{
 		Name:   "standby declare --dry-run",
 		Action: "check the standby",
@@ -63,9 +64,11 @@ type Standbys interface {
 	Declare(context.Context, catalog.Standby) (None, error)
 }
 
-// StandbyRequest has the source read at this moment, unless Cached is set. The reply then is what
-// the leader of group 0 has found when it last could, and has only the declaration and a problem if
-// it never could. That needs no source, and no wait for one that is lost.
+// StandbyRequest asks for a comparison with the source, which is read at that moment.
+//
+// With Cached, the source is not contacted, so a lost source causes no wait. The reply is then the
+// last successful comparison by the leader of group 0. If there was none, the reply has only the
+// declaration and a problem.
 type StandbyRequest struct{ Cached bool }
 
 // IssuersRequest has the arguments of steward.Admin.SetIssuers.
@@ -74,7 +77,7 @@ type IssuersRequest struct {
 	Issuers  []catalog.Issuer `max:"replicas"`
 }
 
-// StandbyPlan says how far a cluster is from a declaration.
+// StandbyPlan says what a cluster still has to do to match a declaration.
 type StandbyPlan struct {
 	// Declared is the declaration as it would be stored, with the present Life of the source. It is
 	// zero if there is none.
@@ -93,14 +96,14 @@ type StandbyPlan struct {
 	Problems, Warnings []string
 }
 
-// SiteMethod is the gRPC method of the etcd port with which a standby reads a Site. The request is
-// the Digest that it knows, if any.
+// SiteMethod is the gRPC method of the etcd port with which a standby reads its source's Site. The
+// request is the Digest that the standby already has, if any.
 const SiteMethod = "/flotilla.Site/Describe"
 
 // Site is all that a standby needs to know of a cluster, from one state of its catalog.
 type Site struct {
-	// Digest changes with all that follows, except for the sizes of keyspaces. If the caller knows
-	// it already, nothing else is set.
+	// Digest is a hash of the other fields, except for the sizes of keyspaces. If the caller has it
+	// already, nothing else is set.
 	Digest  []byte
 	Cluster wire.ClusterID
 	// Life is catalog.View.Life.
@@ -128,7 +131,8 @@ func (s *Site) AllRevocations() []catalog.Revocation {
 	return slices.AppendSeq(slices.Clip(s.Revocations), s.RevokedNames.All())
 }
 
-// Tenant is what the replicas of a keyspace know from memory, so it may be a moment old.
+// Tenant is what the replicas of a keyspace report about it from memory. It may be slightly out
+// of date.
 type Tenant struct {
 	// ID is catalog.Group.TenantID.
 	ID uint64

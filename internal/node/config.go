@@ -24,7 +24,7 @@ type Config struct {
 	Host flotilla.Config
 	// Memory is the budget of the keyspaces in bytes, as in mvcc.Options.
 	Memory int64
-	// FreeSpace is that of mvcc.Options, for tests.
+	// FreeSpace is passed to mvcc.Options, for tests.
 	FreeSpace func(dir string) (int64, error)
 	// DialSource connects to the sources that keyspaces follow, for tests. If it is nil, TCP
 	// is used.

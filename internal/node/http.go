@@ -24,12 +24,13 @@ const (
 	readTimeout       = 30 * time.Second // 1 MiB at 35 kB/s
 	writeTimeout      = 60 * time.Second // a profile of 30 s, a large answer to a slow reader
 	idleTimeout       = 2 * time.Minute
-	// unauthenticated callers cannot fill the log with failed handshakes
+	// handshakeLogInterval keeps unauthenticated callers from filling the log with failed
+	// handshakes.
 	handshakeLogInterval = 10 * time.Second
 )
 
-// serveHTTP starts answering on the HTTP port. stop finishes what is under way until its context
-// ends, and joins the serving goroutine.
+// serveHTTP starts serving the HTTP port. stop lets the requests in progress finish until its
+// context ends, and waits for the serving goroutine.
 func (n *Node) serveHTTP(cfg Config) (stop func(context.Context) error) {
 	l := cfg.HTTPListener
 	if cfg.HTTPTLS {
@@ -50,7 +51,7 @@ func (n *Node) serveHTTP(cfg Config) (stop func(context.Context) error) {
 	server.ConnState = func(c net.Conn, state http.ConnState) {
 		limit(c, state)
 		if secure, ok := c.(*tls.Conn); ok && state == http.StateClosed {
-			// it is over, so this only returns its result
+			// The connection is closed, so Handshake only returns the earlier result.
 			n.audit.HandshakeFailed("http", c.RemoteAddr(), secure.Handshake())
 		}
 	}
@@ -68,8 +69,8 @@ func (n *Node) serveHTTP(cfg Config) (stop func(context.Context) error) {
 	}
 }
 
-// httpErrors passes the lines of net/http on to the log of libraries, but few of those about
-// handshakes.
+// httpErrors forwards the error log of net/http to the standard logger, and rate-limits the lines
+// about failed TLS handshakes.
 type httpErrors struct{ handshakes rate.Sometimes }
 
 // Write implements io.Writer.

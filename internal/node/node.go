@@ -29,8 +29,8 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// etcdDrain bounds the wait for etcd clients, so that one that does not read leaves the host time
-// to hand over.
+// etcdDrain limits how long Close waits for etcd clients, so that a client that does not read still
+// leaves the host time to hand over its leaderships.
 const etcdDrain = 2 * time.Second
 
 // Node is one running node. End it with one call of either Close or Kill.
@@ -62,7 +62,7 @@ type Node struct {
 	reloadFailed atomic.Bool
 	// formerTrust has the credentials from before a reload that replaced every trusted CA, or nil.
 	formerTrust atomic.Pointer[pki.Credentials]
-	// checksOff is that of the Config.
+	// checksOff is Config.ChecksOff.
 	checksOff []string
 	// logStalled is Config.LogStalled.
 	logStalled func() bool
@@ -108,7 +108,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 		if err := n.serveEtcd(cfg); err != nil {
 			return nil, errors.Join(err, n.Close(ctx))
 		}
-	} else { // the node has no clients to report, and must not be named as missing
+	} else { // Report no clients, so that a diagnosis does not list this node as missing.
 		diagnose.Serve(n.Host, func(flotilla.GroupID) diagnose.Report { return diagnose.Report{} })
 	}
 	return n, nil
@@ -206,10 +206,10 @@ func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Re
 
 func (n *Node) serveEtcd(cfg Config) error {
 	c := cfg.Etcd
-	c.ElectionTimeout, c.CutOffAfter = cmp.Or(
-		c.ElectionTimeout, cfg.Host.ElectionTimeout,
-	), cmp.Or(c.CutOffAfter, cfg.Server.CutOffAfter)
-	c.Logger, c.Audit = cmp.Or(c.Logger, n.log), cmp.Or(c.Audit, n.audit)
+	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, cfg.Host.ElectionTimeout)
+	c.CutOffAfter = cmp.Or(c.CutOffAfter, cfg.Server.CutOffAfter)
+	c.Logger = cmp.Or(c.Logger, n.log)
+	c.Audit = cmp.Or(c.Audit, n.audit)
 	if n.native != nil && c.Wrote == nil && c.Read == nil && c.Refused == nil {
 		c.Wrote = n.native.Wrote
 		c.Read = n.native.Read
@@ -252,9 +252,9 @@ func (e *AuditError) Error() string { return e.Err.Error() }
 // Unwrap returns Err.
 func (e *AuditError) Unwrap() error { return e.Err }
 
-// Close stops the node gracefully until ctx ends. Clients of etcd repeat no refused write, so they
-// are sent away first. The host closes before the other servers, so that the requests it finishes
-// can still be answered.
+// Close stops the node gracefully until ctx ends. The etcd port closes first, because etcd clients
+// do not retry a refused write. The host closes before the other servers, so that they can still
+// answer the requests that it finishes.
 func (n *Node) Close(ctx context.Context) error {
 	var errs []error
 	if s := n.Etcd(); s != nil {
@@ -296,7 +296,8 @@ func (n *Node) Kill() error {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
 	if s := n.Etcd(); s != nil {
-		_ = s.Close(ended) // this and stopHTTP report the connections that they cut
+		// The errors of this and of stopHTTP only report the connections that were cut.
+		_ = s.Close(ended)
 	}
 	if s := n.Shipper(); s != nil {
 		s.Abandon()

@@ -7,8 +7,8 @@ import (
 	"os"
 )
 
-// file is one file of the log with its older parts, path.1 being the newest of those. It is opened
-// for each write, so other tools may move or remove it at any time.
+// file is one file of the audit log, with its rotated parts path.1 (the newest), path.2 and so on.
+// It is opened for each write, so other tools may move or remove it at any time.
 type file struct {
 	path  string
 	limit int64
@@ -41,7 +41,7 @@ func (f file) append(lines []byte) (err error) {
 	}
 
 	var last [1]byte
-	// a crash has torn the last line
+	// If a crash has torn the last line, end it first.
 	if n, _ := out.ReadAt(last[:], max(info.Size()-1, 0)); n == 1 && last[0] != '\n' {
 		lines = append([]byte{'\n'}, lines...)
 	}
@@ -51,13 +51,13 @@ func (f file) append(lines []byte) (err error) {
 		err = out.Sync()
 	}
 	if err != nil {
-		_ = out.Truncate(info.Size()) // the lines are offered again; at worst some are there twice
+		_ = out.Truncate(info.Size()) // The caller retries the lines. At worst some appear twice.
 	}
 	return err
 }
 
-// rotate moves each part up to the first free number, or over the oldest part. So a try that has
-// failed half way loses nothing more when it is repeated.
+// rotate renames each part to the next number, up to the first free number or over the oldest part.
+// So repeating a rotation that failed halfway loses no further part.
 func (f file) rotate() error {
 	if f.kept <= 1 {
 		return os.Remove(f.path)

@@ -25,7 +25,8 @@ const (
 )
 
 const (
-	// accessBytes and writeBytes are what one source may log in a second: some 200 and 4,000 lines.
+	// accessBytes and writeBytes are how much one source (a kind, keyspace and role) may log in a
+	// second: some 200 and 4,000 lines.
 	accessBytes = 64 << 10
 	writeBytes  = 1 << 20
 	// handshakeBytes is the same for all refused handshakes together. Anybody can cause them, so
@@ -80,7 +81,8 @@ func Open(dir string, o Options) (*Log, error) {
 		for i := 0; i < len(stores) && err == nil; i++ {
 			err = stores[i](nil)
 		}
-		// if the log has been written before, the kernel has stopped writing to a failing disk
+		// A read-only file system is a configuration error only if the log was never written.
+		// Otherwise the kernel has stopped writing to a failing disk.
 		if errors.Is(err, syscall.EROFS) {
 			if _, missing := os.Stat(filepath.Join(dir, "admin.jsonl")); missing != nil {
 				return fmt.Errorf("%w: %w", fs.ErrPermission, err)
@@ -90,12 +92,13 @@ func Open(dir string, o Options) (*Log, error) {
 	}, stores)
 }
 
-// open starts a log whose files prepare makes. It waits for the first call of that for diskTimeout.
+// open starts a log, and calls prepare, which creates the files, in the background until it
+// succeeds. It waits up to diskTimeout for the first attempt.
 func open(prepare func() error, stores [3]func([]byte) error) (*Log, error) {
 	l := start(stores[0], stores[1], stores[2])
 	first := make(chan error, 1)
 	l.unprepared.Store(&errHung)
-	go func() { // nobody waits for it, because the disk may hang permanently
+	go func() { // Nobody waits for this goroutine, because the disk may hang permanently.
 		for {
 			err := prepare()
 			l.unprepared.Store(&err)
@@ -111,7 +114,7 @@ func open(prepare func() error, stores [3]func([]byte) error) (*Log, error) {
 	select {
 	case err := <-first:
 		if isConfigError(err) {
-			_ = l.Close() // it has no lines
+			_ = l.Close() // The log has no lines to lose.
 			return nil, fmt.Errorf("open the audit log: %w", err)
 		}
 	case <-time.After(diskTimeout):

@@ -28,9 +28,9 @@ const (
 
 var errHung = errors.New("its disk does not answer")
 
-// source is the events that share one rate limit. So a flood hides neither other keyspaces' events
-// nor other kinds of the same keyspace, and anonymous callers do not hide the callers that have a
-// certificate.
+// source identifies a class of events that share one rate limit. With separate limits, a flood
+// hides neither other keyspaces' events nor other kinds of the same keyspace, and anonymous callers
+// do not hide those with a certificate.
 type source struct {
 	Kind     Kind   `json:"of"`
 	Keyspace string `json:"keyspace,omitempty"`
@@ -101,7 +101,7 @@ func (s *stream) add(e Event) {
 	s.used[bounded(s.used, from)] += len(s.queue) - before
 }
 
-// bounded returns the key under which from counts in counts.
+// bounded returns the key for from in counts: from itself, or a shared key if counts is full.
 func bounded(counts map[source]int, from source) source {
 	if _, known := counts[from]; !known && len(counts) >= maxSources {
 		return source{Kind: from.Kind}
@@ -110,7 +110,7 @@ func bounded(counts map[source]int, from source) source {
 }
 
 func appendLine(dst []byte, v any) []byte {
-	line, _ := json.Marshal(v) // it has only texts, numbers and the present time
+	line, _ := json.Marshal(v) // Texts, numbers and the present time always encode.
 	return append(textutil.AppendEscaped(dst, line, ""), '\n')
 }
 
@@ -141,11 +141,12 @@ func (s *stream) run(ctx context.Context) {
 		if len(batch) > 0 || s.pending() {
 			syncutil.Notify(s.wake)
 		}
-		_ = syncutil.Sleep(ctx, delay) // the next round notices the end
+		_ = syncutil.Sleep(ctx, delay) // The next round notices that ctx has ended.
 	}
 }
 
-// take empties the queue. With sum, it adds a line for each source that has lost events.
+// take empties the queue. If withLosses is set, it adds a line for each source that has
+// lost events.
 func (s *stream) take(withLosses bool) (lines []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

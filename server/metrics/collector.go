@@ -51,7 +51,7 @@ type scrape struct {
 // Describe implements prometheus.Collector. A registry knows a collector by its set of metrics, so
 // the set includes those that a scrape leaves out.
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
-	// has every metric
+	// A scrape with these fields set sends every metric.
 	example := scrape{expiry: pki.Expiry{Authority: true}, limits: headroom.OfCluster(&catalog.View{}, time.Time{})}
 	example.Engine.Errors = map[wire.Code]uint64{}
 	prometheus.CollectorFunc(example.collect).Describe(ch)
@@ -213,7 +213,11 @@ func transfers(moving []flotilla.Transfer, gauge sendFunc) {
 }
 
 func engine(s *multiraft.Stats, ch chan<- prometheus.Metric, gauge, count sendFunc) {
-	gauge("up", "1 while the loop runs and the log takes commits.", map[bool]float64{true: 1}[s.Up])
+	up := 0.0
+	if s.Up {
+		up = 1
+	}
+	gauge("up", "1 while the loop runs and the log takes commits.", up)
 	count("turns_total", "Passes of the Raft workers over their groups.", float64(s.Turns))
 	buckets, sum := map[float64]uint64{}, uint64(0)
 	for i, bound := range s.TurnBounds {
@@ -243,7 +247,9 @@ func engine(s *multiraft.Stats, ch chan<- prometheus.Metric, gauge, count sendFu
 	gauge("sleeping_groups", "Groups whose replica here is idle (quiesced).", float64(s.Asleep))
 	gauge("leaderless_groups", "Groups whose replica here is in service and knows no leader.", float64(s.Leaderless))
 	for _, code := range wire.Codes() {
-		s.Errors[code] += 0 // rate() misses the first error of a series that begins with it
+		// Export every code from the start, because rate() misses the error with which a
+		// series begins.
+		s.Errors[code] += 0
 	}
 	for code, n := range s.Errors {
 		count("errors_total", "Failed requests by kind.", float64(n), "kind", code.String())

@@ -9,8 +9,8 @@ import (
 	"flotilla/internal/cluster/voters"
 )
 
-// shortGroups counts the groups with fewer voters in reach than wanted. It visits the groups only
-// after the catalog or the connections have changed.
+// shortGroups counts the under-replicated groups: those with fewer reachable voters than they
+// should have. It caches the count until the catalog or the connections change.
 type shortGroups struct {
 	mu      sync.Mutex
 	view    *catalog.View
@@ -34,8 +34,9 @@ func (s *shortGroups) count(view *catalog.View, reached []flotilla.NodeID) int {
 	return s.n
 }
 
-// shortByFaults counts the groups that have enough voters in reach, but not in service. Node self
-// knows that of its own replicas, and of the followers in the groups that it leads.
+// shortByFaults counts the groups that have enough reachable voters, but too few in service. Node
+// self knows which of its own replicas are out of service, and which followers in the groups that
+// it leads.
 func shortByFaults(
 	view *catalog.View,
 	reached []flotilla.NodeID,

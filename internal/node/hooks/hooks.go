@@ -66,13 +66,13 @@ type Admission interface {
 
 // IncomingAdmission keeps out the snapshots and entries that a disk has no space for.
 type IncomingAdmission interface {
-	// AdmitSnapshot is AdmitReplica with regard to what the keyspace holds, and to the snapshots
-	// that were admitted before.
+	// AdmitSnapshot is like AdmitReplica, but takes into account the space that the keyspace
+	// already holds, and the snapshots that were admitted before.
 	AdmitSnapshot(g wire.GroupID, at wire.Index, size int64) error
 	// AdmitEntry fails if the logs of a keyspace's voters have no space for a command.
 	AdmitEntry(ctx context.Context, g wire.GroupID) error
-	// Advance adds an entry without effect to the log of a keyspace, so that a reference can
-	// replace its newest snapshot.
+	// Advance adds an entry without effect to the log of a keyspace. Its newest snapshot can then
+	// be replaced by a reference to the keyspace's file.
 	Advance(ctx context.Context, g wire.GroupID) error
 }
 
@@ -96,8 +96,8 @@ type PeerDisks interface {
 
 // DiskGauge measures this node's disk for the placement of replicas.
 type DiskGauge interface {
-	// Room returns the free space, that is by how many bytes the keyspaces here may grow, and their
-	// sizes in a map that the caller may add to.
+	// Room returns by how many bytes the keyspaces on this node may grow, and their sizes. The
+	// caller may add to the map.
 	Room() (freeBytes int64, sizes map[wire.GroupID]int64, err error)
 }
 
@@ -107,7 +107,7 @@ type Backup interface {
 	LogNeededAfter(wire.GroupID) (after wire.Index, needed bool)
 }
 
-// Deletion lets the continuous backup take what it lacks of a keyspace before that is gone.
+// Deletion lets the continuous backup ship the rest of a keyspace before it is deleted.
 type Deletion interface {
 	// BeforeDelete is called before a group is closed for its deletion. An error refuses the
 	// deletion.
@@ -146,6 +146,7 @@ func Resolve(files steward.EtcdFiles, freeBytes func() (int64, error)) Storage {
 	}
 }
 
+// part returns files as a T if it implements that interface, and otherwise fallback.
 func part[T any](files steward.EtcdFiles, fallback T) T {
 	if own, ok := files.(T); ok {
 		return own
@@ -172,7 +173,8 @@ func (d defaults) Room() (int64, map[wire.GroupID]int64, error) {
 	return freeBytes, map[wire.GroupID]int64{}, err
 }
 
-// Guarded shares the guard of the keyspaces with the parts of the node that also work for them.
+// Guarded shares the keyspaces' guard, which catches and records panics, with the other parts of
+// the node that work for keyspaces.
 type Guarded interface {
 	Guard() *guard.Guard
 }

@@ -9,8 +9,8 @@ import (
 	"flotilla/internal/tenant/retention"
 )
 
-// CatalogChanged logs what an operator needs to know of the difference between two states of the
-// catalog. Every node does.
+// CatalogChanged logs the differences between two states of the catalog that matter to an operator.
+// Every node logs them.
 func CatalogChanged(log *slog.Logger, before, now *catalog.View) {
 	logSettingsAndZones(log, before, now)
 	logTenants(log, before, now)

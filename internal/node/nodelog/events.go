@@ -22,15 +22,16 @@ const SmallBufferMessage = "the UDP receive buffer is too small, which can lower
 func Level(e any) slog.Level {
 	switch e := e.(type) {
 	case multiraft.GroupRefused:
-		if e.Reason != wire.RefuseUnknownGroup { // a peer that has yet to make its replica is usual
+		// It is normal that a peer has yet to create its replica.
+		if e.Reason != wire.RefuseUnknownGroup {
 			return slog.LevelWarn
 		}
 	case steward.StepFailed:
 		if refused, ok := errors.AsType[*wire.Error](e.Err); ok && refused.Retryable() {
-			return slog.LevelDebug // it is tried again, and most often it was only too early
+			return slog.LevelDebug // The step is retried, and most often it was only too early.
 		}
 	case logstore.Rotated, logstore.Unlinked, logstore.Draining, multiraft.SnapshotSending, multiraft.SnapshotSent:
-		// the courier logs transfers
+		// These are routine, and the courier logs snapshot transfers itself.
 		return slog.LevelDebug
 	case scrub.LogDamaged, scrub.LogRenewed, scrub.FileMended, scrub.SnapshotDamaged, scrub.PassFailed,
 		logstore.Corrupted, logstore.SpaceLow, logstore.HousekeepingFailed, multiraft.DiskStalled,

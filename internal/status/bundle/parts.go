@@ -12,11 +12,11 @@ import (
 const (
 	// partBytes is as much of a compressed file as fits one reply.
 	partBytes = ops.MaxReplyBytes - 4<<10
-	// MaxCachedBytes bounds the compressed files that wait at a node to be fetched in parts, and so
-	// each of them.
+	// MaxCachedBytes limits the total size of the compressed files that wait at a node to be
+	// fetched in parts. No single file can be larger.
 	MaxCachedBytes = 32 << 20
-	// cachedFileTTL is how long such a file waits for the next request. It also outlasts its last
-	// part, whose reply may be lost.
+	// cachedFileTTL is how long such a file waits for the next request. The file stays even after
+	// its last part was sent, because that reply may be lost.
 	cachedFileTTL = time.Minute
 )
 
@@ -51,7 +51,8 @@ func (l *largeFiles) first(f *ops.BundleFile, compressed []byte) {
 		l.byHandle = map[uint32]cachedFile{}
 	}
 
-	var handle uint32 // random, so that one from before a restart finds no other file
+	// The handle is random, so that one from before a restart matches no other file.
+	var handle uint32
 	for handle == 0 || l.byHandle[handle].compressed != nil {
 		handle = rand.Uint32()
 	}

@@ -22,8 +22,8 @@ const (
 	maxText, maxStack = 1 << 10, 8 << 10
 )
 
-// textAttributes are those whose text is kept, after textutil.Redact. Of any other only numbers
-// are, so a new log line cannot leak by default.
+// textAttributes are the log attributes whose text is kept, after textutil.Redact. Other attributes
+// are kept only if they are numbers or times, so a new log line cannot leak data by default.
 var textAttributes = []string{
 	"addr", "address", "because", "cause", "direction", "error", "file", "flags", "from", "keyspace",
 	"listen", "method", "next", "path", "reason",

@@ -18,6 +18,7 @@ func RedactedJSON(v any) ([]byte, error) {
 			return append(append(out, rest...), '\n'), nil
 		}
 
+		// Find the closing quote, skipping escaped characters.
 		end := start + 1
 		for ; rest[end] != '"'; end++ {
 			if rest[end] == '\\' {
@@ -26,7 +27,8 @@ func RedactedJSON(v any) ([]byte, error) {
 		}
 
 		literal := rest[start : end+1]
-		if bytes.ContainsAny(literal, ` :\-`) { // most are names of fields
+		// Most strings are names of fields, which cannot match a redaction.
+		if bytes.ContainsAny(literal, ` :\-`) {
 			var text string
 			err = json.Unmarshal(literal, &text)
 			if err == nil {

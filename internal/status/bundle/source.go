@@ -35,12 +35,13 @@ var (
 	)
 )
 
-// Source makes the files of one node. It is safe for concurrent use.
+// Source makes the files of one node's debug bundle, on request. It is safe for concurrent use.
 type Source struct {
 	ctx   context.Context
 	host  *flotilla.Host
 	files map[string]func() ([]byte, error)
-	// inFlight keeps one goroutine for a file that hangs, however often it is asked for.
+	// inFlight merges concurrent requests for a file, so that one which hangs costs only one
+	// goroutine.
 	inFlight singleflight.Group
 	large    largeFiles
 }
@@ -102,7 +103,8 @@ func (s *Source) answerLocally(ctx context.Context, q ops.BundleRequest) ops.Bun
 		return f
 	}
 	if q.File == "" {
-		f.Files, f.Recordings = slices.Sorted(maps.Keys(s.files)), slices.Sorted(maps.Keys(recorded))
+		f.Files = slices.Sorted(maps.Keys(s.files))
+		f.Recordings = slices.Sorted(maps.Keys(recorded))
 		for _, n := range s.host.View().Topology.Nodes {
 			if n.State != catalog.NodeRemoved {
 				f.Nodes = append(f.Nodes, ops.BundleNode{ID: n.ID, Address: n.Addr})

@@ -15,7 +15,7 @@ type Use struct {
 	Connected time.Time
 }
 
-// expiresSoon reports whether a certificate with this end is listed.
+// expiresSoon reports whether a certificate that expires at ends is close enough to be listed.
 func expiresSoon(ends time.Time) bool { return time.Until(ends) < expiryHorizon }
 
 // WarningBegins returns when u is both listed and in the last quarter of its lifetime. Automatic
@@ -45,12 +45,13 @@ func (u *Use) makePrintable() { u.Name, u.Serial = printable(u.Name), printable(
 // safe for concurrent use.
 //
 // The caller knows the open connections. But a client may connect for each request, so this type
-// remembers the certificates of closed ones for a while. Such a certificate counts as renewed once
-// its host has connected with a later one of the same name. If it is shown again after that, two
-// clients share the host and the name, and it stays listed.
+// remembers the certificates of closed connections for a while. Such a certificate counts as
+// renewed, and is not listed, once its host has connected with a later certificate of the same
+// name. If the old one is presented again after that, two clients share the host and the name, so
+// it is listed again.
 type Certificates struct {
 	mu sync.Mutex
-	// closed is by keyspace. count is the length of all its lists.
+	// closed has the remembered certificates by keyspace. count is their total number.
 	closed map[string][]*closedUse
 	count  int
 }
@@ -77,17 +78,21 @@ func (c *Certificates) Closed(u Use) {
 	c.expire(u.Keyspace)
 	for _, old := range c.closed[u.Keyspace] {
 		if old.Serial == u.Serial && old.Host == u.Host && old.Ends.Equal(u.Ends) {
-			old.lastSeen, old.shared = time.Now(), old.shared || !old.renewed.IsZero() && u.Connected.After(old.renewed)
+			old.lastSeen = time.Now()
+			if !old.renewed.IsZero() && u.Connected.After(old.renewed) {
+				old.shared = true
+			}
 			return
 		}
 	}
 
-	ofNode, ofOne := maxClosed, maxClosedOfOne
-	// healthy short-lived certificates must leave space for those that need an alert
+	nodeLimit, keyspaceLimit := maxClosed, maxClosedOfOne
+	// Healthy short-lived certificates get only half of the space, so that those which need an
+	// alert still fit.
 	if !u.overdue() {
-		ofNode, ofOne = ofNode/2, ofOne/2
+		nodeLimit, keyspaceLimit = nodeLimit/2, keyspaceLimit/2
 	}
-	if c.count < ofNode && len(c.closed[u.Keyspace]) < ofOne {
+	if c.count < nodeLimit && len(c.closed[u.Keyspace]) < keyspaceLimit {
 		if c.closed == nil {
 			c.closed = map[string][]*closedUse{}
 		}
@@ -96,9 +101,9 @@ func (c *Certificates) Closed(u Use) {
 	}
 }
 
-// Refused keeps a certificate listed while its client goes on trying after the expiry. Otherwise
-// the alert would end when the outage begins. It adds nothing, because a refused certificate has
-// not been verified.
+// Refused keeps an expired certificate listed while its client goes on trying. Otherwise the alert
+// would end when the outage begins. It never adds a certificate, because a refused one has not been
+// verified.
 func (c *Certificates) Refused(serial, host string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -111,7 +116,7 @@ func (c *Certificates) Refused(serial, host string) {
 	}
 }
 
-// Expiring returns those of the open and the recently closed connections that expire soon, the
+// Expiring returns the certificates of open and recently closed connections that expire soon, the
 // earliest first.
 func (c *Certificates) Expiring(open []Use) (list []Certificate) {
 	c.mu.Lock()
@@ -138,6 +143,7 @@ func (c *Certificates) Expiring(open []Use) (list []Certificate) {
 	return mergeCertificates(list)
 }
 
+// recordRenewal marks the remembered certificates that u succeeds as renewed.
 func (c *Certificates) recordRenewal(u *Use) {
 	for _, old := range c.closed[u.Keyspace] {
 		if old.renewed.IsZero() &&

@@ -5,13 +5,14 @@ import (
 	"time"
 )
 
-// client is the record of one Identity. It has a fixed size, so it is reused for another client
+// client records the requests of one client (an Identity) over the last few minutes, and the key
+// ranges that it reads most. It has a fixed size, so a Table can reuse it for another client
 // without an allocation.
 type client struct {
 	peer  *Peer
 	login text
 	since time.Time
-	// counts is a ring, indexed by the minute.
+	// counts has a slot for each minute, and is used as a ring.
 	counts [minutes]Counts
 	port   majority
 	// Single keys have slots of their own, so that a flood of gets displaces no list.
@@ -19,7 +20,7 @@ type client struct {
 	gets  [maxGets]rangeCount
 }
 
-// text is a clipped key or name.
+// text holds the beginning of a key or name, without a pointer.
 type text struct {
 	size uint8
 	data [maxKeyBytes + 1]byte
@@ -28,8 +29,8 @@ type text struct {
 func (t *text) set(b []byte)  { t.size = uint8(copy(t.data[:], b)) }
 func (t *text) bytes() []byte { return t.data[:t.size] }
 
-// majority finds the port that has more than half of the load, if there is one (the Boyer-Moore
-// vote). Otherwise it has a recent one.
+// majority finds the client's TCP port that causes more than half of the load, if there is one, by
+// the Boyer-Moore majority vote. Otherwise it holds a recent port.
 type majority struct {
 	port uint16
 	lead int64
@@ -46,7 +47,8 @@ func (m *majority) vote(port uint16, load int64) {
 	}
 }
 
-// rangeCount counts the reads of one range. Its weight works like that of a client in a Table.
+// rangeCount counts the reads of one range, by minute. weight is their load, and decides which
+// range a new one replaces. As in a Table, the new one inherits the weight.
 type rangeCount struct {
 	key, end    text
 	times, keys [minutes]int64
@@ -56,7 +58,9 @@ type rangeCount struct {
 
 func (c *client) reset(r *Request) {
 	*c = client{}
-	c.peer, c.since, c.login.size = r.Peer, r.Ended, uint8(copy(c.login.data[:], r.Login))
+	c.peer = r.Peer
+	c.since = r.Ended
+	c.login.size = uint8(copy(c.login.data[:], r.Login))
 }
 
 func (c *client) count(r *Request, slot int, load int64) {
@@ -114,8 +118,8 @@ func (c *client) ranges(yield func(*rangeCount) bool) {
 	}
 }
 
-// beginMinute empties a slot of the rings. The votes start again, or a connection that has ended
-// would keep its lead.
+// beginMinute empties a slot of the rings for a new minute. It also restarts the votes on ports, or
+// a connection that has ended would keep its lead.
 func (c *client) beginMinute(slot int) {
 	c.counts[slot], c.port.lead = Counts{}, 0
 	for r := range c.ranges {
@@ -150,7 +154,7 @@ func (c *client) report(now time.Time, window time.Duration) Client {
 	}
 	out.Seconds = max(1, int64(min(window, now.Sub(c.since)).Round(time.Second)/time.Second))
 	for r := range c.ranges {
-		// A key that was read once among many gets is merely the latest.
+		// Skip a key that was read once among many gets. It is merely the latest one.
 		if times, keys := r.totals(); times > 1 || times == 1 && (r.end.size > 0 || out.Gets == 1) {
 			out.Reads = append(out.Reads, Read{
 				Range: rangeText(r.key.bytes(), r.end.bytes()),

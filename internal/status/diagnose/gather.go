@@ -31,8 +31,9 @@ func Serve(at peerrpc.Server, local func(wire.GroupID) Report) {
 	})
 }
 
-// Gather asks nodes, which should be all members of the cluster, and merges their answers. It needs
-// no quorum, wakes no group and returns within gatherTimeout.
+// Gather asks nodes, which should be all members of the cluster, for their records of a keyspace's
+// clients, and merges them into one Report. It needs no quorum, wakes no group and returns within
+// gatherTimeout.
 func Gather(ctx context.Context, via peerrpc.Caller, nodes []wire.NodeID, q Query) Report {
 	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()
@@ -80,7 +81,8 @@ func (c *Client) merge(node wire.NodeID, part *Client) {
 		c.Port = part.Port
 	}
 	c.add(&part.Counts)
-	c.Seconds, c.Nodes = max(c.Seconds, part.Seconds), slices.Compact(append(c.Nodes, node))
+	c.Seconds = max(c.Seconds, part.Seconds)
+	c.Nodes = slices.Compact(append(c.Nodes, node))
 	for _, read := range part.Reads {
 		i := slices.IndexFunc(c.Reads, func(known Read) bool { return known.Range == read.Range })
 		if i < 0 {
@@ -100,6 +102,7 @@ func (c *Client) merge(node wire.NodeID, part *Client) {
 func (r *Report) trim() {
 	byLoad := func(a, b Client) int { return cmp.Compare(b.load(), a.load()) }
 	if len(r.Clients) > shownClients {
+		// Keep the clients with the most lists, and then those with the highest load.
 		slices.SortStableFunc(r.Clients, func(a, b Client) int {
 			return cmp.Or(cmp.Compare(b.Lists, a.Lists), byLoad(a, b))
 		})
@@ -121,6 +124,7 @@ func (r *Report) trim() {
 
 	newestFirst := func(a, b SlowRequest) int { return cmp.Compare(b.UnixMS, a.UnixMS) }
 	if len(r.Slow) > maxSlow {
+		// Keep the slowest requests, and then the newest.
 		slices.SortStableFunc(r.Slow, func(a, b SlowRequest) int {
 			return cmp.Compare(b.TookUS, a.TookUS)
 		})

@@ -7,16 +7,17 @@ const (
 	// minutes is the length of the window in which clients are counted, including the minute
 	// under way.
 	minutes = 5
-	// maxClients bounds the clients. One that has more than 1/maxClients of the weight is always
-	// among them.
+	// maxClients limits the tracked clients. A client with more than 1/maxClients of the total
+	// weight (see Table) is always among them.
 	maxClients = 64
 	// listWeight is added to the load of each list, so that a client with cheap lists is not
 	// displaced by many writers.
 	listWeight = 2500
 	// maxLists and maxGets bound the ranges and the single keys that are tracked for one client.
 	maxLists, maxGets = 4, 2
-	// maxSlow bounds the slow requests, here and in a Report. The keptSlowest are not displaced by
-	// newer ones, so the victims of an expensive request do not hide it.
+	// maxSlow limits the slow requests, at a node and in a Report. The keptSlowest slowest are not
+	// displaced by newer ones, so an expensive request is not hidden by the requests that
+	// it delays.
 	maxSlow, keptSlowest = 16, 4
 	// slowRetention is long enough for an operator to react to an alert.
 	slowRetention = time.Hour

@@ -72,15 +72,16 @@ type PrefixListing struct {
 	Rows        []PrefixRow `json:"rows,omitzero"`
 }
 
-// PrefixFinder walks the radix tree of the keys without building it.
+// PrefixFinder finds the key prefixes under which most of a keyspace's bytes are. It gets the keys
+// in order, and walks their radix tree without building it.
 //
-// Because keys arrive in order, only the nodes on the path to the latest key can still grow. A node
-// that is left behind is added to its parent, and forgotten unless it has 1 % of the total. So the
-// memory does not depend on the number of keys.
+// Because keys arrive in order, only the nodes on the path to the latest key can still grow. A
+// finished node is added to its parent, and forgotten unless it has 1 % of the total. So the memory
+// does not depend on the number of keys.
 //
 // No fixed depth suits all keyspaces: /registry/ says nothing about a Kubernetes cluster, and a
 // list of its pods says too much. So the result is a small tree, like that of du, which goes deeper
-// only where a part stands out from its siblings.
+// only where a prefix stands out from its siblings.
 type PrefixFinder struct {
 	total int64
 	last  []byte       // the latest key, cut at MaxLength
@@ -95,7 +96,7 @@ type prefixNode struct {
 	parts []part
 }
 
-// part is a possible row, with the possible rows within it.
+// part is a candidate for a row of the result, with the candidates below it.
 type part struct {
 	PrefixRow
 	parts []part
@@ -121,7 +122,8 @@ func (f *PrefixFinder) Add(key []byte, u Usage) {
 	f.path[len(f.path)-1].Add(u)
 }
 
-// leave closes the nodes that are longer than length.
+// leave finishes the nodes on the path whose prefix is longer than length, and adds each to
+// its parent.
 func (f *PrefixFinder) leave(length int) {
 	for f.path[len(f.path)-1].length > length {
 		n := f.path[len(f.path)-1]
@@ -137,8 +139,10 @@ func (f *PrefixFinder) leave(length int) {
 	}
 }
 
-// partsOf returns n as one part if it has a name that a person would use, and otherwise the parts
-// within it. Only a name that is longer than its parent's stands for the same keys as n.
+// partsOf turns a finished node into candidates. If the node's prefix can be cut to a name that a
+// person would use, such as /registry/pods/ for /registry/pods/ku, the node is one candidate.
+// Otherwise its own candidates take its place. The name must be longer than the parent's prefix, or
+// it would cover other keys too.
 func (f *PrefixFinder) partsOf(n prefixNode, parentLength int) []part {
 	if n.length > len(f.last) {
 		return []part{{
@@ -151,7 +155,7 @@ func (f *PrefixFinder) partsOf(n prefixNode, parentLength int) []part {
 	}
 
 	end := bytes.LastIndexAny(f.last[:n.length], separators) + 1
-	if end <= 1 { // a leading slash separates nothing
+	if end <= 1 { // A leading slash separates nothing.
 		end = f.wordEnd(n, parentLength)
 	}
 	if end <= parentLength {
@@ -177,7 +181,8 @@ func (f *PrefixFinder) wordEnd(n prefixNode, parentLength int) int {
 	for end < len(f.last) && !utf8.RuneStart(f.last[end]) && utf8.Valid(f.last) {
 		end--
 	}
-	if parentLength > 0 && end <= parentLength+1 { // the next digit of a number or a hash
+	// The node only adds the next digit of a number or a hash.
+	if parentLength > 0 && end <= parentLength+1 {
 		return 0
 	}
 	return end
@@ -191,7 +196,8 @@ func (f *PrefixFinder) Rows() []PrefixRow {
 	for len(rows) > maxRows {
 		smallest := 0
 		for i, r := range rows {
-			if r.Bytes() <= rows[smallest].Bytes() { // the last of equals has no row within it
+			// Among equal rows, the last has no row within it.
+			if r.Bytes() <= rows[smallest].Bytes() {
 				smallest = i
 			}
 		}
@@ -200,8 +206,9 @@ func (f *PrefixFinder) Rows() []PrefixRow {
 	return rows
 }
 
-// choose returns the parts that stand out among siblings of that many bytes together. Such a part
-// has over 5 % of the keyspace, or over a tenth of what its larger siblings leave.
+// choose returns the candidates that stand out among their siblings, which have together bytes in
+// all. A candidate stands out if it has over 5 % of the keyspace, or over a tenth of what its
+// larger siblings leave.
 func (f *PrefixFinder) choose(parts []part, together int64) (chosen []part) {
 	slices.SortStableFunc(parts, largerFirst)
 	for _, p := range parts {
@@ -220,8 +227,8 @@ func (f *PrefixFinder) choose(parts []part, together int64) (chosen []part) {
 	return chosen
 }
 
-// redundant reports whether the parts of p say all that p would: one of them is nearly all of it,
-// or p is the common root of the keyspace and they account for most of it.
+// redundant reports whether p adds nothing to the candidates below it: one of them has 95 % of p,
+// or p is the common root of the keyspace and they account for 80 % of it.
 func (f *PrefixFinder) redundant(p part) bool {
 	var listed int64
 	onlyKeys := true

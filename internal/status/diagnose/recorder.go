@@ -60,7 +60,8 @@ func (r *Recorder) NewTable(keyspace string) *Table {
 	return &Table{recorder: r, keyspace: keyspace}
 }
 
-// SlowRequests returns how many there have been, whether they were kept and logged or not.
+// SlowRequests returns the number of slow requests so far, including those that were neither kept
+// nor logged.
 func (r *Recorder) SlowRequests() int64 { return r.slow.Load() }
 
 // Run frees expired records until ctx ends. While there are no records, it has no timer.
@@ -79,7 +80,7 @@ func (r *Recorder) Run(ctx context.Context) {
 	}
 }
 
-// dropExpired reports whether any table had records.
+// dropExpired drops the expired records of all tables, and reports whether any table had records.
 func (r *Recorder) dropExpired() bool {
 	r.mu.Lock()
 	tables := slices.Collect(maps.Keys(r.tables))
@@ -111,8 +112,9 @@ func (r *Recorder) minuteOf(t time.Time) int64 {
 	return int64(max(t.Sub(r.started), 0) / time.Minute)
 }
 
-// take counts more bytes for a table that has reserved some already, if they fit. The budget cannot
-// refuse them, because the records are needed most when a client has used it up.
+// take reserves more bytes for a table that already has reserved bytes, and reports whether they
+// fit MaxBytes. The node's memory budget counts them but cannot refuse them, because the records
+// are needed most when a client has used it up.
 func (r *Recorder) take(bytes, reserved int64) bool {
 	limit := r.cfg.MaxBytes
 	if reserved+bytes > smallTableMemory {

@@ -57,14 +57,16 @@ type Request struct {
 // Detach copies the range as far as it is recorded, so that r no longer keeps the client's message
 // in memory.
 func (r *Request) Detach() {
-	r.Key, r.End = append([]byte(nil), clipped(r.Key)...), append([]byte(nil), clipped(r.End)...)
+	r.Key = append([]byte(nil), clipped(r.Key)...)
+	r.End = append([]byte(nil), clipped(r.End)...)
 }
 
-// clipped keeps one byte more than is shown, by which keyText knows that the key goes on.
+// clipped cuts a key to one byte more than is shown. The extra byte tells keyText that the key
+// goes on.
 func clipped(key []byte) []byte { return key[:min(len(key), maxKeyBytes+1)] }
 
-// clientHash stands for the identity. The seed is random, so no client can choose a name that
-// collides with another's.
+// clientHash returns a hash of the client's identity. The seed is random, so no client can choose a
+// name that collides with another's.
 func (r *Request) clientHash() uint64 {
 	if r.Login == "" {
 		return r.Peer.hash

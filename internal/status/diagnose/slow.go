@@ -9,14 +9,14 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// slowRecord stands for the slow requests that have the same slowKey.
+// slowRecord is the slowest of the slow requests that share a slowKey, with a count of the others.
 type slowRecord struct {
 	slowKey
 	SlowRequest
 }
 
-// slowKey is what similar requests share. Single keys are left out, so a stalled disk gives one
-// record for each writer.
+// slowKey groups similar slow requests. It has the end of a range but not a single key, so a
+// stalled disk gives one record for each writer.
 type slowKey struct {
 	minute           int64
 	client, rangeEnd uint64
@@ -32,8 +32,8 @@ func (t *Table) Slow(r *Request, timing *Timing, failure string) {
 	}
 }
 
-// keepSlow reports whether the request is to be logged, and how many were not since the keyspace's
-// last line.
+// keepSlow records a slow request. It reports whether the request should be logged, and how many
+// were not logged since the keyspace's last line.
 func (t *Table) keepSlow(r *Request, timing *Timing, failure string) (skipped int64, logs bool) {
 	key := slowKey{
 		t.recorder.minuteOf(r.Ended),
@@ -56,8 +56,9 @@ func (t *Table) keepSlow(r *Request, timing *Timing, failure string) (skipped in
 	return t.log.allow(t.recorder.logLines, r.Ended, took)
 }
 
-// findSlow counts a request in the record of its slowKey, which is empty if it is new. It returns
-// nil if there is no memory.
+// findSlow returns the record for key, and counts the request as similar if the record exists.
+// Otherwise it adds an empty record. If there is no room, that replaces the oldest record which is
+// not among the slowest. It returns nil if there is no memory at all.
 func (t *Table) findSlow(key slowKey) *slowRecord {
 	all := t.records
 	for _, s := range all.slow {
@@ -132,9 +133,10 @@ type logLimit struct {
 	skipped  int64
 }
 
-// allow decides on one line. A request that took four times as long as the last logged one passes
-// the keyspace's limit, since the cause of a pile-up often ends after its victims. Half of the
-// node's burst is kept for keyspaces without a line in the last minute.
+// allow decides whether to log a slow request, under the keyspace's limit and the node's.
+//   - A request that took four times as long as the last logged one may exceed the keyspace's
+//     limit, since the request that causes a pile-up often ends after those that it delays.
+//   - Half of the node's burst is kept for keyspaces without a line in the last minute.
 func (l *logLimit) allow(node *rate.Limiter, now time.Time, took time.Duration) (skipped int64, allowed bool) {
 	if l.lines == nil {
 		l.lines = rate.NewLimiter(rate.Every(keyspaceLogInterval), keyspaceLogBurst)
@@ -146,7 +148,7 @@ func (l *logLimit) allow(node *rate.Limiter, now time.Time, took time.Duration) 
 		l.skipped++
 		return 0, false
 	}
-	l.lines.ReserveN(now, 1) // a line beyond the limit is a debt
+	l.lines.ReserveN(now, 1) // A line beyond the limit makes the tokens negative.
 	skipped = l.skipped
 	l.last, l.lastTook, l.skipped = now, took, 0
 	return skipped, true

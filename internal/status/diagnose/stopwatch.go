@@ -48,8 +48,8 @@ type Stopwatch struct {
 	// start of that phase.
 	current atomic.Int64
 	spent   [phases]atomic.Int64
-	// appliedBefore is one more than the reading of the replica's ApplyClock at the first
-	// AwaitQuorum, and 0 until then.
+	// appliedBefore is the reading of the replica's ApplyClock at the first AwaitQuorum, plus one
+	// so that 0 means "not yet".
 	appliedBefore atomic.Int64
 }
 
@@ -134,12 +134,13 @@ func (t *Timing) spans() (list []Span) {
 	return list
 }
 
-// ApplyClock runs while a replica applies writes. Writes are applied in batches that know nothing
-// of their requests, so a request reads this clock before and after its wait instead. Only the
-// applier calls Start and Stop. The zero value is ready.
+// ApplyClock measures the total time that a replica has spent applying writes. Writes are applied
+// in batches that know nothing of their requests, so a request reads this clock before and after
+// its wait instead. Only the applier calls Start and Stop. The zero value is ready.
 type ApplyClock struct {
-	// The lowest bit says whether the clock runs. The others are its reading in nanoseconds, minus
-	// the Unix time while it runs.
+	// state packs two values, so that Start and Stop are one atomic addition each. The lowest bit
+	// is set while the clock runs. The other bits are the total in nanoseconds, minus the Unix time
+	// of Start while the clock runs.
 	state atomic.Int64
 }
 
@@ -149,7 +150,9 @@ func (c *ApplyClock) Start() { c.state.Add(1 - time.Now().UnixNano()<<1) }
 // Stop stops a clock that runs.
 func (c *ApplyClock) Stop() { c.state.Add(time.Now().UnixNano()<<1 - 1) }
 
+// at returns the clock's reading at now, in nanoseconds.
 func (c *ApplyClock) at(now time.Time) int64 {
 	state := c.state.Load()
-	return state>>1 + state&1*now.UnixNano()
+	total, running := state>>1, state&1
+	return total + running*now.UnixNano()
 }

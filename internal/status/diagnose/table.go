@@ -9,14 +9,16 @@ import (
 // Table records the clients and slow requests of one keyspace at one node. It is safe for
 // concurrent use.
 //
-// A keyspace may have any number of clients, and the table has space for few. It keeps the heavy
-// ones by the Space-Saving algorithm: a new client replaces the lightest one and inherits its
-// weight, so a steady client rises above those that come and go.
+// A keyspace may have any number of clients, and the table has space for few. Each client has a
+// weight, the estimated CPU time of its requests. The table keeps the heavy clients by the
+// Space-Saving algorithm: a new client replaces the lightest one and inherits its weight, so a
+// steady client rises above those that come and go.
 //
-//  1. Only the weight is inherited. The counts of a client are never too high, and those of a
-//     replaced one move to others.
-//  2. The Recorder expires a table's records exactly while it has records. A table without records
-//     holds no counted memory.
+// Invariants:
+//  1. Only the weight is inherited, so the counts of a client are never too high. The counts of a
+//     replaced client move to records.others.
+//  2. A table is registered with the Recorder, which expires its records, exactly while it has
+//     records. A table without records holds no counted memory.
 //  3. Recorder.mu may be taken under Table.mu, and never the other way round.
 type Table struct {
 	recorder *Recorder
@@ -31,7 +33,8 @@ type Table struct {
 
 // records are the contents of a Table.
 type records struct {
-	// minute is the latest one that the rings have, counted from Recorder.started.
+	// Counts are kept in rings with a slot for each minute. minute is the latest minute in them,
+	// counted from Recorder.started.
 	minute  int64
 	clients []ranked
 	others  [minutes]Counts
@@ -39,7 +42,8 @@ type records struct {
 	slow []*slowRecord
 }
 
-// ranked keeps what a search compares side by side in memory.
+// ranked is a client with its hash and weight. These two are stored inline, so that find scans
+// contiguous memory.
 type ranked struct {
 	hash   uint64
 	weight int64
@@ -67,8 +71,8 @@ func (t *Table) Count(r *Request) {
 	}
 }
 
-// open makes the records current. It reports false if there are none, and the node has no memory
-// for them.
+// open creates the records if necessary, and drops the expired ones. It reports false if the node
+// has no memory for them.
 func (t *Table) open(now time.Time) bool {
 	if t.records == nil {
 		if !t.grow(tableMemory) {

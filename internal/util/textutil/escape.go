@@ -20,7 +20,7 @@ func AppendEscaped(dst, text []byte, keep string) []byte {
 			dst = append(dst, text[0])
 		case r == utf8.RuneError && size == 1:
 			dst, r = fmt.Appendf(dst, `\x%02x`, text[0]), 0
-		case hidden(r) && !shapes(r, previous) && !strings.ContainsRune(keep, r):
+		case hidden(r) && !isSpelling(r, previous) && !strings.ContainsRune(keep, r):
 			for _, unit := range utf16.AppendRune(nil, r) {
 				dst = fmt.Appendf(dst, `\u%04x`, unit)
 			}
@@ -47,9 +47,9 @@ func hidden(r rune) bool {
 	)
 }
 
-// shapes reports whether r is ordinary spelling after previous. Emoji, Persian and the scripts of
-// India need joiners.
-func shapes(r, previous rune) bool {
+// isSpelling reports whether the invisible character r is ordinary spelling after previous. Emoji,
+// Persian and the scripts of India need joiners.
+func isSpelling(r, previous rune) bool {
 	const nonJoiner, joiner, emojiStyle = '\u200c', '\u200d', '\ufe0f'
 	emoji := previous > unicode.MaxLatin1 && unicode.IsSymbol(previous)
 	joining := '\u0600' <= previous && previous <= '\u0dff' // from Arabic to Sinhala

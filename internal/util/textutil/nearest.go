@@ -8,11 +8,12 @@ import (
 // Nearest returns the known word that given was probably meant to be, or "": one that differs by a
 // typo, else one that shares a part with it, like --port and --base-port.
 func Nearest(given string, known []string) string {
-	typo := min(max(2, len(given)/3)+1, len(given)) // at least one letter must stay
+	// The limit keeps at least one letter of given unchanged.
+	limit := min(max(2, len(given)/3)+1, len(given))
 	likely := slices.DeleteFunc(slices.Clone(known), func(k string) bool {
 		return tooDistant(given, k)
 	})
-	if word := closest(given, likely, typo); word != "" {
+	if word := closest(given, likely, limit); word != "" {
 		return word
 	}
 	related := slices.DeleteFunc(slices.Clone(known), func(k string) bool {
@@ -21,8 +22,8 @@ func Nearest(given string, known []string) string {
 	return closest(given, related, len(given)+maxWord)
 }
 
-// tooDistant reports whether given is too short for its distance to word. In three letters, two
-// changes are a typo only if letters were swapped.
+// tooDistant reports whether given is too short to be a typo of word. In up to three letters, two
+// changes count as a typo only if letters were swapped.
 func tooDistant(given, word string) bool {
 	sorted := func(s string) []byte { return slices.Sorted(slices.Values([]byte(s))) }
 	return len(given) <= 3 && distance(given, word) > 1 && !slices.Equal(sorted(given), sorted(word))

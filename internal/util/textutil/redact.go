@@ -8,9 +8,9 @@ import (
 // Redacted stands in the place of what Redact removes.
 const Redacted = "[redacted]"
 
-// redactions are applied in order. Messages put what comes from users into quotes. Only the value
-// of a panic and the place of damage in an imported file have no fixed form, so everything after
-// them goes.
+// redactions are applied in order. Our messages put text from users into quotes, so quoted text is
+// removed. The value of a panic and the place of damage in an imported file have no fixed form, so
+// the whole rest of such a message is removed.
 var redactions = []struct {
 	// hint is part of every match. It lets most texts skip the regular expression.
 	hint    string
@@ -21,10 +21,12 @@ var redactions = []struct {
 	{"damaged at", regexp.MustCompile(`(?s)(the file is damaged at ).*`), "${1}" + Redacted},
 	{"-KEY-", regexp.MustCompile(`AGE-SECRET-KEY-\S*`), Redacted},
 	{"-----BEGIN", regexp.MustCompile(`(?s)-----BEGIN.*`), Redacted},
-	// a heading of the manual stays
+	// Keep a quoted heading of the manual, by changing its quotes.
 	{`.md, "`, regexp.MustCompile(`(\(docs/[\w/-]+\.md, )"([\w ,'-]+)"\)`), "$1'$2')"},
 	{`"`, regexp.MustCompile(`(?s)"(?:[^"\\]|\\.?)*(?:"|$)`), Redacted},
+	// A user and password, with or without a URL's scheme.
 	{"@", regexp.MustCompile(`(\w+://)\S*@|[^\s/:]+:\S*@`), "${1}" + Redacted + "@"},
+	// The query of a URL.
 	{"://", regexp.MustCompile(`(://[^\s?]*\?)\S+`), "${1}" + Redacted},
 }
 

@@ -52,11 +52,9 @@ func ParseSize(text string) (int64, bool) {
 	n, ok := new(big.Rat).SetString(number)
 	unit := cmp.Or(quantityUnits[name], sizeUnits[strings.ToLower(name)])
 	bits := strings.HasSuffix(name, "b") && name != strings.ToLower(name)
-	if !ok ||
-		unit == 0 ||
-		bits ||
-		exponent != "" && name != "" ||
-		unit == 1 && exponent == "" && strings.Contains(number, ".") {
+	exponentAndUnit := exponent != "" && name != ""
+	fractionOfBytes := unit == 1 && exponent == "" && strings.Contains(number, ".")
+	if !ok || unit == 0 || bits || exponentAndUnit || fractionOfBytes {
 		return 0, false
 	}
 

@@ -32,9 +32,10 @@ func tryCluster(v *catalog.View, wanted []ops.Setting) ([]ops.Trial, *catalog.Vi
 	return trials, &after
 }
 
-// tryExisting tries the settings of a keyspace that has data. Its own values come before those of
-// the cluster, and a return to the cluster's value comes after them. So it never has a value in
-// between, such as a compaction that the file exempts it from.
+// tryExisting tries the settings of an existing keyspace. now and after are the catalog before and
+// after the cluster's settings change. The keyspace's own values are set before the cluster's, and
+// it returns to inherited values after them. So it never has a wrong value in between, such as a
+// compaction that the file exempts it from.
 func tryExisting(now, after *catalog.View, g catalog.Group, wanted []ops.Setting) (trials []ops.Trial) {
 	own := slices.DeleteFunc(slices.Clone(wanted), func(s ops.Setting) bool {
 		return retention.Inherits(s.Value)
@@ -48,15 +49,17 @@ func tryExisting(now, after *catalog.View, g catalog.Group, wanted []ops.Setting
 	return append(trials, tryAll(after, &g, wanted)...)
 }
 
-// tryAll gives g the wanted values. A refused one is tried again after the others, because fewer
-// voters may free a node for a read replica, and the other way round.
+// tryAll applies the wanted values to g, and returns a trial for each that differs. A refused value
+// is tried again after the others, because fewer voters may free a node for a read replica, and the
+// other way round.
 func tryAll(v *catalog.View, g *catalog.Group, wanted []ops.Setting) (trials []ops.Trial) {
 	for {
 		var refused []ops.Trial
 		var again []ops.Setting
 		for _, s := range wanted {
 			was, known := steward.SettingsOf(v, g)[s.Name]
-			if known && was == s.Value { // even if the nodes could no longer meet it
+			// Accept the current value even if the nodes cannot meet it any more.
+			if known && was == s.Value {
 				continue
 			}
 			if next, err := try(v, *g, s); err != nil {
@@ -77,15 +80,18 @@ func tryAll(v *catalog.View, g *catalog.Group, wanted []ops.Setting) (trials []o
 	}
 }
 
-// try also accepts durations like 2d, as the command line does, and false for off, which is what
-// tools for YAML 1.1 make of it.
+// try returns g with the setting s. It also accepts durations like 2d, as the command line does,
+// and false for off, which is what tools for YAML 1.1 turn off into.
 func try(v *catalog.View, g catalog.Group, s ops.Setting) (catalog.Group, error) {
 	next, err := steward.TrySetting(v, g, s.Name, s.Value)
 	if wire.CodeOf(err) != wire.CodeBadRequest {
 		return next, err
 	}
 	if on, ok := textutil.ParseBool(s.Value); ok && len(s.Value) > 1 {
-		s.Value = map[bool]string{true: "on", false: "off"}[on]
+		s.Value = "off"
+		if on {
+			s.Value = "on"
+		}
 	} else if d, ok := textutil.ParseDuration(s.Value); ok {
 		s.Value = d.String()
 	}

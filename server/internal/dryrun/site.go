@@ -15,10 +15,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Site describes the cluster for a standby. If the digest is still known, the result has nothing
-// else, which saves most of the work.
+// Site describes this cluster for a standby cluster that copies it. known is the digest of the
+// description that the standby has. If nothing has changed, only the digest is returned, which
+// saves most of the work.
 //
-// It fails without a quorum of group 0. An older catalog would have the standby take back a
+// Site fails without a quorum of group 0, because an outdated catalog could make the standby undo a
 // revocation or a suspension.
 func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte) (*ops.Site, error) {
 	if _, err := host.Admin().Settings(ctx); err != nil {
@@ -44,12 +45,14 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 	}
 
 	sizes := gather(ctx, host, all)
-	// it rises with every change of a group
+	// The digest covers s so far, the quotas, and the version of the topology, which rises with
+	// every change of a group.
 	figures := binary.BigEndian.AppendUint64(nil, v.Topology.Version)
 	for _, k := range all {
 		t := sizes[k.Group].Tenant
 		t.ID = v.TenantOf(k.Group)
-		s.Tenants, figures = append(s.Tenants, t), binary.AppendVarint(figures, sizes[k.Group].Quota)
+		s.Tenants = append(s.Tenants, t)
+		figures = binary.AppendVarint(figures, sizes[k.Group].Quota)
 	}
 
 	digest := sha256.Sum256(append(figures, s.Encode()...))
@@ -70,14 +73,14 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 		Settings:  settingsOf(v, &meta),
 		Keyspaces: all,
 	}
-	s.Revocations, s.Bindings = slices.DeleteFunc(
-		slices.Clone(meta.Access.Revoked), certauth.IsRecord,
-	), certauth.Bindings(v)
+	s.Revocations = slices.DeleteFunc(slices.Clone(meta.Access.Revoked), certauth.IsRecord)
+	s.Bindings = certauth.Bindings(v)
 	s.Former = meta.Access.Former
 	s.RevokedNames = meta.Access.RevokedNames
 	for _, n := range v.Topology.Nodes {
 		if v.Eligible(n) {
-			s.Nodes, s.Zones = s.Nodes+1, append(s.Zones, n.Zone)
+			s.Nodes++
+			s.Zones = append(s.Zones, n.Zone)
 		}
 	}
 	return s, nil

@@ -37,9 +37,10 @@ var SizesService = peerrpc.NewService(
 	"keyspace.sizes", peerrpc.Record[[]wire.GroupID](&codec), peerrpc.Record[[]Size](&codec),
 )
 
-// measure fills in the quotas and sizes. A linearizable read would wake a keyspace, so it asks all
-// replicas for their memory, and trusts the one that has applied most. Only a keyspace whose leader
-// is not among them is read: it is awake to elect one, or its leader runs an older version.
+// measure fills in the quotas and sizes of the keyspaces in page. A linearizable read would wake an
+// idle keyspace, so measure asks all replicas for the figures in their memory, and trusts the one
+// that has applied most. It falls back on a read only if no leader has answered. The keyspace is
+// then awake for an election anyway, or its leader runs an older version.
 func measure(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspace) {
 	sizes := gather(ctx, host, page)
 	ctx, cancel := context.WithTimeout(ctx, sizeTimeout)
@@ -53,7 +54,7 @@ func measure(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeysp
 			continue
 		}
 		reading.Go(func() {
-			_ = guard.Catch(func() error { // after an error, the replicas' answers are used
+			_ = guard.Catch(func() error { // After an error, the replicas' answers stay.
 				summary, err := Summary(ctx, host.Group(k.Group))
 				if err == nil {
 					k.Quota, k.Size = summary.Quota, summary.Size
@@ -73,7 +74,9 @@ func gather(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspa
 	for _, k := range page {
 		g, _ := view.FindGroup(k.Group)
 		if k.Group != 0 {
-			ids, nodes = append(ids, k.Group), append(append(nodes, g.Voters...), g.Members.Members()...)
+			ids = append(ids, k.Group)
+			nodes = append(nodes, g.Voters...)
+			nodes = append(nodes, g.Members.Members()...)
 		}
 	}
 

@@ -1,7 +1,7 @@
-// Package stack grows the stack of a new goroutine before it is deep.
+// Package stack grows the stack of a new goroutine while it is still shallow.
 //
-// The runtime doubles a stack when it is full, and that costs time for each frame that is on it. So
-// once and early is much cheaper than twice and from deep inside a request.
+// The runtime doubles a stack when it is full, which costs time for each frame on it. Growing once
+// at the start is much cheaper than growing twice from deep inside a request.
 package stack
 
 // Grow8KiB gives the goroutine a stack of that size at least.

@@ -15,14 +15,16 @@ import (
 // meanwhile.
 const maxCall = 64 << 10
 
-// conn behaves like its TCPConn, and waits in Go's poller like it.
+// conn is a TCPConn whose Read and Write make raw system calls, which bypass the scheduler. It
+// still waits in Go's poller if the socket is not ready.
 type conn struct {
 	*net.TCPConn
 	raw     syscall.RawConn
 	in, out transfer
 }
 
-// transfer is the Read or Write in progress. It is a part of conn, so that they allocate nothing.
+// transfer is the state of the Read or Write in progress. It is embedded in conn, so that these
+// calls allocate nothing. rest is the part of the buffer that is still to be transferred.
 type transfer struct {
 	mu    sync.Mutex
 	rest  []byte
@@ -56,8 +58,8 @@ func (c *conn) Read(p []byte) (int, error) {
 
 func (c *conn) Write(p []byte) (int, error) { return c.run("write", &c.out, c.raw.Write, p) }
 
-// run has poll repeat t.try until that is done. The errors are those of package net, which net/http
-// looks into.
+// run calls poll, which repeats t.try until it is done. It returns the same errors as package net,
+// because net/http inspects them.
 func (c *conn) run(op string, t *transfer, poll func(func(uintptr) bool) error, p []byte) (n int, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -14,6 +14,10 @@ import (
 	"flotilla/raft/wire"
 )
 
+// This file has the handlers that change or read who may use a keyspace. handlers.go binds them to
+// their operations. A function whose name ends in Text describes a request for the audit log.
+//
+// trust adds the CAs in the payload, certificates in DER, to those that the keyspace trusts.
 func trust(ctx context.Context, t *task) error {
 	authorities, err := x509.ParseCertificates(t.payload)
 	if err != nil {
@@ -27,7 +31,7 @@ func planTrust(ctx context.Context, t *task, q ops.TrustRequest) (ops.TrustPlan,
 	if err != nil {
 		return ops.TrustPlan{}, badRequest(err.Error())
 	}
-	// this also catches up with group 0
+	// FindKeyspace also catches up with group 0.
 	if _, err := t.host().Admin().FindKeyspace(ctx, q.Keyspace); err != nil {
 		return ops.TrustPlan{}, err
 	}

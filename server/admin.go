@@ -19,7 +19,9 @@ import (
 // adminFunc carries out a protocol.Admin, and returns the Group and Text of the reply.
 type adminFunc func(context.Context, *flotilla.Host, protocol.Admin) (wire.GroupID, string, error)
 
-// onNode binds op to do, which is reached through the interface Administration.
+// onNode returns the handler of a numbered operation on nodes, groups or settings. The request
+// passes through Host.Administer, so that another Host can carry it out too. For a flotilla node,
+// Administer calls do.
 func onNode(op *ops.Op, do adminFunc) handler {
 	return handler{op: op, serve: administer, administer: do}
 }
@@ -93,7 +95,8 @@ func deleteGroup(remove func(*flotilla.Admin, context.Context, wire.GroupID) err
 	return func(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
 		id := a.Group
 		if _, known := host.View().FindGroup(id); !known {
-			if _, err := host.Group(wire.MetadataGroup).Query(ctx, nil); err != nil { // catches up
+			// This catches up with group 0.
+			if _, err := host.Group(wire.MetadataGroup).Query(ctx, nil); err != nil {
 				return id, "", queryError(id, err)
 			}
 		}

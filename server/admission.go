@@ -7,9 +7,9 @@ import (
 	"flotilla/client/protocol"
 )
 
-// enter admits a native connection; leave must follow unless it is refused. At the limit, c takes
-// the place of the idlest connection, which the caller closes. That client connects again with its
-// next request.
+// enter admits the native connection c. Unless it is refused, the caller must call leave later. At
+// the limit on connections, c takes the place of the one that has been idle longest, which is
+// returned for the caller to close. The displaced client reconnects with its next request.
 func (s *Server) enter(c *clientConn) (displaced *clientConn, refusal *closeReason) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -53,15 +53,16 @@ func (s *Server) idlest() (found *clientConn) {
 	return found
 }
 
-// describeHolders describes who holds the connections; s.mu is held.
+// describeHolders returns the text of a refusal at the limit. It names the certificate that holds
+// the most connections. s.mu is held.
 func (s *Server) describeHolders() string {
-	counts, highest := make(map[string]int), ""
+	counts, topSerial := make(map[string]int), ""
 	for c := range s.mu.conns {
 		counts[c.serial]++
-		if counts[c.serial] > counts[highest] {
-			highest = c.serial
+		if counts[c.serial] > counts[topSerial] {
+			topSerial = c.serial
 		}
 	}
 	return fmt.Sprintf("all %d client connections of this node are busy, %d of them with the certificate of serial %s",
-		len(s.mu.conns), counts[highest], highest)
+		len(s.mu.conns), counts[topSerial], topSerial)
 }

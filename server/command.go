@@ -9,9 +9,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// command binds c to do. If do fails for lack of a leader, it is called again, so it must have had
-// no effect then. Its refusals should be *wire.Error, flotilla.ErrNoKeyspace or
-// flotilla.ErrKeyspaceExists. Any other error of a change counts as an unknown outcome.
+// command returns the handler of the administrative command c. It decodes the request, calls do,
+// and encodes the reply.
+//
+// If do fails for lack of a leader, it is called again, so it must have had no effect then. Its
+// refusals should be *wire.Error, flotilla.ErrNoKeyspace or flotilla.ErrKeyspaceExists. Any other
+// error of a change counts as an unknown outcome.
 //
 // subject returns the keyspace and the arguments that the audit log shows. It may be nil. It must
 // return no secret.
@@ -36,9 +39,9 @@ func bindCommand[Request, Reply any](
 	do func(context.Context, *task, Request) (Reply, error),
 	subject func(Request) (keyspace, target string),
 ) handler {
-	typed := commandError
+	toWireError := commandError
 	if op.Retry == ops.Read {
-		typed = queryError
+		toWireError = queryError
 	}
 
 	serve := func(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
@@ -46,7 +49,7 @@ func bindCommand[Request, Reply any](
 		if errors.Is(err, ops.ErrNewerRequest) {
 			return tooOldReply(t.id), nil
 		} else if err != nil {
-			return protocol.Reply{}, typed(wire.MetadataGroup, err)
+			return protocol.Reply{}, toWireError(wire.MetadataGroup, err)
 		}
 
 		encoded, err := t.tryCommand(ctx, func() ([]byte, error) {
@@ -59,7 +62,7 @@ func bindCommand[Request, Reply any](
 			}
 			return c.EncodeReply(r)
 		})
-		reply, refusal := keyspaceReply(protocol.Reply{Value: encoded}, err, typed)
+		reply, refusal := keyspaceReply(protocol.Reply{Value: encoded}, err, toWireError)
 		reply.Kind = protocol.ReplyCommand
 		return reply, refusal
 	}
@@ -79,8 +82,8 @@ func bindCommand[Request, Reply any](
 	return h
 }
 
-// tryCommand calls do until its group has a leader. A command that is ops.Untimed is called once,
-// and waits for leaders by itself.
+// tryCommand calls do, and retries while its group has no leader. A command that is ops.Untimed is
+// called only once, because it waits for leaders itself.
 func (t *task) tryCommand(ctx context.Context, do func() ([]byte, error)) ([]byte, error) {
 	if t.op.Has(ops.Untimed) {
 		return do()

@@ -34,7 +34,7 @@ type clientConn struct {
 	exporting atomic.Bool
 	// upload is the import that waits for chunks, or nil.
 	upload atomic.Pointer[upload]
-	// used is the server's age at the last reply, in nanoseconds.
+	// used is the time of the last reply, in nanoseconds since the server's start.
 	used atomic.Int64
 	// leaf is the client's certificate, and serial and rights are those in it.
 	leaf   *x509.Certificate
@@ -70,7 +70,7 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 		c.reject(refusal.text)
 		return
 	}
-	if c.rejectIfRevoked() { // before it can displace anybody
+	if c.rejectIfRevoked() { // Check this first, so that a revoked client cannot displace another.
 		return
 	}
 	if c.leaf != nil {
@@ -90,7 +90,8 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 	if displaced != nil {
 		displaced.close(&closeReason{protocol.CloseOverload, "idle, and the node needed room for another client"})
 	}
-	if c.rejectIfRevoked() { // disconnectRevoked may have run just before enter
+	// Check again, because disconnectRevoked may have run just before enter.
+	if c.rejectIfRevoked() {
 		return
 	}
 
@@ -107,14 +108,15 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 	helpers.Wait()
 }
 
-// close ends the connection for a reason; the first one counts.
+// close closes the connection, and tells the client why. Only the first call has an effect.
 func (c *clientConn) close(why *closeReason) {
-	// what matters is that it is closed
+	// The connection is closed even after an error.
 	_ = c.qc.CloseWithError(quic.ApplicationErrorCode(why.code), why.text)
 }
 
-// serve runs the connection to its end. It returns a *closing or what ended the connection. The
-// goroutines that it adds to helpers end when the connection and its Writer are closed.
+// serve runs the connection to its end. It returns a *closeReason, or the error that ended the
+// connection. The goroutines that it adds to helpers end when the connection and its Writer
+// are closed.
 func (c *clientConn) serve(helpers *sync.WaitGroup) error {
 	stream, frames, err := c.exchangeHellos()
 	if err != nil {
@@ -131,7 +133,7 @@ func (c *clientConn) serve(helpers *sync.WaitGroup) error {
 			c.close(&closeReason{protocol.CloseBadFrame, "one stream a connection"})
 		}
 	})
-	helpers.Go(func() { // nobody reads these, so each would hold a window's worth of memory
+	helpers.Go(func() { // Nobody reads such streams, so each would hold a window's worth of memory.
 		if _, err := c.qc.AcceptUniStream(c.ctx); err == nil {
 			c.close(&closeReason{protocol.CloseBadFrame, "one stream a connection"})
 		}
@@ -149,7 +151,7 @@ func (c *clientConn) exchangeHellos() (*quic.Stream, *protocol.FrameReader, erro
 		return nil, nil, late
 	}
 
-	// fails only on a dead stream, which the next call reports
+	// This fails only on a dead stream, which the next call reports.
 	_ = stream.SetDeadline(time.Now().Add(c.server.limits.helloTimeout))
 	frames := protocol.NewFrameReader(stream)
 	body, err := frames.Next()
@@ -209,7 +211,7 @@ func (c *clientConn) read(frames *protocol.FrameReader) error {
 // connection.
 func (c *clientConn) dispatch(q *protocol.Request) error {
 	s := c.server
-	// comes before the rights, because a newer node may allow it to this client
+	// Check this before the rights, because a newer node may allow the command to this client.
 	if unknownCommand(q) {
 		return c.reply(new(tooOldReply(q.ID)))
 	}
@@ -263,7 +265,8 @@ func (c *clientConn) refuse(id uint64, e *wire.Error) error {
 	return c.reply(&protocol.Reply{Kind: protocol.ReplyError, ID: id, Err: e})
 }
 
-// reply queues a reply. A *closing error says that the client does not read.
+// reply queues a reply. If the client does not read its replies, reply closes the connection and
+// returns a *closeReason.
 func (c *clientConn) reply(p *protocol.Reply) error {
 	c.touch()
 	if errors.Is(c.out.Reply(p), protocol.ErrBacklog) {
@@ -271,5 +274,5 @@ func (c *clientConn) reply(p *protocol.Reply) error {
 		c.close(why)
 		return why
 	}
-	return nil // ErrWriterClosed: the connection is ending and its reader finds out
+	return nil // After ErrWriterClosed the connection is ending, which its reader notices.
 }

@@ -35,10 +35,11 @@ var noSuchKeyspace = protocol.Problem{
 	Hint:    "/v1/status lists them",
 }
 
-// instructions asks this node's etcd port. If it has none, the first node that answers describes
+// instructions returns the commands and code with which a client reaches a keyspace. This node's
+// etcd port writes them. If the node has no such port, the first other node that answers describes
 // its own.
 func (s *Server) instructions(ctx context.Context, q ops.ConnectRequest) (ops.Instructions, error) {
-	host := s.host.(node).host // only Open gives a server keyspaces
+	host := s.host.(node).host // Only Open gives a server keyspaces.
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	lines, err := ops.ConnectService.Call(ctx, host, host.NodeID(), q)

@@ -10,15 +10,16 @@ import (
 	"flotilla/internal/status/diagnose"
 )
 
-// keyspaceNode is what the commands of this file need of package server/keyspaces, which a program
-// without keyspaces must not compile. Its Node describes the methods. They block, and are called
-// concurrently.
+// keyspaceNode is the part of *keyspaces.Node that the commands in this file use. It is an
+// interface so that a program without keyspaces need not compile that package. The methods block,
+// and are called concurrently.
 type keyspaceNode interface {
 	Diagnose(context.Context, diagnose.Query) ops.Diagnosis
 	CompactNow(ctx context.Context, g *flotilla.Group, revision int64) (ops.Compaction, error)
 }
 
-// findKeyspace needs no quorum of group 0 for a name that this node knows.
+// findKeyspace returns the node's keyspaces, and the group of the keyspace name. If this node knows
+// the name, it needs no quorum of group 0.
 func (t *task) findKeyspace(ctx context.Context, name string) (keyspaceNode, *flotilla.Group, error) {
 	keyspaces := t.conn.server.cfg.keyspaces
 	if keyspaces == nil {
@@ -51,8 +52,9 @@ func compactText(q ops.CompactRequest) (keyspace, target string) {
 	return q.Keyspace, fmt.Sprint("revision ", q.Revision)
 }
 
-// httpDiagnosis serves the diagnosis without keys to all who may see the status. With the parameter
-// "keys" it is a request to the browser of keys, which checks the caller's rights in the keyspace.
+// httpDiagnosis serves a keyspace's diagnosis, without keys, to anyone who may see the status. A
+// request with the parameter "keys" goes to Config.Browse instead, which checks the caller's rights
+// in the keyspace.
 func (s *Server) httpDiagnosis(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Query().Has("keys") && s.cfg.Browse != nil {
 		r.SetPathValue("what", "diagnosis")

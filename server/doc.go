@@ -77,7 +77,8 @@
 // internal/admin/ops/table.go:
 //
 //	var Trim = NewCommand[TrimRequest, TrimReply](Op{
-//		Name: "keyspace trim", Action: "trim keyspace", Level: level.Numbered, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+//		Name: "keyspace trim", Action: "trim keyspace", Level: level.Numbered,
+//		Rights: Admins, Retry: Idempotent, Audit: LogChange,
 //	})
 //
 //	type TrimRequest struct {
@@ -93,7 +94,9 @@
 // Second, write the handler, and bind it in handlers.go. The last argument tells the audit log what
 // the request names, and may be nil:
 //
-//	command(ops.Trim, trim, func(q ops.TrimRequest) (keyspace, target string) { return q.Keyspace, "" }),
+//	command(ops.Trim, trim, func(q ops.TrimRequest) (keyspace, target string) {
+//		return q.Keyspace, ""
+//	}),
 //
 //	func trim(ctx context.Context, t *task, q ops.TrimRequest) (ops.TrimReply, error) {
 //		freed, err := t.host().Admin().Trim(ctx, q.Keyspace)

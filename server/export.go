@@ -15,9 +15,9 @@ import (
 )
 
 // export streams the group's snapshot as fast as the client reads, so that each side holds only a
-// few chunks. A connection may run one export at a time, and the node limits.exports. The last
-// chunk is returned instead of sent, so the slots are free when the client gets it and asks for the
-// next snapshot.
+// few chunks. A connection may run one export at a time, and a node up to limits.exports. The last
+// chunk is returned instead of sent, so that both slots are free by the time the client gets it and
+// asks for the next snapshot.
 func (t *task) export() (protocol.Reply, *wire.Error) {
 	c := t.conn
 	if !c.exporting.CompareAndSwap(false, true) {
@@ -80,39 +80,39 @@ type chunkWriter struct {
 }
 
 // Write implements io.Writer. It blocks while the client does not read what was written before.
-func (p *chunkWriter) Write(b []byte) (n int, err error) {
+func (w *chunkWriter) Write(b []byte) (n int, err error) {
 	for len(b) > 0 && err == nil {
-		k := min(len(b), protocol.MaxPieceBytes-len(p.buf))
-		p.buf = append(p.buf, b[:k]...)
+		k := min(len(b), protocol.MaxPieceBytes-len(w.buf))
+		w.buf = append(w.buf, b[:k]...)
 		n, b = n+k, b[k:]
-		if len(p.buf) == protocol.MaxPieceBytes {
-			err = p.push()
+		if len(w.buf) == protocol.MaxPieceBytes {
+			err = w.push()
 		}
 	}
 	return n, err
 }
 
 // awaitBufferSpace waits until the client has read enough of the earlier chunks.
-func (p *chunkWriter) awaitBufferSpace() error {
-	if err := p.c.out.Below(p.ctx, p.c.server.limits.exportBytes); err != nil {
+func (w *chunkWriter) awaitBufferSpace() error {
+	if err := w.c.out.Below(w.ctx, w.c.server.limits.exportBytes); err != nil {
 		return &wire.Error{Code: wire.CodeStopped, Cause: err}
 	}
 	return nil
 }
 
 // push sends what has been written, as a chunk that is not the last reply.
-func (p *chunkWriter) push() error {
-	if err := p.awaitBufferSpace(); err != nil {
+func (w *chunkWriter) push() error {
+	if err := w.awaitBufferSpace(); err != nil {
 		return err
 	}
-	err := p.c.out.Reply(&protocol.Reply{
+	err := w.c.out.Reply(&protocol.Reply{
 		Kind:  protocol.ReplyExport,
-		ID:    p.id,
+		ID:    w.id,
 		More:  true,
-		Value: p.buf,
+		Value: w.buf,
 	})
-	p.buf = p.buf[:0]
-	p.sent.Store(true)
+	w.buf = w.buf[:0]
+	w.sent.Store(true)
 	if err != nil && !errors.Is(err, protocol.ErrWriterClosed) {
 		return fmt.Errorf("send a piece of a snapshot: %w", err)
 	}
@@ -121,11 +121,11 @@ func (p *chunkWriter) push() error {
 
 // keepAlive sends an empty chunk in each interval without data. This keeps the client waiting while
 // the snapshot is being made or the disk is busy.
-func (p *chunkWriter) keepAlive() {
-	for syncutil.Sleep(p.ctx, p.c.server.limits.exportKeepAlive) == nil {
-		if !p.sent.Swap(false) && p.awaitBufferSpace() == nil {
-			// on failure, reply closes the connection
-			_ = p.c.reply(&protocol.Reply{Kind: protocol.ReplyExport, ID: p.id, More: true})
+func (w *chunkWriter) keepAlive() {
+	for syncutil.Sleep(w.ctx, w.c.server.limits.exportKeepAlive) == nil {
+		if !w.sent.Swap(false) && w.awaitBufferSpace() == nil {
+			// On failure, reply closes the connection.
+			_ = w.c.reply(&protocol.Reply{Kind: protocol.ReplyExport, ID: w.id, More: true})
 		}
 	}
 }

@@ -30,9 +30,12 @@ func New(host *flotilla.Host, cfg Config) *Server {
 type node struct {
 	host    *flotilla.Host
 	version string
-	kv      *kvGroups
+	// kv keeps commands of package kv away from groups with other machines.
+	kv *kvGroups
+	// started keeps the node unready if its start has broken a replica.
 	started *startCheck
-	added   *newReplicas
+	// added times the new replicas that are catching up.
+	added *newReplicas
 	// clientSocket is that of the Config.
 	clientSocket func() net.PacketConn
 }
@@ -57,8 +60,8 @@ func (n node) Query(ctx context.Context, g wire.GroupID, request []byte, c proto
 		return nil, err
 	}
 	if c == protocol.Stale {
-		// A stale read promises an answer from any replica in service, so one that replays without
-		// a leader gives it too.
+		// A stale read promises an answer from any replica in service. If the replica has no leader
+		// and is still replaying its log, fall back on QueryStale.
 		answer, err := n.host.Group(g).QuerySerializable(ctx, request)
 		if wire.CodeOf(err) != wire.CodeNoLeader {
 			return answer, err
@@ -111,7 +114,7 @@ func (n node) Epoch() uint64 { return uint64(n.host.Epoch()) }
 // Status implements Cluster.
 func (n node) Status() *protocol.Status { return n.statusOf(n.host.Status()) }
 
-// statusOf returns from as clients see it, with the groups in the same order.
+// statusOf converts the host's status to the form that clients see. The groups keep their order.
 func (n node) statusOf(from flotilla.Status) *protocol.Status {
 	s := &protocol.Status{
 		Cluster:   from.Cluster,
@@ -148,7 +151,7 @@ func (n node) statusOf(from flotilla.Status) *protocol.Status {
 	for _, x := range from.Transfers {
 		s.Transfers = append(s.Transfers, transferStatus(&x, time.Now()))
 	}
-	// how many removed nodes to leave out so that the list fits
+	// Leave out as many removed nodes as necessary for the list to fit.
 	removedToDrop := max(len(from.Nodes)-protocol.MaxNodes, 0)
 	for _, m := range from.Nodes {
 		if m.State == catalog.NodeRemoved.String() && removedToDrop > 0 {
@@ -224,7 +227,8 @@ func (n node) Health() Health {
 	h := healthOf(health, replicas, n.host.Totals(), n.host.TLS().Current().Expiry(), isKeyspace)
 	for i := range h.Checks {
 		c, nameOf := &h.Checks[i], n.host.View().NameOf
-		// without group 0 no replica is repaired, and every node is needed
+		// While group 0 has no leader, no replica is repaired and every node is needed, so skip the
+		// start check.
 		if c.Name == replicasCheck && c.Err == nil && !health.Frozen {
 			c.Err = n.started.err(replicas)
 		}

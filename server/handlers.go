@@ -92,8 +92,8 @@ var handlers = byRow(append(partHandlers(),
 	command(ops.SetIssuers, setIssuers, issuersText),
 )...)
 
-// showUpgrade catches up with group 0 if it can. Without a quorum it answers all the same, since an
-// upgrade may be what has cost it.
+// showUpgrade reports the upgrade level and the nodes' versions. It catches up with group 0 if it
+// can, but answers without a quorum too, since an upgrade may be the reason that there is none.
 func showUpgrade(ctx context.Context, t *task, _ ops.None) (ops.Upgrade, error) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout/2)
 	defer cancel()

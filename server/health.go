@@ -30,7 +30,7 @@ func (s *Server) livez(w http.ResponseWriter, _ *http.Request) {
 // restart waits for. ?whole=others is for a node that is about to stop, and leaves out its own
 // checks and replicas.
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
-	serving := s.serving() // first: a node knows which votes it lacks only once it serves
+	serving := s.serving() // Ask this first: a node knows which votes it lacks only once it serves.
 	health := s.host.Health()
 	checks := append([]Check{{Name: "alive", Err: health.Alive}, {Name: "serving", Err: serving}}, health.Checks...)
 	if r.URL.Query().Has("whole") {
@@ -39,7 +39,8 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 			checks = nil
 		}
 		checks = append(checks, Check{Name: "whole", Err: s.checkWhole(others)})
-		// versions before 0.4 ignore the query, and say "ok" too
+		// This header shows that the check was made. Versions before 0.4 ignore the query, and say
+		// "ok" too.
 		w.Header().Set("Flotilla-Checked", "whole")
 	}
 
@@ -78,7 +79,8 @@ func (s *Server) serving() error {
 	return cmp.Or(s.host.Serving(), s.contact.Err())
 }
 
-// wholeChecks rate-limits the surveys of /readyz?whole, for which anybody may ask.
+// wholeChecks rate-limits the surveys of /readyz?whole, which needs no authorization. A survey
+// collects the reports of all nodes. next is the earliest time for the next one.
 type wholeChecks struct {
 	surveys
 	next time.Time // guarded by surveys.mu
@@ -89,7 +91,7 @@ type wholeChecks struct {
 func (s *Server) checkWhole(others bool) error {
 	const idlePerWork, maxIdle = 4, time.Second
 	st := s.wholeChecks.share(func() *protocol.Status {
-		// a server that closes fails another check
+		// If the server is closing, another check fails.
 		_ = syncutil.Sleep(s.ctx, time.Until(s.wholeChecks.next))
 		began := time.Now()
 		view := s.survey()
@@ -109,8 +111,9 @@ var missingParts = []string{
 	findings.LinkDown.Code, findings.CertificateRefused.Code, findings.Disk.Code, findings.Rebuilding.Code,
 }
 
-// whyNotWhole returns the first reason in a survey not to stop another node, or nil.
-// A group that lacks only its replica on the node stopping loses nothing by that stop.
+// whyNotWhole returns the first reason in the survey st not to stop another node, or nil. stopping
+// is the node that is about to stop, or NoNode. A group that lacks only the replica on that node
+// loses nothing by the stop.
 func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 	for _, f := range st.Findings {
 		if slices.Contains(missingParts, f.Code) || f.Code == findings.NodeDown.Code && voterDown(st) {
@@ -126,9 +129,9 @@ func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 		case g.State == "", g.State == protocol.GroupOK:
 		case g.State == protocol.GroupLagging && !slices.ContainsFunc(g.Replicas, unhealthyVoter):
 		case lacksOnly(&g, stopping):
-		case survey.MajorityRemoved(st, &g): // waiting does not repair it
+		case survey.MajorityRemoved(st, &g): // Waiting does not repair it.
 		case slices.ContainsFunc(g.Replicas, leftClosed):
-			// or the flag could not be given to one node after the other
+			// Otherwise --leave-closed could not be given to one node after the other.
 		default:
 			return errors.New(survey.NameGroups(fmt.Sprintf("group %d is %s", g.ID, g.State), st.Names()))
 		}
@@ -140,11 +143,11 @@ func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 // replaced does not count as missing.
 func voterDown(st *protocol.Status) bool {
 	for _, n := range st.Nodes {
-		if !n.Reached &&
-			n.State != "removed" &&
-			slices.ContainsFunc(st.Groups, func(g protocol.GroupStatus) bool {
-				return slices.Contains(g.Voters, n.ID)
-			}) {
+		if n.Reached || n.State == "removed" {
+			continue
+		}
+		hasVoter := func(g protocol.GroupStatus) bool { return slices.Contains(g.Voters, n.ID) }
+		if slices.ContainsFunc(st.Groups, hasVoter) {
 			return true
 		}
 	}

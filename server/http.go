@@ -77,13 +77,13 @@ func (s *Server) routes() http.Handler {
 		if err := s.requireContact(); err != nil && showsData(r) {
 			s.writeError(w, err)
 		} else if strings.HasPrefix(r.URL.EscapedPath(), kvPrefix) {
-			// before the mux, which would clean the path: keys may hold "//" and ".." too
+			// Bypass the mux, which would clean the path: keys may hold "//" and "..".
 			keys.ServeHTTP(w, r)
 		} else {
 			mux.ServeHTTP(w, r)
 		}
 	})
-	// a web page elsewhere must not write through a browser
+	// Another site's page must not write through the user's browser.
 	return http.NewCrossOriginProtection().Handler(root)
 }
 

@@ -11,40 +11,41 @@ import (
 	"flotilla/raft/wire"
 )
 
-// bodyReservation is one request's part of the memory for bodies.
+// bodyReservation is one HTTP request's share of the memory for large bodies, which gate limits for
+// all requests together. Bodies up to smallBody are not counted.
 type bodyReservation struct {
 	gate  *fair.Gate
 	bytes int64
 }
 
-// try reports whether a body of n bytes may be held now.
-func (s *bodyReservation) try(n int64) bool {
-	if n > smallBody && n > s.bytes {
-		if !s.gate.TryAcquire(n - s.bytes) {
+// try reserves memory for a body of n bytes without waiting, and reports whether it could.
+func (b *bodyReservation) try(n int64) bool {
+	if n > smallBody && n > b.bytes {
+		if !b.gate.TryAcquire(n - b.bytes) {
 			return false
 		}
-		s.bytes = n
+		b.bytes = n
 	}
 	return true
 }
 
-// wait takes n bytes as soon as they are free.
-func (s *bodyReservation) wait(ctx context.Context, n int64) *wire.Error {
-	if s.gate.Acquire(ctx, n) != nil {
+// wait reserves n more bytes, and waits until they are free.
+func (b *bodyReservation) wait(ctx context.Context, n int64) *wire.Error {
+	if b.gate.Acquire(ctx, n) != nil {
 		return &wire.Error{Code: wire.CodeOverloaded, Detail: "too many large HTTP bodies in flight on this node"}
 	}
-	s.bytes += n
+	b.bytes += n
 	return nil
 }
 
-func (s *bodyReservation) release() {
-	if s.bytes > 0 {
-		s.gate.Release(s.bytes)
+func (b *bodyReservation) release() {
+	if b.bytes > 0 {
+		b.gate.Release(b.bytes)
 	}
 }
 
-// readValue reads a request's body. Beyond smallBody it first waits for memory for all the rest, so
-// that half-read bodies never wait for each other.
+// readValue reads a request's body. If that exceeds smallBody, it reserves memory for the whole
+// body before it reads on, so that half-read bodies never wait for each other.
 func (s *Server) readValue(r *http.Request, memory *bodyReservation) ([]byte, *wire.Error) {
 	size := r.ContentLength
 	if size < 0 || size > maxBody { // MaxBytesReader ends it there

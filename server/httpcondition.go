@@ -74,7 +74,7 @@ func (s *Server) proposeIf(ctx context.Context, g wire.GroupID, cmd kv.Command, 
 	satisfied := func(r kv.Revision) bool {
 		return !c.mismatch(r) && !c.ifNoneMatch.match(r) && (!exact || r == expected)
 	}
-	var at kv.Revision // a guess that saves a read for the usual conditions
+	var at kv.Revision // Guess the key's revision, which saves a read for the usual conditions.
 	if len(c.ifMatch.revisions) > 0 {
 		at = c.ifMatch.revisions[0]
 	}

@@ -137,7 +137,7 @@ func (s *Server) httpGet(w http.ResponseWriter, r *http.Request, q keyRequest) *
 	g, query := s.groupOf(q.key), kv.AppendGet(nil, q.key)
 	it, found, err := s.get(ctx, g, redirectsWaited, query, consistency)
 	if !memory.try(int64(len(it.Value))) {
-		it = kv.Item{} // a request that waits holds no value
+		it = kv.Item{} // Drop the value while waiting for memory, and read it again afterwards.
 		if err := memory.wait(ctx, maxBody); err != nil {
 			return err
 		}
@@ -211,7 +211,7 @@ func (s *Server) httpWrite(w http.ResponseWriter, r *http.Request, q keyRequest)
 		c.Op = kv.OpPut
 		c.Value, err = s.readValue(r, &memory)
 		if err != nil {
-			// or the answer would wait for the rest of the body
+			// Otherwise net/http would read the rest of the body before it answers.
 			w.Header().Set("Connection", "close")
 			return err
 		}

@@ -99,8 +99,8 @@ func (s *Server) scanAll(ctx context.Context, scan kv.Scan, c protocol.Consisten
 	}
 
 	m := &keyMerger{limit: scan.Limit, keys: []listedKey{}}
-	// Keys are spread by hash, so a group seldom holds more of a page than this. If one does, the
-	// page ends early.
+	// Keys are spread by hash, so ask each group for about twice its share of the page. If a group
+	// holds more, the page ends early.
 	scan.Limit = min(scan.Limit, 2*scan.Limit/len(groups)+8)
 	query := kv.AppendScan(nil, scan)
 	asking, ctx := errgroup.WithContext(ctx)
@@ -123,7 +123,7 @@ type keyMerger struct {
 	mu    sync.Mutex
 	limit int
 	keys  []listedKey
-	// last is the key after which some are missing, or "" if none is.
+	// last is the key up to which keys is complete, or "" if no key is missing.
 	last string
 }
 
@@ -141,6 +141,7 @@ func (m *keyMerger) add(page kv.Page) {
 		}
 	}
 
+	// Cut the keys at the limits of a page, or where a group's page has ended.
 	slices.SortFunc(m.keys, func(a, b listedKey) int { return strings.Compare(a.raw, b.raw) })
 	size := 0
 	for i, k := range m.keys {

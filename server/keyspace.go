@@ -13,8 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// onKeyspace binds op to do, which returns the Group and Text of a ReplyKeyspace. The handler waits
-// out elections.
+// onKeyspace returns the handler of a numbered operation on a keyspace. do returns the Group and
+// Text of the ReplyKeyspace. The handler retries do while there is no leader.
 func onKeyspace(op *ops.Op, do func(context.Context, *task) (wire.GroupID, string, error)) handler {
 	return direct(op, func(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 		var reply protocol.Reply
@@ -39,7 +39,8 @@ func createKeyspace(ctx context.Context, t *task) (wire.GroupID, string, error) 
 	if g == 0 {
 		return 0, "", err
 	}
-	return g, admin.NameWarning(t.keyspace.Name), nil // it exists, even if it has no leader yet
+	// The keyspace exists, even if it has no leader yet.
+	return g, admin.NameWarning(t.keyspace.Name), nil
 }
 
 func deleteKeyspace(ctx context.Context, t *task) error {
@@ -110,12 +111,12 @@ func listKeyspaces(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	return protocol.Reply{Kind: protocol.ReplyStatus, Status: forVersion(*list, v)}, nil
 }
 
-// keyspaceReply completes the last reply to an operation that ended with err. typed gives an
-// untyped error its code.
+// keyspaceReply sets the kind and outcome of the last reply to an operation that ended with err.
+// toWireError gives an untyped error its code.
 func keyspaceReply(
 	reply protocol.Reply,
 	err error,
-	typed func(wire.GroupID, error) *wire.Error,
+	toWireError func(wire.GroupID, error) *wire.Error,
 ) (protocol.Reply, *wire.Error) {
 	reply.Kind = protocol.ReplyKeyspace
 	var behind *epoch.BehindError
@@ -129,7 +130,7 @@ func keyspaceReply(
 	case errors.As(err, &behind):
 		return reply, &wire.Error{Code: wire.CodeStaleEpoch, Detail: behind.Error()}
 	default:
-		return reply, withCauseAsDetail(typed(reply.Group, err))
+		return reply, withCauseAsDetail(toWireError(reply.Group, err))
 	}
 	return reply, nil
 }

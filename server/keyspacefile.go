@@ -19,8 +19,8 @@ import (
 // uploadTimeout is how long an import waits for the next chunk of its file.
 const uploadTimeout = time.Minute
 
-// longRunning binds op to do, which has no timeout. The client gets keep-alives meanwhile. A
-// connection runs one such operation at a time.
+// longRunning returns a handler that calls do without a timeout, for operations such as imports and
+// exports. The client gets keep-alives meanwhile. A connection runs one such operation at a time.
 func longRunning(op *ops.Op, do func(*task, *chunkWriter) (protocol.Reply, *wire.Error)) handler {
 	return direct(op, func(_ context.Context, t *task) (protocol.Reply, *wire.Error) {
 		c := t.conn
@@ -69,9 +69,9 @@ func importing(op *ops.Op, do func(context.Context, *task, io.Reader) (flotilla.
 	})
 }
 
-// checkTakesReplicas fails at a node that is drained, because a group that is made from a state has
-// its first replica at the node that is asked. If another node can take it, the error makes the
-// client ask again.
+// checkTakesReplicas fails if this node is drained. A group that is imported or restored has its
+// first replica at the node that gets the request. If another node can take the replica, the error
+// makes the client ask again.
 func (t *task) checkTakesReplicas() error {
 	host := t.host()
 	view := host.View()
@@ -91,8 +91,8 @@ func (t *task) checkTakesReplicas() error {
 	}
 }
 
-// restoresInPlace reports whether a keyspace comes back under its own name. It stays the same
-// tenant's then, even if it was deleted.
+// restoresInPlace reports whether t restores a keyspace under its own name. The keyspace then
+// belongs to the same tenant as before, even if it was deleted.
 func (t *task) restoresInPlace() bool {
 	r, err := protocol.ParseRestoring(t.payload)
 	return t.keyspace.Op == protocol.KeyspaceRestore && err == nil && r.Replace
@@ -177,7 +177,8 @@ func importReply(imported flotilla.Imported, err error) (protocol.Reply, *wire.E
 		Revision: protocol.Revision(imported.Revision),
 		Text:     strings.Join(imported.Notes, "\n"),
 	}
-	// an import types the errors that leave its outcome unknown
+	// queryError is safe here, because an import gives a code to each error that leaves its outcome
+	// unknown.
 	return keyspaceReply(reply, err, queryError)
 }
 
@@ -190,7 +191,8 @@ type upload struct {
 	rest   []byte
 	err    error
 
-	// One buffer is being read, one waits in chunks, and receiveChunk fills buffers[filling].
+	// Three buffers rotate: Read drains one, one waits in chunks, and receiveChunk fills
+	// buffers[filling].
 	buffers [3][]byte
 	filling int
 }

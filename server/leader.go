@@ -25,13 +25,14 @@ const (
 func (s *Server) withLeader(ctx context.Context, r redirectPolicy, attempt func() ([]byte, error)) ([]byte, error) {
 	wait := s.limits.leaderWait
 	if deadline, ok := ctx.Deadline(); ok {
-		// a refusal after the deadline is an unknown outcome to the client
+		// Give up before the deadline. A later refusal would not reach the client, whose outcome
+		// would then be unknown.
 		wait = min(wait, time.Until(deadline)*3/4)
 	}
-	over, delay := time.Now().Add(wait), minLeaderBackoff
+	giveUpAt, delay := time.Now().Add(wait), minLeaderBackoff
 	for {
 		answer, err := attempt()
-		left := time.Until(over)
+		left := time.Until(giveUpAt)
 		if !leaderless(err, r) || left <= 0 || syncutil.Sleep(ctx, min(delay, left)) != nil {
 			return answer, err
 		}
@@ -51,7 +52,7 @@ func leaderless(err error, r redirectPolicy) bool {
 		return true
 	case wire.CodeNotLeader:
 		return r == redirectsWaited || e.Leader == wire.NoNode
-	case wire.CodeUnreachable, wire.CodeStaleEpoch: // heals within a round trip
+	case wire.CodeUnreachable, wire.CodeStaleEpoch: // These clear within a round trip.
 		return r == redirectsWaited
 	}
 	return false

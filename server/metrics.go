@@ -43,7 +43,9 @@ func newMetrics(r prometheus.Registerer) metrics {
 		Help:    "Time per read or write of a client, with any wait for a leader.",
 		Buckets: prometheus.ExponentialBuckets(latency.Bound(0).Seconds(), 2, latency.Buckets),
 	}, []string{"kind"})
-	m.reads, m.writes, m.written = times.WithLabelValues("read"), times.WithLabelValues("write"), new(latency.Recent)
+	m.reads = times.WithLabelValues("read")
+	m.writes = times.WithLabelValues("write")
+	m.written = new(latency.Recent)
 	m.refusals = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "flotilla_client_refusals_total",
 		Help: "Requests, watches and connections at the etcd port that a limit has refused.",

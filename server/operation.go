@@ -11,7 +11,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// handler is the server's part of a row of package ops.
+// handler carries out one administrative operation. op is the operation's row in the table of
+// package ops, which says who may ask for it and how it is audited. handlers.go has a handler for
+// each row.
 type handler struct {
 	op *ops.Op
 	// serve carries the operation out and returns its last reply. Rights and level have been
@@ -37,16 +39,16 @@ func direct(op *ops.Op, serve func(context.Context, *task) (protocol.Reply, *wir
 	return handler{op: op, serve: serve}
 }
 
-// withAuditTarget makes the audit log show what a numbered operation names besides a keyspace, a
-// node or a group.
+// withAuditTarget returns h with a function that describes the arguments of a numbered operation
+// for the audit log. The keyspace, node and group are logged anyway.
 func (h handler) withAuditTarget(target func(*task) string) handler {
 	h.subject = func(t *task) (string, string) { return t.keyspace.Name, target(t) }
 	return h
 }
 
-// answering returns nil if the node takes requests. One that has started alone does not serve, so
-// that load balancers pass it over, but it answers like one that was left alone later: it may be
-// the last survivor.
+// answering returns nil if the node takes requests. That includes a node that has started without
+// reaching the others. Such a node does not count as serving, so that load balancers avoid it. But
+// it may be the last survivor, so it answers like a node that lost the others later.
 func (s *Server) answering() error {
 	err := s.host.Serving()
 	if n, isNode := s.host.(node); isNode && wire.CodeOf(err) == wire.CodeNoLeader && n.host.Provisional() {
@@ -70,10 +72,10 @@ func (t *task) operate(ctx context.Context) (protocol.Reply, *wire.Error) {
 
 	ctx = contextFor(ctx, t.op)
 	h, known := handlers[t.op]
-	_, isNode := s.host.(node) // true of a Server that New has made
+	_, isNode := s.host.(node) // This is true of a Server that New has made.
 	switch {
 	case t.kind == protocol.KindAdmin && (!isNode || !known):
-		// the Host decides which numbers it knows
+		// The Host decides which operations it knows.
 		return administer(ctx, t)
 	case t.kind == protocol.KindKeyspace && !isNode:
 		return protocol.Reply{}, badRequest("this node has no keyspaces")

@@ -20,7 +20,7 @@ var (
 	//go:embed pagediagnosis.js
 	pageDiagnosis string
 
-	// pageHTML is one document, so that only one path is open without a token.
+	// pageHTML has the style and scripts inline, so that only one path is open without a token.
 	pageHTML = []byte(
 		strings.NewReplacer(
 			"<style>",

@@ -6,7 +6,7 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// parts returns the optional parts that the node runs now.
+// parts returns the optional parts of the node (backup, links and standby) that are running.
 func (s *Server) parts() ops.Parts {
 	if s.cfg.parts != nil {
 		return s.cfg.parts()
@@ -31,8 +31,9 @@ func partHandlers() []handler {
 	return list
 }
 
-// afterLinkCheck guards an operation that stops a keyspace. In the middle of a switch, nobody would
-// be left to lift the fence of its source.
+// afterLinkCheck returns an operation that calls check, and then do. It is for operations that stop
+// a keyspace. A keyspace that is taking over from a source has fenced that source against writes,
+// and if it stopped then, nobody would lift the fence.
 func afterLinkCheck(
 	check func(ops.Links, context.Context, string) error,
 	do func(context.Context, *task) error,

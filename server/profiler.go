@@ -29,7 +29,7 @@ const profilerPrefix = "/debug/pprof/"
 // program has imported it, its handlers answer.
 func serveProfile(w http.ResponseWriter, r *http.Request) {
 	name := strings.TrimPrefix(r.URL.Path, profilerPrefix)
-	switch name { // these get samples only during a request, so it needs ?seconds=
+	switch name { // These two are sampled only during a request, which therefore needs ?seconds=.
 	case "mutex":
 		defer runtimeutil.SampleMutexes()()
 	case "block":
@@ -52,10 +52,12 @@ func serveProfile(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		fmt.Fprint(w, strings.Join(os.Args, "\x00"))
 	case "symbol":
-		posted, _ := io.ReadAll(io.LimitReader(r.Body, 1<<20)) // what has arrived is answered
+		// After an error, answer for the part that has arrived.
+		posted, _ := io.ReadAll(io.LimitReader(r.Body, 1<<20))
 		fmt.Fprintln(w, "num_symbols: 1")
 		for word := range strings.SplitSeq(r.URL.RawQuery+"+"+string(posted), "+") {
-			pc, _ := strconv.ParseUint(word, 0, 64) // no function is at address 0
+			// A bad word gives 0, where there is no function.
+			pc, _ := strconv.ParseUint(word, 0, 64)
 			if f := runtime.FuncForPC(uintptr(pc)); f != nil {
 				fmt.Fprintf(w, "%#x %s\n", pc, f.Name())
 			}
@@ -91,7 +93,7 @@ func recordProfile(
 		length = asked
 	}
 	if web, ok := r.Context().Value(http.ServerContextKey).(*http.Server); ok && web.WriteTimeout > 0 {
-		// if it fails, the server's deadline holds
+		// If this fails, the server's deadline applies.
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(length + web.WriteTimeout))
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
@@ -151,7 +153,8 @@ func writeDelta(w io.Writer, p *pprof.Profile, before io.Reader) error {
 	if err != nil {
 		return err
 	}
-	delta.TimeNanos, delta.DurationNanos = later.TimeNanos, later.TimeNanos-earlier.TimeNanos
+	delta.TimeNanos = later.TimeNanos
+	delta.DurationNanos = later.TimeNanos - earlier.TimeNanos
 	return delta.Write(w)
 }
 

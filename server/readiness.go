@@ -15,12 +15,12 @@ import (
 // replicasCheck is the name of the check that the replicas on this node are in service.
 const replicasCheck = "replicas"
 
-// healthOf turns a node's condition into the checks of /livez and /readyz. replicas need not have
-// those that sleep.
+// healthOf turns a node's condition into the checks of /livez and /readyz. replicas may omit the
+// sleeping ones.
 //
-// A group fails a check only if it waits for its replica on this node, and waiting helps. Any other
-// problem of a group is only named: it could turn all nodes unready at once, and so take them from
-// the other tenants. Server.whole fails for it.
+// A group fails a check only if it is waiting for its replica on this node, and waiting helps. Any
+// other problem of a group only goes into a note. As a failure it could turn all nodes unready at
+// once, and so take them away from the other tenants. /readyz?whole does fail for such problems.
 func healthOf(
 	h flotilla.Health,
 	replicas []flotilla.GroupStatus,
@@ -29,7 +29,8 @@ func healthOf(
 	isKeyspace func(wire.GroupID) bool,
 ) Health {
 	leaders := leadersKnown(replicas, totals.Asleep)
-	if leaders.Err != nil && !h.Isolated { // it forwards to the leaders of other groups
+	// The node can still forward to the leaders of other groups.
+	if leaders.Err != nil && !h.Isolated {
 		leaders.Note, leaders.Err = leaders.Err.Error(), nil
 	}
 	if len(h.Awaited) > 0 {
@@ -59,8 +60,8 @@ func healthOf(
 	}
 }
 
-// inService names the replicas that are out of service. The node forwards their requests, so only
-// that of group 0 fails the check.
+// inService returns the check that lists the replicas which are out of service. The node forwards
+// their requests, so only the replica of group 0 fails the check.
 func inService(replicas []flotilla.GroupStatus) Check {
 	c := Check{Name: replicasCheck}
 	var out []wire.GroupID
@@ -123,8 +124,8 @@ func leadersKnown(replicas []flotilla.GroupStatus, asleep int) Check {
 }
 
 // ledProgress checks that every group led here accepts commands and applies its log. Contact with
-// the majority needs no check, because a leader without it steps down. A keyspace that is stuck is
-// only named.
+// the majority needs no check, because a leader without it steps down. A stuck keyspace does not
+// fail the check, and only goes into the note.
 func ledProgress(replicas []flotilla.GroupStatus, led int, isKeyspace func(wire.GroupID) bool) Check {
 	c := Check{Name: "progress"}
 	var stuck, keyspaces []wire.GroupID

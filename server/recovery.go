@@ -10,7 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// groupRecovery returns the director of the recoveries of data groups at this node.
+// groupRecovery returns the recovery.Groups with which this node plans and directs the recovery of
+// data groups that have lost their quorum.
 func (t *task) groupRecovery() recovery.Groups {
 	s := t.conn.server
 	var compare ops.CompareBackup
@@ -24,7 +25,7 @@ func (t *task) groupRecovery() recovery.Groups {
 
 	return recovery.Groups{
 		At: t.host(), CompareBackup: compare, PrepareBackup: s.cfg.PrepareRecovery,
-		// opening a session changes no key
+		// Opening a session changes no key.
 		FirstOfKV: kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen}),
 		CheckKV: func(ctx context.Context, id wire.GroupID) error {
 			err := new(kvGroups).check(ctx, t.host().Group(id))
@@ -55,11 +56,12 @@ func recoverCatalog(ctx context.Context, t *task, q ops.LostNodes) (ops.Recovery
 	return recovery.Run(ctx, t.host(), q)
 }
 
-// planGroups catches up only if group 0 has a leader, since the first plan precedes its recovery.
+// planGroups plans the recovery of the data groups. It catches up only if group 0 has a leader,
+// because the first plan is made before group 0 is recovered.
 func planGroups(ctx context.Context, t *task, q ops.LostGroups) (ops.GroupPlans, error) {
 	if meta, _ := t.host().Replica(wire.MetadataGroup); meta.Leader != wire.NoNode {
 		bounded, cancel := context.WithTimeout(ctx, reportTimeout)
-		_ = t.catchUp(bounded) // that leader may be among the lost nodes
+		_ = t.catchUp(bounded) // Ignore a failure: the leader may be among the lost nodes.
 		cancel()
 	}
 	return t.groupRecovery().Plan(ctx, q)

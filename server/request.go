@@ -15,7 +15,8 @@ import (
 	"flotilla/server/survey"
 )
 
-// task is one request for the pool. It does not alias the request's frame.
+// task is one request of the native protocol, checked and ready for a worker of the pool. It does
+// not alias the request's frame.
 type task struct {
 	conn        *clientConn
 	kind        protocol.Kind
@@ -25,12 +26,14 @@ type task struct {
 	consistency protocol.Consistency
 	admin       protocol.Admin
 	keyspace    protocol.Keyspace
-	// op is the row of an administrative operation, and nil for any other request.
+	// op describes an administrative operation, and is nil for any other request.
 	op *ops.Op
 	// payload is the command or the query for the group's machine, or the Value of an operation.
 	payload []byte
-	cost    int64
-	// failure is that of a reply which is an ops.FailureReporter.
+	// cost is the number of bytes that the task holds of clientConn.bytes.
+	cost int64
+	// failure is set if the reply is an ops.FailureReporter that reports one. It is for the
+	// audit log.
 	failure error
 }
 
@@ -120,7 +123,7 @@ func (t task) run() {
 	}()
 
 	var reply protocol.Reply
-	err := t.checkBacklog() // saves the group a read whose answer would be dropped
+	err := t.checkBacklog() // Do not read an answer that would be dropped.
 	if err == nil {
 		ctx, cancel := context.WithTimeout(c.ctx, t.timeout)
 		reply, err = t.executeGuarded(ctx)
@@ -128,7 +131,7 @@ func (t task) run() {
 		t.audit(&reply, err)
 	}
 	if err == nil {
-		// again, because many concurrent reads may have passed the first check
+		// Check again, because many concurrent reads may have passed the first check.
 		err = t.checkBacklog()
 	}
 
@@ -136,13 +139,13 @@ func (t task) run() {
 	if err != nil {
 		reply = protocol.Reply{Kind: protocol.ReplyError, ID: t.id, Err: t.withKeyspaceName(err)}
 	}
-	_ = c.reply(&reply) // on failure, reply closes the connection
+	_ = c.reply(&reply) // On failure, reply closes the connection.
 	c.server.metrics.request(err)
 }
 
-// withKeyspaceName adds the name of its keyspace to an error about a group, unless the request
-// itself has named the keyspace. The refusal of a change of nodes may list many groups, and gets
-// their names.
+// withKeyspaceName adds the keyspace's name to an error about its group, unless the request itself
+// has named the keyspace. If a change of nodes is refused, the error may list many groups, and each
+// gets its name.
 func (t *task) withKeyspaceName(e *wire.Error) *wire.Error {
 	nameOf := t.conn.server.view().NameOf
 	if t.kind == protocol.KindAdmin && e.Group == wire.MetadataGroup {
@@ -172,7 +175,8 @@ func (t *task) checkBacklog() *wire.Error {
 	}
 }
 
-// executeGuarded is execute. After a panic, nobody knows whether the request has had its effect.
+// executeGuarded calls execute, and turns a panic into an unknown outcome, because the request may
+// have had its effect.
 func (t *task) executeGuarded(ctx context.Context) (reply protocol.Reply, refusal *wire.Error) {
 	s, group := t.conn.server, t.group
 	if t.keyspace.Name != "" && s.view != nil {
@@ -225,7 +229,7 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 		page, err := s.scan(ctx, t.group, redirectsReturned, t.payload, t.consistency)
 		return protocol.Reply{Kind: protocol.ReplyPage, More: page.More, Items: page.Items}, err
 	case protocol.KindExport:
-		return t.export() // without the timeout
+		return t.export() // An export has no timeout.
 	case protocol.KindAdmin, protocol.KindKeyspace, protocol.KindCommand:
 		return t.operate(ctx)
 	case protocol.KindReport:

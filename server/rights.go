@@ -27,7 +27,7 @@ func rightsOf(state *tls.ConnectionState) pki.Rights {
 	if state == nil || len(state.PeerCertificates) == 0 || !slices.ContainsFunc(state.PeerCertificates[0].URIs, ours) {
 		return pki.AllRights()
 	}
-	rights, _ := pki.PeerRights(*state) // a name that is not understood has no rights
+	rights, _ := pki.PeerRights(*state) // A name that is not understood has no rights.
 	return rights
 }
 
@@ -81,7 +81,7 @@ func permitHTTP(r *http.Request) *wire.Error {
 		return nil
 	}
 
-	// its only POST is a login
+	// These paths only read. Their only POST is a login.
 	if strings.HasPrefix(path, browsePrefix) && rights.Scope == pki.ScopeCluster {
 		return nil
 	}

@@ -84,12 +84,12 @@ func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, erro
 		}
 		_ = conn.CloseWithError(quic.ApplicationErrorCode(protocol.CloseShutdown), "the node is starting")
 	}
-	also := node.HandshakeFailed
+	callersHook := node.HandshakeFailed
 	if cfg.Audit != nil {
 		node.HandshakeFailed = func(from net.Addr, why error) {
 			cfg.Audit.HandshakeFailed("native", from, why)
-			if also != nil {
-				also(from, why)
+			if callersHook != nil {
+				callersHook(from, why)
 			}
 		}
 	}

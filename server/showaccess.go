@@ -7,7 +7,8 @@ import (
 	"flotilla/server/internal/dryrun"
 )
 
-// showAccess says who gets into the keyspace of a name, or would get into a new one.
+// showAccess reports who can access the named keyspace. If the name is free, it warns of earlier
+// certificates that could access a new keyspace of that name.
 func showAccess(ctx context.Context, t *task, q ops.KeyspaceRequest) (ops.AccessSummary, error) {
 	view := t.host().View()
 	id, found := view.Keyspace(q.Keyspace)
@@ -18,7 +19,8 @@ func showAccess(ctx context.Context, t *task, q ops.KeyspaceRequest) (ops.Access
 	e := ops.AccessSummary{Exists: true, Open: g.Access.Open}
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	// a keyspace without a quorum must still be restored or closed
+	// Ignore an error, because an operator must still be able to restore or close a keyspace
+	// without a quorum.
 	if summary, err := dryrun.Summary(ctx, t.host().Group(id)); err == nil {
 		e.AuthOn = summary.AuthEnabled
 		e.AuthOff = !summary.AuthEnabled

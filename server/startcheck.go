@@ -65,7 +65,8 @@ func (c *startCheck) release() int {
 	return len(c.unconfirmed)
 }
 
-// err names those of replicas that keep the node unready. It is nil if there are none.
+// err returns an error that names the replicas which keep the node unready, or nil if there
+// are none.
 func (c *startCheck) err(replicas []flotilla.GroupStatus) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

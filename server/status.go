@@ -28,30 +28,34 @@ const reportTimeout = 2 * time.Second
 const resurveyDelay = 200 * time.Millisecond
 
 // settleTime is how long a survey is repeated while it has a new finding that a join or a restart
-// raises for a moment. With reportTimeout, it stays below the time that clients give a request.
+// may raise for a moment. Together with reportTimeout, it stays below the time that clients give a
+// request.
 const settleTime = 1500 * time.Millisecond
 
-// reporter is a Host that takes part in surveys. For any other Host, its plain status is used in
-// place of reports and surveys.
+// reporter is a Host that takes part in surveys. A report is what one node knows, with its
+// findings: the problems that an operator should see. A survey merges the reports of all reachable
+// nodes. For any other Host, its plain status is used in place of both.
 type reporter interface {
-	// report returns the status with all that the node knows by itself.
+	// report returns the status with all that the node knows without asking others.
 	report() *protocol.Status
 	// fetchReports returns the reports of the nodes at addrs.
 	fetchReports(ctx context.Context, addrs []string) ([]client.Report, error)
 }
 
-// surveys lets concurrent requests share a survey. A request never gets one that began before
-// it came.
+// surveys lets concurrent requests share a survey. A request never gets a survey that began before
+// the request arrived.
 type surveys struct {
 	begun   atomic.Uint64
 	waiting atomic.Int64
 	mu      sync.Mutex // held during a survey
 	last    *protocol.Status
-	// confirmed has the codes of passingFindings with which the last survey ended. They have
-	// lasted, so they delay no further one.
+	// confirmed has the transientFindings with which the last survey ended. They have proved to
+	// last, so they do not delay further surveys.
 	confirmed []string
 }
 
+// share returns the result of a call of run that began after share was called. Callers that wait at
+// the same time get the same result.
 func (s *surveys) share(run func() *protocol.Status) *protocol.Status {
 	before := s.begun.Load()
 	s.waiting.Add(1)
@@ -63,7 +67,7 @@ func (s *surveys) share(run func() *protocol.Status) *protocol.Status {
 	}
 	result := s.last
 	if s.waiting.Add(-1) == 0 {
-		s.last = nil // it may take megabytes
+		s.last = nil // A survey may take megabytes.
 	}
 	return result
 }
@@ -118,28 +122,32 @@ func (s *Server) survey() *protocol.Status {
 			view = s.collect(host)
 		}
 		isNew := func(code string) bool { return !slices.Contains(s.surveys.confirmed, code) }
-		for slices.ContainsFunc(passingFindings(view), isNew) &&
+		for slices.ContainsFunc(transientFindings(view), isNew) &&
 			time.Since(began)+resurveyDelay < settleTime &&
 			syncutil.Sleep(s.ctx, resurveyDelay) == nil {
 			view = s.collect(host)
 		}
-		s.surveys.confirmed = passingFindings(view)
+		s.surveys.confirmed = transientFindings(view)
 		return view
 	})
 }
 
-// passingFindings returns the codes of the findings that may only mean that a node is starting: one
-// that joins is a member just before it connects, one that restarts connects to its peers one by
-// one, and a replica gets its vote just before it has applied its log.
+// transientFindings returns the codes of the findings that may only mean that a node is starting:
+//   - A node that joins is a member just before it connects.
+//   - A node that restarts connects to its peers one by one.
+//   - A replica gets its vote just before it has applied its log.
 //
 // No finding is ever dropped for that reason. The survey is only repeated, so whatever waits for a
 // whole cluster still sees all that is missing.
-func passingFindings(st *protocol.Status) (codes []string) {
+func transientFindings(st *protocol.Status) (codes []string) {
 	for _, f := range st.Findings {
-		if f.Code == findings.LinkDown.Code ||
-			f.Code == findings.ReplicaLagging.Code ||
-			f.Code == findings.NodeDown.Code && !voterDown(st) {
+		switch f.Code {
+		case findings.LinkDown.Code, findings.ReplicaLagging.Code:
 			codes = append(codes, f.Code)
+		case findings.NodeDown.Code:
+			if !voterDown(st) {
+				codes = append(codes, f.Code)
+			}
 		}
 	}
 	return codes
@@ -195,11 +203,17 @@ func gather(
 	return others, failures
 }
 
-// status answers with the view of the whole cluster, ready or not. With ?local it asks no peer.
-// ?groups=N keeps the N worst groups, ?traffic adds the recent writes, and ?causes folds the
-// findings under their causes. ?name=TEXT keeps the keyspaces whose name contains TEXT, and
-// ?keyspaces=N the N most unhealthy or busy ones. ?sort and ?offset page through them.
-// ?keyspace=NAME keeps only that keyspace and its group, and adds its history.
+// status serves /v1/status with a survey of the whole cluster, even if the node is not ready. The
+// parameters are:
+//
+//	local          asks no peer
+//	groups=N       keeps the N worst groups
+//	traffic        adds the recent writes
+//	causes         folds the findings under their causes
+//	name=TEXT      keeps the keyspaces whose name contains TEXT
+//	keyspaces=N    keeps the N most unhealthy or busy keyspaces
+//	sort, offset   page through the keyspaces
+//	keyspace=NAME  keeps only that keyspace and its group, and adds its history
 func (s *Server) status(w http.ResponseWriter, r *http.Request) *wire.Error {
 	query, view := r.URL.Query(), s.survey
 	limit, err := strconv.ParseUint(query.Get("groups"), 10, 31)
@@ -232,7 +246,8 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) *wire.Error {
 	if refusal != nil {
 		return refusal
 	}
-	// after the choice, so that they do not crowd out those with a fault
+	// Mark suspensions after the choice, so that suspended keyspaces do not crowd out those with
+	// a fault.
 	st.Keyspaces = s.withSuspensions(st.Keyspaces)
 	writeJSON(w, http.StatusOK, st)
 	return nil

@@ -13,7 +13,8 @@ type AdminOp uint8
 const (
 	// OpAddNode announces Node at the address Text before it joins.
 	OpAddNode AdminOp = 1
-	// OpRemoveNode takes Node out of the cluster, its replicas first; OpForceRemoveNode at once.
+	// OpRemoveNode moves the replicas off Node, and then takes it out of the cluster.
+	// OpForceRemoveNode takes it out immediately.
 	OpRemoveNode      AdminOp = 2
 	OpForceRemoveNode AdminOp = 3
 	// OpDrainNode takes leaderships and replicas from Node, OpUndrainNode ends that.
@@ -26,7 +27,7 @@ const (
 	// OpCreateGroup makes a group of machine kind Text with Voters, none for the cluster's choice.
 	// The reply has its id in Group.
 	OpCreateGroup AdminOp = 8
-	// OpDeleteGroup ends Group for good.
+	// OpDeleteGroup deletes Group permanently.
 	OpDeleteGroup AdminOp = 9
 	// OpTransfer hands the leadership of Group to Node.
 	OpTransfer AdminOp = 10
@@ -39,15 +40,15 @@ const (
 	// OpSettings reads the settings of the cluster. The reply's Text has a line NAME=VALUE
 	// for each.
 	OpSettings AdminOp = 13
-	// OpSet changes one. Text is NAME=VALUE.
+	// OpSet changes one setting. Text is NAME=VALUE.
 	OpSet AdminOp = 14
 	// OpRevoke adds a revocation and OpUnrevoke removes one. Text is a list of that one revocation,
 	// in base64.
 	OpRevoke   AdminOp = 15
 	OpUnrevoke AdminOp = 16
-	// OpRevocations is answered by a ReplyAccess whose Value is the list of all. If Text is "only",
-	// which names may follow after spaces, a node may leave out the deleted keyspaces that are
-	// not named.
+	// OpRevocations lists the revocations, in the Value of a ReplyAccess. Text may be "only",
+	// followed by names that are separated by spaces. The node may then leave out the revocations
+	// of deleted keyspaces that are not named.
 	OpRevocations AdminOp = 17
 )
 

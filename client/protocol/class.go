@@ -74,9 +74,12 @@ var codeKinds = map[wire.Code]struct {
 	class Class
 	hint  string
 }{
-	wire.CodeInternal:       {"internal", ClassInternal, "see the node's log"},
-	wire.CodeNotLeader:      {"not_leader", ClassUnavailable, "ask the leader, or try again"},
-	wire.CodeNoLeader:       {"no_leader", ClassUnavailable, "an election is under way, or too few nodes are up for one: see flotilla status, then try again"},
+	wire.CodeInternal:  {"internal", ClassInternal, "see the node's log"},
+	wire.CodeNotLeader: {"not_leader", ClassUnavailable, "ask the leader, or try again"},
+	wire.CodeNoLeader: {
+		"no_leader", ClassUnavailable,
+		"an election is under way, or too few nodes are up for one: see flotilla status, then try again",
+	},
 	wire.CodeOverloaded:     {"overloaded", ClassUnavailable, "try again later, with fewer requests at a time"},
 	wire.CodeUnknownGroup:   {"unknown_group", ClassUnavailable, "the routing may have changed: try again"},
 	wire.CodeQuarantined:    {"quarantined", ClassUnavailable, "this replica was taken out of service: see the node's log"},

@@ -61,13 +61,18 @@ type KeyspaceTotals struct {
 	Alarms          int64   `json:"alarms"`
 }
 
-// appendKeyspaceStats appends the totals and up to limit keyspaces of s. No struct has this layout:
-// a field in the middle of the totals comes and goes, and decides on the length of every row. The
-// records of usage follow, as far as dst stays within end bytes.
+// appendKeyspaceStats appends the totals and up to limit keyspaces of s, and then as many usage
+// records as keep dst within end bytes. It is written by hand, because the layout has
+// optional parts:
+//
+//	count, size, writes, watches, alarms,  the totals
+//	hasAccess,                             only in an array of 7 or 8 fields
+//	rows,                                  11 columns each, or 13 if hasAccess is true
+//	usage                                  only in an array of 8 fields
 func appendKeyspaceStats(dst []byte, s *Status, limit, end int) []byte {
 	t := &s.KeyspaceTotals
 	fields, columns := 6, 11
-	// an extra field signals that the rows have two more columns
+	// The field hasAccess signals that the rows have two more columns.
 	if slices.ContainsFunc(s.Keyspaces, KeyspaceStatus.HasAccess) {
 		fields, columns = 7, 13
 	}
@@ -90,12 +95,13 @@ func appendKeyspaceStats(dst []byte, s *Status, limit, end int) []byte {
 	}
 
 	dst = appendList(dst, s.Keyspaces, limit, columns, func(dst []byte, k *KeyspaceStatus) []byte {
-		dst = appendState(wire.AppendUint(wire.AppendString(dst, cut(k.Name)), uint64(k.Group)), groupStates, k.State)
-		dst = wire.AppendBool(appendCounts(dst, k.Watches), k.Measured)
-		dst = wire.AppendString(
-			appendCounts(dst, k.SizeBytes, k.QuotaBytes, k.Keys, k.Revision, tenths(k.WritesPerSecond)),
-			cut(k.Alarm),
-		)
+		dst = wire.AppendString(dst, cut(k.Name))
+		dst = wire.AppendUint(dst, uint64(k.Group))
+		dst = appendState(dst, groupStates, k.State)
+		dst = appendCounts(dst, k.Watches)
+		dst = wire.AppendBool(dst, k.Measured)
+		dst = appendCounts(dst, k.SizeBytes, k.QuotaBytes, k.Keys, k.Revision, tenths(k.WritesPerSecond))
+		dst = wire.AppendString(dst, cut(k.Alarm))
 		if columns > 11 {
 			dst = appendCounts(wire.AppendBool(dst, k.Open), k.Authorities)
 		}
@@ -107,11 +113,18 @@ func appendKeyspaceStats(dst []byte, s *Status, limit, end int) []byte {
 	return dst
 }
 
+// readKeyspaceStats reads what appendKeyspaceStats wrote.
 func readKeyspaceStats(r *wire.Reader, s *Status) {
 	count := func() int64 { return int64(r.UintMax(math.MaxInt64)) }
 	rate := func() float64 { return float64(r.UintMax(math.MaxUint32)) / 10 }
 	fields, columns := r.ArrayLen(8), 11
-	s.KeyspaceTotals = (KeyspaceTotals{count(), count(), rate(), count(), count()})
+	s.KeyspaceTotals = KeyspaceTotals{
+		Count:           count(),
+		SizeBytes:       count(),
+		WritesPerSecond: rate(),
+		Watches:         count(),
+		Alarms:          count(),
+	}
 	if s.KeyspaceTotals.Count == 0 || fields < 6 {
 		r.Fail("keyspaces", wire.ErrInvalid)
 	}
@@ -143,6 +156,7 @@ func readKeyspaceStats(r *wire.Reader, s *Status) {
 	}
 }
 
+// tenths converts a rate to the integer that is sent.
 func tenths(rate float64) int64 { return int64(min(math.Round(10*rate), math.MaxUint32)) }
 
 func appendCounts(dst []byte, counts ...int64) []byte {

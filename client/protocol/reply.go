@@ -64,8 +64,10 @@ type Reply struct {
 	Err *wire.Error
 }
 
-// AppendReply appends the body of a frame with p.
+// AppendReply appends the body of a frame with p. It is a msgpack array of the kind, the id and the
+// fields of that kind.
 func AppendReply(dst []byte, p *Reply) []byte {
+	// head begins an array of n elements with the kind and the id.
 	head := func(n int) []byte {
 		return wire.AppendUint(wire.AppendUint(wire.AppendArray(dst, n), uint64(p.Kind)), p.ID)
 	}
@@ -94,8 +96,11 @@ func AppendReply(dst []byte, p *Reply) []byte {
 	case ReplyExport:
 		return wire.AppendBytes(wire.AppendBool(head(4), p.More), p.Value)
 	case ReplyKeyspace:
-		dst = wire.AppendUint(wire.AppendUint(head(7), uint64(p.Outcome)), uint64(p.Group))
-		return wire.AppendBool(wire.AppendString(wire.AppendUint(dst, uint64(p.Revision)), cut(p.Text)), p.More)
+		dst = wire.AppendUint(head(7), uint64(p.Outcome))
+		dst = wire.AppendUint(dst, uint64(p.Group))
+		dst = wire.AppendUint(dst, uint64(p.Revision))
+		dst = wire.AppendString(dst, cut(p.Text))
+		return wire.AppendBool(dst, p.More)
 	case ReplyAccess:
 		if p.Suspended {
 			return wire.AppendBool(wire.AppendBytes(wire.AppendBool(head(5), p.Open), p.Value), true)
@@ -126,20 +131,20 @@ func DecodeReply(body []byte, p *Reply) error {
 	r.Reset(body)
 	n := r.ArrayLen(3 + 3*MaxPageItems)
 	*p = Reply{Kind: Kind(r.UintMax(math.MaxUint8)), ID: r.Uint(), Items: p.Items[:0]}
-	want := n
+	wantLen := n
 	switch p.Kind {
 	case ReplyWrite:
-		want = 6
+		wantLen = 6
 		p.Outcome = readOutcome(&r)
 		p.Revision = Revision(r.Uint())
 		p.Group, p.Epoch = wire.GroupID(r.Uint()), r.Uint()
 	case ReplyValue:
-		want = 6
+		wantLen = 6
 		p.Outcome = readOutcome(&r)
 		p.Revision = Revision(r.Uint())
 		p.Group, p.Value = wire.GroupID(r.Uint()), r.Bytes()
 	case ReplyPage:
-		want = n - n%3
+		wantLen = n - n%3
 		p.More = r.Bool()
 		for range n/3 - 1 {
 			p.Items = append(p.Items, Item{
@@ -149,43 +154,45 @@ func DecodeReply(body []byte, p *Reply) error {
 			})
 		}
 	case ReplySession:
-		want = 4
+		wantLen = 4
 		p.Outcome = readOutcome(&r)
 		p.Session = SessionID(r.Uint())
 	case ReplyStatus:
-		want = 3
+		wantLen = 3
 		p.Status = readStatus(&r)
 	case ReplyRoutes:
-		want = 3
+		wantLen = 3
 		p.Routes = readRoutes(&r)
 	case ReplyExport:
-		want = 4
+		wantLen = 4
 		p.More, p.Value = r.Bool(), r.Bytes()
 	case ReplyAccess:
-		want = 4
+		wantLen = 4
 		p.Open, p.Value = r.Bool(), r.Bytes()
 		p.Suspended = n == 5 && r.Bool()
 		if p.Suspended {
-			want = 5
+			wantLen = 5
 		}
 	case ReplyCommand:
-		want = 4
+		wantLen = 4
 		p.Outcome, p.Value = readOutcome(&r), r.Bytes()
 	case ReplyAdmin:
-		want = 4
+		wantLen = 4
 		p.Group, p.Text = wire.GroupID(r.Uint()), r.String(MaxTextBytes)
 	case ReplyKeyspace:
-		want = 7
-		p.Outcome, p.Group, p.Revision = readOutcome(&r), wire.GroupID(r.Uint()), Revision(r.Uint())
+		wantLen = 7
+		p.Outcome = readOutcome(&r)
+		p.Group = wire.GroupID(r.Uint())
+		p.Revision = Revision(r.Uint())
 		p.Text, p.More = r.String(MaxTextBytes), r.Bool()
 	case ReplyError:
-		want = 7
+		wantLen = 7
 		p.Err = readError(&r)
 	default:
-		want = -1
+		wantLen = -1
 	}
 
-	if n != want {
+	if n != wantLen {
 		r.Fail("reply", wire.ErrInvalid)
 	}
 	return r.Done()
@@ -204,7 +211,8 @@ func readOutcome(r *wire.Reader) Outcome {
 func readError(r *wire.Reader) *wire.Error {
 	class := Class(r.UintMax(math.MaxUint8))
 	e := &wire.Error{Code: wire.Code(r.UintMax(math.MaxUint8))}
-	e.Group, e.Leader = wire.GroupID(r.Uint()), wire.NodeID(r.UintMax(uint64(wire.MaxNodeID)))
+	e.Group = wire.GroupID(r.Uint())
+	e.Leader = wire.NodeID(r.UintMax(uint64(wire.MaxNodeID)))
 	e.Detail = r.String(MaxTextBytes)
 	if _, known := codeKinds[e.Code]; !known {
 		e.Code = cmp.Or(codeOfClass[class], wire.CodeInternal)

@@ -135,7 +135,9 @@ func (s *Status) Normalize() {
 		}
 	}
 
-	s.Nodes, s.Groups, s.Transfers = orEmpty(s.Nodes), orEmpty(s.Groups), orEmpty(s.Transfers)
+	s.Nodes = orEmpty(s.Nodes)
+	s.Groups = orEmpty(s.Groups)
+	s.Transfers = orEmpty(s.Transfers)
 	nameOf := s.Names()
 	for i := range s.Groups {
 		g := &s.Groups[i]
@@ -163,8 +165,13 @@ func orEmpty[T any](list []T) []T {
 	return list
 }
 
-// appendStatus appends the fields of version 1, which are those without the tag record:"-", and
-// then what later versions have added: transfers, survey and keyspace statistics.
+// appendStatus appends a status as an array. Later versions of the protocol have added elements at
+// its end:
+//
+//	1 to 6  the fields of version 1, which are those without the tag record:"-"
+//	7       the transfers
+//	8       the fields of a survey
+//	9       the statistics of keyspaces
 func appendStatus(dst []byte, s *Status) []byte {
 	start, size := len(dst), 6
 	switch {
@@ -185,21 +192,22 @@ func appendStatus(dst []byte, s *Status) []byte {
 	}
 
 	const replyHead = 16 // array, kind, id
-	// If the frame is too small, the replicas go first, then the usage of the least busy keyspaces,
-	// then keyspaces.
-	for replicas, keyspaces := true, min(len(s.Keyspaces), MaxGroups); ; replicas = false {
-		whole := appendSurvey(dst, s, replicas)
+	// Encode again with less until the status fits a frame. Drop the replicas first, then the usage
+	// of the least busy keyspaces, then keyspaces.
+	for withReplicas, keyspaces := true, min(len(s.Keyspaces), MaxGroups); ; withReplicas = false {
+		whole := appendSurvey(dst, s, withReplicas)
 		if size > 8 {
 			end := start + MaxFrameBytes - replyHead
-			if replicas {
-				end += MaxFrameBytes // so that usage which does not fit overfills the frame
+			if withReplicas {
+				// Let the usage overfill the frame, so that the replicas are dropped first.
+				end += MaxFrameBytes
 			}
 			whole = appendKeyspaceStats(whole, s, keyspaces, end)
 		}
-		if len(whole)-start+replyHead <= MaxFrameBytes || !replicas && keyspaces == 0 {
+		if len(whole)-start+replyHead <= MaxFrameBytes || !withReplicas && keyspaces == 0 {
 			return whole
 		}
-		if !replicas {
+		if !withReplicas {
 			keyspaces = keyspaces * 7 / 8
 		}
 	}

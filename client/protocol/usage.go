@@ -140,8 +140,8 @@ type KeyspaceEvent struct {
 	Text   string `json:"text"`
 }
 
-// usageRecord has what VersionAccess has added to the statistics of one keyspace. A keyspace
-// without any of it has no record.
+// usageRecord is the wire form of the statistics that VersionAccess added for one keyspace. A
+// keyspace for which they are all zero has no record.
 type usageRecord struct {
 	// Row is the keyspace's position in the list.
 	Row    int `max:"groups"`

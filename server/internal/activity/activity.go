@@ -41,7 +41,8 @@ const (
 	Queue       Limit = "queue"
 )
 
-// Meter counts for one keyspace.
+// Meter counts the requests, bytes and refusals of one keyspace's clients. Its history is a series
+// of steps, each with the load of two seconds.
 type Meter struct {
 	// Connections is raised and lowered by whoever holds the connections.
 	Connections atomic.Int64
@@ -60,8 +61,8 @@ type Meter struct {
 	refusedAt map[Limit]time.Time
 	// sampled is what Total returned for the latest step.
 	sampled protocol.Load
-	// steps is nil unless the meter is in use. The oldest is first. idle counts the empty ones at
-	// the end.
+	// steps is the history, oldest first. It is nil unless the meter is in use. idle counts the
+	// empty steps at its end.
 	steps *[Steps]step
 	idle  int
 }
@@ -75,7 +76,8 @@ func (t *timings) add(took time.Duration) {
 	syncutil.StoreMax(&t.slowest, took.Microseconds())
 }
 
-// step is a protocol.Load in half the memory. Seven digits are more than any chart shows.
+// step is a protocol.Load in half the memory. The seven digits of a float32 are more than any
+// chart shows.
 type step [9]float32
 
 func (s step) load() protocol.Load {
@@ -200,7 +202,8 @@ func (m *Meter) sample() bool {
 	if m.idle >= Steps {
 		m.steps = nil
 		m.inUse.Store(false)
-		// A request that was counted a moment ago may have found the meter still in use.
+		// Check again: a request that was counted a moment ago may have seen inUse still set, and
+		// so not have registered the meter.
 		return m.Total() != now && m.inUse.CompareAndSwap(false, true)
 	}
 	if m.steps == nil {
@@ -265,7 +268,7 @@ func (s *Sampler) Run(ctx context.Context) {
 		}
 
 		end := time.Now().Truncate(stepTime).Add(stepTime)
-		if end.Equal(ended) { // the timer has fired a little before the clock got there
+		if end.Equal(ended) { // The last timer fired a little before the wall clock got there.
 			end = end.Add(stepTime)
 		}
 

@@ -41,7 +41,7 @@ type dryRun struct {
 
 // Describe carries out ops.Describe.
 func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.Description, error) {
-	if _, err := host.Admin().Settings(ctx); err != nil { // catches up with group 0
+	if _, err := host.Admin().Settings(ctx); err != nil { // This catches up with group 0.
 		return ops.Description{}, err
 	}
 	r := dryRun{admin: host.Admin(), now: host.View()}
@@ -66,7 +66,8 @@ func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.
 			break
 		}
 		k := r.describeKeyspace(want)
-		d.Keyspaces, bytes = append(d.Keyspaces, k), bytes+ops.EncodedSize(&k)
+		d.Keyspaces = append(d.Keyspaces, k)
+		bytes += ops.EncodedSize(&k)
 	}
 	if r.creates {
 		d.FreeGroups = uint64(max(r.now.RoomForGroups(), 0))
@@ -78,13 +79,13 @@ func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.
 	return d, nil
 }
 
-// keyspacesAfter returns one more than a page. It leaves out the keyspaces that a restore has set
-// aside, which delete themselves.
+// keyspacesAfter returns the keyspaces whose names sort after name: a page and one more, so that
+// the caller can tell whether more follow. It leaves out the keyspaces that a restore has set
+// aside, which are deleted automatically.
 func keyspacesAfter(v *catalog.View, name string) (page []ops.DeclaredKeyspace) {
 	all := v.Keyspaces()
-	for i := sort.Search(len(all), func(i int) bool {
-		return all[i].Name > name
-	}); i < len(all) && len(page) <= pageKeyspaces; i++ {
+	first := sort.Search(len(all), func(i int) bool { return all[i].Name > name })
+	for i := first; i < len(all) && len(page) <= pageKeyspaces; i++ {
 		if g, _ := v.FindGroup(all[i].Group); g.Until == 0 {
 			page = append(page, ops.DeclaredKeyspace{Name: g.Name})
 		}
@@ -92,6 +93,8 @@ func keyspacesAfter(v *catalog.View, name string) (page []ops.DeclaredKeyspace) 
 	return page
 }
 
+// describeKeyspace returns the current state of a keyspace, which need not exist, and whether the
+// declared settings and CAs would be accepted.
 func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspace {
 	k := ops.DescribedKeyspace{Name: want.Name}
 	g := catalog.Group{ID: wire.MaxNumber, Name: want.Name}
@@ -110,7 +113,7 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 		} else if warning := r.admin.NameWarning(want.Name); warning != "" {
 			k.Warnings = append(k.Warnings, warning)
 		}
-		// a restore repeats revocations before its data arrives
+		// A restore repeats revocations before its data arrives, which would look like a deletion.
 		k.Deleted = k.NameRefusal == "" && certauth.WasDeleted(r.now, want.Name)
 	}
 
@@ -129,8 +132,8 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 	for _, declared := range want.Trust {
 		ca, err := x509.ParseCertificate(declared.DER)
 		if err == nil {
-			if slices.Contains(g.Access.Authorities, catalog.Authority(ca.Raw)) &&
-				(!declared.Home || certauth.IsHome(r.now, g.Name, ca)) {
+			isTrusted := slices.Contains(g.Access.Authorities, catalog.Authority(ca.Raw))
+			if isTrusted && (!declared.Home || certauth.IsHome(r.now, g.Name, ca)) {
 				continue
 			}
 			err = r.admin.TryAuthority(ca)

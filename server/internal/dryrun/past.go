@@ -13,7 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Past carries out ops.ShowPast.
+// Past carries out ops.ShowPast: it reports which of the given unused names once belonged to a
+// keyspace with data. It asks the backup, and adds what the catalog remembers.
 func Past(
 	ctx context.Context,
 	host *flotilla.Host,
@@ -32,7 +33,7 @@ func Past(
 			return pasts, &wire.Error{Code: wire.CodeBadRequest, Detail: err.Error()}
 		}
 	}
-	if _, err := host.Admin().Settings(ctx); err != nil { // catches up with group 0
+	if _, err := host.Admin().Settings(ctx); err != nil { // This catches up with group 0.
 		return pasts, err
 	}
 	if parts.Backup != nil {
@@ -48,9 +49,8 @@ func Past(
 	recorded := recordedPasts(view)
 	for _, name := range q.Keyspaces {
 		k, found := recorded[name]
-		switch i := slices.IndexFunc(pasts.Keyspaces, func(k ops.PastKeyspace) bool {
-			return k.Name == name
-		}); {
+		i := slices.IndexFunc(pasts.Keyspaces, func(k ops.PastKeyspace) bool { return k.Name == name })
+		switch {
 		case found && i < 0:
 			pasts.Keyspaces = append(pasts.Keyspaces, k)
 		case found && pasts.Keyspaces[i].Uncertain:
@@ -64,12 +64,13 @@ func Past(
 	return pasts, nil
 }
 
-// recordedPasts returns, by name, the missing keyspaces that the catalog knows without the backup.
-// One kind was deleted, while the copy that an earlier restore had set aside still exists. The
-// other was left out by a restore of the cluster.
+// recordedPasts returns, by name, the former keyspaces that the catalog knows of. There are
+// two kinds:
+//   - a deleted keyspace, of which a copy that an earlier restore set aside still exists
+//   - a keyspace that a restore of the cluster left out
 func recordedPasts(v *catalog.View) map[string]ops.PastKeyspace {
 	pasts := map[string]ops.PastKeyspace{}
-	for g := range v.Live() { // the ids rise, so the last copy of a name wins
+	for g := range v.Live() { // The ids rise, so the last copy of a name wins.
 		if _, exists := v.Keyspace(g.FormerName); g.FormerName != "" && !exists {
 			pasts[g.FormerName] = ops.PastKeyspace{
 				Name:    g.FormerName,

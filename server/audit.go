@@ -27,7 +27,7 @@ func payloadText(t *task) string { return string(t.payload) }
 func adminText(t *task) string { return t.admin.Text }
 
 func revocationText(t *task) string {
-	r, _ := revocationOf(t.admin) // the line has the error
+	r, _ := revocationOf(t.admin) // The audit line has the error.
 	return strings.TrimSpace(r.String() + " " + r.Note)
 }
 
@@ -59,7 +59,7 @@ func backupText(t *task) string {
 // trustedText and distrustedText list fingerprints as `keyspace access` shows them.
 func trustedText(t *task) string {
 	var fingerprints []string
-	authorities, _ := x509.ParseCertificates(t.payload) // the line has the error
+	authorities, _ := x509.ParseCertificates(t.payload) // The audit line has the error.
 	for _, a := range authorities {
 		fingerprints = append(fingerprints, fmt.Sprintf("%.8x", sha256.Sum256(a.Raw)))
 	}
@@ -74,8 +74,8 @@ func distrustedText(t *task) string {
 	return cmp.Or(strings.Join(fingerprints, " "), "all")
 }
 
-// auditedAs returns the Name and the Audit of a request. op is its row, or nil if it is not an
-// administrative operation.
+// auditedAs returns an Op whose Name and Audit say how a request is logged. op is nil if the
+// request is not an administrative operation.
 func auditedAs(kind protocol.Kind, op *ops.Op) ops.Op {
 	switch {
 	case op != nil:
@@ -86,8 +86,9 @@ func auditedAs(kind protocol.Kind, op *ops.Op) ops.Op {
 	return ops.Op{Name: "kv", Audit: ops.Quiet}
 }
 
-// audit logs a task that has ended with reply or err. Every request of the native protocol that is
-// carried out passes here.
+// audit writes the audit line of a task that has ended with reply or err. Every request of the
+// native protocol that is carried out passes here. The functions named ...Text above describe the
+// arguments of an operation for that line.
 func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 	s := t.conn.server
 	if s.cfg.Audit == nil {
@@ -95,7 +96,7 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 	}
 
 	row := auditedAs(t.kind, t.op)
-	// the leader logs the next try
+	// An export that is redirected is logged by the leader.
 	if row.Audit == ops.Quiet || row.Audit == ops.LogExport && err != nil && err.Code == wire.CodeNotLeader {
 		return
 	}
@@ -113,14 +114,16 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 
 	var named []string
 	if g := cmp.Or(t.group, reply.Group); g != 0 || t.kind == protocol.KindExport {
-		named, e.Keyspace = append(named, "group "+g.String()), cmp.Or(e.Keyspace, s.view().NameOf(g))
+		named = append(named, "group "+g.String())
+		e.Keyspace = cmp.Or(e.Keyspace, s.view().NameOf(g))
 	}
 	if t.admin.Node != wire.NoNode {
 		named = append(named, "node "+t.admin.Node.String())
 	}
 	if subject := handlers[t.op].subject; subject != nil {
 		keyspace, target := subject(t)
-		named, e.Keyspace = append(named, target), cmp.Or(e.Keyspace, keyspace)
+		named = append(named, target)
+		e.Keyspace = cmp.Or(e.Keyspace, keyspace)
 	}
 
 	e.Target = strings.TrimSpace(strings.Join(named, " "))
@@ -135,13 +138,16 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 		e.Outcome, e.Error = audit.Failed, ops.ErrNewerRequest.Error()
 	case (reply.Kind == protocol.ReplyKeyspace || reply.Kind == protocol.ReplyCommand) &&
 		reply.Outcome != protocol.OutcomeOK:
-		e.Outcome, e.Error = audit.Failed, map[protocol.Outcome]string{
-			protocol.OutcomeNotFound: "no such keyspace",
-			protocol.OutcomeConflict: "the keyspace exists",
-			protocol.OutcomeInvalid:  "bad file",
-		}[reply.Outcome]
+		e.Outcome, e.Error = audit.Failed, outcomeTexts[reply.Outcome]
 	}
 	s.cfg.Audit.Write(e)
+}
+
+// outcomeTexts are the errors that the audit log shows for the outcomes of a reply.
+var outcomeTexts = map[protocol.Outcome]string{
+	protocol.OutcomeNotFound: "no such keyspace",
+	protocol.OutcomeConflict: "the keyspace exists",
+	protocol.OutcomeInvalid:  "bad file",
 }
 
 func (c *clientConn) caller() audit.Caller {

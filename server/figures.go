@@ -69,8 +69,8 @@ func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
 	return &st
 }
 
-// httpStatus is the answer to /v1/status: a status, and what a reader needs because the parameters
-// have cut its lists short.
+// httpStatus is the answer to /v1/status: a status, plus what a reader cannot derive from it once
+// the parameters have cut its lists short.
 type httpStatus struct {
 	protocol.Status
 	// Overview is nil without ?causes.
@@ -205,7 +205,7 @@ type keyspaceCollector struct {
 
 // Describe implements prometheus.Collector.
 func (keyspaceCollector) Describe(ch chan<- *prometheus.Desc) {
-	example := func() []protocol.KeyspaceStatus { // has every metric
+	example := func() []protocol.KeyspaceStatus { // This keyspace has every metric.
 		usage := protocol.KeyspaceUsage{Refused: protocol.Refusals{Space: 1}}
 		return []protocol.KeyspaceStatus{{Measured: true, Usage: usage, Backup: &protocol.KeyspaceBackup{}}}
 	}
@@ -242,10 +242,8 @@ func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge("keyspaces_fullest_ratio", "The highest share of its quota that any keyspace with a replica here uses.",
 		fullest)
 	refused := 0.0
-	if c.findings != nil &&
-		slices.ContainsFunc(c.findings(), func(f protocol.Finding) bool {
-			return f.Code == findings.GrowthRefused.Code
-		}) {
+	isGrowthRefused := func(f protocol.Finding) bool { return f.Code == findings.GrowthRefused.Code }
+	if c.findings != nil && slices.ContainsFunc(c.findings(), isGrowthRefused) {
 		refused = 1
 	}
 
@@ -265,7 +263,7 @@ func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 
-	// A keyspace whose backup is behind need not be busy, so these are chosen apart.
+	// A keyspace whose backup is behind need not be busy, so these series have their own selection.
 	backedUp := slices.DeleteFunc(slices.Clone(list), func(k protocol.KeyspaceStatus) bool {
 		return k.Backup == nil
 	})

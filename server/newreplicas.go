@@ -30,10 +30,11 @@ type replicaID struct {
 	node  wire.NodeID
 }
 
-// newReplicas times the replicas that are to vote once they have caught up, as after a join or
-// during a drain. A survey does not warn of them and has no clock, so the nodes report those that
-// take too long. Both the replica's node and its leader do, because either may be of an older
-// version, or may have restarted.
+// newReplicas tracks how long new replicas have been catching up, as after a join or during a
+// drain. They become voters once they have caught up. It is normal for them to be behind, and a
+// survey (the merged reports of all nodes) has no clock, so each node reports those that take too
+// long. Both the replica's node and its leader do, because either may be of an older version, or
+// may have restarted.
 type newReplicas struct {
 	mu          sync.Mutex
 	behindSince map[replicaID]time.Time

@@ -85,17 +85,17 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 }
 
 // redundancyFindings warns of groups that a setting or the departure of nodes leaves with few
-// voters. Such groups are not under-replicated, since they have all the voters that are due. A
-// cluster that never had a second node has lost no redundancy, unless it was restored and its
-// settings ask for more voters.
+// voters. Such groups do not count as under-replicated, since they have as many voters as the
+// setting and the nodes allow. A cluster that never had a second node has lost no redundancy,
+// unless it was restored and its settings ask for more voters.
 func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
-	var ever, eligible uint64
+	var nodesEver, eligible uint64
 	for _, n := range v.Topology.Nodes {
 		if v.Eligible(n) {
 			eligible++
 		}
 		if v.Eligible(n) || n.Generation != 0 {
-			ever++
+			nodesEver++
 		}
 	}
 
@@ -109,13 +109,13 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 	for g := range v.Live() {
 		switch due := min(v.ReplicationOf(g), eligible); {
 		case g.ID == wire.MetadataGroup:
-		case ever < 2 && (!birth.IsRestored(v) || v.ReplicationOf(g) == 1):
-		case lost(g): // it has a finding of its own
+		case nodesEver < 2 && (!birth.IsRestored(v) || v.ReplicationOf(g) == 1):
+		case lost(g): // A group that has lost its majority has a finding of its own.
 		case due == 1:
 			single = append(single, g.ID)
 		case due == 2:
 			pairs = append(pairs, g.ID)
-		case due < min(v.ReplicationOf(g), ever):
+		case due < min(v.ReplicationOf(g), nodesEver):
 			reduced = append(reduced, g.ID)
 		}
 	}

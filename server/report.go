@@ -35,7 +35,9 @@ const (
 	maxReasons = 16
 )
 
-// report implements reporter. It reads published state only, so it wakes no group.
+// report implements reporter. It returns this node's status with its findings, the problems that an
+// operator should see. A survey merges the reports of all nodes. It reads published state only, so
+// it wakes no group.
 func (n node) report() *protocol.Status {
 	from := n.host.Status()
 	view := n.host.View()
@@ -51,7 +53,8 @@ func (n node) report() *protocol.Status {
 		flappingFindings(health.Flapping),
 		n.added.findings(reached, time.Now(), keyspaceNamesIn(view)),
 	)
-	if len(health.Awaited) == 0 { // a new cluster gets its level once all its founders have started
+	// A new cluster gets its level only once all its initial nodes have started.
+	if len(health.Awaited) == 0 {
 		s.Findings = append(s.Findings, upgradeFindings(view.Level())...)
 	}
 
@@ -60,7 +63,8 @@ func (n node) report() *protocol.Status {
 	for i := range s.Nodes {
 		to := &s.Nodes[i]
 		listed, _ := view.Topology.Find(to.ID)
-		to.HTTP, to.Reached = httpAddress(listed.HTTP, to.Address), slices.Contains(reached, to.ID)
+		to.HTTP = httpAddress(listed.HTTP, to.Address)
+		to.Reached = slices.Contains(reached, to.ID)
 		if to.ID == s.Node {
 			to.Report = &protocol.NodeReport{
 				CertificateExpires: expiry.At.UTC(),
@@ -221,7 +225,7 @@ func findingsOf(
 		)
 	}
 
-	if len(h.Disputed) > 0 { // the text names no node, so that the survey has it once
+	if len(h.Disputed) > 0 { // The text names no node, so that a survey lists it only once.
 		report(
 			findings.ReplicasDisagree,
 			phrase.Of("the replicas differ, and no majority of them agrees, in %s", phrase.Groups(h.Disputed, nameOf)),

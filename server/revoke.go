@@ -25,7 +25,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file takes access away at the native port and at HTTP (ADR 0025).
+// This file denies access at the native port and at HTTP to callers whose certificate is revoked. A
+// node that has been cut off from the cluster for too long cannot know of new revocations, so it
+// stops serving data (ADR 0025).
 
 // watchAccess begins the work that keeps a node's ports from serving callers who have lost
 // their access.
@@ -36,7 +38,8 @@ func (s *Server) watchAccess(host *flotilla.Host) {
 		View:  host.View,
 		Relax: catalogsync.BestEffort,
 		CatchUp: func(ctx context.Context) error {
-			_, err := host.Admin().Settings(ctx) // unlike Group.Query, no other node answers this
+			// Unlike Group.Query, this is never answered by another node.
+			_, err := host.Admin().Settings(ctx)
 			return err
 		},
 	}
@@ -59,7 +62,7 @@ func (s *Server) disconnectRevoked() {
 	s.mu.Unlock()
 	for _, c := range conns {
 		if err := certauth.CheckRevoked(s.view(), c.leaf); err != nil {
-			// closing waits for the connection's own goroutine
+			// Closing blocks until the connection's own goroutine has noticed.
 			s.tasks.Go(func() { c.reject(err.Error()) })
 		}
 	}
@@ -114,9 +117,9 @@ func (s *Server) requireContact() *wire.Error {
 	return nil
 }
 
-// needsContact reports whether q is subject to Server.requireContact. An operator needs the status
-// of a node that is cut off, and an administrator may have to rescue its data. A change of the
-// cluster fails there by itself.
+// needsContact reports whether q is refused at a node that is cut off (Server.requireContact). An
+// operator needs the status of such a node, and an administrator may have to rescue its data. A
+// change of the cluster fails there anyway.
 func (c *clientConn) needsContact(q *protocol.Request) bool {
 	switch q.Kind {
 	case protocol.KindStatus, protocol.KindReport, protocol.KindSurvey, protocol.KindRoutes:
@@ -225,7 +228,8 @@ func confirmCatalog(ctx context.Context, t *task, _ ops.None) (ops.Confirmation,
 func (s *Server) accessFindings(self wire.NodeID) (list []protocol.Finding) {
 	var suspended []string
 	for g := range s.view().Live() {
-		if g.Access.Suspended && g.Until == 0 { // a restore suspends what it sets aside
+		// Skip the keyspaces that a restore has set aside, which are always suspended.
+		if g.Access.Suspended && g.Until == 0 {
 			suspended = append(suspended, g.Name)
 		}
 	}

@@ -45,14 +45,14 @@ const (
 	// GroupSuspended takes the place of GroupOK, GroupLagging or GroupShort for a suspended
 	// keyspace. Its group keeps that state.
 	GroupSuspended = "suspended"
-	// GroupFenced does so for a keyspace that refuses writes because another has taken over from
-	// it, unless it is suspended too.
+	// GroupFenced replaces the same states for a keyspace that refuses writes because another has
+	// taken over from it, unless it is suspended too.
 	GroupFenced = "fenced"
-	// GroupAlarmed does so for one with the alarm CORRUPT of replicas that disagree, or with a
-	// NOSPACE that a client has raised.
+	// GroupAlarmed replaces them for a keyspace with the alarm CORRUPT of replicas that disagree,
+	// or with a NOSPACE that a client has raised.
 	GroupAlarmed = "alarmed"
-	// GroupDisksFull does so for one that takes no puts because too few of its replicas have free
-	// disk space.
+	// GroupDisksFull replaces them for a keyspace that takes no puts because too few of its
+	// replicas have free disk space.
 	GroupDisksFull = "disks_full"
 )
 
@@ -226,7 +226,9 @@ func readSurvey(r *wire.Reader, s *Status) {
 		if fields < 3 {
 			r.Fail("node", wire.ErrInvalid)
 		}
-		s.Nodes[i].HTTP, s.Nodes[i].Reached, s.Nodes[i].Report = text(), r.Bool(), readNodeReport(r)
+		s.Nodes[i].HTTP = text()
+		s.Nodes[i].Reached = r.Bool()
+		s.Nodes[i].Report = readNodeReport(r)
 		if fields == 4 {
 			s.Nodes[i].Zone = text()
 		}
@@ -236,9 +238,9 @@ func readSurvey(r *wire.Reader, s *Status) {
 	for i := range s.Groups {
 		g := &s.Groups[i]
 		r.Array(4)
-		g.State, g.VotersDue, g.Short = readState(r, groupStates), int(
-			r.UintMax(wire.MaxMembers),
-		), int(r.UintMax(wire.MaxMembers))
+		g.State = readState(r, groupStates)
+		g.VotersDue = int(r.UintMax(wire.MaxMembers))
+		g.Short = int(r.UintMax(wire.MaxMembers))
 		g.Replicas = readList(r, 2*MaxReplicas, 5, func() ReplicaStatus {
 			return ReplicaStatus{
 				wire.NodeID(r.Uint()), readState(r, replicaStates), wire.Index(r.Uint()), r.Uint(), text(),

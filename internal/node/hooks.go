@@ -19,8 +19,8 @@ func (n *Node) linkAdmin() link.Admin {
 	return link.Admin{Keyspaces: n.Keyspaces, Manager: n.Links}
 }
 
-// findings are those that the node's keyspaces, its etcd port and its certificate files add to
-// its status.
+// findings returns the problems that the node's parts add to its status. Like the other methods in
+// this file, it is called by the native server, which starts first, so a part may still be nil.
 func (n *Node) findings() []protocol.Finding {
 	list := append(n.Keyspaces.Findings(), n.linkAdmin().Findings()...)
 	if k := n.standby.Load(); k != nil {

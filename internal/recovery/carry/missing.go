@@ -19,7 +19,9 @@ const (
 	maxKeyBytes = 200
 )
 
-// ClusterMissing returns the protections of the cluster v that a path drops.
+// ClusterMissing returns the protections, such as the backup, that the cluster v loses on path, a
+// kind of restore. They are recorded in the catalog, so that status reports them until they
+// are back.
 func ClusterMissing(path property.Path, v *catalog.View) (missing []catalog.Missing) {
 	for _, p := range property.Cluster.Dropped(path, partsOf(v)...) {
 		if p.Back != "" {
@@ -58,11 +60,12 @@ func standbyHint(s catalog.Standby) string {
 
 func backupHint(b catalog.Backup) string {
 	keys := strings.Join(b.Recipients, ",")
-	// without the flag, the advice would lead to a backup that is not encrypted
+	// Use a placeholder. Without the flag, the advice would lead to an unencrypted backup.
 	if len(keys) > maxKeyBytes {
 		keys = "KEYS"
 	}
-	keep, every := time.Duration(b.KeepSeconds)*time.Second, time.Duration(b.EverySeconds)*time.Second
+	keep := time.Duration(b.KeepSeconds) * time.Second
+	every := time.Duration(b.EverySeconds) * time.Second
 	words := []string{b.To, "--keep", textutil.FormatDuration(keep), "--every", textutil.FormatDuration(every)}
 	for _, flag := range [][2]string{
 		{"s3-endpoint", b.Endpoint}, {"s3-region", b.Region}, {"credentials", b.Credentials}, {"encrypt-to", keys},

@@ -1,6 +1,6 @@
-// Package headroom reports the fixed limits that can be used up over time. From 80% on each is the
-// finding limit_near, which names the limit and the next step. The metric flotilla_limit_used_ratio
-// has them all.
+// Package headroom reports the fixed limits that can be used up over time. Once 80% of a limit is
+// used, the status has the finding limit_near, which names the limit and the next step. The metric
+// flotilla_limit_used_ratio shows the use of every limit.
 //
 // A limit that a setting can raise, such as a quota or the memory, has a finding of its own. To add
 // a fixed one, add it to OfCluster.

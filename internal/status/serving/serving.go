@@ -21,8 +21,8 @@ type Obstacle struct {
 	Reason, Text string
 	// Next is the operator's next step. Its method For fills in the keyspace.
 	Next phrase.Step
-	// Brief says that it ends or turns into another obstacle within seconds, and that requests wait
-	// for that.
+	// Brief says that the obstacle ends or turns into another within seconds, and that requests
+	// wait meanwhile.
 	Brief bool
 }
 
@@ -192,7 +192,7 @@ func IsFull(k protocol.KeyspaceStatus) bool {
 }
 
 // HasLeader reports whether a keyspace in this state has a leader that commits. Only such a state
-// gives way to one that says why the keyspace refuses clients all the same.
+// may be replaced by one that says why the keyspace still refuses clients, such as GroupSuspended.
 func HasLeader(state string) bool {
 	return slices.Contains([]string{
 		protocol.GroupOK, protocol.GroupLagging, protocol.GroupShort,

@@ -54,9 +54,9 @@ type lifeEnds struct {
 	byName map[string][]groupEnd
 }
 
-// remains names a group without a quorum, and the nodes whose replicas are compared with
+// survivors names a group without a quorum, and the nodes whose replicas are compared with
 // the backup.
-type remains struct {
+type survivors struct {
 	group wire.GroupID
 	name  string
 	nodes []wire.NodeID
@@ -78,9 +78,9 @@ type comparison struct {
 // the backup knows. It changes nothing, and needs no leader of group 0. An error means that the
 // backup cannot be read.
 func (s *Shipper) Compare(ctx context.Context, groups []ops.Remains) (ops.BackupComparison, error) {
-	var list []remains
+	var list []survivors
 	for _, g := range groups {
-		r := remains{group: g.Group, name: g.Keyspace}
+		r := survivors{group: g.Group, name: g.Keyspace}
 		if g.Source != wire.NoNode {
 			r.nodes = []wire.NodeID{g.Source}
 		}
@@ -110,7 +110,7 @@ func (s *Shipper) Compare(ctx context.Context, groups []ops.Remains) (ops.Backup
 // compare lists the backup, and returns what it has of each of the groups.
 func (s *Shipper) compare(
 	ctx context.Context,
-	groups []remains,
+	groups []survivors,
 ) (*comparison, map[wire.GroupID]ops.BackupCopy, error) {
 	c := &comparison{view: s.host.View()}
 	if c.view.Backup().IsZero() {
@@ -197,7 +197,7 @@ func (s *Shipper) listLives(
 	t *target,
 	c *comparison,
 	found map[wire.ClusterID]foundLife,
-	groups []remains,
+	groups []survivors,
 ) error {
 	ids := append([]wire.ClusterID{t.cluster}, earlierLives(found, t.cluster)...)
 	s.followSeries()
@@ -234,7 +234,7 @@ func (s *Shipper) listLives(
 		}
 
 		c.lives = append(c.lives, life)
-		groups = slices.DeleteFunc(slices.Clone(groups), func(r remains) bool {
+		groups = slices.DeleteFunc(slices.Clone(groups), func(r survivors) bool {
 			_, has := life.endOf(c.view, r)
 			return has
 		})
@@ -247,7 +247,7 @@ func (s *Shipper) listLives(
 
 // list fills byName. It lists only the folders of the given groups if they are few and the life has
 // no forks to check. Otherwise it lists all keyspaces.
-func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []remains) (err error) {
+func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []survivors) (err error) {
 	l.watermarks, _, err = readWatermarks(ctx, l.bucket, l.cluster)
 	if err != nil {
 		return err
@@ -299,14 +299,14 @@ var endRank = map[kind]int{kindSnapshot: 1, kindBase: 1, kindChanges: 2}
 
 // shippedName returns the name under which the backup has the group. A group that a restore has
 // replaced keeps the folder of its former name.
-func (s remains) shippedName(view *catalog.View) string {
+func (s survivors) shippedName(view *catalog.View) string {
 	g, _ := view.FindGroup(s.group)
 	return cmp.Or(g.FormerName, s.name)
 }
 
 // endOf returns the end of a group's history in this life. If a lost catalog change gave the
 // group's name to a successor, it returns the end of the successor's history instead.
-func (l *lifeEnds) endOf(view *catalog.View, group remains) (groupEnd, bool) {
+func (l *lifeEnds) endOf(view *catalog.View, group survivors) (groupEnd, bool) {
 	name := group.shippedName(view)
 	if end, lost := l.lostKeyspace(view, name); lost && name == group.name && end.last.Group > group.group {
 		return end, true
@@ -390,7 +390,7 @@ func (c *comparison) laterCatalogs() (lives []string) {
 func (s *Shipper) findCopies(
 	ctx context.Context,
 	c *comparison,
-	groups []remains,
+	groups []survivors,
 ) (map[wire.GroupID]ops.BackupCopy, error) {
 	copies := map[wire.GroupID]ops.BackupCopy{}
 	var claims []*claim
@@ -418,10 +418,10 @@ func (s *Shipper) findCopies(
 			if found.Group == lost.group {
 				found.Index = max(found.Index, shipped)
 				claims = append(claims, &claim{
-					remains: lost,
-					from:    life.Reader,
-					last:    end.last,
-					upTo:    found.Index,
+					survivors: lost,
+					from:      life.Reader,
+					last:      end.last,
+					upTo:      found.Index,
 				})
 			}
 			copies[lost.group] = found

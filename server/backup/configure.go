@@ -202,8 +202,8 @@ func (s *Shipper) probeNodes(ctx context.Context, t *target, was catalog.Backup)
 	}
 	if backupLocationOf(t.settings) != backupLocationOf(was) {
 		err = s.chooseFolder(ctx, t)
-	} else if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginIncarnation() {
-		err = fmt.Errorf("it has another history of this cluster, because %s: %s", fork, newIncarnationAdvice)
+	} else if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginLife() {
+		err = fmt.Errorf("it has another history of this cluster, because %s: %s", fork, newLifeAdvice)
 	}
 	if err == nil {
 		_, err = s.register(ctx, t)

@@ -17,9 +17,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// newIncarnationAdvice is the advice for a cluster that needs a new folder, but whose upgrade is
+// newLifeAdvice is the advice for a cluster that needs a new folder, but whose upgrade is
 // not finalized. It may still get older nodes, which would not ship to that folder.
-const newIncarnationAdvice = "configure another directory or prefix, or run `flotilla cluster upgrade --finalize`, after which the cluster gets a folder of its own"
+const newLifeAdvice = "configure another directory or prefix, or run `flotilla cluster upgrade --finalize`, after which the cluster gets a folder of its own"
 
 // backupLocation identifies the folder that a backup goes to. Each life (one history of a cluster)
 // has a folder of its own, so that two histories never mix. life is empty for the folder that is
@@ -34,7 +34,7 @@ func backupLocationOf(b catalog.Backup) backupLocation {
 // one set of keys.
 func newSeries() uint64 { return mathrand.Uint64()>>1 | 1 }
 
-func (s *Shipper) mayBeginIncarnation() bool { return s.host.View().Level() >= level.Numbered }
+func (s *Shipper) mayBeginLife() bool { return s.host.View().Level() >= level.Numbered }
 
 // chooseFolder chooses the folder for a backup that starts, or moves to another location. In order
 // of preference, it takes:
@@ -69,9 +69,9 @@ func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 	switch {
 	case err != nil || !has && !idInUse:
 		return err
-	case !s.mayBeginIncarnation():
+	case !s.mayBeginLife():
 		return fmt.Errorf("%s has a backup under this cluster's id, which may be from before a restore or a recovery: %s",
-			t.settings.To, newIncarnationAdvice)
+			t.settings.To, newLifeAdvice)
 	}
 	s.moveTo(t, newLifeID())
 	return nil

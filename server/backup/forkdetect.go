@@ -211,7 +211,7 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 			strings.NewReader(formatTime(time.Now().UnixMilli())),
 		) == nil
 	}
-	if s.leads(wire.MetadataGroup) && s.mayBeginIncarnation() {
+	if s.leads(wire.MetadataGroup) && s.mayBeginLife() {
 		next := newLifeID()
 		// Only a recovered cluster links the new life to the old one. A recovery must take nothing
 		// from a life that was left only because of a revert.

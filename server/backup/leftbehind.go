@@ -14,10 +14,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A life that a recovery has left behind may have keyspaces and revocations that the recovered
-// catalog lacks. `flotilla cluster recover` brings those back or names them, and then settles that
-// life with a marker object. Until then status warns. Afterwards no recovery takes anything from
-// that catalog again, so a keyspace that is deleted later stays deleted.
+// A life is one history of a cluster, with a folder of its own in the bucket. A recovery that loses
+// changes begins a new life, and leaves the old one behind (ADR 0052).
+//
+// The old life may have keyspaces and revocations that the recovered catalog lacks. `flotilla
+// cluster recover` brings those back or names them, and then settles that life by writing a marker
+// object. Until then status warns. No recovery takes anything from the catalog of a settled life,
+// so a keyspace that is deleted later stays deleted.
 
 // leftBehindInterval is how often the coordinator looks for the marker while it warns.
 const leftBehindInterval = 3 * shipInterval
@@ -29,10 +32,10 @@ func settledKey(life wire.ClusterID) string { return recoveriesFolder(life) + "s
 // backup cannot be read.
 func (s *Shipper) Review(ctx context.Context, name string) (review ops.BackupReview, _ error) {
 	view, reached := s.host.View(), s.host.Reached()
-	var groups []remains
+	var groups []survivors
 	id, exists := view.Keyspace(name)
 	if g, _ := view.FindGroup(id); exists && !hasMajority(g.Members.Voters, reached) {
-		groups = []remains{{group: id, name: name, nodes: s.reachedMembers(&g)}}
+		groups = []survivors{{group: id, name: name, nodes: s.reachedMembers(&g)}}
 	} else if exists || view.Recovery().Index == 0 && s.catalogHasLeader() {
 		return review, nil
 	}
@@ -62,9 +65,9 @@ func (c *comparison) review() ops.BackupReview {
 	return ops.BackupReview{Keyspaces: c.lostKeyspaces(), LaterCatalogs: c.laterCatalogs()}
 }
 
-// Settle records that an operator knows what the recoveries so far have lost of some lives. It
-// removes nothing. The lives must be ones that Review has named, because only those are certain to
-// be left.
+// Settle marks lives as settled: the operator knows which of their changes the recoveries so far
+// have lost. It removes nothing. It ignores lives that Review does not name, because the cluster
+// may still be writing to those.
 func (s *Shipper) Settle(ctx context.Context, lives []string) error {
 	c, _, err := s.compare(ctx, nil)
 	if err != nil || !s.catalogHasLeader() {
@@ -98,11 +101,11 @@ func (s *Shipper) Settle(ctx context.Context, lives []string) error {
 	return nil
 }
 
-// leftBehind is what the coordinator knows of the lives that are not settled.
+// leftBehind is the coordinator's knowledge of the lives that are not settled.
 type leftBehind struct {
 	review atomic.Pointer[ops.BackupReview]
-	// of says for which life and recovery the review was made. It and checked belong to
-	// runMaintenance.
+	// of names the life and the recovery for which review was made, and checked is the time of the
+	// last look at the bucket. Only runMaintenance uses these two fields.
 	of      reconciliation
 	checked time.Time
 }
@@ -112,8 +115,8 @@ func (b *leftBehind) forget() {
 	b.of = reconciliation{}
 }
 
-// watchLeftBehind lists the earlier lives once, because they no longer change. After that it only
-// looks whether they are settled.
+// watchLeftBehind keeps the review up to date. It lists the earlier lives only once, because they
+// do not change. After that it only looks for their markers.
 func (s *Shipper) watchLeftBehind(view *catalog.View) {
 	b := &s.leftBehind
 	was := b.review.Load()
@@ -149,7 +152,7 @@ func (s *Shipper) watchLeftBehind(view *catalog.View) {
 	})
 }
 
-// describe returns the text and the advice of the warning, or "" if there is none.
+// describe returns the text and the advice of the warning, and whether there is one.
 func (b *leftBehind) describe(view *catalog.View) (text phrase.Phrase, next phrase.Step, found bool) {
 	review := b.review.Load()
 	if review == nil {

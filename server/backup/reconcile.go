@@ -176,7 +176,7 @@ func (s *Shipper) PrepareRecovery(
 		)}
 	}
 	g, _ := s.host.View().FindGroup(id)
-	_, copies, err := s.compare(ctx, []remains{{id, g.Name, s.reachedMembers(&g), keptUpTo}})
+	_, copies, err := s.compare(ctx, []survivors{{id, g.Name, s.reachedMembers(&g), keptUpTo}})
 	at, _, _ := s.tracker.position(id)
 	found := copies[id]
 	if err == nil && (found.Earlier || !found.Ahead && max(found.Index, at.Index) <= keptUpTo) {
@@ -188,7 +188,7 @@ func (s *Shipper) PrepareRecovery(
 		return false, refusal(err)
 	}
 	defer t.close()
-	if !s.mayBeginIncarnation() {
+	if !s.mayBeginLife() {
 		return false, refusal("the upgrade is not finalized")
 	}
 

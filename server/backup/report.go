@@ -16,9 +16,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// keyspaceStatus returns how far the backup of a keyspace has come, or nil unless there is a backup
-// and this node leads the keyspace. A replica that knows no leader answers too, because a restore
-// can tell only from this that the last objects are missing.
+// keyspaceStatus returns how far the backup of a keyspace has come. It returns nil unless there is
+// a backup and this node leads the keyspace. A replica that knows no leader answers too, because
+// only its answer can tell a restore that the last objects are missing.
 func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	defer s.guard.Recover(g, "the status of the backup", nil)
 	if s.followSeries() == 0 {
@@ -47,22 +47,22 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 
 	if m := s.node.Store().Lookup(g); m != nil && since != 0 {
 		if index, _ := m.Latest(); !known || index > p.Index || p.lacksBase() {
-			f.BehindSeconds, f.Error = max(
-				time.Since(time.UnixMilli(since)).Seconds(), 0.001,
-			), s.workErrors.first(workShipping, workBases)
+			f.BehindSeconds = max(time.Since(time.UnixMilli(since)).Seconds(), 0.001)
+			f.Error = s.workErrors.first(workShipping, workBases)
 		}
 	}
 	if f.Error == "" && !s.audits.of(g).isComplete() {
 		f.Error = "the bucket has lost objects, which are shipped again"
 	} else if f.BehindSeconds == 0 && s.audits.hasFailed(g) {
-		// while it is behind, an error would keep a restore from waiting for the round
+		// This is not reported while the backup is behind, because a restore that sees an error
+		// does not wait for the next round.
 		f.Error = "the bucket had lost objects, and no audit has yet seen that they are back"
 	}
 	return f
 }
 
-// firstLateAfter takes the place of lateAfter while nothing fails and a keyspace awaits its first
-// backup, which copies all of its data.
+// firstLateAfter replaces lateAfter for the first backup of a keyspace, which copies all of its
+// data. It applies only while nothing fails.
 const firstLateAfter = 15 * time.Minute
 
 // laggingKeyspaces returns the names of the keyspaces led here whose backup is late, and the
@@ -118,10 +118,10 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 	if text, next, found := s.leftBehind.describe(s.host.View()); found {
 		warn(findings.BackupLeftBehind, text, next)
 	}
-	if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginIncarnation() {
+	if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginLife() {
 		reason := phrase.Of("nothing is uploaded, because the backup has another history of this cluster: %s", fork)
 		warn(findings.BackupFailing, phrase.Of("node %d: %s", self, phrase.Detail(reason)),
-			phrase.Next("move_or_finalize", newIncarnationAdvice))
+			phrase.Next("move_or_finalize", newLifeAdvice))
 	} else if why := s.workErrors.first(
 		workShipping,
 		workKeyspace,

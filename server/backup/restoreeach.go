@@ -213,7 +213,7 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 		return 0, refusal("it is not a group of kv that has lost its quorum")
 	}
 
-	_, copies, err := s.compare(ctx, []remains{{group: id, nodes: s.reachedMembers(&g)}})
+	_, copies, err := s.compare(ctx, []survivors{{group: id, nodes: s.reachedMembers(&g)}})
 	if err != nil || !copies[id].Ahead {
 		return 0, refusal(cmp.Or(err, errors.New("the backup has no more of it than the survivors")))
 	}

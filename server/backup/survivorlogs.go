@@ -80,7 +80,7 @@ func (s *Shipper) serveEntries(_ context.Context, _ flotilla.NodeID, q logEntrie
 // claim is the end of a group's history in the backup. Unless a survivor holds that end, the backup
 // is ahead of the survivors.
 type claim struct {
-	remains
+	survivors
 	from *Reader
 	// last is the last piece, if there is one. upTo is the index up to which the group was shipped.
 	// It is beyond last if objects are missing.

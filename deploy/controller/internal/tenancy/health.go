@@ -16,20 +16,24 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// Whether a keyspace serves is decided by package serving, as it is for `flotilla status`. A
-// request with the tenant's certificate would tell too, but it would wake the keyspace.
+// This file decides the condition Ready of a resource whose steps have run: can its clients read
+// and write? Package serving judges each keyspace, as it does for `flotilla status`. A request with
+// the tenant's certificate would tell too, but it would wake the keyspace.
 //
-// The last poll is enough to leave the condition Ready as it is, so an idle resource costs no
-// survey of its own. To change the condition, the controller asks the cluster again, because the
-// poll is seconds old and may not know the keyspace.
+// There are two sources. The observer polls all keyspaces every few seconds. If the last poll
+// agrees with the present condition, that is enough, so an idle resource costs no request of its
+// own. Before the condition changes, a survey asks the cluster again, because the poll is seconds
+// old and may not know a new keyspace.
 
-// verdict is the obstacle of one of a resource's keyspaces. It is zero if they all serve.
+// verdict says which of a resource's keyspaces does not serve, and what the obstacle is. It is zero
+// if they all serve.
 type verdict struct {
 	serving.Obstacle
 	keyspace string
 }
 
-// or returns the verdict that matters more.
+// or returns the verdict that matters more. Any obstacle matters more than none, and a lasting one
+// more than a brief one. Between equals, v wins.
 func (v verdict) or(next verdict) verdict {
 	if next.Obstacle != serving.None && (v.Obstacle == serving.None || v.Brief && !next.Brief) {
 		return next
@@ -44,15 +48,17 @@ func (v verdict) err() error {
 	return refuse(v.Reason, "keyspace %s %s: %s", v.keyspace, v.Text, v.Next.For(v.keyspace))
 }
 
-// health returns why the resource is not ready after steps that have ended with stepsErr, or nil.
+// health returns why the resource is not ready, or nil if it is. stepsErr is the result of the
+// steps that bring the resource to its declared state.
 func (p *reconciliation) health(ctx context.Context, stepsErr error) error {
 	var polled verdict
 	for _, c := range p.record.active() {
 		polled = polled.or(verdict{p.observed.keyspaces[c.Keyspace].obstacle, c.Keyspace})
 	}
 	if stepsErr != nil {
+		// If a step failed for no known reason, a keyspace that is down is the better explanation.
 		_, refused := errors.AsType[*refusal](stepsErr)
-		unexplained := !refused && !apierrors.IsConflict(stepsErr) || errors.Is(stepsErr, errUnreachable)
+		unexplained := (!refused && !apierrors.IsConflict(stepsErr)) || errors.Is(stepsErr, errUnreachable)
 		if unexplained && (polled.Obstacle == serving.NoQuorum || polled.Obstacle == serving.Stuck) {
 			return polled.err()
 		}
@@ -62,13 +68,15 @@ func (p *reconciliation) health(ctx context.Context, stepsErr error) error {
 	if err := p.checkAddresses(); err != nil {
 		return err
 	}
+	// The poll is enough if it is current and would leave the condition as it is.
 	if v := p.ignoreBrief(polled); !p.pollIsOutdated() && readiness(v.err()).Reason == p.reportedReason() {
 		return v.err()
 	}
 
 	now, err := p.survey(ctx)
-	// If the next poll finds what the last one did, it causes no reconcile, and what was true in
-	// between would stay in the status.
+	// If the survey differs from the last poll, have schedule reconcile again soon. The next poll
+	// may find the same as the last one and so cause no reconcile, and the passing state that the
+	// survey saw would stay in the status.
 	p.pollDisagrees = now != polled && !p.hasNewKeyspace()
 	if err != nil {
 		return err
@@ -76,7 +84,8 @@ func (p *reconciliation) health(ctx context.Context, stepsErr error) error {
 	return p.ignoreBrief(now).err()
 }
 
-// reportedReason returns that of the condition Ready, or "" if there is none for the present spec.
+// reportedReason returns the reason of the resource's condition Ready, or "" if there is no such
+// condition for the present spec.
 func (p *reconciliation) reportedReason() string {
 	c := meta.FindStatusCondition(p.resource.Status.Conditions, conditionReady)
 	if c != nil && c.ObservedGeneration == p.resource.Generation {
@@ -85,7 +94,8 @@ func (p *reconciliation) reportedReason() string {
 	return ""
 }
 
-// ignoreBrief keeps a resource ready through an election or a switch.
+// ignoreBrief drops a brief obstacle, such as an election, if the resource is ready now. That keeps
+// the condition from flapping.
 func (p *reconciliation) ignoreBrief(v verdict) verdict {
 	if v.Brief && p.reportedReason() == reasonAvailable {
 		return verdict{}
@@ -109,8 +119,8 @@ func (p *reconciliation) pollIsOutdated() bool {
 	})
 }
 
-// survey returns the verdict of this moment. It waits a little for a keyspace that is about to
-// serve, so that a new resource is ready at its first status.
+// survey asks the cluster for the present verdict. It waits a little for a keyspace that is about
+// to serve, so that a new resource is ready in its first status.
 func (p *reconciliation) survey(ctx context.Context) (verdict, error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout+pollInterval)
 	defer cancel()
@@ -127,14 +137,15 @@ func (p *reconciliation) survey(ctx context.Context) (verdict, error) {
 func (p *reconciliation) surveyOnce(ctx context.Context) (v verdict, _ error) {
 	for _, c := range p.record.active() {
 		k, _, err := p.observed.client.ShowKeyspace(ctx, c.Keyspace)
-		// the nodes in reach may not have heard of a new keyspace
+		// Tolerate ErrNotFound: the nodes in reach may not have heard of a new keyspace yet.
 		if err != nil && !errors.Is(err, client.ErrNotFound) {
 			return v, err
 		}
 		if err == nil && k.Group != p.state.Keyspaces[c.Keyspace].Group {
 			return v, fmt.Errorf("keyspace %s has just been replaced", c.Keyspace)
 		}
-		// a node of version 0.4 shows that only while all replicas work
+		// Take the suspension from the catalog. A node of version 0.4 reports it only while all
+		// replicas work.
 		if p.state.Keyspaces[c.Keyspace].Suspended {
 			k.State = protocol.GroupSuspended
 		}

@@ -42,9 +42,9 @@
 //     internal/scripttest/testdata/script, and its JSON to docs/reference/interfaces.md.
 //
 // If the nodes must learn a new operation, whether on the cluster or on a keyspace, give it a row
-// in flotilla/internal/admin/ops and a handler in server/handlers.go. Package server has an
-// example. Inside connect.WithClient, pass the connection to the row's Call. For a command that
-// takes the names of several keyspaces, use eachKeyspace in package keyspace.
+// in flotilla/internal/admin/ops and a handler in server/handlers.go or in its part. Package server
+// has an example. Inside connect.WithClient, pass the connection to the row's Call. For a command
+// that takes the names of several keyspaces, use eachKeyspace in package keyspace.
 //
 // A command that works on the keys of a keyspace, such as "etcd put", needs no change in the nodes.
 // Take etcdclient.Flags, and call etcdclient.Read or etcdclient.Write inside

@@ -23,7 +23,7 @@
 // has shipped; they agree where they do.
 //
 // Each Life (history) of a cluster has a folder of its own
-// (docs/internals/adr/0029-lives-and-audits-of-the-backup.md).
+// (docs/internals/adr/0029-lives-of-the-backup.md).
 //
 // # Files
 //

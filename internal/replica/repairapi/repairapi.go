@@ -14,7 +14,7 @@ import (
 var ErrNoUsableFile = errors.New("no local file is recent enough to continue from the log")
 
 // FileRepairer repairs the files of keyspaces in chunks
-// (docs/internals/adr/0030-replicas-mend-each-other.md). Its methods wait for the disk. Patch and
+// (docs/internals/adr/0030-replicas-repair-each-other.md). Its methods wait for the disk. Patch and
 // Stitch may only be called for a replica that is out of service, one call at a time. After either,
 // the replica needs a new state machine.
 type FileRepairer interface {

@@ -125,7 +125,7 @@ var backupFaults = []Mutant{
 		Breaks: "a restore lets clients in again although that was denied",
 		Killer: "internal/recovery/keyspacerestore TestWhichSavedTermsReturn",
 		Edits: []Edit{{
-			"internal/recovery/keyspacerestore/terms.go",
+			"internal/recovery/keyspacerestore/policy.go",
 			`if it.widens && a.denied != nil {`,
 			`if it.widens && a.denied != nil && !FAULT {`,
 		}},

@@ -14,16 +14,21 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// certificateFor returns the certificate that a client is shown. That is the operator's, if there
-// is one, unless only the node's can satisfy the client. A client that dials an address sends
-// no name.
+// certificateFor returns the server certificate that a client is shown. That is the operator's
+// (Config.Certificate), if there is one, unless only the node's covers what the client has dialled.
+// serverName is empty if the client has dialled an IP address.
 func (c *Config) certificateFor(serverName string, node *tls.Certificate) *tls.Certificate {
 	if c.Certificate == nil {
 		return node
 	}
 	own := c.Certificate.Current()
-	if serverName == "" && len(own.Leaf.IPAddresses) == 0 && len(node.Leaf.IPAddresses) > 0 ||
-		serverName != "" && own.Leaf.VerifyHostname(serverName) != nil && node.Leaf.VerifyHostname(serverName) == nil {
+	if serverName == "" {
+		if len(own.Leaf.IPAddresses) == 0 && len(node.Leaf.IPAddresses) > 0 {
+			return node
+		}
+		return own
+	}
+	if own.Leaf.VerifyHostname(serverName) != nil && node.Leaf.VerifyHostname(serverName) == nil {
 		return node
 	}
 	return own
@@ -46,14 +51,14 @@ func (s *Server) certifiedNames() []string {
 	return slices.Concat(names, s.cfg.Certificate.Current().Leaf.DNSNames)
 }
 
-// renewalOverdue reports whether a server certificate expires soon. It may be short-lived, so that
-// also takes its last quarter.
+// renewalOverdue reports whether a server certificate expires soon. A certificate may be
+// short-lived, so it must also be in the last quarter of its lifetime.
 func renewalOverdue(leaf *x509.Certificate) bool {
 	return time.Until(leaf.NotAfter) < min(pki.WarnBefore, leaf.NotAfter.Sub(leaf.NotBefore)/4)
 }
 
-// Findings says what keeps clients from verifying the certificate that they are shown, now or soon,
-// whose own certificate is due for renewal, and whose access is set up wrongly.
+// Findings reports three kinds of problems: server certificates that clients cannot verify, now or
+// soon; client certificates that are due for renewal; and clients whose access is set up wrongly.
 func (s *Server) Findings() (found []protocol.Finding) {
 	self := s.host.NodeID()
 	if s.cfg.Plain {

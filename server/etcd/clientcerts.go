@@ -25,7 +25,8 @@ const (
 	labelledExpiries = 100
 )
 
-// recordCertificate describes the certificate of a connection that has just been verified.
+// recordCertificate notes the client certificate of a connection that has just been verified, so
+// that the node can warn before it expires.
 func (l *listener) recordCertificate(c *conn) {
 	if c.leaf == nil {
 		return
@@ -56,8 +57,8 @@ func (l *listener) recordCertificate(c *conn) {
 	c.certificate = use
 }
 
-// certificateUse returns c.certificate with the keyspace that c has used last, or else with that in
-// whose limits it counts.
+// certificateUse returns c.certificate with its keyspace filled in: the keyspace that c has used
+// last, or else the keyspace in whose limits c counts.
 func (c *conn) certificateUse(p limitScope) diagnose.Use {
 	use := *c.certificate
 	use.Keyspace = p.keyspace
@@ -67,8 +68,8 @@ func (c *conn) certificateUse(p limitScope) diagnose.Use {
 	return use
 }
 
-// recordClosed remembers the certificate of a connection that no longer counts in the limits.
-// Nobody needs to renew one that was revoked.
+// recordClosed remembers the certificate of a connection that has closed. It skips a revoked
+// certificate, which nobody needs to renew.
 func (l *listener) recordClosed(c *conn, p limitScope) {
 	if c.certificate != nil && certauth.CheckRevoked(l.view(), c.leaf) == nil {
 		l.certificates.Closed(c.certificateUse(p))

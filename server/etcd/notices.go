@@ -38,14 +38,15 @@ type recentNotice struct {
 	last time.Time
 }
 
-// notices are the recent ones at this node. The zero value is ready, and safe for concurrent use.
+// notices has the recent findings about clients at this node. The zero value is ready, and safe for
+// concurrent use.
 type notices struct {
 	mu   sync.Mutex
 	list []recentNotice
 }
 
-// recordWrongHost records the call if it has dialled another keyspace than that of its certificate.
-// The certificate wins, so the data goes where nobody looks for it.
+// recordWrongHost records a notice if the call has dialled another keyspace than its certificate
+// names. The certificate wins, so the client's data goes where nobody looks for it.
 func (c *call) recordWrongHost() {
 	if c.conn.serverName == "" {
 		return

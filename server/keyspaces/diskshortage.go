@@ -40,8 +40,9 @@ func (n *Node) Findings() []protocol.Finding {
 	)
 }
 
-// refusedGrowth returns the names of the keyspaces that may not grow for lack of space on the
-// disks, and the reports of their voters that lack it. The caller must not change them.
+// refusedGrowth returns the names of the keyspaces that may not grow for lack of disk space, and
+// the reports of those voters that lack it. It judges by the last survey of the nodes' disks
+// (diskspace.go). The caller must not change the results.
 func (n *Node) refusedGrowth() (refused map[flotilla.GroupID]string, short map[flotilla.NodeID]diskReport) {
 	r := &n.leases.diskSpace
 	r.mu.Lock()

@@ -22,8 +22,9 @@ const (
 	noKeyspace = "(no keyspace)"
 )
 
-// memoryReport says who holds the memory of this node, and who lacks some. What counts for no
-// keyspace is under group 0.
+// memoryReport says which keyspaces hold the memory of this node, and which lack some. Memory that
+// counts for no keyspace is under group 0. nodeFull says that the node's whole budget is used up,
+// and atShare names the keyspaces that have used up their own share.
 type memoryReport struct {
 	used     map[flotilla.GroupID]int64 // bytes of the budget
 	nodeFull bool

@@ -14,8 +14,9 @@ import (
 	"flotilla/internal/util/phrase"
 )
 
-// compareFlagsInterval is how often a node with a retention in its flags asks for the others'. If
-// any differ, one node has a retention.
+// compareFlagsInterval is how often a node whose flags set a retention compares it with the other
+// nodes' flags. The other nodes need not compare: if any two nodes differ, at least one of them has
+// a retention.
 const compareFlagsInterval = 15 * time.Second
 
 func (c *compactor) serveFlags(context.Context, flotilla.NodeID, struct{}) (retention.Policy, error) {
@@ -36,8 +37,8 @@ func (c *compactor) flagsApply() bool {
 	return false
 }
 
-// compareFlags leaves out the nodes that are down, and those before version 0.4, which do
-// not answer.
+// compareFlags asks the nodes for the retention in their flags, and stores a finding if they
+// differ. It leaves out the nodes that are down, and those before version 0.4, which do not answer.
 func (c *compactor) compareFlags() {
 	var flags map[flotilla.NodeID]retention.Policy
 	n := c.node

@@ -19,17 +19,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A restore moves a name in group 0, but the group that had the name commits without group 0. So a
-// node that is cut off from there would continue acknowledging writes that the restored keyspace
-// lacks. To end that, the old group is retired through its own log. It then takes writes only from
-// nodes that know it under its new name (ADR 0026).
+// A restore moves a keyspace's name to a new group. That is committed in group 0, but the old group
+// commits writes without group 0. So a node that is cut off from group 0 would keep acknowledging
+// writes that the restored keyspace lacks. To end that, the old group is retired through its own
+// log. It then takes writes only from nodes that know it under the new name by which it is kept
+// (ADR 0026).
 
 // askRetiredInterval is how often a node asks a replaced keyspace that has not yet confirmed its
 // retirement.
 const askRetiredInterval = 15 * time.Second
 
-// retire reports whether group id was retired before ctx has ended. It asks all members, because
-// any may be the only way to the leader.
+// retire retires group id, and reports whether that succeeded before ctx ended. It asks all
+// members, because any of them may be the only way to the leader.
 func (n *Node) retire(ctx context.Context, id flotilla.GroupID) bool {
 	for a := range retireService.Each(ctx, n.host, n.membersOf(id), id) {
 		if a.Err == nil {
@@ -58,7 +59,7 @@ func (n *Node) serveRetire(ctx context.Context, _ flotilla.NodeID, id flotilla.G
 func (n *Node) Retired(ctx context.Context, id flotilla.GroupID) bool {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	// the one query that retirement refuses
+	// OpMayRenew is the only query that a retired keyspace refuses.
 	answer, err := n.host.Group(id).Query(ctx, mvccwire.Request(mvccwire.OpMayRenew, nil))
 	if err == nil {
 		_, err = mvccwire.ReadAnswer(answer)
@@ -120,7 +121,8 @@ func (n *Node) proposeUnlessReplaced(ctx context.Context, g *flotilla.Group, com
 	if !errors.Is(refusal, mvccwire.ErrRetired) || !n.hasItsName(ctx, g.ID()) {
 		return result, nil
 	}
-	// The cluster was made from a catalog of before a restore, and a state of after it.
+	// The keyspace is retired, but has its name. That happens if the cluster was made from a
+	// catalog from before a restore and a state from after it. Undo the retirement.
 	if _, err := g.Propose(ctx, mvccwire.Retire(false)); err != nil {
 		return result, nil
 	}

@@ -26,9 +26,9 @@ import (
 const (
 	// maxAnonymous is the size of the anonymous pool, unless files or memory are short.
 	maxAnonymous = 1024
-	// anonymousTurnoverTime is the time in which new connections of gRPC may replace a full pool,
-	// and the longest that one of them waits. It is below the five seconds that clients usually
-	// allow for connecting.
+	// anonymousTurnoverTime paces evictions: new gRPC connections replace all of a full pool no
+	// faster than in this time. It is also the longest that one of them waits, and is below the
+	// five seconds that clients usually allow for connecting.
 	anonymousTurnoverTime = 3 * time.Second
 	// anonymousGroup is the id under which the memory of anonymous connections is counted. No group
 	// has it.
@@ -52,8 +52,9 @@ func (l *listener) admit(c *conn) (err error) {
 	case c.refusal != nil || kind == noCertificate:
 		err = l.admitAnonymous(c)
 	case kind == foreignCertificate:
-		// Count it for the first keyspace that trusts it. If there are several, it moves with its
-		// first call.
+		// The certificate is from a CA that keyspaces trust, and not from flotilla's own. Count the
+		// connection for the first such keyspace. If there are several, its first call moves it to
+		// the one that it uses.
 		var g flotilla.GroupID
 		if groups := c.trustResult.Load().groups; len(groups) > 0 {
 			g = groups[0]
@@ -61,6 +62,8 @@ func (l *listener) admit(c *conn) (err error) {
 		first, _ := l.view().FindGroup(g)
 		err = l.assign(c, limitScope{sharesLimit: true, keyspace: first.Name})
 	default:
+		// A certificate of flotilla's own CA, or plain text on loopback. Only a connection with all
+		// rights is exempt from the limit per keyspace.
 		err = l.assign(c, limitScope{sharesLimit: !c.rights.All(), keyspace: c.rights.Keyspace})
 	}
 	if err != nil {
@@ -123,6 +126,7 @@ func (l *listener) assign(c *conn, scope limitScope) (err error) {
 func (l *listener) countAssigned(c *conn, keyspace string, refusal error) {
 	id, found := l.view().Keyspace(keyspace)
 	switch _, exhausted := errors.AsType[*budget.Error](refusal); {
+	// There is no keyspace to count it for.
 	case !found || l.meter == nil:
 	case refusal == nil:
 		c.countIn(l.meter(id))
@@ -185,9 +189,11 @@ func (l *listener) evictionDelay(from netip.Prefix) time.Duration {
 	if len(l.anonymous) < l.maxAnonymous {
 		return 0
 	}
+	// A machine has few connections if it has less than a quarter of those of the busiest one.
 	if counts, highest := l.countAnonymous(); counts[from] < highest/4 {
 		return 0
 	}
+	// Take the next free place in a line whose places are evenly spaced.
 	delay := min(
 		max(time.Until(l.nextEviction), 0)+anonymousTurnoverTime/time.Duration(l.maxAnonymous),
 		anonymousTurnoverTime,
@@ -256,7 +262,8 @@ func (c *conn) assignToKeyspace(k *keyspace) error {
 	l := c.listener
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// an ended connection would never release its count
+	// Check again under the lock. Also skip a connection that has ended, because it would never
+	// release its count.
 	if c.assigned.Load() || c.ctx.Err() != nil {
 		return nil
 	}

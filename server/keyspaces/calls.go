@@ -18,7 +18,8 @@ var (
 	headroomService = peerrpc.NewService("flotilla.room", peerrpc.Empty, diskReportCodec)
 	// fitService asks a voter whether it has space for commands that do not grow a keyspace.
 	fitService = peerrpc.NewService("keyspace.fit", recordOf[fitRequest](), recordOf[fitReply]())
-	// indexService answers with the mvcc.Footprint.Index of a replica.
+	// indexService answers with the bytes that the index of keys takes in a replica's file
+	// (mvcc.Footprint.Index).
 	indexService = peerrpc.NewService("keyspace.index", peerrpc.GroupID, recordOf[uint64]())
 	// recentService takes a keyspace's name, and answers with the node's own part of its recent
 	// load and events.
@@ -33,7 +34,8 @@ var (
 		recordOf[spaceRequest](),
 		peerrpc.Record[spaceReply](&record.Codec{SkipUnknown: true}),
 	)
-	// permitService has a replica say from its own state whether a caller has a right.
+	// permitService asks a replica whether a caller has a right. The replica answers from its
+	// own state.
 	permitService = peerrpc.NewService("keyspace.permit", recordOf[permitRequest](), peerrpc.Bytes)
 
 	// agesService answers with the timelines that a node has of some keyspaces. Versions before 0.4
@@ -56,8 +58,9 @@ var (
 	timeToLiveService = peerrpc.NewService(
 		"keyspace.ttl", recordOf[leaseRequest](), peerrpc.Optional(recordOf[uint64]()),
 	)
-	// lockAbandonedService takes a KeyValue whose lease field holds a group's id. It answers
-	// whether every write of that key was cancelled.
+	// lockAbandonedService asks whether all the requests at a node that wrote the key of a lock
+	// were cancelled. The request is a KeyValue with that key, whose lease field carries the
+	// keyspace's group id instead of a lease.
 	lockAbandonedService = peerrpc.NewService("keyspace.claim", keyValueCodec, flagCodec)
 
 	// exportService has a replica catch up and create an export.
@@ -69,7 +72,8 @@ var (
 	exportChunkService = peerrpc.NewService("keyspace.export.read", recordOf[chunkRequest](), peerrpc.Bytes)
 	// progressService asks for a replica's progress. It needs no quorum.
 	progressService = peerrpc.NewService("keyspace.standing", peerrpc.GroupID, recordOf[replicaProgress]())
-	// headService asks for the head of a replica. It needs no quorum. Versions before 0.5 lack it.
+	// headService asks for the head of a replica, which is its state apart from keys, leases, users
+	// and roles. It needs no quorum. Versions before 0.5 lack it.
 	headService = peerrpc.NewService("keyspace.head", peerrpc.GroupID, recordOf[replicaHead]())
 	// logEndService asks where the log of a replica ends. Versions before 0.4 lack it.
 	logEndService = peerrpc.NewService("keyspace.log-end", peerrpc.GroupID, recordOf[logEnd]())

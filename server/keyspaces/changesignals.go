@@ -77,6 +77,7 @@ func (n *Node) signalOutages() {
 // replica does not serve, or already has the revision that q asks for.
 func (n *Node) awaitChange(ctx context.Context, q historyRequest) {
 	if m := n.Store().Lookup(q.group); m != nil && m.Summary().Revision < q.from {
+		// Subscribe first and then check again, so that a change in between is not missed.
 		changed := n.changes.next(q.group)
 		m, _ = n.servingMachine(q.group)
 		if m != nil && m.Summary().Revision < q.from {

@@ -121,6 +121,8 @@ func (c *compactor) start() {
 // tick runs a round if it is time for one. While nothing asks for compaction, it visits no replica.
 func (c *compactor) tick() {
 	step := c.shortestStep()
+	// Rounds are one step apart, but at most maxRoundInterval. The elapsed time is rounded to whole
+	// ticks, so that a tick that comes slightly early still counts.
 	early := time.Since(c.lastRound).Round(minRoundInterval) < min(step, maxRoundInterval)
 	idle := step == 0 && len(c.timelines) == 0
 	if idle || early || !c.node.host.Serving() {
@@ -137,6 +139,8 @@ func (c *compactor) tick() {
 // shortestStep returns the shortest time between two compactions (see stepOf) among all policies,
 // or 0 if all are off.
 func (c *compactor) shortestStep() time.Duration {
+	// shorter returns the smaller of step and the step of p. A step of 0 means that there is
+	// none yet.
 	shorter := func(step time.Duration, p retention.Policy) time.Duration {
 		if p.IsOff() || step != 0 && step < stepOf(p) {
 			return step
@@ -187,6 +191,7 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 	}
 
 	summary := machine.Summary()
+	// If all of the size is in use, there is no history that a compaction could free.
 	if line == nil && summary.Size == summary.SizeInUse {
 		return nil, compaction{}
 	}
@@ -210,13 +215,14 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 		return nil, compaction{}
 	}
 
-	now := time.Now() // after Summary, so that the revision is at least this old
+	// Read the clock after Summary, so that the revision is never taken for older than it is.
+	now := time.Now()
 	line.record(policy, summary.Revision, now)
 	// A keyspace that follows a source repeats the compactions of that source.
 	if !leads || suspended || machine.Link().Follows() {
 		return line, compaction{}
 	}
-	return line, compaction{line.due(summary, now), policy}
+	return line, compaction{revision: line.due(summary, now), policy: policy}
 }
 
 // inService reports whether a keyspace is in normal use under its own name. Other keyspaces are not
@@ -226,6 +232,8 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 //   - A keyspace that a restore has replaced is kept for the sake of its contents.
 func inService(v *catalog.View, id flotilla.GroupID) bool {
 	g, _ := v.FindGroup(id)
+	// Until is the time at which a keyspace that is set aside will be deleted, and 0 for
+	// all others.
 	return g.Name != "" && g.Until == 0
 }
 
@@ -266,6 +274,7 @@ func (c *compactor) compact(g flotilla.GroupID, next compaction) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	// Remember when, and up to which revision, this node last had the keyspace compacted.
 	c.timelines[g].proposed = revisionSample{time.Now(), next.revision}
 	return nil
 }

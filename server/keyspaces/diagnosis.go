@@ -19,11 +19,14 @@ const replicaTimeout = time.Second
 
 var errNoReplicaAnswers = errors.New("no replica has answered: their nodes are down, are starting, or run a version before 0.4")
 
+// spaceRequest asks a replica what its size consists of. With Prefixes, the replica also counts its
+// largest key prefixes.
 type spaceRequest struct {
 	Group    flotilla.GroupID
 	Prefixes bool
 }
 
+// spaceReply has a replica's figures, and says whether it is in service and whether it leads.
 type spaceReply struct {
 	Space         ops.Space
 	Serves, Leads bool
@@ -60,7 +63,7 @@ func (n *Node) space(ctx context.Context, q diagnose.Query) ops.Space {
 		ctx, cancel := context.WithTimeout(ctx, countWaitTimeout+replicaTimeout)
 		defer cancel()
 		var withPrefixes spaceReply
-		withPrefixes, err = spaceService.Call(ctx, n.host, totals.Node, spaceRequest{q.Group, true})
+		withPrefixes, err = spaceService.Call(ctx, n.host, totals.Node, spaceRequest{Group: q.Group, Prefixes: true})
 		if err == nil {
 			return withPrefixes.Space
 		}
@@ -80,6 +83,7 @@ func (n *Node) bestReplica(ctx context.Context, g flotilla.GroupID) (ops.Space, 
 	var serving, stalled []ops.Space
 	for a := range spaceService.Each(ctx, n.host, n.votersOf(g), spaceRequest{Group: g}) {
 		switch {
+		// Ignore a voter that has not answered.
 		case a.Err != nil:
 		case !a.Reply.Serves:
 			stalled = append(stalled, a.Reply.Space)
@@ -133,7 +137,7 @@ func (n *Node) serveSpace(ctx context.Context, _ flotilla.NodeID, q spaceRequest
 		Source: string(source),
 		Keeps:  policy.Kept(),
 	}
-	return spaceReply{space, replica.Condition.Serves(), replica.Leader == space.Node}, nil
+	return spaceReply{Space: space, Serves: replica.Condition.Serves(), Leads: replica.Leader == space.Node}, nil
 }
 
 // AskPermit answers a query of mvccwire.OpPermit at the replica that Diagnose reads. Unlike an
@@ -145,6 +149,7 @@ func (n *Node) AskPermit(ctx context.Context, g flotilla.GroupID, query []byte) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, replicaTimeout)
 	defer cancel()
+	// Drop the first byte of query, which is the operation. servePermit puts it back.
 	return permitService.Call(ctx, n.host, replica.Node, permitRequest{g, query[1:]})
 }
 

@@ -32,10 +32,11 @@ const (
 	maxDeleteFactor = 24
 	// fitTimeout is how long a command waits for the voters, which may have to scan all keys.
 	fitTimeout = 3 * time.Second
-	// entryHeadroom is what a log must have above its reserve to be sure to take an entry.
+	// entryHeadroom is the free space, beyond logReserve, with which a log surely takes one more
+	// entry. logReserve is the free space below which a log refuses all entries.
 	entryHeadroom = 2 << 20
-	// The space for a delete stays reserved for deleteReservationTTL, and a second for each
-	// minDeleteRate bytes.
+	// The space for a delete stays reserved for deleteReservationTTL plus the time that it takes to
+	// write its bytes at minDeleteRate bytes per second.
 	deleteReservationTTL = 3 * time.Second
 	minDeleteRate        = 32 << 20
 )
@@ -46,6 +47,7 @@ type fitRequest struct {
 	Commands [][]byte
 }
 
+// fitReply is a voter's answer. LogFull says that its log has no space for any entry.
 type fitReply struct {
 	LogFull bool
 	// TooLarge has the positions of the commands for which the file has no space, given that the
@@ -80,10 +82,13 @@ func (n *Node) AdmitEntry(ctx context.Context, g flotilla.GroupID) error {
 		}
 		reports = disk.reports
 	})
+	// A reported headroom has logMargin subtracted already, but an entry may use that margin.
 	takesEntry := func(headroom int64) bool { return headroom > entryHeadroom-logMargin }
 	if !disk.logLow.Load() && quorumHasSpace(reports, newKeyspace, ids, takesEntry) {
 		return nil
 	}
+	// The last survey of the disks leaves doubt, so ask the voters. An empty command asks only
+	// about their logs.
 	return disk.askVoters(ctx, g, [][]byte{nil})[0]
 }
 
@@ -100,7 +105,8 @@ func (disk *diskSpace) admitDeletes(ctx context.Context, g flotilla.GroupID, com
 // survey of the disks has found ample space. It does not wait.
 func (disk *diskSpace) fitsAnyDelete(g flotilla.GroupID) bool {
 	if m := disk.node.store.Lookup(g); m != nil && maxDeleteFactor*m.Summary().Size < logMargin {
-		// An empty replica proves nothing, because it may be waiting for its state.
+		// A replica that is still at revision 1 is empty. That proves nothing, because it may be
+		// waiting for its state.
 		if _, revision := m.Latest(); revision > 1 {
 			return true
 		}
@@ -124,32 +130,33 @@ func (disk *diskSpace) fitsAnyDelete(g flotilla.GroupID) bool {
 func (disk *diskSpace) askVoters(ctx context.Context, g flotilla.GroupID, commands [][]byte) []error {
 	ids := disk.node.votersOf(g)
 	replies := map[flotilla.NodeID]fitReply{}
-	// tally reports whether a majority is known to have space (sure), and whether any voter is
-	// known to lack it (uncertain).
-	tally := func(lacks func(fitReply) bool) (sure, uncertain bool) {
-		sure = voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
+	// tally counts the replies so far, where lacks says whether a reply shows a lack of space. It
+	// reports whether a majority is known to have space, and whether any voter is known to lack it.
+	tally := func(lacks func(fitReply) bool) (majorityFits, someLack bool) {
+		majorityFits = voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
 			reply, known := replies[id]
-			uncertain = uncertain || lacks(reply)
+			someLack = someLack || lacks(reply)
 			return voters.Facts{Down: !known, Uncertain: lacks(reply)}
 		}).SureOfQuorum()
-		return sure, uncertain
+		return majorityFits, someLack
 	}
+	// Collect replies until a majority has space for all commands, or the time is up.
 	majorityHasSpace := func(id flotilla.NodeID, reply fitReply) bool {
 		replies[id] = reply
-		sure, _ := tally(func(f fitReply) bool { return f.LogFull || len(f.TooLarge) > 0 })
-		return sure
+		majorityFits, _ := tally(func(f fitReply) bool { return f.LogFull || len(f.TooLarge) > 0 })
+		return majorityFits
 	}
 	askUntil(ctx, disk.node.host, fitService, ids, fitRequest{g, commands}, fitTimeout, majorityHasSpace)
-	if sure, uncertain := tally(func(f fitReply) bool { return f.LogFull }); uncertain && !sure {
+	if majorityFits, someLack := tally(func(f fitReply) bool { return f.LogFull }); someLack && !majorityFits {
 		return slices.Repeat([]error{errLogsFull}, len(commands))
 	}
 
 	refusals := make([]error, len(commands))
 	for i := range commands {
-		sure, uncertain := tally(func(f fitReply) bool {
+		majorityFits, someLack := tally(func(f fitReply) bool {
 			return f.LogFull || slices.Contains(f.TooLarge, int64(i))
 		})
-		if uncertain && !sure {
+		if someLack && !majorityFits {
 			refusals[i] = errDeleteTooBig
 		}
 	}
@@ -194,6 +201,7 @@ func (disk *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitReq
 	if err != nil {
 		return reply, fmt.Errorf("measure the disks: %w", err)
 	}
+	// The first volume holds the log.
 	if volumes[0].free < logReserve+entryHeadroom {
 		return fitReply{LogFull: true}, nil
 	}
@@ -210,14 +218,15 @@ func (disk *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitReq
 	}
 
 	footprint := m.Footprint()
-	// Reserve the worst case if that is easily afforded. Only half of the space may be used in this
-	// way; the other half is left for deletes whose exact cost is computed below.
+	// footprint.Delete is the cost of deleting all keys. If space is ample, reserve that much and
+	// skip the exact calculation. Such rough reservations may use only half of the space, so that
+	// the other half is left for deletes whose exact cost is computed below.
 	if available > maxDeleteFactor*footprint.Size && disk.deleteReservations.reserve(footprint.Delete, available/2) {
 		return reply, nil
 	}
 
-	// Compute the exact cost of each delete. The caller lets a command pass if it gets no response,
-	// so the response must come in time.
+	// Compute the exact cost of each delete. The caller lets a command pass if it gets no response
+	// within fitTimeout, so stop after two thirds of that time.
 	ctx, cancel := context.WithTimeout(ctx, fitTimeout*2/3)
 	defer cancel()
 	for i, command := range q.Commands {
@@ -226,6 +235,7 @@ func (disk *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitReq
 		}
 		cost, err := m.DeleteCost(ctx, command, max(available, entryHeadroom))
 		if ctx.Err() != nil {
+			// The time is up, so assume that the command deletes all keys.
 			cost = max(cost, m.Footprint().Delete)
 		} else if err != nil {
 			return reply, err
@@ -238,7 +248,7 @@ func (disk *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitReq
 }
 
 // deleteReservations has the space that is reserved for deletes which may not be applied yet.
-// Several tenants may follow the same advice at once.
+// Without it, several tenants that delete at the same time could each be promised the same space.
 type deleteReservations struct {
 	mu       sync.Mutex
 	reserved []reservedBytes

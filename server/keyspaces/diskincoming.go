@@ -18,11 +18,14 @@ import (
 )
 
 const (
-	// maxBuildFactor is the maximum that building a file takes, as a multiple of the
-	// snapshot's size.
+	// maxBuildFactor bounds the disk space that it takes to build a keyspace's file from a
+	// snapshot, as a multiple of the snapshot's size. The factor is so large because the file has
+	// an index that repeats each key several times, and that index is on disk twice during
+	// the build.
 	maxBuildFactor = 13
-	// Space is reserved for diskReservationTTL, and a second for each minTransferRate bytes. No
-	// notification comes when a transfer is abandoned.
+	// The space for a snapshot stays reserved for diskReservationTTL plus the time that its
+	// transfer takes at minTransferRate bytes per second. Reservations must expire, because this
+	// package is not told when a transfer is abandoned.
 	diskReservationTTL = 20 * time.Second
 	minTransferRate    = 8 << 20
 	// reclaimPeriod is how long a node frees whatever space it can after it has refused a snapshot.
@@ -37,24 +40,29 @@ const (
 type incomingSnapshots struct {
 	mu       sync.Mutex
 	reserved map[flotilla.GroupID]diskReservation
-	refused  time.Time
+	// refused is when a snapshot was last refused.
+	refused time.Time
 }
 
-// diskReservation is the space that is reserved for one incoming snapshot and the file built
-// from it.
+// diskReservation is the space that is reserved for one incoming snapshot and the file built from
+// it. All fields of the Footprint are in bytes: Size is the snapshot, File is the file, and Index
+// is the part of the file that indexes the keys.
 type diskReservation struct {
 	mvcc.Footprint
-	at    flotilla.Index // the index of the snapshot
+	at    flotilla.Index // the Raft index of the snapshot
 	until time.Time
 }
 
-// admit reserves the space for a replica of g, or fails with a *fileutil.LowSpaceError.
+// admit reserves the space for a replica of g, or fails with a *fileutil.LowSpaceError. volumes are
+// the file systems that hold the data directory dir.
 func (in *incomingSnapshots) admit(dir string, volumes []volume, g flotilla.GroupID, wanted diskReservation) error {
 	in.mu.Lock()
 	defer in.mu.Unlock()
+	// Drop the expired reservations, and an earlier one for g, which the new one replaces.
 	maps.DeleteFunc(in.reserved, func(id flotilla.GroupID, other diskReservation) bool {
 		return id == g || time.Now().After(other.until)
 	})
+	// Every volume must have space for the new reservation and all others together.
 	all := wanted.Footprint
 	for _, other := range in.reserved {
 		all.Size += other.Size
@@ -95,17 +103,20 @@ func (n *Node) AdmitReplica(size int64) error {
 	if err != nil {
 		return err
 	}
+	// This is only a check. The reservation goes into a throwaway set, so it holds no space and
+	// ignores the snapshots that are being received.
 	return new(incomingSnapshots).admit(n.tempFiles.dir, volumes, newKeyspace, diskReservation{
 		Footprint: mvcc.Footprint{Size: size, File: size},
 	})
 }
 
 // AdmitSnapshot fails unless this node has space for a snapshot of keyspace g and for the file that
-// is built from it, beside the snapshots that it has admitted before. at and size are the
-// snapshot's index and length in bytes. The host calls it before it receives the snapshot.
+// is built from it, beside the snapshots that it has admitted before. at is the snapshot's Raft
+// index, and size is its length in bytes. The host calls it before it receives the snapshot.
 func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) (err error) {
 	defer n.guard.Recover(g, panicLabelDiskSpace, &err)
 	disk := &n.leases.diskSpace
+	// A replica that has reached the Raft index of its snapshot has built its file.
 	disk.incomingSnapshots.releaseBuilt(func(id flotilla.GroupID, reservation diskReservation) bool {
 		m := n.store.Lookup(id)
 		if m == nil {
@@ -119,6 +130,8 @@ func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) 
 		return err
 	}
 
+	// Assume at first that the file is as large as the snapshot. That is good enough if even the
+	// worst case fits on the volume that holds the files.
 	footprint := mvcc.Footprint{Size: size, File: size}
 	lacksWorstCase := func(v volume) bool {
 		return v.files && v.free < snapshotReserve+size+maxBuildFactor*size
@@ -130,17 +143,22 @@ func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) 
 		peers := slices.DeleteFunc(n.membersOf(g), func(id flotilla.NodeID) bool {
 			return id == n.host.NodeID()
 		})
-		askUntil(n.ctx, n.host, indexService, peers, g, 2*surveyTimeout, func(_ flotilla.NodeID, index uint64) bool {
-			footprint.Index = int64(min(index, uint64(maxBuildFactor/2*size)))
+		addKeyIndex := func(_ flotilla.NodeID, indexBytes uint64) (done bool) {
+			// The key index is on disk twice during the build, so it is at most half of the
+			// worst case.
+			footprint.Index = int64(min(indexBytes, uint64(maxBuildFactor/2*size)))
 			footprint.File += footprint.Index
-			return index > 0
-		})
+			// Stop at the first peer that has a key index.
+			return indexBytes > 0
+		}
+		askUntil(n.ctx, n.host, indexService, peers, g, 2*surveyTimeout, addKeyIndex)
 	}
 	return disk.incomingSnapshots.admit(n.tempFiles.dir, volumes, g, diskReservation{Footprint: footprint, at: at})
 }
 
 // Advance adds an entry without effect to the log of keyspace g, and waits until it is applied
-// here. The host calls it to get rid of a snapshot that it has received.
+// here. That moves the replica past a snapshot that it has received, so that the host can get rid
+// of that snapshot.
 func (n *Node) Advance(ctx context.Context, g flotilla.GroupID) (err error) {
 	defer n.guard.Recover(g, "freeing disk space", &err)
 	if !n.hasHost.Load() {
@@ -150,6 +168,7 @@ func (n *Node) Advance(ctx context.Context, g flotilla.GroupID) (err error) {
 	return err
 }
 
+// serveIndex tells a peer how many bytes the key index takes in the file of the local replica.
 func (n *Node) serveIndex(ctx context.Context, _ flotilla.NodeID, g flotilla.GroupID) (uint64, error) {
 	m, err := n.localMachine(ctx, g)
 	if err != nil {
@@ -158,18 +177,19 @@ func (n *Node) serveIndex(ctx context.Context, _ flotilla.NodeID, g flotilla.Gro
 	return uint64(m.Footprint().Index), nil
 }
 
-// withSpaceCheck returns a producer that fails in the end unless the nodes have space for what
-// produce has written.
+// withSpaceCheck wraps produce, which writes the state of a new keyspace for an import. While the
+// state is written, the wrapper estimates the size of the file that it will make. Afterwards it
+// fails unless the nodes have space for the keyspace.
 func (disk *diskSpace) withSpaceCheck(produce producer) producer {
 	return func(ctx context.Context, w io.Writer) (summary etcdfile.Summary, _ error) {
-		file, err := filesize.OfState(func(measured io.Writer) (err error) {
+		fileBytes, err := filesize.OfState(func(measured io.Writer) (err error) {
 			summary, err = produce(ctx, io.MultiWriter(w, measured))
 			return err
 		})
 		if err != nil {
 			return summary, err
 		}
-		return summary, disk.admitImport(ctx, mvcc.Footprint{Size: summary.Size, File: file})
+		return summary, disk.admitImport(ctx, mvcc.Footprint{Size: summary.Size, File: fileBytes})
 	}
 }
 
@@ -179,9 +199,11 @@ func (disk *diskSpace) withSpaceCheck(produce producer) producer {
 func (disk *diskSpace) admitImport(ctx context.Context, f mvcc.Footprint) error {
 	ctx, cancel := context.WithTimeout(ctx, importSpaceTimeout)
 	defer cancel()
+	const mib = 1 << 20
 	nodes := disk.nodes()
 	reports := headroomService.Gather(ctx, disk.node.host, nodes, peerrpc.None{})
 	for _, id := range nodes {
+		// The file and one copy of it. The other nodes also have yet to receive the snapshot.
 		need := 2 * f.File
 		if id != disk.node.host.NodeID() {
 			need += f.Size
@@ -190,8 +212,8 @@ func (disk *diskSpace) admitImport(ctx context.Context, f mvcc.Footprint) error 
 			return &flotilla.Error{Code: flotilla.CodeConflict, Detail: fmt.Sprintf(
 				"node %d has room for %d MiB, and this keyspace needs %d MiB there: %s",
 				id,
-				max(report.headroom, 0)>>20,
-				need>>20+1,
+				max(report.headroom, 0)/mib,
+				need/mib+1, // rounded up
 				freeSpaceAdvice,
 			)}
 		}

@@ -12,9 +12,10 @@ import (
 )
 
 const (
-	// A keyspace must leave space for its smaller neighbours: its own size, up to
-	// neighbourHeadroom, plus 1/neighbourShare of its size. The second part makes sure that, among
-	// large keyspaces too, the largest is refused first.
+	// A keyspace must leave some space unused for smaller keyspaces on the same disk. That space is
+	// the sum of two parts: as many bytes as the keyspace has, but at most neighbourHeadroom; and
+	// its size divided by neighbourShare. The second part keeps growing with the size, so that
+	// among large keyspaces too the largest is refused first.
 	neighbourHeadroom = 32 << 20
 	neighbourShare    = 8
 	// A report has the sizes of the maxListed largest keyspaces that have minListed bytes or more.

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// A node that has little space surveys the others every shortageInterval. Status relies on a
-	// survey for shortageAge.
+	// A survey is one round of asking all nodes for their disk space. A node that has little space
+	// runs one every shortageInterval. Status trusts its result until it is shortageAge old.
 	shortageInterval = time.Second
 	shortageAge      = 3 * shortageInterval
 	// A shortage has ended when nothing was refused for shortageEndsAfter. Free space fluctuates
@@ -44,17 +44,18 @@ func (n *Node) Findings() []protocol.Finding {
 // the reports of those voters that lack it. It judges by the last survey of the nodes' disks
 // (diskspace.go). The caller must not change the results.
 func (n *Node) refusedGrowth() (refused map[flotilla.GroupID]string, short map[flotilla.NodeID]diskReport) {
-	r := &n.leases.diskSpace
-	r.mu.Lock()
-	reports, at := r.reports, r.surveyedAt
-	r.mu.Unlock()
+	disk := &n.leases.diskSpace
+	disk.mu.Lock()
+	reports, at := disk.reports, disk.surveyedAt
+	disk.mu.Unlock()
 	if time.Since(at) > shortageAge ||
 		!slices.ContainsFunc(slices.Collect(maps.Values(reports)), diskReport.lacksSpace) {
 		return nil, nil
 	}
 
 	view := n.host.View()
-	if last := r.lastShortage.Load(); last != nil && last.view == view && last.surveyedAt.Equal(at) {
+	// Reuse the last result if neither the catalog nor the survey has changed.
+	if last := disk.lastShortage.Load(); last != nil && last.view == view && last.surveyedAt.Equal(at) {
 		return last.refused, last.short
 	}
 
@@ -66,20 +67,21 @@ func (n *Node) refusedGrowth() (refused map[flotilla.GroupID]string, short map[f
 		if quorumHasSpace(reports, k.Group, entry.Members.Voters, func(headroom int64) bool { return headroom > 0 }) {
 			continue
 		}
-		// Unless most voters have answered, the decision is left to other nodes: one that is cut
-		// off, or whose disk is too full for a new epoch, knows only its own space. Before the
-		// upgrade silence is normal, because nodes of 0.2 never answer.
+		// Report a shortage only if most voters have answered. A node that is cut off, or whose
+		// disk is too full for it to join a new epoch, knows only its own space, and leaves the
+		// report to the others. The rule does not apply while the cluster may have nodes of version
+		// 0.2, which never answer.
 		if upgraded && !majorityAnswered(reports, entry.Members.Voters) {
 			continue
 		}
 		refused[k.Group] = k.Name
 		for _, id := range entry.Members.Voters {
-			if o, known := reports[id]; known && o.headroomFor(k.Group) <= 0 {
-				short[id] = o
+			if report, known := reports[id]; known && report.headroomFor(k.Group) <= 0 {
+				short[id] = report
 			}
 		}
 	}
-	r.lastShortage.Store(&shortage{view, at, refused, short})
+	disk.lastShortage.Store(&shortage{view: view, surveyedAt: at, refused: refused, short: short})
 	return refused, short
 }
 
@@ -104,6 +106,7 @@ func (n *Node) shortageFindings() []protocol.Finding {
 		names[k.Group] = k.Name
 	}
 
+	// Find the largest keyspaces on the nodes that are short of space.
 	sizes := map[flotilla.GroupID]int64{}
 	for _, report := range short {
 		for g, size := range report.sizes {
@@ -118,8 +121,8 @@ func (n *Node) shortageFindings() []protocol.Finding {
 		largestNames = append(largestNames, names[g])
 	}
 
-	// The text has no figures, so that all nodes say the same and status shows it once. The list
-	// that may be cut off comes last.
+	// The text has no figures, so that all nodes say the same and status shows it once. The list of
+	// refused keyspaces comes last, because a long text may be cut off.
 	text := phrase.Of("disks are nearly full on %s", phrase.Nodes(slices.Collect(maps.Keys(short))))
 	if largestNames != nil {
 		text = phrase.Of("%s (largest there: %s)", text, phrase.Keyspaces(largestNames))
@@ -138,22 +141,23 @@ func majorityAnswered(reports map[flotilla.NodeID]diskReport, ids []flotilla.Nod
 
 // watchShortage returns the work that is due every shortageInterval. It keeps the survey fresh for
 // Findings when no write asks for one, and logs the beginning and the end of a shortage.
-func (r *diskSpace) watchShortage() func() {
-	var seen time.Time // when growth was last found refused; zero outside a shortage
+func (disk *diskSpace) watchShortage() func() {
+	var lastRefused time.Time // when growth was last found refused; zero outside a shortage
 	return func() {
-		if found := r.node.shortageFindings(); found != nil {
-			if seen.IsZero() {
-				r.node.log.Warn("keyspaces may not grow", "cause", found[0].Text, "next", found[0].Next)
+		if found := disk.node.shortageFindings(); found != nil {
+			if lastRefused.IsZero() {
+				disk.node.log.Warn("keyspaces may not grow", "cause", found[0].Text, "next", found[0].Next)
 			}
-			seen = time.Now()
-		} else if !seen.IsZero() && time.Since(seen) > shortageEndsAfter {
-			r.node.log.Info("keyspaces may grow again")
-			seen = time.Time{}
+			lastRefused = time.Now()
+		} else if !lastRefused.IsZero() && time.Since(lastRefused) > shortageEndsAfter {
+			disk.node.log.Info("keyspaces may grow again")
+			lastRefused = time.Time{}
 		}
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		if (r.low.Load() || !seen.IsZero()) && time.Since(r.surveyedAt) > surveyTTL {
-			r.beginSurvey()
+		disk.mu.Lock()
+		defer disk.mu.Unlock()
+		// Keep surveying while this node is low on space, or a shortage has not ended.
+		if (disk.low.Load() || !lastRefused.IsZero()) && time.Since(disk.surveyedAt) > surveyTTL {
+			disk.beginSurvey()
 		}
 	}
 }

@@ -22,8 +22,9 @@ import (
 )
 
 const (
-	// logReserve is the free space below which the log takes no entries. A snapshot leaves
-	// minReserve plus its own size, up to snapshotReserve.
+	// logReserve is the free space below which the log takes no entries. A snapshot is stored only
+	// if some space stays free afterwards: minReserve plus the snapshot's size, but no more than
+	// snapshotReserve.
 	logReserve      = 64 << 20
 	minReserve      = 48 << 20
 	snapshotReserve = 128 << 20
@@ -31,12 +32,12 @@ const (
 	logFolder, snapshotFolder = "log", "snap"
 	// logMargin is kept above the log's reserve for group 0, deletes, compactions and expiries.
 	logMargin = 12 << 20
-	// diskAmplification is the space that a byte of a long key may eventually take: once in the log
-	// and the snapshot, four times in the file, and eight times in what is kept free for the
-	// largest keyspace.
+	// diskAmplification is how many bytes of disk one written byte may eventually take. The worst
+	// case is a byte of a long key: 1 in the log, 1 in the snapshot, 4 in the file, and 8 in the
+	// space that is kept free for the maintenance of the largest keyspace.
 	diskAmplification = 14
-	// lowHeadroom is the space, beside the size of its largest keyspace, below which a node frees
-	// whatever space it can.
+	// A node is low on space, and frees whatever it can, once its headroom is no more than
+	// lowHeadroom plus the size of its largest keyspace.
 	lowHeadroom = 192 << 20
 	// surveyTTL is how long a survey of the nodes is used, and surveyTimeout how long it waits for
 	// one of them.
@@ -109,10 +110,13 @@ func quorumHasSpace(
 func (disk *diskSpace) admit(ctx context.Context, g flotilla.GroupID, nodes []flotilla.NodeID, size int64) bool {
 	disk.mu.Lock()
 	defer disk.mu.Unlock()
+	// share is how many bytes of commands this node may admit out of a voter's headroom. All nodes
+	// admit writes independently, so each gets an equal part.
 	share := func(headroom int64) int64 { return headroom / diskAmplification / disk.nodeCount }
 	for waited := false; ; waited = true {
-		// short means that the voters lack space. fits means that the bytes are also within what is
-		// left of this node's share. The first command after a survey may exceed the share, so that
+		// short means that the voters lack space, even for the first command after a survey. fits
+		// means that they have space, and that the bytes are within what is left of this node's
+		// share. The first command after a survey may exceed the share by up to MaxCommand, so that
 		// large and small commands are refused from the same point on.
 		short := !quorumHasSpace(disk.reports, g, nodes, func(headroom int64) bool {
 			return headroom > 0 && size <= share(headroom)+MaxCommand
@@ -131,8 +135,11 @@ func (disk *diskSpace) admit(ctx context.Context, g flotilla.GroupID, nodes []fl
 			return true
 		}
 
+		// Wait for the survey in progress and try again, unless there is none or a fresh survey has
+		// confirmed the shortage.
 		running := disk.running
 		if running == nil || short && waited {
+			// Refuse, unless no survey has ever finished.
 			return disk.reports == nil
 		}
 
@@ -188,8 +195,9 @@ func (disk *diskSpace) survey(before map[flotilla.NodeID]diskReport, spent int64
 		disk.running = nil
 	}()
 
-	// If this node's own disk hangs, its call outlasts ctx, and so does the loop over the
-	// responses. The survey must end all the same.
+	// Collect the responses in another goroutine. If this node's own disk hangs, its call outlasts
+	// ctx, and so does the loop over the responses. The survey then ends without it, at twice
+	// surveyTimeout.
 	replies := make(chan peerrpc.Answer[diskReport], len(nodes))
 	go func() {
 		defer disk.node.guard.Recover(guard.NoGroup, panicLabelDiskSpace, nil)
@@ -248,7 +256,9 @@ func (disk *diskSpace) measure() (smallest int64, sizes map[flotilla.GroupID]int
 	smallest = math.MaxInt64
 	for _, v := range volumes {
 		left := v.headroomLeft(keyspaces, flotilla.DiskUsage{})
-		if left < v.free/2 { // only then is it worth measuring what is written already
+		// The first estimate assumes that no file is written yet. Measure the files on disk for a
+		// better one only if that estimate keeps back more than half of the free space.
+		if left < v.free/2 {
 			left = v.headroomLeft(keyspaces, disk.node.host.DiskUsage())
 		}
 		smallest = min(smallest, left)
@@ -256,6 +266,7 @@ func (disk *diskSpace) measure() (smallest int64, sizes map[flotilla.GroupID]int
 
 	refusedRecently := disk.incomingSnapshots.refusedRecently()
 	disk.low.Store(refusedRecently || smallest <= lowHeadroom+largest)
+	// While space is lacking, the store rewrites its files sooner, to free their garbage.
 	disk.node.store.Squeeze(refusedRecently || diskReport{smallest, sizes}.lacksSpace())
 	return smallest, sizes, nil
 }
@@ -276,6 +287,7 @@ func (disk *diskSpace) volumes() ([]volume, error) {
 // It measures again once the survey for a write has found less.
 func (n *Node) ShortOfRoom() (sizes map[flotilla.GroupID]int64) {
 	disk := &n.leases.diskSpace
+	// This call refreshes disk.logLow, and measure below refreshes disk.low.
 	_, _ = disk.volumes()
 	if !disk.low.Load() && !disk.logLow.Load() && !disk.incomingSnapshots.refusedRecently() {
 		return nil
@@ -362,18 +374,25 @@ func (v volume) headroomLeft(keyspaces []mvcc.Footprint, used flotilla.DiskUsage
 		files += f.File
 		largest = max(largest, f.File)
 	}
-	if v.files && v.snapshots { // a copy that is in progress has taken a part of its space already
+	// A copy or snapshot that is being written has taken a part of the maintenance space already.
+	if v.files && v.snapshots {
 		keep -= min(used.Unfinished, largest)
 	}
 	if v.files {
+		// Keep space for the changes that are still in memory and have yet to reach the files.
 		keep += max(files-used.Keyspaces, 0)
 	}
 	return v.free - logMargin - keep
 }
 
-// needForMaintenance returns the free space that v must have for any one of these: to build a
-// keyspace's file from a peer's snapshot beside the old one, to delete all its keys and then copy
-// the file, and to write its snapshot.
+// needForMaintenance returns the free space that v must have for the costliest of these operations
+// on a keyspace:
+//   - building its file from a peer's snapshot, beside the old file;
+//   - deleting all its keys, and then copying the file;
+//   - writing its snapshot.
+//
+// All fields of f are in bytes: Size is the snapshot, File the file, Index the key index within the
+// file, and Delete what a delete of all keys writes.
 func (v volume) needForMaintenance(f mvcc.Footprint) int64 {
 	need := v.needForReplica(f)
 	if v.files {
@@ -386,7 +405,8 @@ func (v volume) needForMaintenance(f mvcc.Footprint) int64 {
 }
 
 // needForReplica returns the free space that v must have for a snapshot to be received and
-// restored. During the restore, the keyspace's index is on disk twice.
+// restored. During the restore the key index is on disk twice, so Index is added to File, which
+// includes it once.
 func (v volume) needForReplica(f mvcc.Footprint) (need int64) {
 	if v.files {
 		need += f.File + f.Index

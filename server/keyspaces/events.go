@@ -86,6 +86,7 @@ func (e *events) add(name string, added event) {
 	if e.byName == nil {
 		e.byName = map[string][]event{}
 	}
+	// Drop the oldest events, so that there are at most eventsKept with the new one.
 	e.byName[name] = append(slices.Delete(list, 0, max(len(list)+1-eventsKept, 0)), added)
 }
 
@@ -102,6 +103,7 @@ func (n *Node) Events() map[string][]protocol.KeyspaceEvent {
 	defer n.events.mu.Unlock()
 	all := map[string][]protocol.KeyspaceEvent{}
 	for name, list := range n.events.byName {
+		// Each name gets an equal part of eventsListed, which it fills with its newest events.
 		all[name] = worded(list[max(len(list)-eventsListed/len(n.events.byName), 0):])
 	}
 	return all
@@ -146,6 +148,7 @@ func (n *Node) followCatalog() {
 
 	was := n.host.View()
 	for now := range n.host.Topology(n.ctx) {
+		// Spent is a watermark that moves when the catalog drops the entries of deleted groups.
 		deleted := now.Spent != was.Spent
 		for g := range now.ChangedSince(was) {
 			n.events.recordGroupChange(g, was, now)
@@ -163,6 +166,7 @@ func (n *Node) followCatalog() {
 // entry in now.
 func (e *events) recordGroupChange(g *catalog.Group, was, now *catalog.View) {
 	old, _ := was.FindGroup(g.ID)
+	// First, the group's old name, if no keyspace has it any more.
 	if _, taken := now.Keyspace(old.Name); old.Name != "" && !taken {
 		if g.Name == "" {
 			e.record(old.Name, "deleted", "deleted, with its group %d", g.ID)
@@ -178,6 +182,7 @@ func (e *events) recordGroupChange(g *catalog.Group, was, now *catalog.View) {
 		return
 	}
 
+	// Then its present name. before is the group that had this name in the earlier view.
 	switch before, existed := was.Keyspace(g.Name); {
 	case existed && before != g.ID:
 		replaced := newEvent("replaced",
@@ -228,6 +233,7 @@ func (e *events) recordSettingsChange(g, old *catalog.Group) {
 	if ageChanged || revisionsChanged {
 		p, set := retention.Stored(settings)
 		e.record(g.Name, "settings", "settings changed: compaction %s", ifElse(set, p.String(), "default"))
+		// Undo this change in the copy, so that the comparison below finds only other changes.
 		settings.HistorySeconds = old.Wishes.HistorySeconds
 		settings.HistoryRevisions = old.Wishes.HistoryRevisions
 	}
@@ -293,11 +299,13 @@ func (n *Node) recordApplied(g flotilla.GroupID, was, now mvccwire.Summary) {
 }
 
 func sizeText(bytes int64) string {
+	// power is the exponent of the largest power of 1024 that fits in bytes, up to TiB.
 	power := min(max(bits.Len64(uint64(bytes))-1, 0)/10, 4)
 	units := []string{"B", "KiB", "MiB", "GiB", "TiB"}
 	return fmt.Sprintf("%.4g %s", float64(bytes)/float64(int64(1)<<(10*power)), units[power])
 }
 
+// idList formats ids as "1, 2, 3".
 func idList(ids []flotilla.NodeID) string {
 	return strings.ReplaceAll(strings.Trim(fmt.Sprint(ids), "[]"), " ", ", ")
 }

@@ -71,6 +71,7 @@ func (n *Node) Snapshot(ctx context.Context, id flotilla.GroupID) (*Snapshot, er
 			return nil, err
 		}
 		if flotilla.CodeOf(err) == wire.CodeOverloaded {
+			// Waiting for a busy node does not count towards exportTimeout.
 			since = time.Now()
 		}
 		if time.Since(since) > exportTimeout || syncutil.Sleep(ctx, exportRetryDelay) != nil {
@@ -95,7 +96,8 @@ func (s *Snapshot) Send(ctx context.Context, send func(chunk []byte) error) erro
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
-		_, _ = s.read(ctx, s.Size) // if this fails, the holder frees the file later
+		// A read at the end of the file frees it. If this fails, the holder frees the file later.
+		_, _ = s.read(ctx, s.Size)
 	}()
 	sum := sha256.New()
 	for offset := int64(0); offset < s.Size; {
@@ -112,7 +114,8 @@ func (s *Snapshot) Send(ctx context.Context, send func(chunk []byte) error) erro
 	return send(sum.Sum(nil))
 }
 
-// read fetches the chunk at an offset. It survives a change of the epoch or of the connection.
+// read fetches the chunk at an offset. It retries after passing failures, such as a change of the
+// cluster's epoch or a broken connection.
 func (s *Snapshot) read(ctx context.Context, offset int64) ([]byte, error) {
 	for since := time.Now(); ; {
 		chunk, err := exportChunkService.Call(ctx, s.host, s.holder, chunkRequest{s.ticket, offset})

@@ -205,14 +205,17 @@ func (n *Node) makeExport(
 		db, err = n.makeFile(ctx, id, find, write)
 		return err
 	})
-	if guard.Aborted(err) { // with this code, other replicas are asked once
+	// The export has panicked. CodeStorage makes the caller ask the other replicas, without
+	// retrying here.
+	if guard.Aborted(err) {
 		err = &wire.Error{Code: wire.CodeStorage, Group: id, Detail: err.Error()}
 	}
 	if err != nil {
 		n.tempFiles.free(ticket)
 		return exportHandle{}, err
 	}
-	return exportHandle{n.Host().NodeID(), ticket, db.Size(), db.Revision}, n.tempFiles.store(ticket, db)
+	handle := exportHandle{Holder: n.Host().NodeID(), Ticket: ticket, Size: db.Size(), Revision: db.Revision}
+	return handle, n.tempFiles.store(ticket, db)
 }
 
 // caughtUp returns this node's machine once it has applied every write that was acknowledged before
@@ -248,7 +251,9 @@ func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine
 	if group.Wait(ctx, barrier.Index) != nil || n.Store().Lookup(id) != machine {
 		return nil, absent
 	}
-	if machine.Link().State == linkwire.Copying { // an empty snapshot would pass for a backup
+	// The keyspace is empty until its first copy of the source has arrived, and an empty snapshot
+	// could be mistaken for a backup.
+	if machine.Link().State == linkwire.Copying {
 		return nil, &wire.Error{
 			Code:   wire.CodeConflict,
 			Group:  id,

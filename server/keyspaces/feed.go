@@ -18,9 +18,10 @@ import (
 const (
 	// maxCatchUps bounds the streams of a keyspace that read its history at one time.
 	maxCatchUps = 4
-	// A batch is the result of one read of history. Its limit is minBatch bytes, or batchGrowth
-	// times as many, and so on up to historyBytes. The second size is still a small reservation, so
-	// the watches of ordinary values continue while lists wait for memory.
+	// A batch is the result of one read of history. Its limit starts at minBatch bytes. While a
+	// revision does not fit, the limit is multiplied by batchGrowth, up to historyBytes. After one
+	// such step a batch still counts as a small reservation in the memory budget. So watches of
+	// ordinary values continue even while large reads wait for memory.
 	minBatch    = 4 << 10
 	batchGrowth = 16
 	// batchCopies is how many times a batch is in memory: as it was read or received, as a list of
@@ -63,8 +64,8 @@ type feeds struct {
 type Feed struct {
 	*historySource
 	memory *budget.Account
-	// replicas is a monotonic handle of the group, so it learns the term from the reads of
-	// sharedPosition.
+	// replicas is a handle of the group that remembers the newest Raft term it has seen. It learns
+	// that term from the reads of sharedPosition.
 	replicas *flotilla.Group
 
 	// The goroutine that runs follow lives for as long as the feed has users.
@@ -104,6 +105,7 @@ func (n *Node) Feed(ctx context.Context, g flotilla.GroupID) (*Feed, error) {
 	n.feeds.mu.Lock()
 	defer n.feeds.mu.Unlock()
 	f := n.feeds.byGroup[g]
+	// Start a feed if there is none, or if the last one has failed.
 	if f == nil || f.ctx.Err() != nil {
 		ctx, stop := context.WithCancelCause(context.Background())
 		f = &Feed{
@@ -178,8 +180,11 @@ func (f *Feed) Do(use func(*watch.Hub)) {
 func (f *Feed) follow(ctx context.Context, revision int64) (err error) {
 	reservation := f.memory.ReservationFor(budget.Waiting)
 	defer reservation.Close()
-	// Count is never refused. The first stream has just been granted more than this.
+	// Count takes the memory without asking the budget. That is safe, because the first stream has
+	// just been granted more than this.
 	reservation.Count(feedMemory)
+	// Unlike the reads of streams that catch up, these are not shared, and so need no reservation
+	// passed in.
 	read := func(ctx context.Context, q historyRequest, _ *budget.Reservation) (history, error) {
 		return f.read(ctx, q)
 	}
@@ -188,6 +193,7 @@ func (f *Feed) follow(ctx context.Context, revision int64) (err error) {
 		err = f.withBatch(ctx, historyRequest{from: revision + 1}, backlog, read, func(batch history) {
 			large = batch.large()
 			if large {
+				// passLarge handles this revision below, once the batch's memory is released.
 				revision = batch.From
 			} else {
 				f.Do(func(h *watch.Hub) {
@@ -195,6 +201,7 @@ func (f *Feed) follow(ctx context.Context, revision int64) (err error) {
 					revision = h.Revision()
 				})
 			}
+			// batch.revision is the replica's current revision.
 			backlog = revision < batch.revision
 		})
 		if large {
@@ -214,6 +221,7 @@ func (f *Feed) CatchUp(ctx context.Context, s *watch.Stream, from int64) error {
 // CatchUpSending is CatchUp for a caller that has already sent everything in the stream's queue.
 // Events that do not fit in a batch are passed straight to send. An error of send is returned.
 func (f *Feed) CatchUpSending(ctx context.Context, s *watch.Stream, from int64, send SendEvents) error {
+	// A stream that is far behind leaps, if its watches allow that. Otherwise plan stays nil.
 	var plan *watch.Leap
 	f.Do(func(h *watch.Hub) {
 		if h.Revision()-from >= minLeap {
@@ -266,6 +274,8 @@ func (f *Feed) withBatch(ctx context.Context, q historyRequest, backlog bool, re
 		for {
 			batch, err := read(ctx, q, reservation)
 			if err != nil || batch.Empty() {
+				// Try again, and do not hold the memory of a large batch while waiting for
+				// new events.
 				backlog = false
 				return true, err
 			}
@@ -273,6 +283,8 @@ func (f *Feed) withBatch(ctx context.Context, q historyRequest, backlog bool, re
 				use(batch)
 				return false, nil
 			}
+			// The first revision does not fit. Release the memory, and wait for that of a
+			// larger batch.
 			q.maxBytes = min(q.maxBytes*batchGrowth, historyBytes)
 			reservation.Shrink(0)
 			if err := reservation.TakeOrOverdraw(ctx, batchCopies*int64(q.maxBytes)); err != nil {

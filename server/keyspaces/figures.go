@@ -59,8 +59,8 @@ func (n *Node) addFigures(status *protocol.KeyspaceStatus) {
 	status.Leases = summary.Leases
 	status.WritesPerSecond = n.meters.rate(status.Group)
 	status.Backup = n.backupOf(status.Group)
-	// A tenant can raise the alarm at will. It concerns the operator only if a command may really
-	// not fit.
+	// A tenant can raise the alarm NOSPACE at will. So report it as an alarm only if the keyspace
+	// is really so near its quota that the largest command would not fit.
 	if summary.NoSpace && summary.Quota-summary.Size < MaxCommand {
 		status.Alarm = protocol.AlarmNoSpace
 	}
@@ -70,6 +70,8 @@ func (n *Node) addFigures(status *protocol.KeyspaceStatus) {
 		// Report no state. Failing back to a site sets its fenced keyspace aside and suspends it.
 	case machine.Fenced():
 		status.State = protocol.GroupFenced
+		// The keyspace has the alarm CORRUPT, or the alarm NOSPACE although it is not near
+		// its quota.
 	case machine.Corrupt(), summary.NoSpace && status.Alarm == "":
 		status.State = protocol.GroupAlarmed
 	}
@@ -97,7 +99,8 @@ type meters struct {
 }
 
 // meter counts the new revisions of one replica in each of the last seconds. revision is the last
-// one counted. counts is a ring, whose newest slot is for second, counted from meters.createdAt.
+// revision that was counted. counts is a ring with one slot per second. second is the number of the
+// newest of those seconds, counted from meters.createdAt.
 type meter struct {
 	revision, second int64
 	counts           [rateSeconds + 1]uint32
@@ -133,7 +136,8 @@ func (ms *meters) advance(g flotilla.GroupID, revision int64) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	if m := ms.byGroup[g]; m != nil && revision > m.revision {
-		*m.rotate(time.Since(ms.createdAt)) += uint32(revision - m.revision)
+		thisSecond := m.rotate(time.Since(ms.createdAt))
+		*thisSecond += uint32(revision - m.revision)
 		m.revision = revision
 	}
 }
@@ -146,7 +150,8 @@ func (ms *meters) rate(g flotilla.GroupID) float64 {
 	if m == nil {
 		return 0
 	}
-	sum := -int64(*m.rotate(time.Since(ms.createdAt)))
+	thisSecond := m.rotate(time.Since(ms.createdAt))
+	sum := -int64(*thisSecond) // cancels its slot in the loop below
 	for _, n := range m.counts {
 		sum += int64(n)
 	}

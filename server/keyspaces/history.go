@@ -14,10 +14,8 @@ import (
 const (
 	// historyBytes bounds the events of a batch. A revision with more is read in slices.
 	historyBytes = 1 << 20
-	// A read that begins more than liveLag revisions ago is a catch-up. It runs in a fair.Slot, so
-	// that it takes only the keyspace's share of the processors. So does a read that continues a
-	// large revision with previous records. A read of that revision without them takes no slot,
-	// because all live watches wait for it.
+	// A read that begins more than liveLag revisions ago is a catch-up, which is limited to the
+	// keyspace's share of the processors.
 	liveLag = 1024
 	// historyWait is how long a call from another node waits here for a revision.
 	historyWait = 2 * time.Second
@@ -79,6 +77,9 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 
 	result.NoPrev = q.noPrev
 	changes, err := n.readOrAbandon(ctx, q.group, m, q.maxBytes, func() (mvcc.Slice, error) {
+		// Two kinds of reads wait for the keyspace's share of the processors: a catch-up, and a
+		// read that continues within a large revision (q.skip > 0) and wants previous values.
+		// Without previous values such a read does not wait, because all live watches depend on it.
 		if q.skip > 0 && !q.noPrev || q.from < summary.Revision-liveLag {
 			slot := n.Tenant(q.group).Share.Slot()
 			if err := slot.Yield(ctx); err != nil {
@@ -95,6 +96,8 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 			Ranges:   ranges,
 		})
 	})
+	// These say whether the first revision was too large for q.maxBytes (rest, need), and whether
+	// the events are only those of q.ranges (leapt).
 	result.rest = changes.Rest
 	result.need = changes.Need
 	result.leapt = changes.Leapt
@@ -103,8 +106,8 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 		return result, err
 	}
 
-	// Read the compact revision again, because a sliceWalk must learn of a compaction that ran
-	// during the read.
+	// Read the compact revision again. A caller that reads a large revision in several slices must
+	// learn of a compaction that ran during this read.
 	result.Compacted = m.Summary().Compacted
 	result.Through = changes.Through
 	result.revision = changes.Revision
@@ -164,6 +167,8 @@ func (n *Node) readForPeer(
 		if err != nil || !h.large() || q.maxBytes == maxBytes {
 			return h, reservation, err
 		}
+		// The first revision does not fit. Grow the batch by batchGrowth up to the usual limit, and
+		// beyond that double it, but never past maxBytes.
 		if q.maxBytes < historyBytes {
 			q.maxBytes = min(q.maxBytes*batchGrowth, maxBytes)
 		} else {

@@ -19,8 +19,9 @@ const (
 	// timeout, up to maxDoublings times, because one revision can be large.
 	replyTimeout = 2 * time.Second
 	maxDoublings = 6
-	// maxPolls bounds the calls of this node that wait at others for a revision. The host allows
-	// only so many calls of all services. Beyond it, a source asks every pollInterval.
+	// maxPolls bounds the calls of this node that wait at other nodes for a new revision, because
+	// the host limits the calls in progress of all services together. Once maxPolls are waiting,
+	// further sources do not wait there, but ask again every pollInterval.
 	maxPolls     = 3072
 	pollInterval = time.Second
 	// localZoneRetryInterval is how often a source that gets its events from another zone tries its
@@ -49,6 +50,8 @@ func (s *historySource) position(ctx context.Context) (watch.Position, error) {
 	if m, _ := s.node.servingMachine(s.group); m != nil {
 		return positionOf(m.Summary()), nil
 	}
+	// Ask for a revision that no replica has, to get a position without events. If nobody answers,
+	// fall back on the local replica, however stale.
 	h, err := s.askMembers(ctx, historyRequest{group: s.group, from: math.MaxInt64})
 	if m := s.node.staleMachine(s.group); err != nil && m != nil {
 		return positionOf(m.Summary()), nil
@@ -63,6 +66,8 @@ func (s *historySource) read(ctx context.Context, q historyRequest) (history, er
 	if h, err := s.node.readHistory(ctx, q); err == nil || ctx.Err() != nil || guard.Aborted(err) {
 		return h, err
 	}
+	// The local replica does not serve, so ask the others. If they fail too, a stale local replica
+	// will do, provided that it has the revision.
 	h, err := s.poll(ctx, q)
 	if m := s.node.staleMachine(s.group); err != nil && m != nil && m.Summary().Revision >= q.from {
 		return s.node.readMachine(ctx, m, q)
@@ -97,6 +102,8 @@ func (s *historySource) askMembers(ctx context.Context, q historyRequest) (h his
 		at := int(cursor % uint32(len(members)))
 		h, err = s.ask(ctx, members[at], q)
 		now := time.Now().Unix()
+		// The first inZone members are in this node's zone. If a later member has answered, move
+		// the cursor back to the first from time to time.
 		leftLocalZone := 0 < inZone && inZone <= at
 		switch {
 		case err != nil || h.Empty():
@@ -117,6 +124,7 @@ func (s *historySource) askMembers(ctx context.Context, q historyRequest) (h his
 // single node is asked for all groups.
 func otherMembers(v *catalog.View, g flotilla.GroupID, self flotilla.NodeID) (members []flotilla.NodeID, inZone int) {
 	entry, _ := v.FindGroup(g)
+	// Take the present members and the voters that the group is to have, without duplicates.
 	all := slices.Compact(slices.Sorted(slices.Values(append(entry.Members.Members(), entry.Voters...))))
 	all = slices.DeleteFunc(all, func(id flotilla.NodeID) bool { return id == self })
 	here, _ := v.Topology.Find(self)
@@ -153,6 +161,8 @@ func (s *historySource) ask(ctx context.Context, member flotilla.NodeID, q histo
 	h, err := decodeHistory(q.from, reply)
 	syncutil.StoreMax(&s.term, uint64(h.term))
 	h.NoPrev = q.noPrev
+	// The response can be used as it is if the member has skipped the events that q asks it to
+	// skip, or has no events for q.from.
 	if err != nil || h.skip == q.skip || h.Through < q.from {
 		return h, err
 	}

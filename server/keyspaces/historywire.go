@@ -48,6 +48,7 @@ func (q historyRequest) encode() []byte {
 }
 
 func decodeHistoryRequest(b []byte) (historyRequest, error) {
+	// Decode stores each field in ints or blobs, at its field number.
 	var ints [requestSkip + 1]int64
 	var blobs [requestRanges + 1][]byte
 	err := mvccwire.Decode(b, ints[:], blobs[:])
@@ -116,8 +117,10 @@ type history struct {
 	// nodes, and version 0.2 does not send it.
 	revision int64
 	term     flotilla.Term
-	// skip is copied from the request. rest, need and leapt are the fields Rest, Need and Leapt of
-	// the mvcc.Slice that was read.
+	// skip is copied from the request. If rest is not 0, the response ends within revision From,
+	// which continues after that many changes. If need is not 0, the first event alone takes that
+	// many bytes, which is more than maxBytes. leapt says that the response has only the events of
+	// the request's ranges.
 	skip, rest int64
 	need       int
 	leapt      bool
@@ -138,8 +141,8 @@ func (h history) firstRevision() []watch.Event {
 	return h.Events[:n]
 }
 
-// The fields of an encoded history. Put, delete and previous repeat, and a previous record follows
-// its event.
+// The fields of an encoded history. historyPut, historyDelete and historyPrev may occur many times.
+// A historyPrev has the previous record of the event before it.
 const (
 	historyThrough = iota + 1
 	historyCompacted
@@ -197,6 +200,8 @@ func decodeHistory(from int64, b []byte) (history, error) {
 	h.need = int(ints[historyNeed])
 	h.term = flotilla.Term(ints[historyTerm])
 	h.leapt = ints[historyLeapt] != 0
+	// last is the highest revision that an event may have. A response that ends within its first
+	// revision has only events of that revision.
 	last := h.Through
 	if h.rest > 0 {
 		last = from
@@ -209,6 +214,7 @@ func decodeHistory(from int64, b []byte) (history, error) {
 			if err != nil || kv.ModRevision < from || kv.ModRevision > last {
 				return history{}, mvccwire.ErrMalformed
 			}
+			// Raise the lower bound, so that the revisions of the events cannot go backwards.
 			from = kv.ModRevision
 			h.Events = append(h.Events, watch.Event{
 				Key:      kv.Key,

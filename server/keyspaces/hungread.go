@@ -36,13 +36,13 @@ func (r *hungReads) add(m *mvcc.Machine, change int) int {
 	return count
 }
 
-// readOrAbandon calls read and returns its result. read uses the file of m, and bytes is about the
-// memory that it takes.
+// readOrAbandon calls read and returns its result. read uses the file of m, and takes roughly the
+// given number of bytes of memory.
 //
 // Nothing can interrupt a read of a disk that hangs, so read runs in its own goroutine.
 // readOrAbandon stops waiting for it if ctx ends, or if it takes long while m does not serve. The
-// memory of an abandoned read stays counted until it returns. If m did not serve, it gets no
-// further read until then, so that hanging reads do not pile up.
+// memory of an abandoned read stays counted until it returns. In the second case the read counts as
+// hung, and m gets no further read until it returns, so that hanging reads do not pile up.
 func (n *Node) readOrAbandon(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -50,6 +50,7 @@ func (n *Node) readOrAbandon(
 	bytes int,
 	read func() (mvcc.Slice, error),
 ) (mvcc.Slice, error) {
+	// Adding 0 only reads the count.
 	if n.hung.add(m, 0) > 0 {
 		return mvcc.Slice{}, notServing(g)
 	}
@@ -59,19 +60,21 @@ func (n *Node) readOrAbandon(
 	)
 	returned, done := context.WithCancel(context.Background())
 	go func() {
+		// Grow the new goroutine's stack in one step, instead of several times during the read.
 		stack.Grow8KiB()
 		defer done()
 		defer n.guard.Recover(g, "reading the history", &failed)
 		slice, failed = read()
 	}()
-	// abandon accounts for the read until it returns. unhealthy is 1 if the read counts as hung.
-	abandon := func(unhealthy int) {
+	// abandon keeps the read's memory counted until the read returns. For that time it also adds
+	// hung, which is 0 or 1, to the hung reads of m.
+	abandon := func(hung int) {
 		reservation := n.Tenant(g).Memory.Reservation()
 		reservation.Count(int64(bytes) + feedMemory)
-		n.hung.add(m, unhealthy)
+		n.hung.add(m, hung)
 		context.AfterFunc(returned, func() {
 			reservation.Close()
-			n.hung.add(m, -unhealthy)
+			n.hung.add(m, -hung)
 		})
 	}
 	for checks := time.Tick(hungCheckInterval); ; {

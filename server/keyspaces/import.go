@@ -28,8 +28,8 @@ const (
 	// commits.
 	maxImports  = 2
 	smallImport = 4 << 20
-	// An import that has its file may take importTimeout, and a second for each
-	// minImportRate bytes.
+	// Once an import has read its whole file, it may take importTimeout plus the time to transfer
+	// its size at minImportRate bytes per second.
 	importTimeout = 2 * time.Minute
 	minImportRate = 1 << 20
 	// pipeBufferBytes is buffered at each end of the pipe between converting and staging, so that
@@ -77,7 +77,8 @@ func (n *Node) withLimitNotes(produce producer) producer {
 // create makes a keyspace from the state that produce writes. With replace, the new keyspace takes
 // the name from an existing keyspace.
 func (n *Node) create(ctx context.Context, name string, replace bool, produce producer) (flotilla.Imported, error) {
-	share := n.tenants.scheduler.Share() // the keyspace has no group yet
+	// The keyspace has no group yet, so the import gets a share of the processors of its own.
+	share := n.tenants.scheduler.Share()
 	return n.createWith(ctx, name, share, produce, func(ctx context.Context, r io.Reader) (flotilla.Imported, error) {
 		return n.install(ctx, name, replace, r)
 	})
@@ -111,7 +112,8 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 		// The checks need the whole state, so they come last. That is early enough, because the
 		// group is not made before the stream ends.
 		produceErr = n.guard.Do(guard.NoGroup, "an import", func() (err error) {
-			summary, err = n.leases.diskSpace.withSpaceCheck(produce)(ctx, buffered)
+			produceAndCheck := n.leases.diskSpace.withSpaceCheck(produce)
+			summary, err = produceAndCheck(ctx, buffered)
 			if err == nil {
 				err = buffered.Flush()
 			}
@@ -131,6 +133,8 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 	})
 	imported, err := install(ctx, share.Reader(ctx, bufio.NewReaderSize(from, pipeBufferBytes)))
 	cancel()
+	// Unblock the producer if install has not read everything. The context.Canceled that it then
+	// returns is not the cause of the failure, and is ignored below.
 	from.CloseWithError(context.Canceled)
 	producing.Wait()
 	switch {
@@ -181,6 +185,8 @@ func (n *Node) awaitStall(ctx context.Context, name string, size int64) {
 		view, up := n.Host().View(), n.Host().Reached()
 		if id, named := view.Keyspace(name); named && id != before {
 			g, _ := view.FindGroup(id)
+			// g.Voters are the voters that the group is to have, and g.Members.Voters those that
+			// it has.
 			missing := slices.DeleteFunc(slices.Clone(g.Voters), func(id flotilla.NodeID) bool {
 				return slices.Contains(g.Members.Voters, id)
 			})

@@ -93,6 +93,8 @@ func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64
 		size      int
 	)
 	f.Do(func(*watch.Hub) { selection = s.Select(revision) })
+	// First try to collect the wanted events, up to the size of one batch. kept counts
+	// their memory.
 	kept := f.memory.Reservation()
 	defer kept.Close()
 
@@ -115,6 +117,8 @@ func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64
 		return f.advanceOrCancel(ctx, s, selection, events, err)
 	}
 
+	// There are too many events to queue. Read the revision again for each watch, and send its
+	// events directly: in fragments if the watch accepts them, or else in one response.
 	events = nil
 	kept.Close()
 	for _, one := range selection.Each() {
@@ -188,6 +192,7 @@ func (f *Feed) sendFragments(ctx context.Context, selection *watch.Selection, se
 		}
 		begun = true
 		size := encodedSize(events)
+		// Keep only the memory of the encoded events, which send releases.
 		part := reservation.Split(int64(size))
 		reservation.Close()
 		return send(selection, appendEncoded(make([]byte, 0, size), events), more, part)
@@ -201,6 +206,7 @@ func (f *Feed) sendWhole(ctx context.Context, selection *watch.Selection, send S
 	var size int64
 	err := measuring.each(ctx, func(events []watch.Event, _ bool, _ *budget.Reservation) error {
 		size += int64(encodedSize(events))
+		// Building the response will take its own size, plus the memory to read one slice.
 		needed := size + measuring.stepBytes()
 		most := min(f.memory.MaxReservation(), maxResponse)
 		if needed > most {
@@ -222,6 +228,7 @@ func (f *Feed) sendWhole(ctx context.Context, selection *watch.Selection, send S
 
 	body := make([]byte, 0, size)
 	building := f.walk(selection)
+	// The reservation above covers the slices too, provided that they are no larger than before.
 	building.reserved = true
 	building.sliceBytes = measuring.sliceBytes
 	err = building.each(ctx, func(events []watch.Event, _ bool, _ *budget.Reservation) error {
@@ -239,7 +246,7 @@ func (f *Feed) sendWhole(ctx context.Context, selection *watch.Selection, send S
 // maxResponse leaves space for the header in the largest message of gRPC.
 const maxResponse = 1<<31 - 1<<10
 
-// memoryOf returns about what events take in memory.
+// memoryOf estimates the memory of events: their encoded size, and 128 bytes of overhead for each.
 func memoryOf(events []watch.Event) int { return encodedSize(events) + 128*len(events) }
 
 func encodedSize(events []watch.Event) (size int) {

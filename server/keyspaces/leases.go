@@ -55,8 +55,10 @@ type leases struct {
 	// unloaded has the groups whose leases must be read from their machine.
 	unloaded map[flotilla.GroupID]*leaseCursor
 	expiring int // goroutines in expire
-	// following has the groups that follow a source, where their leases expire. switched has the
-	// groups that have stopped following, until updateLeader gives their leases their full time.
+	// following has the groups that replay the writes of a source, such as another etcd. Their
+	// leases expire at the source, and not here. switched has the groups that have just stopped
+	// following. updateLeader gives their leases their full time again, and removes them from
+	// switched.
 	following, switched map[flotilla.GroupID]bool
 }
 
@@ -89,10 +91,13 @@ func newLeases(n *Node, memory int64) *leases {
 
 // start registers the services for leases and disk space, and begins their periodic work.
 func (l *leases) start() {
-	changes := sync.OnceValue(l.node.host.Follow) // a node without keyspaces follows no group
+	// changes reports the groups whose replica has changed. It subscribes on first use, so that a
+	// node without keyspaces does not subscribe at all.
+	changes := sync.OnceValue(l.node.host.Follow)
 	timeToLiveService.Serve(l.node.host, l.serveTimeToLive)
 	renewService.Serve(l.node.host, l.serveRenew)
 	l.node.runPeriodically(expireInterval, l.loadAll)
+	// Assume that disk space is low until it has been measured.
 	l.diskSpace.low.Store(true)
 	headroomService.Serve(l.node.host, l.diskSpace.serve)
 	fitService.Serve(l.node.host, l.diskSpace.serveFit)
@@ -203,6 +208,7 @@ func (l *leases) addPage(g flotilla.GroupID, cursor *leaseCursor, page []mvcc.Le
 		l.changeLocked(g, func() { l.queue.Adopt(g, lease, now) })
 		cursor.from = lease.ID + 1
 	}
+	// This was the last page. After the highest possible id, the cursor has overflowed.
 	if len(page) < leasePage || page[len(page)-1].ID == math.MaxInt64 {
 		delete(l.unloaded, g)
 	}
@@ -218,8 +224,9 @@ func (l *leases) page(g flotilla.GroupID, from int64, limit int) ([]mvcc.Lease, 
 	return m.LeasesFrom(from, limit)
 }
 
-// search fills batch with due leases from the keyspace's file, if the batch stands for the leases
-// that do not fit in the queue.
+// search fills batch with due leases that it reads from the keyspace's file. That is needed only
+// for leases that did not fit in the queue's memory. For any other batch, Wants reports false and
+// search does nothing.
 func (l *leases) search(batch *expiry.Batch) error {
 	searchPage := func(page []mvcc.Lease) {
 		l.mu.Lock()
@@ -265,6 +272,7 @@ func (l *leases) updateLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Ter
 		delete(l.switched, g)
 		l.changeLocked(g, func() { l.queue.RenewAll(g, l.now()) })
 	}
+	// Term 0 tells the queue that this node must not expire the leases of g.
 	if replica.Leader != l.node.host.NodeID() || l.following[g] || l.importing(g) || l.node.host.View().IsSuspended(g) {
 		replica.Term = 0
 	}
@@ -336,6 +344,8 @@ func (l *leases) expireDue() {
 		l.expiring++
 		l.node.tasks.Go(func() {
 			defer l.node.guard.Recover(batch.Group, panicLabelLeases, nil)
+			// appliedIn stays 0 if expire fails or panics, and the queue then offers the
+			// leases again.
 			var appliedIn flotilla.Term
 			_ = l.node.guard.Attempt(batch.Group, panicLabelLeases, func() error {
 				appliedIn = l.expire(&batch)

@@ -21,6 +21,7 @@ func (n *Node) dropLeftovers() {
 		var replacement *mvcc.Machine
 		var err error
 		switch replica, here := n.host.Replica(id); {
+		// Keep the files while the new replica has yet to be made, has failed, or knows no leader.
 		case !here && n.expectsReplica(id), here && (replica.Err != nil || replica.Leader == 0):
 			continue
 		case here:
@@ -30,6 +31,7 @@ func (n *Node) dropLeftovers() {
 			}
 		}
 
+		// replacement is nil if the keyspace has left this node.
 		if err := n.store.DropLeftovers(id, replacement); err == nil {
 			n.log.Info("the files that were set aside for a keyspace are no longer needed, and are removed",
 				"group", id)

@@ -69,6 +69,8 @@ func (n *Node) ChangeLink(
 	term flotilla.Term,
 	c linkwire.Change,
 ) (_ linkwire.Link, revision int64, _ error) {
+	// A keyspace is sealed while a newer copy of its source (its successor) is about to replace it.
+	// These steps first call off any such replacement.
 	switch c.Step {
 	case linkwire.Begin, linkwire.Promote, linkwire.Configure, linkwire.Seal:
 		if err := n.unseal(ctx, g); err != nil {
@@ -96,12 +98,16 @@ func (n *Node) Replay(
 			}
 			return revision, errNoSpaceToReplay
 		}
+		// The check above covers only growth. Any other command still needs space in the logs, and
+		// so does growth while this node's log is nearly full.
 		if size == 0 || n.leases.diskSpace.logLow.Load() {
 			if err := n.AdmitEntry(ctx, g); err != nil {
 				return revision, err
 			}
 		}
 
+		// Stamp the command with the time. Clip makes the append copy it, which leaves the caller's
+		// bytes alone.
 		command = mvccwire.AppendInt(slices.Clip(command), linkwire.ItemTime, time.Now().UnixMilli())
 		encoded, err := n.proposeInTerm(ctx, g, term, command)
 		if err != nil {
@@ -140,6 +146,8 @@ func (n *Node) AwaitRevision(ctx context.Context, g flotilla.GroupID, revision i
 			return notServing(g)
 		}
 
+		// Read the link before the revision, so that a replica which reaches the revision and then
+		// stops replaying counts as a success.
 		replays := m.Link().Replays()
 		if m.Summary().Revision >= revision {
 			return nil

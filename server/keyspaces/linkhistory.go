@@ -41,6 +41,8 @@ func (n *Node) SameHistory(
 	}
 
 	ours, ourAfter, err := hashRecords(ctx, replicaProducer(share, machine), after, last)
+	// Either the replica was compacted further in the meantime, so that the hashes cover different
+	// revisions, or no revision is left to compare.
 	if err == nil && (ourAfter != after || after >= last) {
 		err = mvccwire.ErrCompacted
 	}
@@ -64,6 +66,8 @@ func hashRecords(ctx context.Context, produce producer, after, last int64) (sum 
 				kv = mvccwire.KeyValue{Key: kv.Key}
 			}
 			b = kv.Append(binary.BigEndian.AppendUint64(b[:0], uint64(record.Revision)))
+			// Hash the revision, the record and their length. The length keeps records from running
+			// into each other.
 			_, err := h.Write(binary.BigEndian.AppendUint64(b, uint64(len(b))))
 			return err
 		}})

@@ -41,7 +41,8 @@ func (n *Node) FollowInPlace(ctx context.Context, g flotilla.GroupID, quota int6
 
 		ctx, cancel := context.WithTimeout(n.ctx, swapTimeout)
 		defer cancel()
-		// waits for the nodes to learn of the move
+		// Wait for the nodes to learn that the name has moved. It does not matter which of them
+		// fail to confirm it.
 		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
 		ctx, cancel = context.WithTimeout(n.ctx, decideTimeout)
 		if expires(ctx) {

@@ -50,8 +50,9 @@ func (n *Node) updateLink(g flotilla.GroupID) {
 	n.links.signals.notify(g)
 }
 
-// updateLinkAfter calls updateLink if a batch may have changed the link, other than by
-// staging parts.
+// updateLinkAfter calls updateLink if a batch may have changed the link. before is the link from
+// before the batch. A batch that only stores parts of a large replayed write does not count as
+// a change.
 func (m machine) updateLinkAfter(batch []flotilla.Command, before linkwire.Link) {
 	if before.State == linkwire.None {
 		return
@@ -108,8 +109,8 @@ func (n *Node) linksLed() map[flotilla.GroupID]flotilla.Term {
 	view := n.host.View()
 	for _, g := range linked {
 		if s, _ := n.host.Replica(g); s.Err == nil && s.Leader == n.host.NodeID() && !n.leases.importing(g) {
-			// A keyspace that was replaced must leave the source to its successor, even if somebody
-			// resumes it.
+			// Skip a keyspace that was replaced (it has no name, or Until says when it will be
+			// deleted). It must leave the source to its successor, even if somebody resumes it.
 			if entry, _ := view.FindGroup(g); entry.Name != "" && entry.Until == 0 && !view.PausesLink(g) {
 				terms[g] = s.Term
 			}

@@ -49,8 +49,9 @@ type lockWriteTracker struct {
 type writeLog struct {
 	mu     sync.Mutex
 	writes []lockWrite
-	// bytes is the size of writes. Once it exceeds capacity, add shrinks the write log. reservation
-	// covers the capacity beyond unmeteredBytes.
+	// bytes is the size of writes. Once it exceeds capacity, add shrinks the write log. The first
+	// unmeteredBytes of the capacity are too few to count in the keyspace's memory budget, and
+	// reservation covers the rest.
 	bytes, capacity int64
 	reservation     *budget.Reservation
 	// rejected has the requests that were cancelled before their write came, oldest first.
@@ -91,6 +92,8 @@ func (t *lockWriteTracker) recordBatch(m machine, batch []flotilla.Command, resu
 			if !l.cancel(tag.Request) {
 				l.reject(tag.Request)
 			}
+			// A write counts if it has succeeded, even if its response was dropped for lack
+			// of memory.
 		} else if answer, err := mvccwire.ReadAnswer(result); err == nil || err == mvccwire.ErrAnswerDropped {
 			l.add(m.Machine, lockWrite{
 				request:  tag.Request,
@@ -185,6 +188,8 @@ func (l *writeLog) add(m *mvcc.Machine, w lockWrite) {
 		l.bytes += w.size()
 	}
 
+	// Make the capacity twice the remaining size, so that the next cleanup does not come soon. Fall
+	// back on unmeteredBytes if the budget refuses that.
 	l.reservation.Shrink(0)
 	l.capacity = min(2*l.bytes, maxWriteLogBytes)
 	if l.capacity <= unmeteredBytes || l.reservation.TryTake(l.capacity-unmeteredBytes) != nil {
@@ -208,6 +213,8 @@ func keyExists(m *mvcc.Machine, w lockWrite) bool {
 	if err != nil {
 		return true
 	}
+	// The query matches the key only if it was created at or before w. So a match means that it was
+	// not deleted and created again.
 	var fields [etcdfield.RangeResponseKvs + 1][]byte
 	answer, err := mvccwire.ReadAnswer(b)
 	return err != nil ||
@@ -215,7 +222,8 @@ func keyExists(m *mvcc.Machine, w lockWrite) bool {
 		fields[etcdfield.RangeResponseKvs] != nil
 }
 
-// abandoned reports whether all writes that have made kv were cancelled.
+// abandoned reports whether all writes that have made kv were cancelled. kv.Version is the number
+// of those writes, so the write log must have that many cancelled ones.
 func (l *writeLog) abandoned(kv mvccwire.KeyValue) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -239,6 +247,7 @@ func (t *lockWriteTracker) serve(_ context.Context, _ flotilla.NodeID, kv mvccwi
 // the lock key kv were cancelled. It asks all voters at once, and waits for silent ones until ctx
 // ends. It is exported for package server/etcd, and of no use to other programs.
 func (n *Node) ClaimAbandoned(ctx context.Context, g flotilla.GroupID, kv mvccwire.KeyValue) bool {
+	// The request is kv without its value. Its lease field carries the group's id.
 	kv.Value, kv.Lease = nil, int64(g)
 	entry, _ := n.host.View().FindGroup(g)
 	for a := range lockAbandonedService.Each(ctx, n.host, entry.Members.Voters, kv) {

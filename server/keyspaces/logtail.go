@@ -114,6 +114,8 @@ func (n *Node) replayTail(ctx context.Context, id flotilla.GroupID, live, copied
 		return err
 	}
 
+	// Apply the entries that the copy lacks. status.Applied is beyond the capture's index if the
+	// last applied entries were no commands of the keyspace.
 	return n.host.Group(id).ReadLogTail(max(capture.Index, status.Applied), func(batch []flotilla.Command) error {
 		_, err := copied.Apply(batch)
 		return errors.Join(err, ctx.Err())

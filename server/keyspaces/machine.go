@@ -47,20 +47,27 @@ func (n *Node) openMachine(id flotilla.GroupID) (flotilla.StateMachine, error) {
 	if err != nil {
 		return nil, err
 	}
-	return machine{m.(*mvcc.Machine), n, id, n.Tenant(id), new(quotaLogger)}, nil
+	return machine{
+		Machine:  m.(*mvcc.Machine),
+		node:     n,
+		group:    id,
+		tenant:   n.Tenant(id),
+		quotaLog: new(quotaLogger),
+	}, nil
 }
 
 // Apply applies a batch of committed commands, and then notifies the parts of the node that track
 // them. It never waits for the memory budget. After it returns, the memory of a response is counted
 // by the node that delivers it to the client.
 func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
-	// Pace may pause. It comes before the meter starts, because a pause is no load.
+	// Pace holds the batch back while the keyspace's file does not keep up with its writes. It
+	// comes before the meter starts, because that pause must not count as load.
 	m.Pace()
 	// A response counts twice, because the engine copies results.
 	meter := &memoryMeter{account: m.tenant.Memory, guaranteed: guaranteedAnswerBytes, copies: 2}
 	defer func() {
 		meter.reservation.Close()
-		meter.changes.Close() // changes that stay in memory are counted by the store from here on
+		meter.changes.Close() // From here on, the store counts the changes that stay in memory.
 	}()
 
 	m.tenant.Meter.Applying.Start()
@@ -69,7 +76,8 @@ func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	results, err := m.ApplyMetered(batch, meter)
 	after := m.Summary()
 	m.node.recordApplied(m.group, before, after)
-	// A bump of the revision must not show as a burst of writes, so restart the write meter.
+	// A recovery or a promotion raises (bumps) the revision by a large step, and compacts up to
+	// there. That must not show as a burst of writes, so restart the write meter.
 	if after.Compacted > before.Revision && slices.ContainsFunc(batch, mayBump) {
 		m.node.meters.begin(m.group, after.Revision)
 	}
@@ -88,8 +96,8 @@ func mayBump(c flotilla.Command) bool {
 		(mvccwire.Op(c.Data[0]) == mvccwire.OpRecover || mvccwire.Op(c.Data[0]) == mvccwire.OpLink)
 }
 
-// Restore yields between its reads while keyspaces compete for the processors, because an import
-// makes every replica restore.
+// Restore loads a snapshot. While keyspaces compete for the processors, it pauses between its
+// reads. That matters because an import makes every replica of the keyspace restore at once.
 func (m machine) Restore(at flotilla.Index, from io.Reader) error {
 	err := m.Machine.Restore(at, m.tenant.Share.Reader(m.node.ctx, from))
 	if err == nil {
@@ -132,6 +140,7 @@ func (m machine) QueryContext(ctx context.Context, request []byte) ([]byte, erro
 		copies:      budget.Copies(ctx),
 		stopwatch:   diagnose.StopwatchOf(ctx),
 	}
+	// The caller has passed no reservation, so release the one that the meter may create.
 	if meter.reservation == nil {
 		defer func() { meter.reservation.Close() }()
 	}
@@ -142,6 +151,7 @@ func (m machine) QueryContext(ctx context.Context, request []byte) ([]byte, erro
 		answer, err := m.QueryMetered(request, meter)
 		meter.slot.End(ctx)
 		if !errors.Is(err, mvcc.ErrNoMemory) {
+			// Keep only the memory of the response.
 			meter.shrink(int64(cap(answer)))
 			return answer, err
 		}

@@ -39,6 +39,7 @@ func (m *memoryMeter) ensureReservation() *budget.Reservation {
 // Reserve raises the memory of the response to total bytes, and reports whether that was granted.
 func (m *memoryMeter) Reserve(total int64) bool {
 	switch {
+	// The memory is reserved already, or too little to count.
 	case total <= max(m.covered, unmeteredBytes):
 	case total <= m.guaranteed:
 		m.Insist(total)
@@ -94,6 +95,7 @@ func (m *memoryMeter) await() error {
 	m.shrink(0)
 	ctx, cancel := context.WithTimeout(m.ctx, queryWait)
 	defer cancel()
+	// Take fails with a *budget.Error. A final one says that the amount can never be granted.
 	refusal, refused := errors.AsType[*budget.Error](m.ensureReservation().Take(ctx, m.refused*m.copies))
 	switch {
 	case !refused:

@@ -40,6 +40,7 @@ func (n *Node) memoryReport() memoryReport {
 		g := id.(flotilla.GroupID)
 		account := tenant.(*Tenant).Memory
 		bytes, overflow := n.leases.usage(g)
+		// A group without a name is no keyspace, or not any more.
 		if n.nameOf(g) == "" {
 			g = 0
 		}
@@ -71,8 +72,8 @@ func (n *Node) holderName(g flotilla.GroupID) string {
 	return fmt.Sprint("group ", g) // it was deleted a moment ago
 }
 
-// nameLargest lists the keyspaces with the largest amounts. format gets the name, and the amount
-// in units.
+// nameLargest lists the keyspaces with the largest amounts. format gets two arguments: the
+// keyspace's name, and its amount divided by unit.
 func (n *Node) nameLargest(amounts map[flotilla.GroupID]int64, format string, unit float64) string {
 	var list []string
 	for _, g := range largest(amounts, namedLargest) {
@@ -110,6 +111,7 @@ func (n *Node) memoryFindings() (list []protocol.Finding) {
 		report(
 			findings.LeasesOverflow,
 			phrase.Of("node %d has more leases than it can time in memory, so these may expire late: %s",
+				// Each item reads like "1200 of orders": the number of leases, then the name.
 				self, n.nameLargest(r.overflow, "%.0[2]f of %[1]s", 1)),
 			phrase.Next("revoke_leases", "look for a client that leaks leases, and revoke them; or raise --memory"),
 		)
@@ -140,7 +142,11 @@ func (c memoryCollector) Collect(ch chan<- prometheus.Metric) {
 
 func (c memoryCollector) each(r memoryReport, send func(prometheus.Metric)) {
 	gauge := func(name, help string, value int64, keyspace ...string) {
-		d := prometheus.NewDesc("flotilla_"+name, help, []string{"keyspace"}[:len(keyspace)], nil)
+		labels := []string{}
+		if len(keyspace) > 0 {
+			labels = append(labels, "keyspace")
+		}
+		d := prometheus.NewDesc("flotilla_"+name, help, labels, nil)
 		send(prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(value), keyspace...))
 	}
 	var full, overflow int64

@@ -124,6 +124,8 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 
 	n.slice = (*mvcc.Machine).Slice
 	n.prefixCounts, n.requestLimits.gate = newPrefixCounts(), fair.NewGate(1)
+	// unstarted ends when Start is called. Damage that is found before there is a host is
+	// reported then.
 	var unstarted context.Context
 	unstarted, n.started = context.WithCancel(context.Background())
 	if o.Damaged == nil {
@@ -225,6 +227,7 @@ var _ hooks.Keyspaces = (*Node)(nil)
 func (n *Node) Identify(cluster wire.ClusterID) {
 	n.store.Identify(cluster)
 	n.compactor.file.cluster = cluster
+	// Chain this onto the function that Start calls, because the work needs the host.
 	started := n.started
 	n.started = sync.OnceFunc(func() {
 		started()

@@ -27,14 +27,16 @@ func (n *Node) isSuspended(g flotilla.GroupID) bool {
 	return n.hasHost.Load() && n.host.View().IsSuspended(g)
 }
 
-// guardFindings names the keyspaces that are left closed, and the work that has panicked. Deleted
-// keyspaces are left out.
+// guardFindings names the work that has panicked, and the keyspaces that the operator has told this
+// node not to open (--leave-closed). Deleted keyspaces are left out.
 func (n *Node) guardFindings() (list []protocol.Finding) {
 	if !n.hasHost.Load() {
 		return nil
 	}
 	self := n.host.NodeID()
 	for _, r := range n.guard.Records() {
+		// Skip the panic if there are enough findings, or if its keyspace has no name because it is
+		// deleted.
 		if len(list) == maxPanicFindings || r.Fault.Group != guard.NoGroup && n.nameOf(r.Fault.Group) == "" {
 			continue
 		}

@@ -41,6 +41,7 @@ func (p *sharedPosition) get(
 	ctx context.Context,
 	read func(context.Context) (watch.Position, error),
 ) (_ watch.Position, ok bool) {
+	// Reads are numbered from 1. Those up to tooOld began before this call.
 	tooOld := p.begun.Load()
 	if p.reading.Acquire(ctx, 1) != nil {
 		return watch.Position{}, false

@@ -23,8 +23,8 @@ const (
 	maxCounting = 2
 	// maxCounts bounds the keyspaces whose last count is kept, at up to 4 KiB each.
 	maxCounts = 256
-	// countReuse is how many times its own duration a count is reused while the keyspace changes
-	// little. So watching a busy keyspace takes at most 1 % of a core.
+	// While a keyspace changes little, a count is reused for countReuse times as long as it took.
+	// So repeated questions about a busy keyspace take at most 1 % of a core.
 	countReuse = 100
 )
 
@@ -73,6 +73,7 @@ func (c *prefixCount) describes(s mvccwire.Summary, now time.Time) bool {
 		return false
 	}
 	near := func(a, b int64) bool { return max(a-b, b-a) <= s.Size/10 }
+	// A final listing of the present revision stays valid. Any other is reused for a limited time.
 	unchanged := !c.listing.Provisional && s.Revision == c.listing.Revision
 	similar := near(s.Size, c.state.Size) && near(s.SizeInUse, c.state.SizeInUse)
 	return unchanged || now.Before(c.reuseUntil) && similar

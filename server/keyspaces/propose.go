@@ -38,6 +38,8 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 	}
 
 	demand := mvcc.DemandOf(command)
+	// size is the bytes by which the request itself grows the keyspace. kept names the keys whose
+	// existing values it stores again.
 	size, kept := demand.Size, demand.Kept
 	if m := n.store.Lookup(g.ID()); m != nil && len(kept) > 0 {
 		// Add the existing values that the command stores again. The query brings m up to date.
@@ -45,7 +47,8 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 			return flotilla.Result{}, err
 		}
 		values, err := m.Weigh(kept)
-		// If the request alone does not fit, the machine refuses it and raises the alarm.
+		// Refuse the command here only if those values are what exceeds the quota. If the request
+		// alone does not fit, the machine refuses it and raises the alarm NOSPACE.
 		if s := m.Summary(); err == nil && s.Size+size <= s.Quota && s.Size+size+values > s.Quota {
 			return flotilla.Result{}, mvccwire.ErrNoSpace
 		}
@@ -56,13 +59,15 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 		return flotilla.Result{}, mvccwire.ErrNoSpace
 	}
 	if demand.DeletesMany {
-		// The request to a slow voter may outlast this call, after which the caller may reuse
-		// command.
+		// Copy the command. The call to a slow voter may outlast Propose, whose caller is then free
+		// to reuse the bytes.
 		err := n.leases.diskSpace.admitDeletes(ctx, g.ID(), [][]byte{slices.Clone(command)})[0]
 		if err != nil {
 			return flotilla.Result{}, err
 		}
 	} else if size == 0 || n.leases.diskSpace.logLow.Load() {
+		// A command that adds no data still needs space in the logs. So does one that was admitted
+		// above, if this node's log is nearly full.
 		if err := n.AdmitEntry(ctx, g.ID()); err != nil {
 			return flotilla.Result{}, err
 		}
@@ -89,7 +94,8 @@ func (n *Node) requireLevel(command []byte) error {
 	needed, _ := level.OfKeyspaceOp(command[0])
 	switch {
 	case needed <= level.LastAutomatic, mvcc.Vet(command) != nil:
-		// A malformed command is left for the leader to refuse.
+		// The operation needs no finalized upgrade, or the command is malformed. The leader refuses
+		// a malformed one.
 		return nil
 	case !n.hasHost.Load(): // a forwarded command can come between flotilla.Open and Start
 		return &flotilla.Error{Code: flotilla.CodeNotApplied, Detail: "the node is starting"}

@@ -12,8 +12,9 @@ const (
 	// nearlyFull is the share of its quota at which the log warns of a keyspace. Status warns at
 	// the same share.
 	nearlyFull = 0.8
-	// freedLogInterval is how long after any line the logger does not report that space was freed.
-	// So a tenant that stays at its quota causes a few lines a minute at most.
+	// freedLogInterval is the least time between any line about a keyspace and a line that says
+	// that it has free quota again. So a tenant that hovers at its quota causes a few lines a
+	// minute at most.
 	freedLogInterval = time.Minute
 )
 
@@ -28,7 +29,9 @@ const (
 
 func fullnessOf(s mvccwire.Summary) fullness {
 	switch {
-	case s.NoSpace && s.Quota-s.Size < MaxCommand: // a tenant can raise the alarm at will
+	case s.NoSpace && s.Quota-s.Size < MaxCommand:
+		// The alarm alone proves nothing, because a tenant can raise it at will. The keyspace is
+		// full only if the largest command would not fit.
 		return full
 	case float64(s.Size) >= nearlyFull*float64(s.Quota):
 		return filling

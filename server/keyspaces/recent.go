@@ -71,6 +71,8 @@ func mergeRecent(parts []protocol.KeyspaceHistory) protocol.KeyspaceHistory {
 		for i, step := range part.Steps[:min(len(part.Steps), activity.Steps)] {
 			all.Steps[i].Add(step)
 		}
+		// Each event of the earlier nodes can match one event of this node. So an event that really
+		// happened twice is listed twice.
 		unmatched := slices.Clone(all.Events)
 		for _, e := range part.Events {
 			i := slices.IndexFunc(unmatched, func(other protocol.KeyspaceEvent) bool {

@@ -50,7 +50,7 @@ type renewals struct {
 // renewal is one keep-alive that waits for its response.
 type renewal struct {
 	command []byte
-	answer  chan []byte // is buffered for the response
+	answer  chan []byte // has space for the one response, so that the sender never blocks
 	since   time.Time
 }
 
@@ -61,14 +61,15 @@ func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command [
 	guard.Locked(&l.mu, func() {
 		ttl = l.queue.TTL(g.ID(), leaseOf(command))
 	})
-	// A node without a replica learns the term for its responses from the log, so it uses the log
-	// while it knows no term.
+	// Use the log for a long lease, and for a command that is too large for a call. Also use it
+	// while this node knows no Raft term of the group: a response needs one, and a node without a
+	// replica learns it from the result of a proposal.
 	if !expiry.InMemory(ttl) || len(command) > maxRenewalBytes || g.Term() == 0 {
 		return nil
 	}
 
 	// Copy the command, because the caller may return before it is sent.
-	r := renewal{slices.Clone(command), make(chan []byte, 1), time.Now()}
+	r := renewal{command: slices.Clone(command), answer: make(chan []byte, 1), since: time.Now()}
 	delay, sending := l.renewals.add(g.ID(), r)
 	sendGuarded := func() {
 		err := l.node.guard.Do(g.ID(), "renewing leases", func() error {
@@ -79,6 +80,7 @@ func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command [
 			l.renewals.abandon(g.ID())
 		}
 	}
+	// Start a sender unless the keyspace has one.
 	if !sending && delay == 0 {
 		go sendGuarded()
 	} else if !sending {
@@ -165,7 +167,8 @@ func (l *leases) sendRenewals(g *flotilla.Group) {
 		})
 		if err != nil || len(answers) != len(batch) {
 			answers = make([][]byte, len(batch))
-			// Otherwise a long queue would wait for one failure after the other.
+			// Send the keep-alives that are still queued to the log too. Otherwise a long queue
+			// would wait for one failed call after the other.
 			l.renewals.dropWaiting(g.ID())
 		}
 		for i, r := range batch {
@@ -221,6 +224,7 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 
 	answers = make([][]byte, len(commands))
 	stored := l.node.store.Lookup(g)
+	// Term 0 means that this node leads, but is not in charge of expiring the leases.
 	if term == 0 || stored == nil {
 		return answers, nil
 	}
@@ -245,6 +249,7 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 		}
 	}
 
+	// If the term has changed during the checks, they prove nothing, and all go through the log.
 	if _, still := l.updateLeader(g); still != term {
 		return make([][]byte, len(commands)), nil
 	}
@@ -254,8 +259,9 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 	for i, command := range commands {
 		ttl, refusal := readRenewal(answers[i])
 		l.changeLocked(g, func() {
-			// A keep-alive for a retired keyspace uses the log, because only the proposing node
-			// knows whether the keyspace was resumed.
+			// Extend renews the lease in memory. If it cannot, the keep-alive must use the log. So
+			// must a keep-alive for a keyspace that a restore has replaced (ErrRetired), because
+			// only the proposing node knows whether an operator has resumed that keyspace.
 			if refusal == mvccwire.ErrRetired || ttl > 0 && !l.queue.Extend(g, leaseOf(command), term, l.now()) {
 				answers[i] = nil
 			}

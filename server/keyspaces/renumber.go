@@ -33,23 +33,31 @@ func (n *Node) copyRestored(
 		return etcdfile.Summary{}, err
 	}
 
-	// Renumber on request, and also if an earlier restore has given the live keyspace short
-	// revisions: an old backup must not bring long ones back. A keyspace that was merely created
-	// again is different, because the clients of the lost one may still remember long revisions. A
-	// recovery never renumbers.
+	// Long revisions in the saved state are renumbered in two cases:
+	//   - The operator asks for it.
+	//   - The live keyspace, which is being replaced, has short revisions from an earlier restore
+	//     (FromClock). An old backup must not bring long ones back.
+	//
+	// A live keyspace that was merely created again does not count, because the clients of the lost
+	// one may still remember long revisions. A recovery never renumbers.
 	liveRevision := plan.liveRevision
 	wantsShort := plan.Renumber || revisions.FromClock(liveRevision)
 	renumbers := revisions.Long(saved.Revision) && !plan.Recover && wantsShort
+	// The operator wants short revisions and the live keyspace has long ones, so the new revision
+	// cannot stay above the live one.
 	revisionDrops := plan.Renumber && revisions.Long(liveRevision)
 	if revisionDrops {
 		liveRevision = 0
 	}
 
+	// raise sets the revision of the restored keyspace. Bump takes the amount to add.
 	raise := func(h *state.Head) error {
 		switch {
 		case renumbers:
 			return h.Bump(max(plan.Bump, 1))
 		case plan.Replace:
+			// Go to a fresh revision above both the live and the saved one, or further if the
+			// operator asks for that.
 			return h.Bump(max(revisions.Fresh(max(liveRevision, h.Revision), time.Now())-h.Revision, plan.Bump))
 		case plan.Bump > 0:
 			return h.Bump(plan.Bump)
@@ -73,7 +81,8 @@ func (n *Node) copyRestored(
 		const note = "keys whose revisions had more than 14 digits have got shorter ones, in the same order: restart any client that has seen the long ones"
 		return etcdfile.Summary{Notes: []string{note}}, renumber(w, r, n.tempFiles.dir, liveRevision)
 	}
-	return rewritten(renumbered, rewrite)(ctx, w)
+	renumberAndRewrite := rewritten(renumbered, rewrite)
+	return renumberAndRewrite(ctx, w)
 }
 
 // renumber copies a state, with fresh short revisions above liveRevision in place of its long ones.
@@ -101,8 +110,9 @@ func renumber(w io.Writer, r io.Reader, dir string, liveRevision int64) error {
 	return m.copy(w, file)
 }
 
-// revisionBlock is how many consecutive revisions are moved together. It keeps a renumbering small:
-// a billion writes make 250,000 blocks.
+// revisionBlock is the size of a block: revision r is in block r/revisionBlock, and keeps its
+// offset in the block when it is renumbered. Mapping blocks instead of single revisions keeps the
+// table small: a billion writes make 250,000 blocks.
 const revisionBlock = 4096
 
 // renumbering maps long revisions to short ones. It keeps their order, on which locks, elections
@@ -137,7 +147,7 @@ func planRenumbering(r io.Reader, highestShort int64) (renumbering, error) {
 		add(kv.CreateRevision)
 		return err
 	})
-	m := renumbering{slices.Sorted(maps.Keys(blocks)), revisions.Fresh(highestShort, time.Now())}
+	m := renumbering{blocks: slices.Sorted(maps.Keys(blocks)), first: revisions.Fresh(highestShort, time.Now())}
 	if err == nil && revisions.Long(m.of(saved.Head().Revision)) {
 		err = &wire.Error{
 			Code:   wire.CodeConflict,

@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// MaxRequestBytes is the largest request of a client that a keyspace's log takes.
+	// MaxRequestBytes is the largest request of a client that a keyspace's log takes. It leaves 1
+	// KiB of a command for what the node adds to the request.
 	MaxRequestBytes = MaxCommand - 1<<10
 	// reuseLimitsFor is how long the nodes' limits are remembered, so that the checks of many
 	// keyspaces share one round of calls.
@@ -27,7 +28,7 @@ const (
 // transaction. They are exported for flotilla's own packages.
 type RequestLimits struct{ Bytes, TxnOps int64 }
 
-// DefaultRequestLimits returns those of etcd.
+// DefaultRequestLimits returns those of etcd: 1.5 MiB and 128 operations.
 func DefaultRequestLimits() RequestLimits { return RequestLimits{Bytes: 3 << 19, TxnOps: 128} }
 
 // requestLimits has the limits of this node's etcd port, and the lowest of all nodes.
@@ -64,6 +65,7 @@ func (n *Node) LowestRequestLimits(ctx context.Context) (RequestLimits, error) {
 	defer cancel()
 	var lowest *RequestLimits
 	for _, l := range limitsService.Gather(ctx, n.host, n.host.Reached(), peerrpc.None{}) {
+		// Begin with the limits of the first node that has an etcd port. Other nodes answer nil.
 		lowest = cmp.Or(lowest, l)
 		if l != nil {
 			lowest.Bytes = min(lowest.Bytes, l.Bytes)

@@ -58,6 +58,9 @@ func (n *Node) RestoreKeyspace(
 	rewrite := func(ctx context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
 		return n.copyRestored(ctx, w, r, plan)
 	}
+	// r is a snapshot of etcd, which is converted to a state, unless o.State says that it is a
+	// state already. copyRestored then sets the head and the revisions, which a plain import does
+	// not need.
 	produce := n.withLimitNotes(n.etcdSnapshotProducer(n.tenants.scheduler.Share(), r, plan.Quota))
 	switch {
 	case o.State:
@@ -100,8 +103,9 @@ func copyState(
 	return summary, err
 }
 
-// edited returns a producer of a copy of the state that produce writes, with another head and
-// further leases.
+// edited returns a producer of a copy of the state that produce writes, with further leases and
+// another head. carry.Head decides which properties of the head a copy keeps, and calls edit to
+// change it further.
 func edited(produce producer, edit func(*state.Head) error, added ...state.Lease) producer {
 	return rewritten(produce, func(_ context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
 		return copyState(w, r, func(h *state.Head) ([]string, error) {
@@ -165,13 +169,16 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 	n.log.Info("a keyspace was restored", "keyspace", name, "group", imported.Group, "replaced", oldName)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
 	defer cancel()
+	// Each path below calls catalogsync.Unconfirmed, which waits for the nodes to learn of the new
+	// name, and returns those that have not confirmed it.
 	old, replaced := n.host.View().Keyspace(oldName)
 	if !replaced {
 		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
 		return imported, nil
 	}
 
-	// A keyspace that has permanently lost its quorum cannot commit its retirement.
+	// A keyspace that has permanently lost half of its voters or more has no quorum, and so cannot
+	// commit its retirement.
 	if g, _ := n.host.View().FindGroup(old); 2*n.host.View().LostVoters(&g) >= max(len(g.Members.Voters), 1) {
 		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
 		imported.Notes = append(imported.Notes, fmt.Sprintf(
@@ -327,10 +334,10 @@ func writeCopy(
 
 	revision = cmp.Or(revision, capture.Revision)
 	// Find the leases that had keys at that revision, and have ended since.
-	var lost []state.Lease
+	var endedLeases []state.Lease
 	if revision < capture.Revision {
 		_, err := piped(ctx, write, func(r io.Reader) (err error) {
-			lost, err = state.LostLeases(r, revision, regrantedTTL)
+			endedLeases, err = state.LostLeases(r, revision, regrantedTTL)
 			return err
 		})
 		if err != nil {
@@ -349,13 +356,14 @@ func writeCopy(
 		h.Revision = revision
 		return nil
 	}
-	summary, err = edited(write, rewind, lost...)(ctx, w)
-	if len(lost) > 0 {
+	writeRewound := edited(write, rewind, endedLeases...)
+	summary, err = writeRewound(ctx, w)
+	if len(endedLeases) > 0 {
 		summary.Notes = append(summary.Notes, fmt.Sprintf(
 			"leases that had keys then and have expired or were revoked since are granted again for %d "+
 				"s: %d in all",
 			regrantedTTL,
-			len(lost),
+			len(endedLeases),
 		))
 	}
 	return summary, err

@@ -55,12 +55,15 @@ func (n *Node) planRestore(ctx context.Context, name string, o flotilla.RestoreO
 	if !o.State {
 		plan.Quota = cmp.Or(o.Quota, progress.Quota)
 	}
-	if o.Recover { // the replicas that are left are older than the saved state
+	// A recovery takes nothing else from the live keyspace, whose surviving replicas are older than
+	// the saved state.
+	if o.Recover {
 		return plan, nil
 	}
 
 	plan.live = head
 	follows, err := n.followsAsKnown(ctx, id, head)
+	// Some replica has data, but it is unknown whether the keyspace follows a source.
 	if err != nil && progress.Index > 0 {
 		return nil, &flotilla.Error{
 			Code:  flotilla.CodeConflict,
@@ -147,7 +150,9 @@ func (n *Node) carryHead(
 ) ([]string, error) {
 	h.Quota = cmp.Or(plan.Quota, h.Quota)
 	if plan.live != nil && plan.Quota != 0 {
-		plan.live.Quota = plan.Quota // a change that was asked for needs no note
+		// carry.Head notes how the result differs from the live keyspace. A quota that was asked
+		// for needs no such note.
+		plan.live.Quota = plan.Quota
 	}
 	carried, err := carry.Head(plan.path, h, plan.live, raise)
 	if plan.path == property.OverLive && plan.live == nil {

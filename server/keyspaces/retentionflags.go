@@ -50,8 +50,8 @@ func (c *compactor) compareFlags() {
 	c.flagsDiffer.Store(differenceOf(flags))
 }
 
-// differenceOf names the first two nodes that differ. The text is the same at every node, so a
-// survey has it once.
+// differenceOf returns a finding that names the first two nodes that differ, or nil if all agree.
+// The text is the same at every node, so status shows it once.
 func differenceOf(flags map[flotilla.NodeID]retention.Policy) *protocol.Finding {
 	ids := slices.Sorted(maps.Keys(flags))
 	for _, id := range ids {

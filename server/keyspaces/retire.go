@@ -67,8 +67,9 @@ func (n *Node) Retired(ctx context.Context, id flotilla.GroupID) bool {
 	return errors.Is(err, mvccwire.ErrRetired)
 }
 
-// watchReplaced keeps n.retired up to date until the node ends. Every node asks, also one without a
-// replica, because the nodes of such a keyspace may all be out of reach.
+// watchReplaced keeps n.retired up to date until the node ends. That map says, for each replaced
+// keyspace, whether it has confirmed its retirement. Every node asks, also one without a replica,
+// because the nodes of such a keyspace may all be out of reach.
 func (n *Node) watchReplaced() {
 	for ticks.Sleep(n.ctx, askRetiredInterval) == nil {
 		for id := range n.retired.Range {
@@ -77,6 +78,7 @@ func (n *Node) watchReplaced() {
 			}
 		}
 		for g := range n.host.View().Live() {
+			// Until is when a keyspace that is set aside will be deleted, and 0 for all others.
 			if g.Until == 0 || !catalog.IsReplaced(g.Name, g.ID) || n.guard.LeftClosed(g.ID) {
 				continue
 			}
@@ -89,8 +91,8 @@ func (n *Node) watchReplaced() {
 	}
 }
 
-// replacedFindings names the replaced keyspaces that the steward does not delete. The text names no
-// node, so that a survey has it once.
+// replacedFindings names the replaced keyspaces that have not confirmed their retirement, and that
+// the steward therefore does not delete. The text names no node, so that status shows it once.
 func (n *Node) replacedFindings() []protocol.Finding {
 	var kept []string
 	for id, retired := range n.retired.Range {
@@ -139,7 +141,7 @@ func (n *Node) isResumed(id flotilla.GroupID) bool {
 func (n *Node) hasItsName(ctx context.Context, id flotilla.GroupID) bool {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	// this brings the local catalog up to date
+	// Read the settings only because that brings the local catalog up to date.
 	if _, err := n.host.Admin().Settings(ctx); err != nil {
 		return false
 	}

@@ -16,7 +16,7 @@ const (
 	// sharedBatchTTL is how long a batch stays for other streams. Clients that resume together ask
 	// for the same batches, and all streams meet a large revision at the same moment.
 	sharedBatchTTL = time.Second
-	// sharedMemoryDivisor is the fraction of a keyspace's memory limit up to which batches stay.
+	// The cache may take a keyspace's memory limit divided by sharedMemoryDivisor.
 	sharedMemoryDivisor = 4
 	// batchOverhead is the memory of a batch without events.
 	batchOverhead = 512
@@ -95,18 +95,22 @@ func (f *Feed) fill(ctx context.Context, b *sharedBatch, reservation *budget.Res
 	if b.err == nil {
 		defer f.catchUps.Release(1)
 		b.history = f.shared.tailFor(b.key)
-		if !b.Empty() { // checked after the wait, during which other reads may have ended
+		// A kept batch has the events. This is checked after the wait for catchUps, during which
+		// other reads may have ended.
+		if !b.Empty() {
 			return
 		}
 		q := b.key.historyRequest
 		if f.shared.leapHasFailed(b.key) {
-			// Read as a replica would answer after giving up its search. This batch is not kept, or
-			// it would count as another failure.
+			// The search for these ranges has just failed, so do not repeat it. Read a small batch
+			// of all events, which is how the replica would answer. Do not keep this batch, or it
+			// would count as another failure.
 			q.ranges, q.maxBytes = "", minBatch
 			b.history, b.err = f.read(ctx, q)
 			return
 		}
 		b.history, b.err = f.read(ctx, q)
+		// The request had ranges but got all events, and a compaction is not the reason.
 		b.leapFailed = q.ranges != "" && !b.leapt && b.From >= b.Compacted
 	}
 	kept = f.reserveToKeep(b, reservation)
@@ -121,10 +125,12 @@ func (cache *sharedBatches) tailFor(key batchKey) history {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
 	h := history{Batch: watch.Batch{From: key.from}}
+	// A request that continues within a large revision cannot be served from another batch.
 	if key.skip > 0 {
 		return h
 	}
 	for b := range cache.like(key) {
+		// Among the batches that contain key.from, take the one that reaches furthest.
 		if b.From <= key.from && b.Through >= max(key.from, h.Through) {
 			h = b.history
 		}
@@ -146,6 +152,8 @@ func (cache *sharedBatches) leapHasFailed(key batchKey) bool {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
 	for b := range cache.like(key) {
+		// b.revision is the keyspace's revision at the time of b, so each side is how far a stream
+		// is behind.
 		if b.leapFailed && b.revision-key.from <= 2*(b.revision-b.From) {
 			return true
 		}

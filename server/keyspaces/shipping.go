@@ -59,6 +59,8 @@ func (n *Node) LogNeededAfter(g flotilla.GroupID) (_ flotilla.Index, needed bool
 	if !n.hasHost.Load() {
 		return 0, true
 	}
+	// There is no shipper yet. Keep the log if the cluster has a backup (Series is not 0), and g is
+	// a keyspace.
 	return 0, n.host.View().Backup().Series != 0 && n.host.View().NameOf(g) != ""
 }
 

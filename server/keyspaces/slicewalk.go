@@ -39,8 +39,8 @@ type sliceWalk struct {
 	// sliceBytes is the size of the largest slice that a step may read. It grows if one event
 	// is larger.
 	sliceBytes int
-	// at is the number of changes that the walk has passed. bare is the offset of the bare slice
-	// that contains the next change.
+	// at is the number of changes that the walk has passed. bare is the number of changes before
+	// the bare slice that contains the next change.
 	at, bare int64
 	done     bool
 }
@@ -95,6 +95,9 @@ func (w *sliceWalk) each(
 
 // next advances the walk, and returns the events that it has passed. If ok is false, it has passed
 // no events and must be called again.
+//
+// The field rest of a slice is the offset at which the next slice begins, or 0 if it is the last
+// slice of the revision.
 func (w *sliceWalk) next(
 	ctx context.Context,
 	reservation *budget.Reservation,
@@ -116,6 +119,7 @@ func (w *sliceWalk) next(
 		return nil, false, nil
 	}
 
+	// Leave out the events of this slice that the walk has passed.
 	events = bare.Events[min(w.at-w.bare, int64(len(bare.Events))):]
 	switch n := slices.IndexFunc(events, w.needsPrev); {
 	case n < 0:
@@ -130,6 +134,8 @@ func (w *sliceWalk) next(
 		return events[:n], true, nil
 	}
 
+	// The next event needs its previous record, or the event that does cannot be found by counting.
+	// Read a full slice from here.
 	full, ok, err := w.read(ctx, w.at, false, reservation)
 	if ok {
 		w.at, w.done = full.rest, full.rest == 0
@@ -147,6 +153,8 @@ func (w *sliceWalk) read(
 ) (h history, ok bool, err error) {
 	q := historyRequest{from: w.revision, skip: skip, noPrev: noPrev, maxBytes: historyBytes}
 	h, err = w.feed.readShared(ctx, q, reservation)
+	// h.need is set if one event alone is larger than the slice, and is its size. Read it now if
+	// the step has memory for that.
 	if err == nil && h.need > 0 && h.need <= w.sliceBytes {
 		q.maxBytes = h.need
 		h, err = w.feed.readShared(ctx, q, reservation)
@@ -156,9 +164,12 @@ func (w *sliceWalk) read(
 	case err != nil || h.Empty():
 		return h, false, err
 	case h.need > 0:
+		// Begin the step again with enough memory for that event.
 		w.sliceBytes = max(w.sliceBytes, h.need)
 		return h, false, nil
 	case h.rest == 0 && h.Through < q.from:
+		// The response neither completes the revision nor ends within it, so the revision is
+		// compacted.
 		return h, false, compactedAt(h.Compacted)
 	}
 	h.Events = h.firstRevision()

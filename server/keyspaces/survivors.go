@@ -113,6 +113,7 @@ func exportFurthest(
 			}
 		}
 
+		// Give up on a node whose error is permanent, or that has kept failing for exportTimeout.
 		candidates := slices.DeleteFunc(slices.Clone(best), func(node flotilla.NodeID) bool {
 			err := search.failures[node]
 			return err != nil && (!isRetryableExportError(err) || time.Since(since) > exportTimeout)
@@ -133,7 +134,7 @@ func exportFurthest(
 				return handle, nil
 			}
 			search.failures[node] = err
-			// as in Snapshot, a busy node is waited for
+			// Waiting for a busy node does not count towards exportTimeout.
 			if flotilla.CodeOf(err) == wire.CodeOverloaded {
 				since = time.Now()
 			}
@@ -202,6 +203,8 @@ func (search *survivorSearch) best() []flotilla.NodeID {
 	candidates := map[flotilla.NodeID]replicaProgress{}
 	for node, s := range search.progress {
 		if end, reported := search.ends[node]; !reported || end == newest {
+			// The index that the node's export would reach: the end of its log, or for an old node
+			// its applied index.
 			candidates[node] = replicaProgress{Index: max(s.Index, end.Index)}
 		}
 	}

@@ -24,6 +24,8 @@ func stepOf(p retention.Policy) time.Duration {
 	if p.Age <= 0 {
 		return revisionStep
 	}
+	// A tenth of the age and at most an hour, but never so short that there are more than maxSteps
+	// steps in one retention.
 	return max(min(p.Age/10, time.Hour), p.Age/maxSteps, time.Millisecond)
 }
 
@@ -72,6 +74,7 @@ func (t *timeline) record(p retention.Policy, revision int64, now time.Time) {
 	if len(t.samples) == 0 || last.revision < revision && stepPassed {
 		t.samples = append(t.samples, revisionSample{now, revision})
 	}
+	// Of the samples that are as old as the retention, only the newest is needed.
 	for len(t.samples) > 1 && now.Sub(t.samples[1].at) >= p.Age {
 		t.samples = t.samples[1:]
 	}
@@ -80,16 +83,19 @@ func (t *timeline) record(p retention.Policy, revision int64, now time.Time) {
 // due returns the revision to compact at, or 0. Call it after record.
 func (t *timeline) due(s mvccwire.Summary, now time.Time) int64 {
 	p, oldest := t.policy, t.samples[0]
+	// Keep both what the age asks for and what the number of revisions asks for.
 	revision := min(oldest.revision, s.Revision-p.Revisions)
 	recently := now.Sub(t.proposed.at) < stepOf(p)
 	switch {
 	case now.Sub(oldest.at) < p.Age, revision <= max(s.Compacted, 1), s.Size == s.SizeInUse:
 		// The history is too young, or there is nothing to free.
 		return 0
-	case recently && revision == t.proposed.revision: // the keyspace has refused it
+	case recently && revision == t.proposed.revision:
+		// This compaction was just proposed and has had no effect, so the keyspace has refused it.
 		return 0
 	case p.Age <= 0 && (now.Sub(t.since) < revisionGrace || recently && fullnessOf(s) == belowThreshold):
-		// Retention by revisions compacts once in a step, or sooner if the keyspace is nearly full.
+		// With a retention by revisions alone, wait for revisionGrace at first. After that compact
+		// once in a step, or sooner if the keyspace is nearly full.
 		return 0
 	}
 	return revision
@@ -120,7 +126,9 @@ func (t *timeline) mergeOlder(ages []revisionAge, now time.Time) {
 			if !s.at.Before(t.samples[0].at) {
 				break
 			}
-			s.revision = min(s.revision, t.samples[0].revision) // this replica may have been behind
+			// An older sample must not have a higher revision. It could, if this replica was behind
+			// when it took its own first sample.
+			s.revision = min(s.revision, t.samples[0].revision)
 		}
 		older = append(older, s)
 	}

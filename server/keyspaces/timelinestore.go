@@ -92,7 +92,12 @@ func (f *timelineFile) read() (all []keyspaceAges, err error) {
 func (f *timelineFile) write(all []keyspaceAges) error {
 	ages := agesCodec.Marshal(&all)
 	f.savedAt, f.bytes = time.Now(), len(ages)
-	file := storedAges{level.Numbered.Format(agesFile), f.cluster, ages, crc32.ChecksumIEEE(ages)}
+	file := storedAges{
+		Format:  level.Numbered.Format(agesFile),
+		Cluster: f.cluster,
+		Ages:    ages,
+		CRC:     crc32.ChecksumIEEE(ages),
+	}
 	return fileutil.WriteAtomic(filepath.Join(f.dir, agesFile), agesCodec.Marshal(&file))
 }
 
@@ -109,9 +114,11 @@ func (c *compactor) load() {
 	}
 }
 
-// save stores the timelines while history is waiting to reach the retention age. An outdated file
-// may stay, because it only understates ages.
+// save stores the timelines, unless the file already has all that matters. An outdated file may
+// stay, because it only understates ages.
 func (c *compactor) save() {
+	// A save is needed if some timeline's newest sample had not yet reached the retention age at
+	// the last save.
 	waiting := false
 	for _, timeline := range c.timelines {
 		waiting = waiting || timeline.policy.Age > 0 && c.file.savedAt.Sub(timeline.newest().at) < timeline.policy.Age
@@ -167,6 +174,7 @@ func (c *compactor) inheritAges() {
 	defer c.mu.Unlock()
 
 	for _, g := range q.Groups {
+		// If no peer has answered, ask again in the next round.
 		c.timelines[g].inherited = len(replies) > 0 || len(peers) == 0
 	}
 	for _, reply := range replies {

@@ -31,6 +31,7 @@ func (n *Node) TimeToLive(
 	if flotilla.CodeOf(err) == flotilla.CodeNotLeader {
 		left, err = timeToLiveService.CallMember(ctx, n.host.Group(g), request)
 	}
+	// If the lease's time has not begun or is unknown, report all of it.
 	if err != nil || left == nil {
 		return ttl, err
 	}
@@ -60,8 +61,9 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 	// The queue of deadlines cannot answer: the lease has just ended, its time does not run yet, or
 	// the queue is full or has not heard of it yet. Ask the machine whether the lease exists.
 	query := mvccwire.Request(mvccwire.OpLeaseInfo, mvccwire.AppendInt(nil, etcdfield.LeaseTimeToLiveRequestID, lease))
-	// Inspect lets the query pass a fence. In a fenced keyspace, only the calls of a link get
-	// this far.
+	// A fenced keyspace has handed its writes over to another, and refuses ordinary queries.
+	// Inspect lets this query pass. That is safe, because only the calls of a link get this far in
+	// such a keyspace.
 	reply, err := l.node.host.Group(g).Query(ctx, linkwire.Inspect(query))
 	if err != nil {
 		return nil, err
@@ -72,6 +74,7 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 	if err == nil {
 		err = mvccwire.Decode(answer.Message, fields[:], nil)
 	}
+	// As in etcd, a TTL of -1 says that the lease is gone.
 	if fields[etcdfield.LeaseTimeToLiveResponseTTL] < 0 {
 		return new(uint64(0)), nil
 	}

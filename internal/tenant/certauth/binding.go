@@ -16,8 +16,11 @@ const (
 	// ones are often constants that were copied from a tutorial, so unrelated CAs share them.
 	minKeyID = 16
 	// inheritedRank is the rank of a CA that was trusted before bindings were stored. The lowest
-	// rank wins. A CA that is trusted later gets a higher rank, and one that an operator moves a
-	// lower one. Ranks are stored in a field for Unix times, where this one is in the year 6325.
+	// rank wins. A CA that is trusted later gets a higher rank, so it yields to the older ones. A
+	// CA whose home an operator moves gets a lower rank, so it wins.
+	//
+	// A rank is stored as the expiry time of a revocation, in Unix seconds. This value is in the
+	// year 6325, so the record never expires.
 	inheritedRank = 1 << 37
 )
 
@@ -75,8 +78,11 @@ func (b Binding) Merge(other Binding) Binding {
 	case other.rank == 0, b.rank != 0 && b.rank < other.rank:
 		return b
 	case b.rank != other.rank, other.home == defaultKeyspace:
+		// Either other has the winning rank, or the ranks are equal and its home is the default
+		// keyspace.
 		return other
 	case b.home != other.home && b.home != defaultKeyspace:
+		// Equal ranks with different homes: the clients have to name a keyspace.
 		b.home = ""
 	}
 	return b

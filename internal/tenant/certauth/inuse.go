@@ -36,8 +36,10 @@ func BeforeDelete(v *catalog.View, g *catalog.Group) []catalog.Change {
 		return nil
 	}
 	inUseRecords := slices.DeleteFunc(slices.Clone(records(v, deletedPrefix)), func(r catalog.Revocation) bool {
+		// A record's Until field holds its rank. Leave only the records with the mark.
 		return r.Until < inUseRank
 	})
+	// Adding the catalog's version orders the records by age, so that the oldest can be dropped.
 	b := Binding{home: shorten(g.Name), rank: inUseRank + v.Topology.Version}
 	return append(dropOldest(inUseRecords), catalog.Revoke{Revocation: nextRecord(deletedKey(g.Name), b)})
 }

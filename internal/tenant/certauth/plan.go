@@ -12,10 +12,17 @@ import (
 
 // A binding routes the clients of a CA that name no keyspace to one keyspace, the CA's "home". The
 // functions in this file return the changes to the catalog that keep bindings right while keyspaces
-// trust and distrust CAs.
+// trust and distrust CAs. A binding is either stored, or inherited: derived from the keyspaces that
+// trust the CA.
+//
+// If the CAs in one certificate's chain have different bindings, the lowest rank wins. Rank 0 means
+// no binding. An inherited binding has inheritedRank. A new binding adds the catalog's version to
+// that, so older bindings win. A binding that an operator moves subtracts the version, so the
+// latest move wins.
 //
 // Bindings and the names of deleted keyspaces are stored as records in the list of revocations (see
-// stored.go). They use up the capacity of that list, so their number is limited.
+// stored.go). A record has the home in its Note, and the rank in its Until. The records use up the
+// capacity of that list, so their number is limited.
 const (
 	// maxEager is how many bindings are stored as soon as their CA is trusted. Beyond that, a CA's
 	// binding is stored only when needed: before a second keyspace trusts the CA, or before one
@@ -100,6 +107,7 @@ func Routes(v *catalog.View, g *catalog.Group) (routes map[catalog.Authority][]c
 				}))
 			}
 		}
+		// The other cluster counts the generations of its records from the start.
 		b.generation = 0
 		routes[der] = append(routes[der], nextRecord(caPrefix+string(IDOf(ca)), b))
 	}
@@ -124,6 +132,7 @@ func BeforeTrust(v *catalog.View, keyspace string, ca *x509.Certificate) []catal
 	case b.LeadsTo(keyspace):
 		return nil
 	case b.rank != 0:
+		// The CA has another home. Store that binding, or this keyspace's trust could change it.
 		return storeInherited(v, ca)
 	case len(records(v, caPrefix)) >= maxEager:
 		return nil
@@ -136,6 +145,7 @@ func BeforeTrust(v *catalog.View, keyspace string, ca *x509.Certificate) []catal
 // storeInherited returns the changes that store an inherited binding, which is one derived from the
 // keyspaces that trust the CA. Once stored, the binding does not change with those keyspaces.
 func storeInherited(v *catalog.View, ca *x509.Certificate) []catalog.Change {
+	// Generation 0 says that the binding is not stored.
 	if b, trusting := current(v, ca); b.generation == 0 && len(trusting) > 0 {
 		return store(v, caPrefix+string(IDOf(ca)), b)
 	}
@@ -160,6 +170,8 @@ func BeforeUnrevoke(v *catalog.View, r catalog.Revocation) []catalog.Change {
 		return nil
 	}
 	b := Binding{home: shorten(r.Name), rank: inheritedRank + v.Topology.Version}
+	// Only ordinary records of deleted names may be dropped to make space: not those of forgotten
+	// names (no Note), nor those marked as in use by Kubernetes.
 	remembered := slices.DeleteFunc(slices.Clone(records(v, deletedPrefix)), func(r catalog.Revocation) bool {
 		return r.Note == "" || r.Until >= inUseRank
 	})
@@ -173,6 +185,7 @@ func Forget(v *catalog.View, name string) []catalog.Change {
 		return nil
 	}
 	b, _ := find(v, deletedKey(name))
+	// A record without a home marks the name as forgotten.
 	b.home, b.rank = "", inheritedRank
 	return store(v, deletedKey(name), b)
 }
@@ -208,6 +221,7 @@ func pruneUnused(v *catalog.View) []catalog.Change {
 		}
 	}
 	return dropOldest(slices.DeleteFunc(slices.Clone(all), func(r catalog.Revocation) bool {
+		// A record's name has the CA's ID between the prefix and the generation.
 		return trusted[ID(r.Name[len(caPrefix):generationAt])]
 	}))
 }
@@ -242,6 +256,7 @@ func Warnings(v *catalog.View, keyspace string, ca *x509.Certificate, move bool)
 	}
 
 	switch {
+	// No clients are bound to another keyspace, so there is nothing to warn of.
 	case b.rank == 0 || b.LeadsTo(keyspace):
 	case move && b.home != "":
 		warn("%s that name no keyspace were bound to %s, and then read and write %s", clients, b.home, keyspace)

@@ -24,6 +24,7 @@ func RevocationOf(c *x509.Certificate) catalog.Revocation {
 			r.Note = "node " + name.Node.String()
 		}
 	}
+	// Cut the note to its limit, and drop a character that the cut has split.
 	r.Note = strings.ToValidUTF8(r.Note[:min(len(r.Note), catalog.MaxRevocationNote)], "")
 	return r
 }
@@ -69,6 +70,7 @@ func checkRevoked(find func(kind, name string) (catalog.Revocation, bool), c *x5
 		return fmt.Errorf("the certificate of serial %s was revoked on %s", c.SerialNumber.Text(16), date(r.At))
 	}
 	if _, rights, err := pki.RightsOf(c); err == nil && rights.Keyspace != "" {
+		// Revoking a keyspace revokes all certificates that were issued for it until then.
 		r, found := find(catalog.RevokedKeyspace, rights.Keyspace)
 		if found && pki.IssuedAt(c).Unix() <= int64(r.At) {
 			return fmt.Errorf("the certificates of keyspace %s were revoked on %s, and that of serial %s is older",

@@ -35,7 +35,8 @@ func IsRecord(r catalog.Revocation) bool {
 // records returns the records whose names begin with prefix, sorted by name. The slice is part of
 // the view.
 func records(v *catalog.View, prefix string) []catalog.Revocation {
-	all := v.ClusterAccess().Revoked // the foreign ones come first
+	// The list is sorted by kind and name, and the kind RevokedForeign comes first.
+	all := v.ClusterAccess().Revoked
 	from := func(name string) int {
 		return sort.Search(len(all), func(i int) bool {
 			return all[i].Kind != catalog.RevokedForeign || all[i].Name >= name
@@ -98,7 +99,8 @@ func IsKeyspaceName(v *catalog.View, name string) bool {
 // WasDeleted reports whether the catalog remembers deleting a keyspace with this name, which must
 // be free.
 func WasDeleted(v *catalog.View, name string) bool {
-	// Look at the revocations too, because a revocation takes the name off the list of HadTenant.
+	// HadTenant alone is not enough: once the certificates of a deleted keyspace are revoked, the
+	// catalog remembers its name only in that revocation.
 	_, revoked := v.FindRevocation(catalog.RevokedKeyspace, name)
 	return revoked || v.HadTenant(name)
 }

@@ -43,7 +43,8 @@ type Scheduler struct {
 	saturated func() bool
 	started   time.Time
 
-	// Times are nanoseconds since started, plus activeFor so that 0 is long ago.
+	// The times in this struct are nanoseconds since started, plus activeFor. So a time that is
+	// still 0 is too long ago to count as active.
 	latest   atomic.Pointer[Share] // the keyspace of the latest request
 	latestAt atomic.Int64          // roughly when that request came
 	otherAt  atomic.Int64          // when a keyspace other than that one was last active
@@ -73,11 +74,13 @@ func (s *Scheduler) Contended() bool { return s.currentWindow() == s.floor }
 // currentWindow returns how much work a lane may have under way.
 func (s *Scheduler) currentWindow() int64 {
 	now := s.now()
+	// At most one keyspace is active, so there is no contention.
 	if now-s.otherAt.Load() >= int64(activeFor) {
 		return open
 	}
 	if now-s.polledAt.Load() >= int64(pollInterval) && s.polling.TryLock() {
 		defer s.polling.Unlock()
+		// Record this poll, and pass the time since the previous one.
 		s.adjust(time.Duration(now - s.polledAt.Swap(now)))
 	}
 	return s.window.Load()
@@ -125,6 +128,7 @@ func (share *Share) Touch() {
 	s, now := share.scheduler, share.scheduler.now()
 	if s.latest.Load() != share {
 		s.latest.Store(share)
+		// The keyspace that was the latest is the other one now, so its time moves to otherAt.
 		s.otherAt.Store(s.latestAt.Swap(now))
 	} else if now-s.latestAt.Load() > int64(pollInterval) {
 		// Update the time only now and then, so that most calls write no shared memory.

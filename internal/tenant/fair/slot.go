@@ -14,9 +14,9 @@ const (
 	// slotSleepFactor is how many times as long as its slice a Slot sleeps. Sending and reading
 	// what a scan has built costs more than the scan.
 	slotSleepFactor = 5
-	// noSleepFactor is how many times its narrowest size the Scheduler's window must have reached
-	// before Slots stop sleeping. Their sleeps free the processors immediately, so without that
-	// delay they would run at full speed after every other poll.
+	// Slots sleep until the Scheduler's window has widened to noSleepFactor times its narrowest
+	// size. They must not stop as soon as it begins to widen: their own sleeps free the processors
+	// immediately, so they would run at full speed after every other poll.
 	noSleepFactor = 32
 	// maxSleep bounds the sleep after one slice. A slice that took longer has waited for something
 	// else than a processor.
@@ -46,6 +46,7 @@ func (s *Slot) Yield(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+	// A slot weighs as much as the narrowest window (floor), so under contention only one fits.
 	if err := s.share.long.Enter(ctx, s.share.scheduler.floor); err != nil {
 		return err
 	}
@@ -82,6 +83,8 @@ func (share *Share) Writer(ctx context.Context, w io.Writer) io.Writer {
 	return &throttled{ctx: ctx, share: share, move: w.Write}
 }
 
+// throttled implements Reader and Writer. worked is the time that the caller has spent between
+// calls since it last had the chance to sleep.
 type throttled struct {
 	ctx      context.Context
 	share    *Share

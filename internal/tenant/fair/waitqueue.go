@@ -58,6 +58,7 @@ func (q *waitQueue) enter(ctx context.Context, b bound, weight int64) error {
 	// The caller has given up. If it was next in line, serve the newest callers for a while.
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	// The caller may have been admitted at the same moment. Then it gives its weight back.
 	wasNext := true
 	select {
 	case <-w.admitted:

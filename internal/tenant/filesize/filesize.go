@@ -1,6 +1,14 @@
 // Package filesize estimates the size of the file that package mvcc builds from the state of a
-// keyspace. The length of the state is a poor guide: the state has each key once, while the file
-// has a long key four times or more. A test of mvcc compares the estimates with real files.
+// keyspace. A state is the stream of leases and records that a snapshot consists of. Its length is
+// a poor guide: the state has each key once, while the file has a long key four times or more.
+//
+// The file is made of B-trees, called tables. These matter for its size:
+//   - the records, each with its key and value;
+//   - the index, which leads from each key to its record;
+//   - the history, which leads from a key to its replaced versions;
+//   - the leases, and the keys that are attached to each lease.
+//
+// All sizes are in bytes. A test of mvcc compares the estimates with real files.
 package filesize
 
 import (
@@ -15,12 +23,14 @@ import (
 )
 
 const (
-	// Entry is about the bytes that an entry of any table takes, beside the tenant's key and value.
+	// Entry is the approximate overhead of one entry in any table: the bytes that it takes in
+	// addition to the tenant's key and value.
 	Entry = 36
 	// Leaf is the usual size of a node of the file's B-tree. Changing one entry writes about that
 	// many bytes.
 	Leaf = 3 << 10
-	// maxHistoryKey is the longest key that the file's history table stores in full.
+	// maxHistoryKey is the length of the longest key that the history table stores in full. It
+	// stores a hash of a longer key.
 	maxHistoryKey = 128
 	// pipeBufferBytes is buffered at each end of the pipe, so that writing and measuring go on at
 	// the same time.
@@ -28,16 +38,16 @@ const (
 )
 
 // OfState estimates the size of the file for the state that write writes, and returns the error of
-// write. If the state is not valid, OfState counts its valid beginning, and leaves the error to
-// whoever restores it.
-func OfState(write func(io.Writer) error) (file int64, err error) {
+// write. The state is measured in another goroutine while it is written. If the state is not valid,
+// OfState counts its valid beginning, and leaves the error to whoever restores it.
+func OfState(write func(io.Writer) error) (fileBytes int64, err error) {
 	from, to := io.Pipe()
 	defer to.Close() // in case write panics
-	var fault error
+	var panicked error
 	var reading sync.WaitGroup
 	reading.Go(func() {
-		fault = guard.Catch(func() error {
-			file = measure(bufio.NewReaderSize(from, pipeBufferBytes))
+		panicked = guard.Catch(func() error {
+			fileBytes = measure(bufio.NewReaderSize(from, pipeBufferBytes))
 			return nil
 		})
 		_, _ = io.Copy(io.Discard, from) // drain, so that no write fails or blocks
@@ -46,10 +56,11 @@ func OfState(write func(io.Writer) error) (file int64, err error) {
 	err = write(buffered)
 	to.CloseWithError(buffered.Flush())
 	reading.Wait()
-	return file, cmp.Or(err, fault)
+	return fileBytes, cmp.Or(err, panicked)
 }
 
-func measure(from io.Reader) (file int64) {
+// measure reads a state, and adds up the space that its leases and records take in the file.
+func measure(from io.Reader) (fileBytes int64) {
 	r, err := state.NewReader(from)
 	if err != nil {
 		return 0
@@ -57,39 +68,49 @@ func measure(from io.Reader) (file int64) {
 
 	compacted := r.Head().Compacted
 	_ = r.Each(func(state.Lease) error {
-		file += Entry
+		fileBytes += Entry
 		return nil
-	}, func(c state.Record) error {
-		kv, err := mvccwire.ReadKeyValue(c.KV)
-		file += int64(len(c.KV)) + Entry
+	}, func(record state.Record) error {
+		kv, err := mvccwire.ReadKeyValue(record.KV)
+		// Each record is stored once. The switch adds the entries that refer to it by its key.
+		fileBytes += int64(len(record.KV)) + Entry
 		switch {
-		case kv.Version != 1 && c.Revision > compacted:
-			// This record replaces an earlier version of its key.
-			file += OfHistory(kv.Key)
+		case kv.Version != 1 && record.Revision > compacted:
+			// The record replaces an earlier version of its key, which has paid for the entry in
+			// the index. It adds an entry to the history. Up to the compact revision, no earlier
+			// versions are left.
+			fileBytes += OfHistory(kv.Key)
 		case kv.Lease != 0:
-			file += 2 * OfKey(kv.Key)
+			// The first record of a key with a lease: one entry in the index, and one among the
+			// keys of the lease.
+			fileBytes += 2 * OfKey(kv.Key)
 		default:
-			file += OfKey(kv.Key)
+			// The first record of a key: one entry in the index.
+			fileBytes += OfKey(kv.Key)
 		}
 		return err
 	})
-	return file
+	return fileBytes
 }
 
 // OfKey estimates the bytes of a B-tree entry under key, with its share of the branch nodes. The
-// longer the keys, the fewer fit in a node, and the more of them are repeated in branches. A branch
-// has at least two entries, so all levels of branches together have at most two entries for
-// each leaf.
+// longer the keys, the fewer fit in a node, and the more of them are repeated in branches.
 func OfKey(key []byte) int64 {
 	entry := int64(len(key)) + Entry
 	perLeaf := max(Leaf/entry, 1)
+	// A branch has at least two entries, however long they are.
 	perBranch := max(perLeaf, 2)
-	return entry + entry*perBranch/(perLeaf*(perBranch-1))
+	// Each leaf has one entry in a branch, and perLeaf keys share the cost of that entry. Each
+	// higher level has 1/perBranch as many entries, so all levels together cost
+	// perBranch/(perBranch-1) times as much as the lowest.
+	inBranches := entry * perBranch / (perLeaf * (perBranch - 1))
+	return entry + inBranches
 }
 
-// OfHistory returns the space of a replaced version of key.
+// OfHistory estimates the bytes that the history table takes for one replaced version of key.
 func OfHistory(key []byte) int64 {
 	if len(key) > maxHistoryKey {
+		// The entry's overhead, and about as much again for the hash that stands for the key.
 		return 2 * Entry
 	}
 	return OfKey(key)

@@ -57,6 +57,7 @@ func Of(v *catalog.View, id wire.GroupID, flags Policy) (Policy, Source) {
 
 // Stored returns the policy in the settings w (catalog.Wishes), and whether there is one.
 func Stored(w catalog.Wishes) (p Policy, set bool) {
+	// Zero in both fields means that the setting is unset, so "off" is stored as Never.
 	if w.HistorySeconds == catalog.Never {
 		return Policy{}, true
 	}
@@ -134,6 +135,7 @@ func (p Policy) String() string {
 	case p.Age > day && p.Age%day == 0:
 		return fmt.Sprintf("%dd", p.Age/day)
 	}
+	// Shorten "1h0m0s" to "1h", and "5m0s" to "5m".
 	return strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(p.Age.String())
 }
 

@@ -113,6 +113,7 @@ func (c *call) auditRefusal(action string, err error) {
 // auditEnd logs the end of a call of m, unless its handler has logged it.
 func (c *call) auditEnd(m *method, err error) {
 	switch {
+	// The handler has logged the call.
 	case c.audited:
 	case m.name == pb.Maintenance_Snapshot_FullMethodName && !isRefusal(err):
 		c.audit(audit.Event{Kind: audit.Export, Action: "Snapshot"}, err)
@@ -137,7 +138,9 @@ func (c *call) auditUsers(action string, which mvccwire.AuthCall, request []byte
 	if c.server.cfg.Audit == nil {
 		return
 	}
-	var fields [4][]byte // each of these requests begins with the name of its user or role
+	// fields is indexed by field number. In each of these requests, field 1 is the name of the user
+	// or role. Field 2 is a role or a key, and field 3 the end of a key range.
+	var fields [4][]byte
 	_ = mvccwire.Decode(request, nil, fields[:])
 	target := keyText(fields[1])
 	switch which {
@@ -167,6 +170,7 @@ func (c *call) auditWrite(command, result []byte, err error) {
 	}
 
 	answer, err := answerOf(result, err)
+	// The lease ids and the revision that are needed below have field number 1 or 2.
 	var numbers [3]int64
 	_ = mvccwire.Decode(message, numbers[:], nil)
 	switch op {
@@ -204,10 +208,12 @@ func appendTxnKeys(keys []audit.Key, txn, response []byte, answered bool) []audi
 		inSuccess := op.Number == etcdfield.TxnRequestSuccess
 		inBranch := inSuccess || op.Number == etcdfield.TxnRequestFailure
 		skipped := answered && inSuccess != succeeded
+		// Skip the comparisons, and the operations of the branch that did not run.
 		if op.Bytes == nil || !inBranch || skipped {
 			continue
 		}
 
+		// The response has one result for each operation that ran, in order. Take the next one.
 		var result []byte
 		for results.Next() {
 			if results.Number == etcdfield.TxnResponseResponses {

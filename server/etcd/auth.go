@@ -54,6 +54,8 @@ var errWouldLockOut = status.Error(codes.FailedPrecondition,
 	"flotilla: Auth stays on, because switching it off would lock out you and every other client that has only a password: "+
 		"do it with a client certificate, or have the operator run `flotilla keyspace open` first, which then lets anyone in")
 
+// authMethod returns a method of the Auth service, without its handler. The names of its messages
+// begin with "Auth", which the names of AuthEnable and AuthDisable have already.
 func authMethod(name, path string) method {
 	m := method{name: "/etcdserverpb.Auth/" + name, paths: []string{"/v3/auth/" + path}}
 	if path != "enable" && path != "disable" {
@@ -75,6 +77,7 @@ func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []
 		defer func(original []byte) { c.auditUsers(name, which, original, err) }(request)
 		err = c.permitLatest(mvccwire.NeedAdmin)
 		if err == nil && which == mvccwire.AuthDisable {
+			// needsAuth says that only its password lets this caller in.
 			if c.needsAuth(c.keyspace) {
 				return nil, errWouldLockOut
 			}
@@ -100,8 +103,8 @@ func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []
 func (c *call) mayHaveOldNodes() bool { return c.server.host.View().Level() < level.Tenants }
 
 // firstAuthCommand proposes a command of the Auth service in a cluster that must first rise to
-// upgrade level 3. A rise cannot be undone, so a command that would fail or change nothing is
-// answered without the log.
+// upgrade level 3 (level.Tenants). A rise cannot be undone, so a command that would fail or change
+// nothing is answered without the log, and without the rise.
 func (c *call) firstAuthCommand(message []byte) (mvccwire.Answer, error) {
 	if err := c.mayWrite(mvccwire.Request(mvccwire.OpAuth, message)); err != nil {
 		return mvccwire.Answer{}, err
@@ -111,8 +114,8 @@ func (c *call) firstAuthCommand(message []byte) (mvccwire.Answer, error) {
 		return answer, err
 	}
 
-	// Try the command on an empty set of users. If the keyspace already has an Auth revision, the
-	// level has risen and this node's catalog lags.
+	// Try the command on an empty set of users. Skip that if the keyspace already has an Auth
+	// revision: then it has users, so the level has risen, and only this node's catalog lags.
 	if summary, err := mvccwire.ReadSummary(answer.Message); err == nil && summary.AuthRevision == 0 {
 		if changes, err := mvcc.TryFirstAuth(message); !changes {
 			return mvccwire.Answer{Revision: answer.Revision}, statusOf(err)
@@ -138,7 +141,7 @@ func authQuery(name, path string, which mvccwire.AuthCall, ifNone error) method 
 	m := authMethod(name, path)
 	m.unary = func(c *call, request []byte) (encoded, error) {
 		// Reject a malformed request here, so that ErrMalformed below can only mean a replica of
-		// version 0.2.
+		// version 0.2. Any message type will do for this check.
 		if err := decode(request, &pb.AuthUserListRequest{}); err != nil {
 			return nil, err
 		}
@@ -156,6 +159,8 @@ func (c *call) authStatus([]byte) (encoded, error) {
 	mayHaveOldNodes := c.mayHaveOldNodes()
 	answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpAuth, mvccwire.AuthStatus.Message(nil)), false, 0))
 	if mayHaveOldNodes && errors.Is(err, statusOf(mvccwire.ErrMalformed)) {
+		// A replica of version 0.2 has not understood the query. Answer as an etcd that never
+		// had users.
 		return encode(&pb.AuthStatusResponse{Header: c.header(answer.Revision), AuthRevision: 1})
 	}
 	return c.reply(answer, err)

@@ -83,7 +83,8 @@ func (s *Server) Browse(w http.ResponseWriter, r *http.Request) {
 	login := asksForLogin(err) ||
 		errors.Is(err, rpctypes.ErrGRPCAuthFailed) ||
 		errors.Is(err, rpctypes.ErrGRPCPermissionDenied)
-	if login || code == http.StatusUnauthorized { // 401 would mean the token of the HTTP port
+	// Avoid status 401, which the page would take for a wrong token of the node's HTTP port.
+	if login || code == http.StatusUnauthorized {
 		code = http.StatusForbidden
 	}
 
@@ -112,6 +113,7 @@ func (s *Server) browse(r *http.Request) (_ any, err error) {
 	defer caller.conn.disconnect()
 
 	query := r.URL.Query()
+	// 63 bits, so that the revision fits an int64 and is not negative.
 	revision, err := strconv.ParseUint(cmp.Or(query.Get("revision"), "0"), 10, 63)
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, "flotilla: revision must be a number")
@@ -124,7 +126,8 @@ func (s *Server) browse(r *http.Request) (_ any, err error) {
 		return caller.login(r.Body)
 	}
 
-	// Nor does a diagnosis: it is small, and may wait for a node that is down.
+	// A diagnosis does not count in maxBrowsing either: it is small, and may wait for a node that
+	// is down.
 	if what == "GET diagnosis" {
 		return caller.diagnosis()
 	}
@@ -167,6 +170,8 @@ func (caller *httpCaller) diagnosis() (_ any, err error) {
 		err = errTwoKeyspaces
 	}
 	if err == nil && c.caller != nil {
+		// As in etcd, the range from a zero byte to a zero byte stands for all keys. The keyspace's
+		// owner (c.caller is nil) needs no check.
 		query := mvccwire.Request(mvccwire.OpPermit, mvccwire.Permit(mvccwire.NeedRead, []byte{0}, []byte{0}))
 		_, err = answerOf(caller.server.node.AskPermit(caller.ctx, c.keyspace.id, c.withCaller(query)))
 	}
@@ -180,6 +185,8 @@ func (caller *httpCaller) diagnosis() (_ any, err error) {
 // keys returns a page of the keys with a prefix, without their values.
 func (caller *httpCaller) keys(query url.Values, revision int64) (browserPage, error) {
 	prefix := []byte(query.Get("prefix"))
+	// Begin at the prefix or at the page's first key, whichever is later. A key must not be empty,
+	// so "\x00" is the lowest.
 	from := []byte(max(string(prefix), query.Get("from"), "\x00"))
 	var answer pb.RangeResponse
 	request := &pb.RangeRequest{
@@ -201,6 +208,7 @@ func (caller *httpCaller) keys(query url.Values, revision int64) (browserPage, e
 
 	if answer.More && len(page.Keys) > 0 {
 		last := page.Keys[len(page.Keys)-1]
+		// The next page begins at the smallest key after the last one.
 		page.Next = append(slices.Clip(last.Key), 0)
 		if last.KeyBytes > len(last.Key) {
 			// The whole key would not fit in a URL, so skip all keys that begin with the
@@ -213,6 +221,7 @@ func (caller *httpCaller) keys(query url.Values, revision int64) (browserPage, e
 
 // history returns the versions of a key from a revision back to the key's creation, newest first.
 func (caller *httpCaller) history(key []byte, revision int64) (browserPage, error) {
+	// page.Older is also the cursor: the revision at which to read next.
 	page := browserPage{Keys: []browsedKey{}, Older: revision}
 	for len(page.Keys) < browsedVersions {
 		var answer pb.RangeResponse
@@ -241,6 +250,7 @@ func (caller *httpCaller) history(key []byte, revision int64) (browserPage, erro
 // lease. askRange then falls back to a serializable read.
 func (caller *httpCaller) askRange(request *pb.RangeRequest, answer *pb.RangeResponse) error {
 	err := caller.invoke(pb.KV_Range_FullMethodName, request, answer)
+	// A standby refuses with ErrFollowing, and a fenced keyspace with ErrCorrupt.
 	request.Serializable = errors.Is(err, statusOf(mvccwire.ErrFollowing)) ||
 		errors.Is(err, statusOf(mvccwire.ErrCorrupt))
 	if request.Serializable {

@@ -69,8 +69,9 @@ type call struct {
 	keyspace *keyspace
 	// caller goes to the keyspace with every command and query. It is nil for the keyspace's owner.
 	caller *mvccwire.Caller
-	// loginError is why a method with beforeLogin runs without a keyspace. It tells the client to
-	// log in.
+	// loginError is set if the caller has to log in, but its method may run before that
+	// (method.beforeLogin). The method then runs without a keyspace, and can return this error to
+	// make the client log in.
 	loginError error
 	// refusalCause is why the caller is not let in. It is for the log, since an anonymous caller
 	// gets another error.
@@ -88,7 +89,8 @@ type call struct {
 
 	// abort ends a long-lived method with an error, even while its send or recv is blocked.
 	abort context.CancelCauseFunc
-	// needsSlot says that the call's writes wait for a slot; see proposeInSlot.
+	// needsSlot says that the call's writes are throttled: each waits until the keyspace may have
+	// one more write in progress (proposeInSlot).
 	needsSlot bool
 	// audited says that a unary handler has put the call into the audit log.
 	audited bool
@@ -153,9 +155,12 @@ func (c *call) recv() ([]byte, error) {
 // recvRequest returns the only message of a client. The message counts until the method returns.
 func (c *call) recvRequest() ([]byte, error) {
 	admit := c.admitRequest
-	if c.keyspace.group == nil { // the call shares its limits with those of other tenants
+	// The call has no keyspace, so it shares its limits with the calls of other tenants. Bound the
+	// size of its message, and disconnect a client that is slow to send it.
+	if c.keyspace.group == nil {
 		admit = c.admitUnassigned
-		defer time.AfterFunc(unassignedTimeout, c.conn.disconnect).Stop()
+		timeout := time.AfterFunc(unassignedTimeout, c.conn.disconnect)
+		defer timeout.Stop()
 	}
 	request, err := c.transport.recv(admit)
 	if errors.Is(err, io.EOF) {
@@ -174,6 +179,9 @@ func (c *call) admitUnassigned(size int, memory int64) error {
 
 // serve runs m if the client's rights and limits allow it. Errors are gRPC statuses.
 func (c *call) serve(m *method) (err error) {
+	// The deferred calls run from the last to the first: recover from a panic, turn the error into
+	// a gRPC status, log it, and adapt it to the client. The last step needs c.needsLeader as the
+	// client has sent it, since it may be cleared below.
 	defer func(needsLeader bool) { err = m.forClient(err, needsLeader) }(c.needsLeader)
 	defer func() {
 		c.auditEnd(m, err)
@@ -183,12 +191,15 @@ func (c *call) serve(m *method) (err error) {
 	defer c.server.guard.Recover(guard.NoGroup, panicLabelRequest, &err)
 
 	c.stopwatch.Start()
+	// Count the calls that a disconnect would break, so that the connection can be closed at an
+	// idle moment. Clients resume watches and keep-alives on a new connection.
 	if !m.resumes() {
 		c.conn.callsBegun.Add(1)
 		defer c.conn.callsEnded.Add(1)
 	}
 
 	c.readOnly = c.conn.rights.ReadOnly
+	// A read-only certificate allows no writes, except the few that a standby cluster needs.
 	if c.readOnly && m.writes && !(c.conn.isStandby() && standbyMayCall(m)) {
 		return rpctypes.ErrGRPCPermissionDenied
 	}
@@ -199,6 +210,7 @@ func (c *call) serve(m *method) (err error) {
 		case err == nil, m.beforeLogin && asksForLogin(err):
 			c.loginError = err
 		case m.ofNode != nil && c.asksAboutNode(err):
+			// The caller reaches no keyspace, but the method can describe the node instead.
 			m = &method{name: m.name, unary: m.ofNode, kind: m.kind}
 		default:
 			return statusOf(err)
@@ -215,7 +227,8 @@ func (c *call) serve(m *method) (err error) {
 		if c.conn.rights == (pki.Rights{}) {
 			limit := int32(maxUnassignedCalls)
 			refusal := rpctypes.ErrGRPCRequestTooManyRequests
-			// Refused watches must leave capacity for the login that they ask for.
+			// A watch that runs without a login only tells its client to log in. Such watches get
+			// half of the limit, so that the login itself still gets in.
 			if c.loginError != nil && m.isLongLived() {
 				limit, refusal = limit/2, errWatchNeedsLogin
 			}
@@ -226,7 +239,8 @@ func (c *call) serve(m *method) (err error) {
 		}
 	}
 
-	// Run the handler within the limits.
+	// Run the handler within the limits. The window counts the memory that gRPC may buffer of the
+	// client's messages.
 	if err := c.window.open(c.keyspace.tenant.Memory); err != nil {
 		return statusOf(err)
 	}
@@ -274,6 +288,7 @@ func (c *call) run(m *method) error {
 	if err != nil {
 		return err
 	}
+	// Do not build another response while the keyspace's clients have too many unread ones.
 	if err := c.awaitReaders(c.unread()); err != nil {
 		return err
 	}
@@ -295,6 +310,8 @@ func (c *call) serveLongLived(m *method) error {
 	ctx, cancel := context.WithCancelCause(c.ctx)
 	defer cancel(nil)
 	c.ctx, c.abort = ctx, cancel
+	// The call ends with its keyspace. If the client requires a leader, it also ends when the
+	// leader is lost.
 	lifetime := k.ctx
 	if c.needsLeader {
 		if err := c.server.checkLeader(ctx, k); err != nil {
@@ -303,12 +320,16 @@ func (c *call) serveLongLived(m *method) error {
 		lifetime = c.server.leaderContext(k)
 		defer k.leaderCheck.leave()
 	}
-	defer context.AfterFunc(lifetime, func() { cancel(context.Cause(lifetime)) })()
+	stop := context.AfterFunc(lifetime, func() { cancel(context.Cause(lifetime)) })
+	defer stop()
 	if k.group != nil {
+		// End the call if its clients lose their access to the keyspace. This and endIfStranded
+		// begin to watch now, and return the function that stops it.
 		defer c.endIfDenied(k, cancel)()
 	}
 
 	if m.waitsForCommits() {
+		// End the call if this node has fallen behind the cluster, and so sees no more commits.
 		defer c.endIfStranded(m, cancel)()
 	}
 	if !c.streams().take(1) {
@@ -330,7 +351,8 @@ func (c *call) serveLongLived(m *method) error {
 	case <-ctx.Done():
 	}
 
-	if m.unary != nil { // Lock or Campaign
+	// The only long-lived unary methods are Lock and Campaign, whose key may have been written.
+	if m.unary != nil {
 		return lockError(context.Cause(ctx))
 	}
 	return context.Cause(ctx)

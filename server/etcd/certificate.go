@@ -70,6 +70,7 @@ func (s *Server) Findings() (found []protocol.Finding) {
 	}
 	advertised := s.advertised(self)
 	host := advertised.Hostname()
+	// Check the certificate that a client is shown when it dials the advertised URL.
 	if host != "" &&
 		s.cfg.certificateFor(
 			serverNameFor(advertised), &s.host.TLS().Current().Certificate,

@@ -24,8 +24,9 @@ const (
 	// idleTime is how long a connection must have had no request, so that its last response
 	// has left.
 	idleTime = 250 * time.Millisecond
-	// recheckDivisor places the disconnect: it precedes the warning by at most this part of the
-	// warning's length. That is still after the usual renewal at two thirds of the lifetime.
+	// The time from the first warning to the expiry, divided by recheckDivisor, is the longest time
+	// by which the disconnect precedes that warning. That is still after the usual renewal at two
+	// thirds of the lifetime.
 	recheckDivisor = 8
 )
 
@@ -38,12 +39,13 @@ func (c *conn) scheduleRecheck() {
 	warning := c.certificate.WarningBegins()
 	window := c.certificate.Ends.Sub(warning) / recheckDivisor
 	wait := time.Until(warning.Add(-window))
-	// The handshake is recent enough. That is also the case for a client that reconnects after the
-	// recheck.
+	// A connection that was made within the window needs no recheck. That includes the connection
+	// that a client makes after a recheck.
 	if wait <= 0 || window <= 0 {
 		return
 	}
-	// Pick a random time, so that the connections of one client do not all end together.
+	// Pick a random time in the first half of the window, so that the connections of one client do
+	// not all end together.
 	at := warning.Add(rand.N(window)/2 - window)
 	timer := time.AfterFunc(time.Until(at), c.disconnectWhenIdle)
 	context.AfterFunc(c.ctx, func() { timer.Stop() })
@@ -57,6 +59,8 @@ func (c *conn) disconnectWhenIdle() {
 		if syncutil.Sleep(c.ctx, idleTime) != nil {
 			return
 		}
+		// If as many calls have begun by now as had ended before the sleep, none was in progress
+		// meanwhile. The disconnect ends c.ctx, and so the loop.
 		if c.usage.unread.amount.Load()+c.usage.unreadLists.amount.Load() == 0 && c.callsBegun.Load() == ended {
 			c.disconnect()
 		}

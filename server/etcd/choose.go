@@ -35,6 +35,8 @@ var unverifiedLogin = mvccwire.Caller{Login: 1}
 // choose returns the keyspace of a call other than a login, and sets c.caller.
 func (c *call) choose() (*keyspace, error) {
 	presented := c.conn.readToken(c.token)
+	// isToken says that the client's token has flotilla's format. t.proof is its signature, which
+	// is not verified yet.
 	t, isToken := presented.token, presented.ours
 
 	// Find the keyspace. A token for a wrong or replaced keyspace calls for a new login.
@@ -44,6 +46,9 @@ func (c *call) choose() (*keyspace, error) {
 	}
 
 	switch {
+	// Ask for a login in two cases. The keyspace is wrong, and the caller has a token or is
+	// anonymous. Or the token is for an earlier keyspace of this name, which had another
+	// cluster id.
 	case isMismatch(err) && (isToken || c.conn.isAnonymous()), isToken && err == nil && t.clusterID != k.clusterID:
 		return nil, c.loginNeeded()
 	case err != nil:
@@ -66,16 +71,21 @@ func (c *call) choose() (*keyspace, error) {
 		c.caller = &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: c.needsAuth(k)}
 	case !c.admittedTo(k):
 		// Refuse here instead of leaving it to the keyspace, whose replicas of version 0.2 would
-		// not refuse.
-		if c.token == "" { // a client with a token logs in again, and that failure is logged
+		// not refuse. Record the cause only for a client without a token. One with a token logs in
+		// again, and that failure is logged.
+		if c.token == "" {
 			c.refusalCause = errNotOpen
 		}
 		return nil, c.loginNeeded()
 	case c.token != "":
 		c.caller = &unverifiedLogin
 	case c.conn.credential.kind == ownCertificate && c.conn.rights.Scope != pki.ScopeProxy:
+		// A certificate of the cluster makes its holder the keyspace's owner, whose rights are not
+		// checked. A proxy's certificate does not.
 		c.caller = nil
 	default:
+		// As in etcd, the common name of a certificate is the user. It is empty without a foreign
+		// certificate.
 		c.caller = &mvccwire.Caller{User: c.conn.credential.commonName}
 	}
 
@@ -121,6 +131,8 @@ func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 	}
 
 	to.keyspace, err = c.keyspaceFor(named)
+	// The suffix conflicts with the certificate or the host. Try the whole name as a user's name,
+	// in the keyspace that those select.
 	if named != "" && (errors.Is(err, errTwoKeyspaces) || errors.Is(err, errNotTrusted)) {
 		to.keyspace, err = c.keyspaceFor("")
 		to.shortName = ""
@@ -129,6 +141,8 @@ func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 	}
 	if isMismatch(err) {
 		c.refusalCause = err
+		// If the suffix was never the name of a keyspace, it may be anything that the client has
+		// typed. Log a cause that does not quote it.
 		loginNamesMissing := status.Code(err) == codes.NotFound && named != "" && c.hostKeyspace == ""
 		if loginNamesMissing && !certauth.IsKeyspaceName(c.server.host.View(), named) {
 			c.refusalCause = errLoginMismatch
@@ -158,6 +172,8 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 		login:         login,
 		foreign:       conn.credential.kind == foreignCertificate,
 	}
+	// A certificate for one keyspace decides alone, and a host name that suggests another is only
+	// reported. For other callers, find out which keyspace the host name selects.
 	if facts.rights.Keyspace != "" {
 		if c.pathKeyspace != "" && c.pathKeyspace != facts.rights.Keyspace {
 			return nil, errOtherPath
@@ -189,6 +205,8 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 		return nil, err
 	case facts.foreign:
 		return c.cachedKeyspace(chosen.name, chosen.id)
+		// The certificate is from another cluster, which the keyspace has stopped accepting as
+		// an issuer.
 	case conn.lostIssuer(view):
 		return nil, errNotTrusted
 	case conn.credential.issuer.CA != "":
@@ -240,7 +258,9 @@ func (c *call) lookUp(name string, bestEffort bool) (*keyspace, error) {
 		return nil, statusOf(&flotilla.Error{Code: flotilla.CodeOverloaded})
 	}
 	defer lookups.add(-1)
-	if c.keyspace == nil { // a login has read its message already
+	// Count what gRPC may buffer of the call's message while the call waits for group 0. Only a
+	// login has c.keyspace set here, and it has read its message already.
+	if c.keyspace == nil {
 		if err := c.window.open(c.conn.account.Load()); err != nil {
 			return nil, statusOf(err)
 		}

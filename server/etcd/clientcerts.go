@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// ownBackdate is how long before their issue package pki lets certificates begin. It is not a
-	// part of their lifetime.
+	// ownBackdate is how far package pki backdates the start of a certificate. That time does not
+	// count as a part of its lifetime.
 	ownBackdate = time.Hour
 	// labelledExpiries bounds the keyspaces that have a series for the expiry of a client
 	// certificate.

@@ -22,8 +22,8 @@ import (
 const (
 	// recordsGroup is the id under which the memory of those records is counted. No group has it.
 	recordsGroup = anonymousGroup - 1
-	// recordsMemoryDivisor limits the records to this fraction of the memory that one keyspace may
-	// hold. A keyspace may hold about half of the budget.
+	// The records may take the memory that one keyspace may hold, divided by recordsMemoryDivisor.
+	// A keyspace may hold about half of the budget.
 	recordsMemoryDivisor = 8
 	// streamBatch is how many bytes a stream sends before they are added to its client's record. So
 	// most watch events do not take the lock of the records.
@@ -98,7 +98,8 @@ func (s *Server) peerOf(c *conn, agent string) *diagnose.Peer {
 // describe fills in who has made the call.
 func (t *countingTransport) describe(r *diagnose.Request) {
 	c := t.call
-	// Only the status page gets this agent. The other transports have already called peerOf.
+	// peerOf keeps the agent of its first call for a connection. The gRPC and HTTP transports have
+	// already called it, so this name is used only for the status page.
 	r.Peer = c.server.peerOf(c.conn, "flotilla status page")
 	r.Login = t.login
 }
@@ -145,6 +146,7 @@ func (t *countingTransport) recordEnd(timing *diagnose.Timing, err error) {
 
 	c.keyspace.clients.Count(&r)
 	r.Method = path.Base(t.method.name)
+	// A large response may still be on its way to the client, and that time counts too.
 	if t.download != nil && err == nil {
 		c.server.recordAfter(t.download, c.keyspace, r, *timing)
 	} else if took >= t.threshold() || c.timedOut(err) {

@@ -23,6 +23,8 @@ func (c *call) memberList(message []byte) (encoded, error) {
 	if c.keyspace.group == nil {
 		return c.membersBeforeLogin(&request)
 	}
+	// The summary itself is not needed. Reading it checks for a quorum or a leader, and brings the
+	// header's term up to date.
 	if request.Linearizable || c.needsLeader {
 		if _, err := c.summary(!request.Linearizable); err != nil {
 			return nil, err
@@ -85,9 +87,12 @@ func (c *call) clientURLs(node flotilla.NodeID) []string {
 		return nil
 	}
 
+	// u is the URL that the node advertises, and own that of this node. dialled and port are what
+	// the client has asked for.
 	own := s.advertised(s.host.NodeID())
 	switch port := (&url.URL{Host: firstAddress(c.hostHeader)}).Port(); {
-	case c.conn.certifiedFor != "": // the client can verify no other host
+	case c.conn.certifiedFor != "":
+		// The client was shown its keyspace's own certificate, and can verify no other host name.
 		u.Host = net.JoinHostPort(dialled, cmp.Or(port, u.Port(), "443"))
 	case c.hostKeyspace == "" ||
 		c.pathKeyspace != "" ||
@@ -97,8 +102,11 @@ func (c *call) clientURLs(node flotilla.NodeID) []string {
 		// Each node has its own wildcard name, so put the keyspace before that node's host.
 		u.Host = c.hostKeyspace + "." + u.Host
 	case port == "" || port == own.Port():
+		// The client has dialled this node's own port. Keep its host name, with the other
+		// node's port.
 		u.Host = net.JoinHostPort(dialled, cmp.Or(u.Port(), "443"))
-	default: // the port of a load balancer
+	default:
+		// The client has dialled another port, such as a load balancer's. Keep its host and port.
 		u.Host = net.JoinHostPort(dialled, port)
 	}
 	return []string{u.String()}

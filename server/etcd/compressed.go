@@ -27,6 +27,8 @@ func inflate(name string, compressed []byte, limit int, admit admitFunc) ([]byte
 
 	r, err := compressor.Decompress(bytes.NewReader(compressed))
 	var message bytes.Buffer
+	// Each step doubles the message, but reads at most one byte beyond limit, which shows that it
+	// is too large.
 	for step := minCounted; err == nil; step = min(message.Len(), limit+1-message.Len()) {
 		if message.Len() > limit {
 			return nil, status.Errorf(

@@ -88,6 +88,7 @@ func (l *listener) handshake(ctx context.Context, c *conn) error {
 // authorize decides whether a client that identify has seen may connect, and until when.
 func (l *listener) authorize(ctx context.Context, c *conn, chain []*x509.Certificate) {
 	switch {
+	// identify has refused the client already.
 	case c.refusal != nil:
 	case len(chain) == 0 && !l.cfg.Passwords:
 		c.refusal = errNoCertificate
@@ -151,6 +152,9 @@ func (c *conn) identify(
 		return nil
 	}
 
+	// A certificate with a flotilla name is accepted if the cluster's CA or an issuer of its
+	// keyspace has made it. If its CA is unknown, or it has no such name, it is treated as
+	// foreign below.
 	name, rights, err := pki.RightsOf(chain[0])
 	if err == nil {
 		err = verifyOwn(state)

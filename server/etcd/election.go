@@ -113,6 +113,8 @@ func (c *call) observeOne(name []byte) error {
 	request := watch.Request{Key: keyRange.Key, End: keyRange.RangeEnd, Start: result.revision + 1}
 	return c.watchUntil(request, func(e watch.Event) (bool, error) {
 		switch {
+		// Ignore the other candidates. While there is no leader, the first key that is put
+		// becomes it.
 		case leader != "" && leader != string(e.Key):
 			return false, nil
 		case e.Deleted:

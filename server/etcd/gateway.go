@@ -27,8 +27,8 @@ import (
 const (
 	// bodyTimeout bounds the reading of a unary request.
 	bodyTimeout = 30 * time.Second
-	// jsonCopies is how many times the length of its text a request takes in memory, on its way to
-	// a command.
+	// A request takes jsonCopies times the length of its JSON text in memory, while it is turned
+	// into a command.
 	jsonCopies = 4
 	// jsonFlushBytes is the text that is written at a time, and maxJSONChunk bounds the buffer for
 	// a stream's message.
@@ -47,6 +47,8 @@ func (s *Server) serveJSON(m *method, w http.ResponseWriter, r *http.Request) {
 	// limitUnread.
 	flushes := m.stream != nil || r.ProtoMajor == 2
 	t := &jsonTransport{method: m, httpReply: newHTTPReply(w, flushes), limit: s.cfg.messageBytes()}
+	// The request's body is read through arriving, which asks for memory, and then through body,
+	// which limits the size.
 	t.arriving.from, t.body.R = r.Body, &t.arriving
 	if m.stream != nil {
 		_ = t.control.EnableFullDuplex() // only HTTP/1 needs it
@@ -108,6 +110,8 @@ type jsonTransport struct {
 func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 	t.reading.Lock()
 	defer t.reading.Unlock()
+	// Assume the longest JSON that is allowed, unless the body's length is declared. Its memory is
+	// requested only if the message turns out to be more than a small one.
 	size := 2 * int64(t.limit)
 	if t.declared >= 0 {
 		size = min(size, t.declared)
@@ -125,6 +129,7 @@ func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 	first := !t.received
 	t.received = true
 	switch {
+	// The message has used up the limit that read has set.
 	case t.body.N == 0:
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	case errors.Is(err, io.EOF) && first: // an empty body is an empty message
@@ -133,6 +138,7 @@ func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 		return nil, io.EOF
 	}
 
+	// Decoding allocates a struct for each JSON object, so count partMemory for each opening brace.
 	if err := admit(0, int64(bytes.Count(text, []byte("{")))*partMemory); err != nil {
 		return nil, err
 	}
@@ -225,6 +231,7 @@ type jsonOutput struct {
 
 func (o *jsonOutput) Write(p []byte) (n int, err error) {
 	needed := len(o.text) + len(p)
+	// If p does not fit and the buffer cannot grow, send what it has first.
 	if needed > max(cap(o.text), jsonFlushBytes) && len(o.text) > 0 && !o.grow(2*needed) {
 		err = o.t.write(o.text)
 		o.text = o.text[:0]
@@ -246,6 +253,7 @@ func (o *jsonOutput) grow(size int) bool {
 		return false
 	}
 	o.text = slices.Grow(o.text, size-len(o.text))
+	// Release the memory of the old buffer.
 	o.reservation.Shrink(int64(size))
 	return true
 }
@@ -253,6 +261,8 @@ func (o *jsonOutput) grow(size int) bool {
 // finish ends blocked reads and writes, and tells the client of err.
 func (t *jsonTransport) finish(err error) {
 	t.finished.Store(true)
+	// A long-lived call may still have a goroutine blocked in reading the body. A deadline in the
+	// past wakes it.
 	unread := t.method.isLongLived() && !t.arriving.ended.Load()
 	if unread {
 		_ = t.control.SetReadDeadline(time.Now())

@@ -86,11 +86,13 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 	}
 	defer t.window.close()
 	if r, ok := grpc.ServerTransportStreamFromContext(ctx).(messageReader); ok && r.RecvCompress() != "" {
-		// gRPC would compress the response too, and the compressed copy would wait for the client
-		// without being counted. every client accepts uncompressed messages
+		// The request is compressed, so gRPC would compress the response too. The compressed copy
+		// would then wait for the client without being counted in the memory budget. Every client
+		// accepts uncompressed messages.
 		_ = grpc.SetSendCompressor(ctx, encoding.Identity)
 	}
-	if t.conn.peer.Load() == nil { // reading a header allocates
+	// Read the header only for a connection's first call, because that allocates.
+	if t.conn.peer.Load() == nil {
 		s.peerOf(t.conn, incoming(ctx, "user-agent"))
 	}
 
@@ -149,6 +151,8 @@ type messageReader interface {
 func (t *grpcTransport) recv(admit admitFunc) (message []byte, err error) {
 	r, ok := grpc.ServerTransportStreamFromContext(t.stream.Context()).(messageReader)
 	if !ok {
+		// This version of gRPC does not let us read the size first, so admit the message after
+		// reading it.
 		err = t.stream.RecvMsg(&message)
 		if err != nil {
 			return nil, err
@@ -181,12 +185,15 @@ func (t *grpcReceiver) recvFrom(r messageReader, admit admitFunc) ([]byte, error
 
 	compressed := t.header[0] != 0
 	switch {
+	// t.window counts the memory that gRPC may buffer of further messages. If the method takes only
+	// one message, that memory can be released once the client has ended its stream. This does not
+	// apply after an error, or if more messages may come.
 	case err != nil || t.method.clientStreams:
 	case t.method.stream != nil:
 		err = t.awaitEnd(r)
-	// etcd answers a unary call without waiting for the end of the client's stream, so the window's
-	// memory stays reserved. Learning of the end takes a goroutine. That is worth its cost only if
-	// memory is in demand, or if the call may wait for long.
+	// The call is unary. etcd answers such a call without waiting for the end of the client's
+	// stream, so this server must not wait either. It takes a goroutine to learn of the end. That
+	// is worth its cost only if memory is in demand, or if the call may wait for long.
 	case t.method.waits || !t.window.reservation.Account().Uncontended():
 		go func() { _ = t.awaitEnd(r) }() // returns with the call at the latest
 	}
@@ -201,6 +208,8 @@ func (t *grpcReceiver) awaitMessage(r messageReader) error {
 	if !t.method.clientStreams { // the message is about to come
 		return r.ReadMessageHeader(t.header[:])
 	}
+	// A client's stream may stay idle for long. Release the window's memory while nothing is
+	// buffered, and reserve it again when a message comes.
 	t.window.drained()
 	if err := r.ReadMessageHeader(t.header[:]); err != nil {
 		return err
@@ -235,7 +244,8 @@ func (t *grpcTransport) send(message encoded, released func()) error {
 			parts = append(parts, mem.SliceBuffer(part))
 		}
 	}
-	if last := len(parts) - 1; released != nil && last >= 0 { // the parts are written in order
+	// The parts are written in order, so the message is gone once its last part is.
+	if last := len(parts) - 1; released != nil && last >= 0 {
 		parts[last] = t.track(parts[last].ReadOnlyData(), released)
 	}
 	err := t.stream.SendMsg(parts)
@@ -251,6 +261,7 @@ func (t *grpcTransport) send(message encoded, released func()) error {
 // If a connection or stream breaks, gRPC may drop a buffer without freeing it. So released is also
 // called when the connection ends, or when the buffer is garbage collected.
 func (t *grpcTransport) track(part []byte, released func()) mem.Buffer {
+	// gRPC tells the pool only about buffers that are large enough.
 	if cap(part) < minPooled {
 		part = append(make([]byte, 0, minPooled), part...)
 	}

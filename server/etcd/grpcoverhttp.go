@@ -67,7 +67,8 @@ func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
 			// header into a GOAWAY, after which the open streams continue, and new calls take a new
 			// connection.
 			w.Header().Set("Connection", "close")
-			_ = t.write() // the call notices a broken stream
+			// Send the header now. If the stream is broken, the call notices that itself.
+			_ = t.write()
 		}
 	}
 	err := c.serve(m)
@@ -117,7 +118,7 @@ func (t *grpcOverHTTP) send(message encoded, released func()) error {
 	if released != nil {
 		defer released()
 	}
-	// the zero means not compressed
+	// A gRPC message begins with five bytes: a zero for "not compressed", and the size.
 	header := binary.BigEndian.AppendUint32([]byte{0}, uint32(message.size()))
 	return t.write(append(encoded{header}, message...)...)
 }

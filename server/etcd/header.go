@@ -37,7 +37,8 @@ func (c *call) learnTerm() {
 	_, _ = c.keyspace.group.QuerySerializable(ctx, summaryQuery())
 }
 
-// maxResponseHeader is the most that appendHeader appends.
+// maxResponseHeader is the most that appendHeader appends: a tag and a length, and four fields with
+// a tag and a varint each.
 const maxResponseHeader = 2 + 4*(1+binary.MaxVarintLen64)
 
 // appendHeader appends the header with its tag, as the first field of a response.

@@ -108,6 +108,9 @@ func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error)
 		return alarms, err
 	}
 
+	// The caller reaches no keyspace. Check the node instead for three kinds of callers: an
+	// anonymous one, one with a certificate for metrics, and an operator in a cluster whose default
+	// keyspace is missing or suspended.
 	scope := c.conn.rights.Scope
 	anonymous := c.conn.isAnonymous() && asksForLogin(err)
 	noDefault := errors.Is(err, noSuchKeyspace(DefaultKeyspace)) || errors.Is(err, errSuspended(DefaultKeyspace))
@@ -131,6 +134,8 @@ func (s *Server) reachesMajority(ctx context.Context) bool {
 			return true
 		}
 	}
+	// Group 0 does not answer. The node is still of use if another group has a leader in reach, and
+	// it has not been cut off for too long.
 	return s.awaitsGroup0() && s.contact.Err() == nil
 }
 

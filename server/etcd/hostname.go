@@ -94,7 +94,9 @@ func (s *Server) keyspaceIn(host string) (name string, ifItExists bool) {
 			return strings.EqualFold(n, name)
 		})
 	}
-	if listed(host) && listed("*."+host) { // the keyspaces are below this name
+	// The certificate has both this name and a wildcard below it. So this is the cluster's own
+	// name, and the names of keyspaces come before it.
+	if listed(host) && listed("*."+host) {
 		return "", false
 	}
 	return name, listed(host)

@@ -53,6 +53,7 @@ func (s *Server) limitUnread(next http.HandlerFunc) http.HandlerFunc {
 			return
 		}
 
+		// The local address of a request leads to its connection.
 		c := r.Context().Value(http.LocalAddrContextKey).(connAddr).conn
 		defer c.unreadReplies.Add(-1)
 		if c.unreadReplies.Add(1) > freeReplies {

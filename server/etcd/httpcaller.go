@@ -47,6 +47,8 @@ func (s *Server) admitHTTPCaller(ctx context.Context, r *http.Request, keyspace 
 	raw := remoteConn{peer: net.TCPAddrFromAddrPort(peer)}
 	l := s.listener
 	c := &conn{Conn: raw, raw: raw, listener: l, usage: connUsage(&s.cfg)}
+	// Fill the cache of host names, so that the calls, which have no host header, select this
+	// keyspace.
 	c.lastHost.Store(&hostChoice{keyspace: keyspace})
 	c.ctx, c.disconnect = context.WithCancel(ctx)
 	err := l.identifyHTTPCaller(c, r, peer.Addr().IsLoopback() && isDirect(r))
@@ -68,13 +70,14 @@ func (s *Server) admitHTTPCaller(ctx context.Context, r *http.Request, keyspace 
 		c.disconnect()
 		return nil, err
 	}
-	return &httpCaller{c.ctx, s, c, keyspace, r.Header.Get(tokenHeader)}, nil
+	return &httpCaller{ctx: c.ctx, server: s, conn: c, keyspace: keyspace, token: r.Header.Get(tokenHeader)}, nil
 }
 
 // identifyHTTPCaller is authenticateConn for a caller of the HTTP port. local says that the caller
 // is on this machine.
 func (l *listener) identifyHTTPCaller(c *conn, r *http.Request, local bool) error {
 	switch {
+	// The caller stays anonymous, as it would at the etcd port.
 	case l.cfg.UnsafePlain:
 	case l.cfg.Plain && !local:
 		return errNotLocal
@@ -87,6 +90,8 @@ func (l *listener) identifyHTTPCaller(c *conn, r *http.Request, local bool) erro
 			return errNoCallerCertificate
 		}
 	default:
+		// Verify the certificate that the HTTP port has received, as a handshake at the etcd
+		// port would.
 		conf, err := l.configFor(&tls.ClientHelloInfo{}, c)
 		if err == nil {
 			err = conf.VerifyConnection(*r.TLS)

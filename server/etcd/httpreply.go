@@ -68,6 +68,8 @@ func (r *httpReply) write(parts ...[]byte) error {
 // stopWrites ends a blocked write and refuses later ones. Afterwards only the handler uses r.w.
 func (r *httpReply) stopWrites() {
 	r.finished.Store(true)
+	// If a write is in progress, shorten its deadline and wait for it. Then give the handler a full
+	// timeout for the last part of the response.
 	if !r.writing.TryLock() {
 		_ = r.control.SetWriteDeadline(time.Now().Add(lastWriteTimeout))
 		r.writing.Lock()

@@ -30,8 +30,8 @@ type route struct {
 	keyspace string
 	// endpoints are client URLs with the scheme of this port. There is at least one.
 	endpoints []url.URL
-	// tls says that the port has TLS, and anonymous that its callers without a certificate reach
-	// only keyspaces that are open or have Auth on. A plain port on loopback has neither.
+	// tls says that the port has TLS. anonymous says that it admits callers without a certificate,
+	// who reach only keyspaces that are open or have Auth on. A plain port on loopback has neither.
 	tls, anonymous bool
 	// otherCA says that clients are shown the operator's server certificate, which the cluster's CA
 	// does not verify.
@@ -69,6 +69,8 @@ func (s *Server) serveInstructions(
 		r.otherCA = s.cfg.certificateFor(serverNameFor(r.endpoints[0]), node) != node
 	}
 
+	// Find out whether Auth is on, if clients may come without a certificate. A new keyspace has
+	// it off.
 	if !q.New && (!r.tls || r.anonymous) {
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.ElectionTimeout/2)
 		defer cancel()

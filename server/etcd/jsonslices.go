@@ -14,24 +14,30 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// jsonSlice is the size up to which a message is translated in one go. That takes about seven times
-// its size in memory.
+// This file converts an encoded protobuf message to JSON without decoding all of it at once. A
+// message has the type encoded, which is a list of byte slices that form the message when they are
+// joined. A field may begin and end anywhere in those slices.
+//
+// jsonSlice is the size in bytes of the largest message that is converted in one step. Such a step
+// takes about seven times the message's size in memory.
 const jsonSlice = 32 << 10
 
-// writeJSONOf writes an encoded protobuf message as compact JSON. kind gives the message's type.
+// writeJSONOf writes an encoded protobuf message as compact JSON. prototype is any message of the
+// same type.
 //
 // A large message is translated field by field, so the memory does not grow with its size. The
 // items of a repeated field must be adjacent, as they are in every message of this server.
-func writeJSONOf(w io.Writer, kind protoreflect.Message, message encoded) error {
+func writeJSONOf(w io.Writer, prototype protoreflect.Message, message encoded) error {
 	if message.size() <= jsonSlice {
-		text, err := translate(kind, slices.Concat(message...))
+		text, err := translate(prototype, slices.Concat(message...))
 		if err == nil {
 			_, err = w.Write(text)
 		}
 		return err
 	}
-	o := jsonObject{w: w, kind: kind}
+	o := jsonObject{w: w, kind: prototype}
 	o.print("{")
+	// Clone the list of slices, because cut changes it. The bytes are not copied.
 	for rest := slices.Clone(message); o.err == nil && len(rest) > 0; {
 		o.field(&rest)
 	}
@@ -41,8 +47,8 @@ func writeJSONOf(w io.Writer, kind protoreflect.Message, message encoded) error 
 }
 
 // translate converts a whole encoded message to compact JSON.
-func translate(kind protoreflect.Message, message []byte) ([]byte, error) {
-	m := kind.New().Interface()
+func translate(prototype protoreflect.Message, message []byte) ([]byte, error) {
+	m := prototype.New().Interface()
 	if err := proto.Unmarshal(message, m); err != nil {
 		return nil, err
 	}
@@ -55,11 +61,12 @@ func translate(kind protoreflect.Message, message []byte) ([]byte, error) {
 	return compact.Bytes(), err
 }
 
-// jsonObject writes the fields of one message. After an error it writes nothing more.
+// jsonObject writes the fields of one message as the members of a JSON object. kind is any message
+// of that type. After an error it writes nothing more.
 type jsonObject struct {
 	w       io.Writer
 	kind    protoreflect.Message
-	list    protoreflect.FieldDescriptor // the repeated field that is open, or nil
+	list    protoreflect.FieldDescriptor // the repeated field whose JSON array is open, or nil
 	written bool                         // whether any field was written
 	err     error
 }
@@ -72,38 +79,47 @@ func (o *jsonObject) print(text string) {
 
 // field writes the first field of rest as JSON, and removes it from rest.
 func (o *jsonObject) field(rest *encoded) {
+	// A field begins with two varints: its tag, and then its value or the length of its content.
+	// The server's messages have no fields of fixed width. A negative count of bytes means a
+	// parse error.
 	head := rest.peek(2 * binary.MaxVarintLen64)
 	number, wireType, tagBytes := protowire.ConsumeTag(head)
 	value, valueBytes := protowire.ConsumeVarint(head[max(tagBytes, 0):])
 	if tagBytes < 0 || valueBytes < 0 {
-		o.err = io.ErrUnexpectedEOF
 		if rest.size() == 0 {
-			*rest, o.err = nil, nil
+			// Only empty slices were left, so the message has ended.
+			*rest = nil
+		} else {
+			o.err = io.ErrUnexpectedEOF
 		}
 		return
 	}
 
-	whole := rest.cut(tagBytes + valueBytes)
+	tagAndValue := rest.cut(tagBytes + valueBytes)
 	content := encoded(nil)
 	if wireType == protowire.BytesType {
 		content = rest.cut(int(value))
 	}
 
 	switch f := o.kind.Descriptor().Fields().ByNumber(number); {
+	// Skip a field that the message's type does not have.
 	case f == nil:
 	case f.Kind() == protoreflect.MessageKind:
 		o.begin(f)
 		if o.err == nil {
 			o.err = writeJSONOf(o.w, o.kindOf(f), content)
 		}
+		// Keys and values can be large, so they are streamed. An empty one that is not in a list
+		// goes to scalar, which leaves it out as protojson does.
 	case f.Kind() == protoreflect.BytesKind && (value > 0 || f.IsList()):
 		o.begin(f)
 		o.base64(content)
 	default:
-		o.scalar(slices.Concat(append(whole, content...)...))
+		o.scalar(slices.Concat(append(tagAndValue, content...)...))
 	}
 }
 
+// kindOf returns an empty message of the type that the field f holds.
 func (o *jsonObject) kindOf(f protoreflect.FieldDescriptor) protoreflect.Message {
 	if f.IsList() {
 		return o.kind.NewField(f).List().NewElement().Message()
@@ -111,7 +127,8 @@ func (o *jsonObject) kindOf(f protoreflect.FieldDescriptor) protoreflect.Message
 	return o.kind.NewField(f).Message()
 }
 
-// begin writes what comes before a value of f.
+// begin writes what comes before a value of f: a comma if the value continues the open array, and
+// otherwise the field's name, with a bracket if it is repeated.
 func (o *jsonObject) begin(f protoreflect.FieldDescriptor) {
 	if f == o.list {
 		o.print(",")
@@ -125,6 +142,8 @@ func (o *jsonObject) begin(f protoreflect.FieldDescriptor) {
 	}
 }
 
+// separate prepares for a new member: it closes an open array, and writes a comma unless the member
+// is the first.
 func (o *jsonObject) separate() {
 	o.endList()
 	if o.written {
@@ -140,6 +159,7 @@ func (o *jsonObject) endList() {
 	}
 }
 
+// base64 writes content as a JSON string in base64.
 func (o *jsonObject) base64(content encoded) {
 	o.print(`"`)
 	encoder := base64.NewEncoder(base64.StdEncoding, o.w)
@@ -152,8 +172,9 @@ func (o *jsonObject) base64(content encoded) {
 	o.print(`"`)
 }
 
-// scalar writes one encoded field. It translates the field as a message of its own, and writes what
-// is between the braces.
+// scalar writes one small encoded field, such as a number. It translates a message that has only
+// this field, and writes the text between the braces. A field with its default value gives "{}",
+// and is left out.
 func (o *jsonObject) scalar(field []byte) {
 	var text []byte
 	text, o.err = translate(o.kind, field)

@@ -92,6 +92,8 @@ func (s *Server) noKeyspace(role pki.Rights) *keyspace {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.roles[role] == nil {
+		// The memory of a role counts under group 0, and that of callers without rights in an
+		// account of their own.
 		var account flotilla.GroupID
 		if role == (pki.Rights{}) {
 			account = anonymousGroup
@@ -128,6 +130,7 @@ func (s *Server) endIfRenamed(id flotilla.GroupID, view *catalog.View) {
 		return
 	}
 	cause := noSuchKeyspace(k.name)
+	// Another group has the name, and this one lives on under a new name: that is a restore.
 	if _, found := view.Keyspace(k.name); found && name != "" {
 		cause = errReplaced
 	}

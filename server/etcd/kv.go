@@ -36,6 +36,7 @@ func (c *call) kvCompact(request []byte) (encoded, error) {
 // serveOp checks a request and passes it to the keyspace's machine: through the log if it may
 // change something, and else as a query.
 func (c *call) serveOp(op mvccwire.Op, message []byte) (encoded, error) {
+	// A large transaction can have many small parts, and each takes memory when it is decoded.
 	if op == mvccwire.OpTxn && len(message) > minCounted {
 		if err := c.awaitMemory(countParts(message, 0) * partMemory); err != nil {
 			return nil, err
@@ -53,6 +54,7 @@ func (c *call) serveOp(op mvccwire.Op, message []byte) (encoded, error) {
 	defer c.countRead(time.Now())
 
 	var answer mvccwire.Answer
+	// A request that may read many keys runs as a scan, which has its own limits.
 	if op == mvccwire.OpTxn || op == mvccwire.OpRange && hasRangeEnd(message) {
 		answer, err = answerOf(c.scan(request, traits.Serializable))
 	} else {
@@ -99,6 +101,7 @@ func (c *call) rangeStream() error {
 		if last {
 			header = c.appendHeader(nil, chunk.Revision)
 		}
+		// Wrap the chunk as the RangeResponse inside a RangeStreamResponse, without copying it.
 		size := len(header) + len(chunk.Message)
 		head := mvccwire.AppendLength(nil, etcdfield.RangeStreamResponseRangeResponse, size)
 		head = append(head, header...)

@@ -98,8 +98,9 @@ type renewal struct {
 	// done is closed when the outcome is set. It is nil if the answering goroutine is to carry out
 	// the renewal itself.
 	done chan struct{}
-	// answered is nil if the renewal's memory is reserved. Otherwise the reading goroutine waits
-	// for it, and it is closed once the response is sent.
+	// answered is nil if the renewal's memory is reserved in keepAlives.queued. Without that
+	// memory, the reading goroutine must not read on, and waits on this channel. It is closed once
+	// the response is sent.
 	answered chan struct{}
 }
 
@@ -148,6 +149,7 @@ func (c *call) leaseKeepAlive() error {
 		if r.answered != nil {
 			close(r.answered)
 		} else {
+			// Release the memory of this one renewal.
 			k.queued.Split(renewalMemory).Close()
 		}
 	}
@@ -272,6 +274,8 @@ func (c *call) renew(id int64) (mvccwire.Answer, error) {
 			mvccwire.OpLeaseRenew, mvccwire.AppendInt(nil, etcdfield.LeaseKeepAliveRequestID, id),
 		)
 		cancel()
+		// Begin no new try within an election timeout of the time at which the client is due
+		// an error.
 		limit := cfg.requestTimeout() - cfg.ElectionTimeout
 		if c.needsLeader && errors.Is(err, rpctypes.ErrGRPCNoLeader) {
 			limit = cfg.leaderWait() - cfg.ElectionTimeout

@@ -61,8 +61,9 @@ func (c *call) forwarder() *link.Forwarder {
 	return f
 }
 
-// localOrForwarded returns the result of local, or that of linked while the keyspace follows
-// a source.
+// localOrForwarded returns the result of local, or that of linked while the keyspace follows a
+// source. It tries local first unless the keyspace is known to follow. If linked finds that the
+// keyspace has been switched, it goes back to local.
 func (c *call) localOrForwarded(
 	local func() ([]byte, error),
 	linked func(*link.Forwarder) ([]byte, error),
@@ -70,6 +71,7 @@ func (c *call) localOrForwarded(
 	f := c.keyspace.following.forwarder.Load()
 	if f == nil {
 		answer, err := local()
+		// The first byte of an answer is the machine's refusal, if any.
 		if err != nil || len(answer) == 0 || mvccwire.Refusal(answer[0]) != mvccwire.ErrFollowing {
 			return answer, err
 		}
@@ -126,6 +128,8 @@ func (c *call) readBehindSource(
 			defer cancel()
 			switch mvccwire.Op(query[0]) {
 			case mvccwire.OpRange, mvccwire.OpRangeChunk, mvccwire.OpTxn:
+				// The link of another cluster, which follows this keyspace in turn, passes no
+				// barrier. Each break below passes the query to the machine unchanged.
 				if c.isLink() {
 					break
 				}
@@ -247,6 +251,8 @@ func (w *watchCall) latestPosition() watch.Position {
 	var revision int64
 	failed := &w.keyspace.following.barrierFailed
 	last := failed.Load()
+	// Ask the source if the link is in a state in which it forwards, unless the source has just
+	// failed to answer.
 	if link.Refusal(w.knownLink()) == nil && (last == nil || time.Since(*last) > barrierBackoff) {
 		var err error
 		revision, err = w.passBarrier(barrierTimeout)

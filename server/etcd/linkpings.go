@@ -21,8 +21,10 @@ const (
 	longLink = 10 * time.Millisecond
 )
 
-// linkPingAck is the HTTP/2 frame that acknowledges a link ping of grpc-go. Pings that test whether
-// we are alive have other content.
+// linkPingAck is the HTTP/2 frame that acknowledges a link ping: the ping with which grpc-go
+// measures the bandwidth of a connection. It is a frame header (length 8, type, flags, stream 0),
+// and the eight bytes that grpc-go puts in every such ping. Pings that test whether we are alive
+// have other content.
 var linkPingAck = []byte{0, 0, 8, byte(http2.FramePing), byte(http2.FlagPingAck), 0, 0, 0, 0, 2, 4, 16, 16, 9, 14, 7, 7}
 
 // linkPings is a connection of gRPC that keeps a quiet client from measuring the link after every
@@ -104,6 +106,7 @@ func (f *framePosition) advance(p []byte) {
 		h := &f.header
 		kind, flags := http2.FrameType(h[3]), http2.Flags(h[4])
 		f.headerBytes = 0
+		// A frame header begins with the payload's length, in three bytes.
 		f.payloadLeft = int(h[0])<<16 | int(h[1])<<8 | int(h[2])
 		f.inHeaders = (kind == http2.FrameHeaders || kind == http2.FrameContinuation) &&
 			!flags.Has(http2.FlagHeadersEndHeaders)

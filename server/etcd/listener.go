@@ -93,7 +93,8 @@ func newListener(ctx context.Context, socket net.Listener, cfg *Config, source *
 		maxHandshakes: min(maxHandshakes, max(files/8, 1)),
 		maxAnonymous:  min(maxAnonymous, max(files/16, 1)),
 		view:          func() *catalog.View { return &catalog.View{} },
-		catchUps:      rate.NewLimiter(20, 100),
+		// 20 a second, in bursts of up to 100.
+		catchUps: rate.NewLimiter(20, 100),
 	}
 }
 
@@ -128,7 +129,7 @@ func (l *listener) warn(addr net.Addr, err error) {
 	if failed, ok := errors.AsType[*net.OpError](err); ok && failed.Addr != nil {
 		err = failed.Err // without the client's port, which would make each connection a new reason
 	}
-	// a load balancer's check connects and leaves
+	// Do not log EOF, because a load balancer's check connects and leaves.
 	if !errors.Is(err, io.EOF) && l.ctx.Err() == nil {
 		l.logRefusal("etcd connection refused", addr, err.Error(), "")
 	}
@@ -185,8 +186,11 @@ func (l *listener) route(raw net.Conn) {
 func (l *listener) authenticateConn(c *conn) error {
 	ctx, cancel := context.WithTimeout(l.ctx, handshakeTimeout)
 	defer cancel()
-	defer context.AfterFunc(ctx, func() { _ = c.raw.Close() })()
+	// Closing the socket interrupts a handshake or a read that takes too long.
+	stop := context.AfterFunc(ctx, func() { _ = c.raw.Close() })
+	defer stop()
 	switch {
+	// The caller stays anonymous.
 	case l.cfg.UnsafePlain:
 	case l.cfg.Plain:
 		c.credential.kind, c.rights = plainLoopback, pki.AllRights()
@@ -198,6 +202,7 @@ func (l *listener) authenticateConn(c *conn) error {
 
 	_, err := io.ReadFull(c.Conn, c.peeked)
 	if c.refusal != nil {
+		// A rejected client stays connected just long enough to be told why.
 		l.warn(c.raw.RemoteAddr(), cmp.Or(err, c.refusal))
 		c.expires = time.Now().Add(refusalTimeout)
 	}

@@ -44,6 +44,7 @@ func (lock lockKey) stillExists() []*pb.Compare {
 // oldestLockKey returns the request for the key that holds the lock of this name.
 func oldestLockKey(name []byte) *pb.RangeRequest {
 	return &pb.RangeRequest{
+		// All keys with the prefix NAME/. The range ends at the character after the slash.
 		Key: fmt.Appendf(nil, "%s/", name), RangeEnd: fmt.Appendf(nil, "%s%c", name, '/'+1),
 		SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_ASCEND, Limit: 1,
 	}
@@ -104,6 +105,7 @@ func (c *call) acquire(r campaignRequest) (lock lockKey, revision int64, err err
 			},
 		},
 	)
+	// The outcome of the write is unknown, so the key may exist without anybody waiting on it.
 	if mayHaveCommitted(err) {
 		c.abort(err) // the client need not wait for the withdrawal
 		detached.withdrawUnknown(lock)

@@ -72,6 +72,8 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	}
 
 	k := to.keyspace
+	// Take a place in the keyspace's queue of logins first, so that a flood is refused before it
+	// reads anything.
 	queue, err := c.server.passwords.join(queueName{k.id, c.conn.isAnonymous()})
 	if err != nil {
 		return nil, err
@@ -80,6 +82,8 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 
 	owner := c.asOwner(k)
 	defer owner.releaseResponse()
+	// The caller has no identity yet, so owner reads the user with all rights. The login also
+	// counts in the keyspace's metrics through owner.
 	owner.stopwatch.Start()
 	counted := owner.count(c.server.methods[pb.Auth_Authenticate_FullMethodName])
 	defer func() { counted.end(statusOf(err)) }()
@@ -98,7 +102,8 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 		case to.namesOtherKeyspace:
 			return nil, errTwoKeyspaces
 		case state.HasUsers && to.shortName == "":
-			// The client continues without a token, and needs none to find its keyspace.
+			// Answer as etcd does while Auth is off. The client continues without a token. It needs
+			// none to find its keyspace, because its login has no suffix @KEYSPACE.
 			return nil, rpctypes.ErrGRPCAuthNotEnabled
 		}
 	} else {
@@ -119,7 +124,8 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	return encode(&pb.AuthenticateResponse{Header: owner.header(state.keyRevision), Token: t.text()})
 }
 
-// issue returns a token for a user whose password was right at the Auth revision login.
+// issue returns a token for a user. login is the Auth revision at which its password was found
+// right. A token that was issued a moment ago is used again.
 func (s *Server) issue(k *keyspace, user string, login uint64) (token, error) {
 	t, found := k.issued.find(user, login)
 	if !found {
@@ -154,11 +160,12 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 	// A trusted certificate that asks for a keyspace which it cannot reach must not get the metrics
 	// of another.
 	wrongKeyspace := to.namesOtherKeyspace && c.conn.credential.kind == foreignCertificate
+	// A caller that its certificate or a loopback port lets in needs no password.
 	if !c.conn.isAnonymous() && !wrongKeyspace {
 		return k, c.server.accessDenied(k)
 	}
 
-	queue, err := c.server.passwords.join(queueName{k.id, true})
+	queue, err := c.server.passwords.join(queueName{keyspace: k.id, anonymous: true})
 	if err != nil {
 		return nil, err
 	}
@@ -178,7 +185,9 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 	}
 
 	err = c.checkPassword(k, name, state.Credentials, password)
-	series := digestOf("scrape " + string(state.Hash)) // no real token has this prefix
+	// Record the series of scrapes as if it were a token, so that only its first scrape and the
+	// failures are audited. No real token has this prefix.
+	series := digestOf("scrape " + string(state.Hash))
 	if err != nil || !k.tokens.use(series, time.Now()) {
 		c.auditLogin(scrapeAction, k, user, state, err)
 		if err != nil {
@@ -215,6 +224,8 @@ func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials
 	hash := user.Hash
 	usable := user.Enabled && !user.NoPassword && err == nil && cost <= maxCost
 	switch {
+	// If the user's hash cannot be used, a known caller is told why. Anybody else gets a check
+	// against the decoy.
 	case usable:
 	case user.NoPassword && !c.conn.isAnonymous():
 		return mvccwire.ErrNoPasswordUser
@@ -227,7 +238,13 @@ func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials
 	ctx, cancel := context.WithTimeout(c.ctx, loginTimeout)
 	defer cancel()
 	digest := sha256.Sum256([]byte(name))
-	matches, err := c.server.verify(ctx, passwordRequest{k.id, c.conn.isAnonymous(), digest[:], hash, []byte(password)})
+	matches, err := c.server.verify(ctx, passwordRequest{
+		Group:     k.id,
+		Anonymous: c.conn.isAnonymous(),
+		Name:      digest[:],
+		Hash:      hash,
+		Password:  []byte(password),
+	})
 	switch {
 	case err == nil && (!usable || !matches):
 		c.requestedKeyspace = k.name
@@ -262,11 +279,13 @@ func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (verified bo
 		return false, err
 	}
 	defer queue.leave()
+	// Count what gRPC may buffer of the call's message while the call waits in the queue.
 	if err := c.window.open(c.conn.account.Load()); err != nil {
 		return false, statusOf(err)
 	}
 
 	err = c.compute(queue, func() {
+		// Another call may have verified the same token while this one waited.
 		verified = k.tokens.use(digest, time.Now()) || t.verify(s.host.TLS().Current(), s.host.View(), k.id)
 	})
 	if !verified {

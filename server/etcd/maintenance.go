@@ -62,6 +62,7 @@ func (c *call) status([]byte) (encoded, error) {
 		if err != nil {
 			return nil, err
 		}
+		// etcd's message has no field for the identity, so it travels as extra fields.
 		response.ProtoReflect().SetUnknown(identity.Append(nil))
 	}
 	return encode(response)

@@ -38,7 +38,9 @@ const (
 	slowReaderTimeout = 30 * time.Second
 )
 
-// fixedCost returns what a call of m counts in the budget besides its messages.
+// fixedCost returns what a call of m counts in the budget besides its messages, and for which
+// purpose. The purpose decides how far the call may fill the budget. Watches,
+// locks and elections count as Waiting, and keep-alives and downloads as Session.
 func (m *method) fixedCost() (budget.Purpose, int64) {
 	switch {
 	case !m.isLongLived():
@@ -102,6 +104,7 @@ func (c *call) withResponseMemory(ctx context.Context, fetch func(context.Contex
 	c.stopwatch.AwaitQuorum(&c.keyspace.tenant.Meter.Applying)
 	answer, err := fetch(budget.With(ctx, reservation))
 	if len(answer) >= minCounted {
+		// Keep the new reservation. The deferred call closes that of the previous response instead.
 		reservation = c.responseMemory.Swap(reservation)
 	}
 	return answer, err
@@ -119,9 +122,10 @@ func (c *call) sendResponse(message encoded, unread gaugePair) error {
 	if reservation == nil {
 		reservation = c.keyspace.tenant.Memory.Reservation()
 	}
-	// a write's response may not be covered yet
+	// Make the reservation cover the whole response. That of a write may not be covered yet.
 	reservation.Count(max(int64(size)-reservation.Size(), 0))
-	// Count at most half of the limit, so that one long download stops no other response.
+	// Count at most half of the connection's limit, so that one long download stops no other
+	// response.
 	counted := min(size, unread.conn.limit/2)
 	unread.add(counted)
 	return c.sendReserved(message, reservation, func() { unread.add(-counted) })
@@ -139,6 +143,7 @@ func (c *call) sendResponse(message encoded, unread gaugePair) error {
 // memory that its caller holds covers the message.
 func (c *call) send(message encoded) error {
 	c.untrackedBytes += message.size() + queuedMemory
+	// A call over HTTP/1 has no window. Its messages are not queued, so they need no tracking.
 	if c.untrackedBytes < maxUntrackedBytes || c.window == nil {
 		return c.transport.send(message, nil)
 	}
@@ -186,6 +191,7 @@ func (c *call) sendReserved(message encoded, reservation *budget.Reservation, re
 func (c *conn) disconnectIfStarving(memory *budget.Account, timeout time.Duration) (stop func()) {
 	ctx, stop := context.WithCancel(c.ctx)
 	go func() {
+		// Check first after timeout, and from then on at short intervals.
 		for next := time.NewTimer(timeout); ctx.Err() == nil; next.Reset(timeout / 30) {
 			select {
 			case <-next.C:

@@ -17,7 +17,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// scrapeMemory is about what one response of /metrics takes while it is built and compressed.
+// scrapeMemory is an estimate of the bytes that one response of /metrics takes while it is built
+// and compressed.
 const scrapeMemory = 2 << 20
 
 // metrics serves /metrics: the figures of the client's keyspace under etcd's names, so that alerts
@@ -58,6 +59,7 @@ func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) 
 		}
 	}
 
+	// The caller is let in. Read the figures as the keyspace's owner, who needs no rights.
 	c.caller = nil
 	var all series
 	c.addReplica(&all)

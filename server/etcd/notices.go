@@ -48,9 +48,11 @@ type notices struct {
 // recordWrongHost records a notice if the call has dialled another keyspace than its certificate
 // names. The certificate wins, so the client's data goes where nobody looks for it.
 func (c *call) recordWrongHost() {
+	// The client has sent no host name in a TLS handshake.
 	if c.conn.serverName == "" {
 		return
 	}
+	// Work out the keyspace that the host name selects once for each connection.
 	host := c.conn.lastHost.Load()
 	if host == nil {
 		name, _ := c.server.keyspaceIn(c.dialled())
@@ -76,6 +78,7 @@ func (c *call) recordLockout(k *keyspace, state authState) {
 	if !state.Enabled && state.HasUsers && c.needsAuth(k) {
 		c.server.recordNotice(n)
 	} else if state.Enabled || c.conn.isAnonymous() {
+		// This login shows that clients with a password are not locked out.
 		c.server.notices.forget(n)
 	}
 }
@@ -98,6 +101,7 @@ func lockoutAdvice(keyspace string) string {
 // that has rights of its own. Its holder needs no login, so it is likely to be a proxy.
 func (c *call) recordUnsafeProxy(k *keyspace) {
 	conn := c.conn
+	// grpc-proxy accepts only a certificate without a common name.
 	if conn.credential.kind == ownCertificate && conn.leaf.Subject.CommonName == "" && conn.rights.MayRead(k.name) {
 		c.server.recordNotice(notice{findings.UnsafeForProxy, k.name, conn.leaf.SerialNumber.Text(16)})
 	}

@@ -51,6 +51,7 @@ func (c *conn) admitIfOpen(id flotilla.GroupID, done <-chan struct{}) bool {
 		u = &openUse{keyspace: id}
 		c.openUses = append(c.openUses, u)
 	}
+	// Clean up only when the slice would have to grow, so that most calls skip the scan.
 	if len(u.calls) == cap(u.calls) {
 		u.forgetEnded()
 	}

@@ -59,8 +59,9 @@ func isOverload(err error) bool {
 	return overloaded || errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests)
 }
 
-// repeatable reports whether a client can call m again without knowing the outcome of its
-// last call.
+// repeatable reports whether a client can call m again without knowing the outcome of its last
+// call. That holds for streams and for methods that do not write. Txn may write, and is recognized
+// by needsSlot.
 func (m *method) repeatable() bool { return m.stream != nil || !m.writes && !m.needsSlot }
 
 // withoutEtcdPrefix returns the message of s in a form that etcd's client does not take for one of
@@ -81,10 +82,13 @@ func (m *method) forClient(err error, needsLeader bool) error {
 	switch {
 	case isOverload(err):
 		return overloadError{code: codes.Unavailable, text: text}
+		// The remaining rules are only for logins and watches.
 	case m.name != pb.Auth_Authenticate_FullMethodName && m.name != pb.Watch_Watch_FullMethodName:
 		return err
+		// The failure is not transient, or the client has asked to hear of it.
 	case s.Code() != codes.Unavailable, needsLeader && errors.Is(err, rpctypes.ErrGRPCNoLeader):
 		return err
+		// On a watch stream, only the text "no leader" does harm.
 	case m.stream != nil && !errors.Is(err, rpctypes.ErrGRPCNoLeader):
 		return err
 	}

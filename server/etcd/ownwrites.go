@@ -26,8 +26,9 @@ func (c *call) recordWrite(reply []byte) {
 	syncutil.StoreMax(&c.keyspace.writtenRevision, answer.Revision)
 }
 
-// readSerializable runs a read that needs no majority. It uses the monotonic handle, unless the
-// replica is cut off and the caller can accept older data.
+// readSerializable runs a read that needs no majority. It normally uses k.group, a monotonic handle
+// that waits for the writes which this node has answered. If the replica is cut off and the caller
+// can accept older data, it uses a plain handle, which does not wait.
 func (c *call) readSerializable(ctx context.Context, query []byte) ([]byte, error) {
 	k := c.keyspace
 	// A check of rights shows no data, and must succeed so that a watch can wait for a leader.

@@ -141,6 +141,7 @@ func (p *passwordChecks) join(user checkedUser, mac []byte, plan checkPlan) (*pa
 
 	latest := p.latest[user]
 	for _, check := range latest {
+		// A check without an expiry is still in progress.
 		mayDeadlock := plan.forPeer && check.remote && check.expiry == nil
 		if check.open && hmac.Equal(check.mac, mac) && !mayDeadlock {
 			check.waiters++
@@ -150,6 +151,7 @@ func (p *passwordChecks) join(user checkedUser, mac []byte, plan checkPlan) (*pa
 			return check, nil
 		}
 	}
+	// All slots are taken, so evict the oldest check.
 	if len(latest) == checksPerUser {
 		p.closeCheck(user, latest[0])
 		latest = slices.Delete(latest, 0, 1)
@@ -194,6 +196,8 @@ func (p *passwordChecks) finish(user checkedUser, check *passwordCheck) {
 	p.underWay--
 	position := slices.Index(p.latest[user], check)
 	switch {
+	// The check was evicted, or ended without a result. If it has a slot it keeps it, because its
+	// password was not hashed.
 	case position < 0 || check.err != nil:
 	case check.matches && p.countVerified(user.queue.keyspace):
 		check.open = true
@@ -204,6 +208,7 @@ func (p *passwordChecks) finish(user checkedUser, check *passwordCheck) {
 		})
 		return
 	default:
+		// The password was hashed and is not remembered, so its slot is free again.
 		p.latest[user] = slices.Delete(p.latest[user], position, position+1)
 	}
 	p.closeCheck(user, check)

@@ -43,6 +43,7 @@ var (
 // verify reports whether the password of a login at this node is right.
 func (s *Server) verify(ctx context.Context, q passwordRequest) (bool, error) {
 	plan := checkPlan{compare: s.compareHere(q)}
+	// Ask another node only if this one is busy with a check already.
 	if n := s.checks.pending(); n > 0 && n < maxRemoteChecks && len(q.Password) <= maxPasswordBytes {
 		if node := q.checker(s.host.Reached()); node != s.host.NodeID() {
 			plan = checkPlan{compare: s.compareAt(node, q), remote: true}
@@ -84,7 +85,8 @@ func (s *Server) compareAt(node flotilla.NodeID, q passwordRequest) comparer {
 		if matches, err := s.callWhileAlive(ctx, node, q); err == nil {
 			return matches, nil
 		}
-		return s.compareHere(q)(ctx)
+		fallback := s.compareHere(q)
+		return fallback(ctx)
 	}
 }
 
@@ -109,6 +111,7 @@ func (s *Server) callWhileAlive(ctx context.Context, node flotilla.NodeID, q pas
 }
 
 func (s *Server) servePassword(ctx context.Context, _ flotilla.NodeID, q passwordRequest) (bool, error) {
+	// This also answers a liveness probe, which has no hash.
 	if cost, err := bcrypt.Cost(q.Hash); err != nil || cost > maxCost {
 		return false, nil
 	}

@@ -16,12 +16,14 @@ func (c *call) withCaller(request []byte) []byte {
 		return request
 	}
 	caller := *c.caller
-	// the keyspace may have been closed since a stream began
+	// Check again whether the caller depends on its password. The keyspace may have stopped being
+	// open since its stream began.
 	caller.NeedsAuth = caller.NeedsAuth || c.needsAuth(c.keyspace)
 	return mvccwire.RequestAs(mvccwire.Op(request[0]), caller, request[1:])
 }
 
-// loginIsUnknown reports whether answer refuses a token that a node has really issued.
+// loginIsUnknown reports whether answer refuses the caller's token although this node has verified
+// it. The replica may then be too far behind to know the user.
 func (c *call) loginIsUnknown(answer []byte) bool {
 	if c.caller == nil || c.caller.User == "" {
 		return false
@@ -53,13 +55,15 @@ func (c *call) permit(need mvccwire.Need, key, end []byte) (checked bool, _ erro
 	state, err := c.queryAuth(query, true)
 	if isRefusalOfCaller(err) {
 		latestState, latestErr := c.queryAuth(query, false)
+		// If the leader cannot be asked, the replica's refusal stands.
 		if latestErr == nil || isRefusalOfCaller(latestErr) || isOverload(latestErr) {
 			state, err = latestState, latestErr
 		}
 		checked = true
 	}
-	// While Auth is off a token proves nothing, so the call must end when the keyspace is closed.
-	// admittedTo records that.
+	// While Auth is off a token proves nothing, so an anonymous caller gets in only if the keyspace
+	// is open. admittedTo checks that. It also records it, so that the call ends if the operator
+	// closes the keyspace.
 	if err == nil && !state.Enabled && !c.admittedTo(c.keyspace) {
 		return true, c.loginNeeded()
 	}

@@ -51,6 +51,8 @@ func (c *call) query(lane *fair.Lane, withoutCaller []byte, stale bool, extra ti
 	// A stale replica may not know the caller's login yet. Read again linearizably before
 	// refusing it.
 	if stale && err == nil && c.loginIsUnknown(answer) {
+		// A linearizable read must not wait in the lane of the stale ones, so let read choose
+		// its lane.
 		if lane == &c.keyspace.tenant.Share.StaleReads {
 			return c.read(withoutCaller, false, extra)
 		}

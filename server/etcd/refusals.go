@@ -84,6 +84,7 @@ func (c *conn) countIn(meter *activity.Meter) {
 	if was := c.counted.Swap(meter); was != nil {
 		was.Connections.Add(-1)
 	}
+	// The connection may have ended meanwhile, and then nobody else would take it out of meter.
 	if c.ctx.Err() != nil {
 		c.countIn(nil)
 	}

@@ -36,9 +36,11 @@ func newRejectionServer() *http.Server {
 func writeRefusal(w http.ResponseWriter, r *http.Request) {
 	addr, _ := r.Context().Value(http.LocalAddrContextKey).(connAddr)
 	why, header := "flotilla: "+addr.conn.refusal.Error(), w.Header()
-	// the next call makes a new handshake, which may have a better outcome
+	// Close the connection, so that the client's next call makes a new handshake, which may have a
+	// better outcome.
 	header.Set("Connection", "close")
-	if r.ContentLength > 0 && !isGRPC(r) { // a client that is still sending may not read
+	// Drain the body first, because a client that is still sending may not read the response.
+	if r.ContentLength > 0 && !isGRPC(r) {
 		_, _ = io.CopyN(io.Discard, r.Body, MaxRequestBytes)
 	}
 	header.Set("Content-Type", "application/json")

@@ -90,8 +90,8 @@ func selectKeyspace(view *catalog.View, s selectors) (selection, error) {
 	case name != "" || len(s.trustedBy) == 0:
 		return chosen, errNotTrusted
 	case len(s.trustedBy) > 1 && !s.isBound:
-		// Only for an unbound CA: a client whose own keyspace is missing must not be told to use
-		// another one that trusts the CA.
+		// Suggest naming a keyspace only if the CA is not bound. If it is bound, the client's own
+		// keyspace is missing, and the client must not be sent to another one that trusts the CA.
 		return chosen, errTrustedBySeveral
 	}
 	return chosen, errNoBoundKeyspace

@@ -140,7 +140,9 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		OnLoss: s.endDenied,
 		Relax:  catalogsync.BestEffort,
 		CatchUp: func(ctx context.Context) error {
-			_, err := s.host.Admin().Settings(ctx) // unlike Group.Query, no other node answers this
+			// Reading the settings brings this node's own catalog up to date. Group.Query would not
+			// do, because another node may answer it.
+			_, err := s.host.Admin().Settings(ctx)
 			return err
 		},
 	}
@@ -195,6 +197,7 @@ func (s *Server) Close(ctx context.Context) (err error) {
 		s.stop(rpctypes.ErrGRPCStopped)
 		s.mu.Unlock()
 		err = s.listener.socket.Close()
+		// If ctx ends before the requests have finished, cut off their clients.
 		defer context.AfterFunc(ctx, s.listener.disconnectAll)()
 		s.running.Go(s.grpc.GracefulStop)
 		if s.http.Shutdown(ctx) != nil {

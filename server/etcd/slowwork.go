@@ -60,6 +60,10 @@ type workQueue struct {
 
 // newSlowWork returns work that keeps a share of the processors busy at most.
 func newSlowWork(share float64, processors, maxQueued int) *slowWork {
+	// allowed is the number of processors that the work may keep busy, and may be a fraction. There
+	// are at least two slots, so that one queue cannot hold them all. If that exceeds allowed, each
+	// slot may work only for the part allowed/slots of the time, and cooldown makes it rest for the
+	// remainder.
 	allowed := share * float64(processors)
 	slots := max(2, math.Floor(allowed))
 	return &slowWork{
@@ -118,6 +122,8 @@ func (q *workQueue) run(ctx context.Context, compute func()) bool {
 		release()
 		return false
 	}
+	// Afterwards the processor is free at once, but the slot stays taken during its cooldown. It
+	// counts as a user of the queue meanwhile, so that the queue is not deleted.
 	defer func(began time.Time) {
 		w.computing.Release(1)
 		q.count(1)

@@ -21,8 +21,8 @@ import (
 // digests travel, and nothing is stored or goes through a log.
 
 const (
-	// announceInterval is the time between two rounds of announcements. A token is announced once
-	// in each reannounceAfter at most.
+	// announceInterval is the time between two rounds of announcements. reannounceAfter is the
+	// least time between two announcements of the same token.
 	announceInterval, reannounceAfter = time.Second, 30 * time.Second
 	// usesPerCall keeps a call far below peerrpc.MaxRequest.
 	usesPerCall = 2048
@@ -143,6 +143,7 @@ func (s *Server) fetchTokenUses() {
 		})
 		ctx, cancel := context.WithTimeout(fetching, s.cfg.ElectionTimeout)
 		for answer := range tokenGroupsService.Each(ctx, s.host, nodes, peerrpc.None{}) {
+			// A node that lacks the service has no tokens, and is not asked again.
 			if answer.Err == nil || s.lacksService(answer.Node, answer.Err) {
 				left[answer.Node] = s.fetchTokensFrom(answer.Node, answer.Reply.Groups)
 			}
@@ -169,6 +170,7 @@ func (s *Server) fetchTokensFrom(node flotilla.NodeID, groups []flotilla.GroupID
 		reply, err := tokenListService.Call(ctx, s.host, node, id)
 		cancel()
 		if err != nil {
+			// Stop for now. Put this keyspace last, so that it does not block the others next time.
 			return slices.Concat(left, groups[i+1:], []flotilla.GroupID{id})
 		}
 		for _, use := range reply.Uses {
@@ -178,8 +180,8 @@ func (s *Server) fetchTokensFrom(node flotilla.NodeID, groups []flotilla.GroupID
 	return left
 }
 
-// lacksService reports whether err comes from a node that runs an older version, or has no
-// etcd port.
+// lacksService reports whether err comes from a node that runs an older version, or has no etcd
+// port. Such a node gives CodeUnreachable although it is connected.
 func (s *Server) lacksService(node flotilla.NodeID, err error) bool {
 	return flotilla.CodeOf(err) == flotilla.CodeUnreachable && slices.Contains(s.peers(), node)
 }
@@ -228,6 +230,7 @@ func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 	switch {
 	case k.tokens.isLive(d):
 		return true, nil
+		// These are the two cases of doubt that are listed above.
 	case !complete, len(lookup.finished) == 0 && !slices.Equal(g.Voters, []flotilla.NodeID{s.host.NodeID()}):
 		return false, errTokenUnknown
 	}
@@ -270,6 +273,7 @@ func (lookup *tokenLookup) recordReply(node flotilla.NodeID, answered bool) bool
 		lookup.failures = map[flotilla.NodeID]failureSeries{}
 	}
 	f, now := lookup.failures[node], time.Now()
+	// There is no recent failure, so a new series begins.
 	if now.Sub(f.last) > tokenTTL {
 		f = failureSeries{first: now}
 	}

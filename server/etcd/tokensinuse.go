@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// reissueFor is how long the logins of one user at one node get the same token, and maxIssued
-	// for how many users of a keyspace.
+	// reissueFor is how long the logins of one user at one node get the same token. maxIssued is
+	// the number of a keyspace's users whose token is kept for that purpose.
 	reissueFor = 10 * time.Second
 	maxIssued  = 64
 )
@@ -154,11 +154,12 @@ func (u *tokensInUse) set(d tokenDigest, times tokenTimes) bool {
 		if !u.quotaFor(times).take(1) {
 			return false
 		}
+		// A learned token has been verified here, so move it to the other quota.
 	case last.unverified && !times.unverified:
 		if u.verifiedQuota.take(1) {
 			u.learnedQuota.add(-1)
 		} else {
-			// it stays in the quota of learned tokens, and is checked with each request
+			// That quota is full. The token stays a learned one, and is checked with each request.
 			times.unverified = true
 		}
 	}

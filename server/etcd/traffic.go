@@ -91,7 +91,8 @@ func (t *countingTransport) end(err error) {
 	timing := t.call.stopwatch.Timing(&t.meter.Applying)
 	t.counts.took.Observe(timing.Total())
 	switch {
-	case t.call.keyspace.group == nil: // a login to a keyspace that does not exist
+	case t.call.keyspace.group == nil:
+		// The call is a login to a keyspace that does not exist, so there is no record of clients.
 	case t.method.blocks():
 		t.recordProgress(diagnose.Counts{})
 	default:
@@ -130,6 +131,8 @@ func (t *countingTransport) send(message encoded, released func()) error {
 	} else if unrecorded >= streamBatch {
 		t.recordProgress(diagnose.Counts{})
 	}
+	// Only a large response is sent with released. Track it, so that the time of its download
+	// counts towards the request.
 	if released != nil && !t.method.isLongLived() {
 		d, release := new(download), released
 		t.download = d

@@ -32,7 +32,8 @@ type trustedCA struct {
 	serial uint64
 }
 
-// trustIndex has the CAs of one state of the catalog. It is immutable.
+// trustIndex has the CAs of one state of the catalog. serial is the highest serial that a CA has
+// got so far. The index is immutable.
 type trustIndex struct {
 	byDER     map[catalog.Authority]*trustedCA
 	bySubject map[string][]*trustedCA
@@ -141,7 +142,8 @@ type trustResult struct {
 	chainErr error
 }
 
-// check checks a chain against index. was is the result from an earlier index.
+// check finds the keyspaces in the index x that trust a certificate chain. was is the result from
+// an earlier index. Its signers are kept if they are still trusted, and only newer CAs are tried.
 func (t *trust) check(x *trustIndex, chain []*x509.Certificate, was *trustResult) *trustResult {
 	v := &trustResult{index: x, expires: was.expires, chainErr: was.chainErr}
 	for _, ca := range was.signers {
@@ -180,7 +182,8 @@ func (t *trust) check(x *trustIndex, chain []*x509.Certificate, was *trustResult
 	return v
 }
 
-// bindingOf returns the keyspace names that the CAs of a certificate are bound to.
+// bindingOf merges the bindings of a certificate's CAs. The result names the keyspace that its
+// holder reaches without naming any.
 //
 // CAs in the chain that nobody trusts any more count too. Otherwise the clients of a deleted
 // keyspace would land in another keyspace that trusts a parent or an intermediate CA. That part of
@@ -223,6 +226,7 @@ func (index *trustIndex) candidates(chain []*x509.Certificate, after uint64) (fo
 			continue
 		}
 		for _, ca := range index.bySubject[string(cert.RawIssuer)] {
+			// The key identifiers must match, if both certificates have one.
 			wanted, has := cert.AuthorityKeyId, ca.cert.SubjectKeyId
 			if ca.serial > after && (len(wanted) == 0 || len(has) == 0 || bytes.Equal(wanted, has)) {
 				found = append(found, candidate{ca, cert})
@@ -235,6 +239,8 @@ func (index *trustIndex) candidates(chain []*x509.Certificate, after uint64) (fo
 // try adds the candidate to the signers if the chain is valid with it as the root.
 func (result *trustResult) try(c candidate, chain []*x509.Certificate) {
 	if err := c.signed.CheckSignatureFrom(c.signer.cert); err != nil {
+		// Usually this is another CA of the same name. Only a weak algorithm is worth telling
+		// the client.
 		if _, weak := errors.AsType[x509.InsecureAlgorithmError](err); weak {
 			result.chainErr = err
 		}
@@ -292,14 +298,15 @@ func (c *conn) trustResultAt(view *catalog.View) *trustResult {
 
 	result := t.check(now.index, c.credential.chain, was)
 	c.trustResult.Store(result)
-	// a further keyspace trusts it, by a CA that ends sooner
+	// A further keyspace has begun to trust the certificate, through a CA that expires sooner.
 	if result.expires.Before(was.expires) {
 		c.disconnectAt(result.expires)
 	}
 
 	for _, id := range was.groups {
-		// The streams of a deleted keyspace end with it, so other keyspaces that trust the same CA
-		// keep their clients.
+		// Disconnect if a keyspace has stopped trusting the certificate. A deleted keyspace is an
+		// exception while others still trust it: its own streams end with it, and the connection
+		// can keep serving the others.
 		_, still := slices.BinarySearch(result.groups, id)
 		if g, _ := now.view.FindGroup(id); !still && (!g.Deleted || len(result.groups) == 0) {
 			c.disconnect()
@@ -317,6 +324,7 @@ func (l *listener) awaitTrust(ctx context.Context, c *conn) (expires time.Time, 
 	if len(c.trustedBy(l.view())) == 0 && l.catchUps.Allow() {
 		ctx, cancel := context.WithTimeout(ctx, trustWait)
 		defer cancel()
+		// Bring the catalog up to date. The call of trustedBy then refreshes c.trustResult.
 		l.catchUp(ctx)
 		c.trustedBy(l.view())
 	}
@@ -335,6 +343,7 @@ func (l *listener) awaitTrust(ctx context.Context, c *conn) (expires time.Time, 
 // recheck closes the connection if a keyspace that has let it in no longer would.
 func (c *conn) recheck() {
 	c.disconnectIfRevoked()
+	// As a side effect, this disconnects a client whose CA is no longer trusted.
 	c.trustedBy(c.listener.view())
 	c.disconnectIfClosed()
 }
@@ -343,6 +352,7 @@ func (c *conn) recheck() {
 func (s *Server) followAccess() {
 	var checked *trustIndex
 	for view := range s.host.Topology(s.ctx) {
+		// The index is replaced whenever any Access changes, not only when the CAs do.
 		if index := s.listener.trust.at(view).index; index != checked {
 			checked = index
 			s.endDenied()

@@ -116,6 +116,8 @@ func (g *gauge) allows(amount int64, n int) bool {
 	if g.sum == nil || amount == 0 {
 		return true
 	}
+	// A keyspace that holds little may use all of the node's limit, and any other only the
+	// first half.
 	capacity := g.sum.limit
 	if amount > int64(max(g.limit/lightUseDivisor, 1)) {
 		capacity /= 2
@@ -170,6 +172,7 @@ func (a gaugePair) take(n int) bool {
 // awaitReaders waits a while for clients to read their responses, if too many bytes are unread.
 func (c *call) awaitReaders(unread gaugePair) error {
 	const step = 20 * time.Millisecond
+	// fits(0) is false while a gauge is over its limit.
 	for left := c.server.cfg.leaderWait(); !unread.conn.fits(0) || !unread.keyspace.fits(0); left -= step {
 		if left <= 0 {
 			return c.tooMany(activity.Bytes)

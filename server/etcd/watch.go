@@ -24,12 +24,14 @@ const (
 	// watchQueueBytes is how much waits for one stream before its watches fall behind and must read
 	// the history.
 	watchQueueBytes = 2 << 20
-	// A stream whose client takes no message for stallElections election timeouts counts as
-	// stalledBytes: what it is sending, and its queue.
+	// A stream is stalled if its client takes no message for stallElections election timeouts. It
+	// then counts with stalledBytes in the keyspace's limit on stalled streams. That amount covers
+	// the message that it is sending, and its queue.
 	stallElections = 5
 	stalledBytes   = 2 * watchQueueBytes
-	// maxPostponedWeight is the total weight of a stream's watches up to which postpone ends the
-	// stream, when the node has no capacity for another watch.
+	// maxPostponedWeight is the total weight of watches up to which a stream is ended, rather than
+	// its new watch cancelled, when the node has no capacity for that watch (see postpone). A watch
+	// weighs 1, and more if its keys are long.
 	maxPostponedWeight = 1024
 	// positionTTL is how long the watches of a stream share one linearizable read.
 	positionTTL = 100 * time.Millisecond
@@ -95,8 +97,10 @@ func (c *call) watch() error {
 	w.watches = c.keyspace.tenant.Memory.ReservationFor(budget.Waiting)
 	defer w.watches.Close()
 	defer w.reservation.Close()
-	defer func() { c.keyspace.watches.add(-w.weight) }() // some is left only after a panic
+	// Closing the stream normally takes its weight to 0. Some is left only after a panic.
+	defer func() { c.keyspace.watches.add(-w.weight) }()
 	defer w.change(w.stream.Close)
+	// If the feed fails, wake run, which then ends the stream.
 	defer context.AfterFunc(feed.Life(), w.wake)()
 
 	c.server.running.Go(func() {
@@ -119,7 +123,8 @@ var errWatchNeedsLogin = status.Error(codes.Unavailable, "flotilla: this watch s
 func (c *call) refuseWatches() error {
 	c.auditRefusal("Watch", c.loginError)
 	c.logRefusal(c.loginError)
-	defer time.AfterFunc(unassignedTimeout, func() { c.abort(errWatchNeedsLogin) }).Stop()
+	timeout := time.AfterFunc(unassignedTimeout, func() { c.abort(errWatchNeedsLogin) })
+	defer timeout.Stop()
 	refusal, err := encode(&pb.WatchResponse{
 		Header:  &pb.ResponseHeader{MemberId: uint64(c.server.host.NodeID())},
 		WatchId: watch.NoID, Created: true, Canceled: true, CancelReason: c.loginError.Error(),
@@ -193,7 +198,9 @@ func (w *watchCall) prepare(request *pb.WatchRequest) func() {
 		switch err := w.mayWatch(wanted); {
 		case isRefusalOfCaller(err):
 			return func() { w.stream.Refuse(err.Error(), now) }
-		case err != nil: // with a code after which clients resume their watches
+		case err != nil:
+			// The right could not be checked. End the stream with a code after which clients resume
+			// their watches.
 			w.abort(status.Error(codes.Unavailable, status.Convert(err).Message()))
 			return func() {}
 		}
@@ -236,7 +243,8 @@ func (w *watchCall) afterOwnWrites(p watch.Position) watch.Position {
 // it is created. While Auth is off, watches that are resumed share one check, as they share their
 // position.
 func (w *watchCall) mayWatch(r watch.Request) error {
-	// Stream.Create refuses a negative start
+	// Skip the check for a negative start, which Stream.Create refuses anyway. Also skip it for a
+	// resumed watch if Auth was off a moment ago.
 	if r.Start < 0 || r.Start > 0 && time.Since(w.authOffAt) < positionTTL {
 		return nil
 	}
@@ -244,7 +252,8 @@ func (w *watchCall) mayWatch(r watch.Request) error {
 		r.Key = []byte{0}
 	}
 	checked, err := w.permit(mvccwire.NeedRead, r.Key, r.End)
-	w.auditRefusal("Watch", err) // the stream continues, so its end would not tell
+	// Audit a refusal here, because the stream continues and may end without an error.
+	w.auditRefusal("Watch", err)
 	if !checked && err == nil {
 		w.authOffAt = time.Now()
 	}
@@ -272,6 +281,8 @@ func (w *watchCall) create(r watch.Request, now watch.Position) {
 		w.server.cfg.refused(w.keyspace.tenant.Meter, activity.Watches)
 		why := fmt.Sprintf("flotilla: too many watches: a keyspace may have %d at one node, and fewer at a crowded one",
 			all.limit)
+		// The keyspace's own limit is final. If only the node is crowded, the watch may
+		// succeed later.
 		if int(all.amount.Load())+r.Weight() > all.limit {
 			w.stream.Refuse(why, now)
 		} else {
@@ -364,6 +375,7 @@ func (w *watchCall) timed(send func() error) error {
 		w.stall.Reset(timeout)
 	}
 	defer func() {
+		// The timer has fired. Wait for countStalled, and take back what it has counted.
 		if !w.stall.Stop() {
 			counted := <-w.stalled
 			w.keyspace.stalled.add(-counted)

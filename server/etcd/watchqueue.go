@@ -59,6 +59,7 @@ func (q *meteredQueue) drain(use func([]watch.Response) error) (from int64, behi
 
 	err = use(responses)
 	if taken > 0 {
+		// Release the memory of the responses that were taken, but not that of newer ones.
 		q.reservation.Split(taken).Close()
 	}
 	return from, behind, err

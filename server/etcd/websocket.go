@@ -72,6 +72,8 @@ func (s *webSocket) Read(p []byte) (n int, err error) {
 		}
 
 		n, err = s.in.Read(p)
+		// One message of the WebSocket has ended. If the method takes only one, the body ends
+		// here too.
 		if err == io.EOF {
 			s.in, err = nil, nil
 			s.requested = !s.clientStreams

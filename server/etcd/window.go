@@ -41,7 +41,8 @@ func (w *window) drained() { w.reservation.Shrink(0) }
 // overdraw the share, and waits out a shortage, which may be another keyspace's doing. After
 // windowTimeout it fails with a code after which clients resume.
 func (w *window) reserveAgain(ctx context.Context) error {
-	if w.reservation.Overdraw(streamWindow) == nil { // saves a timer
+	// Try without waiting first, which saves creating a timer.
+	if w.reservation.Overdraw(streamWindow) == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, windowTimeout)

@@ -40,6 +40,9 @@ func unchangedSince(key []byte, revision int64) []*pb.Compare {
 // In those cases the key is deleted only if the other requests were cancelled as well.
 func (c *call) withdraw(lock lockKey, written *mvccpb.KeyValue) {
 	op := deleteOp(lock.key)
+	// An earlier request has written the key too. Delete it only if it does not hold the lock. The
+	// comparison says that no key of the lock is older than this one, so the delete is the branch
+	// for failure.
 	if written.Version > 1 {
 		all := oldestLockKey(lock.name)
 		oldest := &pb.Compare{
@@ -69,6 +72,7 @@ func (c *call) withdrawUnknown(lock lockKey) {
 	// the log.
 	const never = -1
 	for delay, waited := maxRetryBackoff, time.Duration(0); ; delay *= 2 {
+		// The delays double, so once half of the timeout has passed the next one would exceed it.
 		if c.cancelLockRequest(lock, never, deleteOp(lock.key)) != nil ||
 			waited > c.server.cfg.requestTimeout()/2 ||
 			syncutil.Sleep(c.keyspace.ctx, delay) != nil {

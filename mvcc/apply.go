@@ -13,8 +13,9 @@ import (
 
 // Limits on responses, in bytes. The text of mvccwire.ErrAnswerTooLarge names them.
 const (
-	maxQueryResponse   = 1 << 30
-	maxCommandResponse = 64 << 20 // a command beyond it is refused, so it is part of the format
+	maxQueryResponse = 1 << 30
+	// Every replica must refuse the same commands, so changing this limit changes the format.
+	maxCommandResponse = 64 << 20
 
 	// Batches differ between replicas, so their size must not decide what is applied. Beyond
 	// maxBatchResponses, a command takes effect, but its response is dropped if it is longer than
@@ -35,11 +36,13 @@ func (m *Machine) ApplyMetered(batch []flotilla.Command, meter Meter) ([][]byte,
 	if len(batch) == 0 {
 		return nil, nil
 	}
+	// If the unflushed changes have reached their memory limit, write them out first.
 	if m.room() <= 0 {
 		if err := m.flushBacklog(); err != nil {
 			return nil, err
 		}
 	}
+	// Try to apply the batch in memory. If its changes do not fit, apply it straight to the file.
 	results, err := m.applyBatch(batch, meter, false)
 	if err == errOverflow {
 		return m.applyLarge(batch, meter)
@@ -47,8 +50,9 @@ func (m *Machine) ApplyMetered(batch []flotilla.Command, meter Meter) ([][]byte,
 	return results, err
 }
 
-// applyBatch applies batch to a draft, publishes the draft as the next view, and then notifies the
-// observers. If large is set, the changes go straight to the file. Only applyLarge may set it.
+// applyBatch applies batch to a draft (a working copy of the state), publishes the draft as the
+// next view (the immutable state that readers see), and then notifies the observers. If large is
+// set, the changes go straight to the file. Only applyLarge may set it.
 func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) ([][]byte, error) {
 	m.writeMu.Lock()
 	defer m.writeMu.Unlock()
@@ -60,6 +64,9 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 
 	before := d.Revision
 	d.meter, d.progress = meter, &m.progress
+	// Bound the memory that this batch may add to the recent layer, which holds the unflushed
+	// changes. Beyond the limit, a large batch spills to the file, and any other ends with
+	// errOverflow.
 	d.overflow.limit = d.data.Recent.Bytes + overfullShare*m.store.options.FlushBytes
 	d.overflow.base = d.data.Recent.Bytes
 	d.overflow.minSpill = m.store.options.FlushBytes / minSpillPart
@@ -97,6 +104,7 @@ func (m *Machine) forgetDraft() {
 // bytes of all responses together. If the file fails, it returns nil and d.data.Err says why.
 func (d *draft) applyAll(batch []flotilla.Command, maxResponses int) [][]byte {
 	results := make([][]byte, len(batch))
+	// The responses share one buffer. Its capacity is a guess, for short responses.
 	d.out = make([]byte, 0, 24*len(batch))
 	for i, c := range batch {
 		d.beginResponse(maxCommandResponse)
@@ -106,7 +114,8 @@ func (d *draft) applyAll(batch []flotilla.Command, maxResponses int) [][]byte {
 			return nil
 		}
 
-		// In these two cases the command keeps its effect, and only its response is replaced.
+		// In two cases the command keeps its effect, and only its response is replaced: a fenced
+		// keyspace must not confirm a lease renewal, and a response may not fit in memory.
 		if err == nil && d.refusesRenewal(c.Data) {
 			err = mvccwire.ErrCorrupt
 		} else if err == nil && d.dropsResponse(maxResponses) {
@@ -126,23 +135,29 @@ func (d *draft) dropsResponse(maxResponses int) bool {
 	return d.skipped > 0 || overLimit && len(d.out) > smallResponse
 }
 
-// apply carries out all of a command or nothing. Its error is a Refusal.
+// apply carries out all of a command or nothing. Its error is a mvccwire.Refusal, which becomes the
+// command's response.
 func (d *draft) apply(c flotilla.Command) error {
 	before, leaseEvents := d.head, len(d.leaseEvents)
 	err := d.command(c)
 	if err == nil {
 		d.Revision = d.currentRevision()
 	} else {
+		// Roll the command back: the head (the counters and settings), the lease events and
+		// the keys.
 		d.head = before
 		d.leaseEvents = d.leaseEvents[:leaseEvents]
 		if d.data.Err == nil {
 			d.data = tree.Reader{Map: d.beforeCommand()}
 		}
+		// A replayed change did not fit this keyspace. The link must remember that despite the
+		// rollback.
 		if reason, diverged := err.(divergence); diverged {
 			err = d.recordDivergence(reason, c.Data)
 		}
 	}
 
+	// Reset the per-command state, and update the NOSPACE alarm.
 	d.changes = 0
 	d.undo = d.undo[:0]
 	d.overflow.before = nil
@@ -163,6 +178,7 @@ func (d *draft) command(c flotilla.Command) error {
 	if op == mvccwire.OpRecover {
 		return d.recover(message)
 	}
+	// A retired keyspace refuses clients' writes, unless the command is marked as an exception.
 	if d.Retired && isClientWrite(op, message) {
 		if _, marked := mvccwire.CutDespiteRetirement(message); !marked {
 			return mvccwire.ErrRetired
@@ -178,6 +194,7 @@ func (d *draft) command(c flotilla.Command) error {
 	if op == mvccwire.OpAuth { // Neither an alarm nor the quota keeps anybody from changing rights.
 		return d.serveAuth(message)
 	}
+	// Under the CORRUPT alarm, only these four kinds of command are still carried out.
 	if d.alarmed(alarmCorrupt) &&
 		op != mvccwire.OpAlarm &&
 		op != mvccwire.OpLeaseRenew &&
@@ -187,11 +204,13 @@ func (d *draft) command(c flotilla.Command) error {
 	}
 
 	if op == mvccwire.OpPut || op == mvccwire.OpDeleteRange || op == mvccwire.OpTxn {
+		// An exact command is checked against the quota again after each of its puts.
 		d.exact = isExact(c.Data)
 		return d.writeKeys(op, message)
 	}
 
-	// The requests of all other commands consist of numbers only.
+	// The requests of all other commands consist of numbers only. fields is indexed by protobuf
+	// field number.
 	fields, err := parseNumbers(message)
 	if err != nil {
 		return err
@@ -210,6 +229,7 @@ func (d *draft) command(c flotilla.Command) error {
 	case mvccwire.OpLeaseRenew:
 		d.renew(fields[etcdfield.LeaseKeepAliveRequestID])
 	case mvccwire.OpLeaseExpire:
+		// An expiry counts only if it entered the log in the term of the leader that decided on it.
 		if term := flotilla.Term(fields[ownfield.ExpireTerm]); term != 0 && term != c.Term {
 			return mvccwire.ErrLeaseNotFound
 		}

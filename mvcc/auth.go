@@ -23,8 +23,11 @@ type authRequest struct {
 	permission *state.Permission // the permission that a role gets or loses
 }
 
-// parseAuth decodes the message of OpAuth, which must have exactly one call.
+// parseAuth decodes the message of OpAuth. Apart from the marks that a node adds, the message must
+// have exactly one field. The field's number says which call it is, and its content is etcd's
+// request for that call.
 func parseAuth(message []byte) (r authRequest, err error) {
+	// Strip the marks, which draft.command has dealt with.
 	message, _ = mvccwire.CutDespiteRetirement(message)
 	_, message, _ = mvccwire.CutCaller(message)
 	f := mvccwire.Fields{Rest: message}
@@ -65,6 +68,7 @@ func parseAuth(message []byte) (r authRequest, err error) {
 			Key: fields[etcdfield.AuthRoleRevokePermissionRequestKey],
 			End: fields[etcdfield.AuthRoleRevokePermissionRequestRangeEnd],
 		}
+		// These calls have no argument besides the name.
 	case mvccwire.AuthEnable, mvccwire.AuthDisable, mvccwire.UserDelete, mvccwire.RoleAdd, mvccwire.RoleDelete:
 	default:
 		if !r.isQuery() {
@@ -95,11 +99,13 @@ func (h *head) authRevision() uint64 { return max(h.Auth.Revision, 1) }
 // serveAuth carries out a command or answers a query of OpAuth.
 func (d *draft) serveAuth(message []byte) error {
 	r, err := parseAuth(message)
+	// A call that only reads must come as a query, and one that writes as a command.
 	if err != nil || r.isQuery() != d.isQuery {
 		return mvccwire.ErrMalformed
 	}
 
-	// Everybody may ask whether Auth is on, and a user may read itself and its roles.
+	// A call needs an administrator, with two exceptions: everybody may ask whether Auth is on, and
+	// a user may read itself and its roles.
 	own := r.call == mvccwire.UserGet && r.name != "" && r.name == d.caller.name ||
 		r.call == mvccwire.RoleGet && d.caller.hasRole(r.name)
 	if err := d.permitAdmin(); err != nil && !own && r.call != mvccwire.AuthStatus {
@@ -138,6 +144,7 @@ func TryFirstAuth(message []byte) (changes bool, err error) {
 // enableAuth leaves the Auth revision as it is, like etcd.
 func (d *draft) enableAuth() error {
 	switch root, found := d.user(state.Root); {
+	// Enabling Auth again changes nothing.
 	case d.Auth.Enabled:
 	case !found:
 		return mvccwire.ErrRootUserNotFound
@@ -155,6 +162,7 @@ func (d *draft) enableAuth() error {
 func (d *draft) changeUser(r *authRequest) error {
 	u, found := d.user(r.name)
 	at, isMember := slices.BinarySearch(u.Roles, r.role)
+	// Granting a role that the user already has succeeds, and does not raise the Auth revision.
 	if r.call == mvccwire.UserGrantRole && isMember && (r.role == state.Root || d.hasRole(r.role)) {
 		return nil
 	}
@@ -191,8 +199,8 @@ func (d *draft) changeUser(r *authRequest) error {
 
 func (d *draft) hasRole(name string) bool { return d.get(roleKey(d.key[:0], name)) != nil }
 
-// setPassword stores u with a new password, which ends its logins. A user that was created with
-// NoPassword gets none.
+// setPassword stores u with a new password. Logins from before u.Since no longer count, so this
+// ends the user's logins. A user that was created with NoPassword gets no password.
 func (d *draft) setPassword(u *state.User, hash []byte) (err error) {
 	u.Hash, u.Since = nil, d.Auth.Revision
 	if !u.NoPassword {
@@ -209,7 +217,9 @@ func (d *draft) setPassword(u *state.User, hash []byte) (err error) {
 func (d *draft) changeRole(r *authRequest) error {
 	role, found := d.role(r.name)
 	d.Auth.Revision = d.authRevision() + 1
-	switch grants := r.call == mvccwire.RoleGrantPermission; {
+	grants := r.call == mvccwire.RoleGrantPermission
+	deletesRoot := r.call == mvccwire.RoleDelete && r.name == state.Root
+	switch {
 	case r.call == mvccwire.RoleAdd && r.name == "":
 		return mvccwire.ErrRoleEmpty
 	case r.call == mvccwire.RoleAdd && found:
@@ -218,7 +228,7 @@ func (d *draft) changeRole(r *authRequest) error {
 		role.Name = r.name
 	case grants && r.permission == nil:
 		return mvccwire.ErrPermissionNotGiven
-	case grants && !validRange(*r.permission), r.call == mvccwire.RoleDelete && d.Auth.Enabled && r.name == state.Root:
+	case grants && !validRange(*r.permission), deletesRoot && d.Auth.Enabled:
 		return mvccwire.ErrInvalidAuthManagement
 	case !found:
 		return mvccwire.ErrRoleNotFound
@@ -274,7 +284,10 @@ func (d *draft) revokeFromAll(role string) error {
 		}
 
 		u.Roles = slices.Delete(u.Roles, at, at+1)
+		// The next scan begins just after this user.
 		from = u.Name + "\x00"
+		// A role may have very many users, so account for the memory of each change, and spill the
+		// changes to the file if they outgrow it.
 		d.stage(int(u.Size()))
 		if err := d.setUser(u.Name, &u); err != nil {
 			return err
@@ -310,6 +323,7 @@ func (d *draft) describeAuth(r *authRequest) error {
 		if !found {
 			return mvccwire.ErrRoleNotFound
 		} else if r.name == state.Root {
+			// The role root may read and write all keys, whatever it was granted.
 			role.Permissions = []state.Permission{{Type: readWrite, End: []byte{0}}}
 		}
 		field = etcdfield.AuthRoleGetResponsePerm

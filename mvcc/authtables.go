@@ -29,11 +29,12 @@ const (
 // stores the SHA-256 of a longer one.
 const maxUnhashedRole = 64
 
-// A key in the table of intervals consists of a role, an access, and one of these markers for the
-// interval's end. The value is the interval's first key. So a seek finds the first interval that
-// ends after a given key.
+// A key in the table of intervals is the table's byte, a role, an access, and then the interval's
+// end, in one of the two forms below. The value is the interval's first key. Intervals are thus
+// sorted by their ends, and a seek finds the first one that ends after a given key.
 const (
-	endsAt = iota // followed by the end
+	endsAt = iota // this marker is followed by the end
+	// The interval has no end. This marker sorts after all ends.
 	endless
 )
 
@@ -48,7 +49,8 @@ func (i interval) has(key []byte) bool {
 func userKey(b []byte, name string) []byte { return append(append(b, tableUsers), name...) }
 func roleKey(b []byte, name string) []byte { return append(append(b, tableRoles), name...) }
 
-// intervalsKey appends to b the common prefix of the keys of a role's intervals for one access.
+// intervalsKey appends to b the common prefix of the keys of a role's intervals for one access. The
+// role's name is preceded by its length. A hashed name gets a length that no other name has.
 func intervalsKey(b, role []byte, a access) []byte {
 	if len(role) > maxUnhashedRole {
 		sum := sha256.Sum256(role)
@@ -62,6 +64,8 @@ func intervalsKey(b, role []byte, a access) []byte {
 func intervalsOf(permissions []state.Permission, a access) (merged []interval) {
 	var all []interval
 	for _, p := range permissions {
+		// In etcd's notation, no end means a single key, and the end "\x00" means all keys from
+		// Key on.
 		next := interval{p.Key, p.End}
 		if len(p.End) == 0 {
 			next.end = append(slices.Clip(p.Key), 0)
@@ -79,8 +83,10 @@ func intervalsOf(permissions []state.Permission, a access) (merged []interval) {
 	for _, next := range all {
 		last := len(merged) - 1
 		switch {
+		// There is a gap before next, so it begins a new interval.
 		case last < 0 || !merged[last].has(next.begin) && !bytes.Equal(merged[last].end, next.begin):
 			merged = append(merged, next)
+			// next overlaps or touches the last interval, and reaches further.
 		case merged[last].end != nil && (next.end == nil || bytes.Compare(next.end, merged[last].end) > 0):
 			merged[last].end = next.end
 		}
@@ -94,13 +100,15 @@ func validRange(p state.Permission) bool {
 
 // intervalAt returns the interval in which a role allows an access to key, or the zero interval.
 func (d *draft) intervalAt(role []byte, a access, key []byte) (found interval) {
-	// Seek the first interval that ends above key. d.key and d.value serve as the scan's bounds.
+	// Seek the first interval that ends above key. The scratch buffers serve as the scan's bounds:
+	// d.key is the smallest end above key, and d.value lies after all intervals of the role.
 	d.key = intervalsKey(d.key[:0], role, a)
 	prefixLen := len(d.key)
 	d.value = append(append(d.value[:0], d.key...), endless+1)
 	d.key = append(append(append(d.key, endsAt), key...), 0)
 	d.data.Scan(d.key, d.value, func(end, begin []byte) bool {
 		if bytes.Compare(begin, key) <= 0 {
+			// Cut the prefix and the marker off the table's key, which leaves the interval's end.
 			found = interval{begin, end[prefixLen+1:]}
 		}
 		return false
@@ -162,6 +170,7 @@ func (d *draft) setRole(name string, r *state.Role) error {
 		value, permissions = r.Append(nil), r.Permissions
 	}
 
+	// Account for the memory of the change. Then store the role, and update its intervals.
 	d.stage(len(value))
 	d.set(roleKey(d.key[:0], name), value)
 	for _, a := range [...]access{reading, writing} {

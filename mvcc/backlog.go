@@ -14,17 +14,20 @@ const overfullShare = 4
 // a flush.
 func (m *Machine) room() int64 {
 	o := &m.store.options
-	own := m.view.Load().dirty()
-	all := m.store.dirty.Load()
+	ownBytes := m.view.Load().dirty()
+	nodeBytes := m.store.dirty.Load()
 
-	// The machine's own limit. Larger flushes (flushsize.go) take longer, and so get more room.
-	gathered := m.flushBytes()
-	limit := gathered + o.FlushBytes + max((overfullShare-2)*o.FlushBytes, gathered*2/3)
+	// The machine's own limit is the planned size of a flush, plus headroom for the changes that
+	// arrive while it is written. With flushes of the smallest size, that makes overfullShare times
+	// FlushBytes. Larger flushes (flushsize.go) take longer, so their headroom grows with
+	// their size.
+	plannedFlush := m.flushBytes()
+	limit := plannedFlush + o.FlushBytes + max((overfullShare-2)*o.FlushBytes, plannedFlush*2/3)
 
-	// The node's limit. A keyspace with few changes is exempt from it, until the node holds twice
-	// as much.
-	nodeRoom := max(o.MaxDirtyBytes-all, o.FlushBytes/smallFlushPart-own)
-	return min(limit-own, nodeRoom, 2*o.MaxDirtyBytes-all)
+	// The node's limit is MaxDirtyBytes for all keyspaces together. A keyspace may fill a small
+	// flush regardless, until the node holds twice MaxDirtyBytes.
+	nodeRoom := max(o.MaxDirtyBytes-nodeBytes, o.FlushBytes/smallFlushPart-ownBytes)
+	return min(limit-ownBytes, nodeRoom, 2*o.MaxDirtyBytes-nodeBytes)
 }
 
 // behind reports whether the machine's flush is long overdue, as happens when Tick is busy with
@@ -45,6 +48,8 @@ func (m *Machine) startMaintenance() bool {
 	if !m.fileMu.TryLock() {
 		return true
 	}
+	// Time is counted in ticks. It must not be 0, which in a plan means that a task is not
+	// scheduled.
 	now, isDue := max(m.store.ticks.Load(), 1), false
 
 	// Start nothing on a full disk. As in Tick, parallel tasks would each count on the same

@@ -18,7 +18,8 @@ type Event struct {
 	Prev []byte
 }
 
-// eventOverhead is what an Event takes in a list that grows, besides its records.
+// eventOverhead is the memory, in bytes, that an Event takes in a growing list, without KV
+// and Prev.
 const eventOverhead = 128
 
 // Changes is a part of a keyspace's history.
@@ -43,28 +44,34 @@ func (m *Machine) Tail(from int64, maxBytes int, withPrev bool) (Changes, error)
 	return m.wholeRevisions(from, maxBytes, withPrev, (*draft).oldestWatchable)
 }
 
-// oldestWatchable returns the oldest revision that a watch can resume from.
+// oldestWatchable returns the oldest revision that a watch can resume from. That is the revision up
+// to which the sweep removes history from the file, and it lags behind the compact revision.
 func (d *draft) oldestWatchable() int64 { return d.sweep.goal }
 
-// eachChange is eachRecord for a reader whose history begins at oldest.
-//
-// A recovery or a promotion skips many revisions and compacts at the new one. eachChange ends s
-// before such a jump, and reports the skipped revisions as compacted: a watcher may have seen
-// events with those revisions at the lost replicas, or at the source.
+// eachChange yields the records (the stored changes) from a position through a revision, for a
+// reader whose history begins at the revision oldest.
 func (d *draft) eachChange(s *Slice, from position, oldest, through int64, yield func(record) bool) {
-	// No revision up to and including whole is missing.
-	whole := max(from.revision-boolToInt(from.sub == 0), oldest, 1)
+	// A recovery or a promotion skips many revisions and compacts at the new one. The slice s must
+	// end before such a jump, and the skipped revisions must be reported as compacted: a watcher
+	// may have seen events with those revisions at the lost replicas, or at the source.
+	//
+	// No revision up to and including gapless is missing. It starts at the last revision that the
+	// reader has seen any part of.
+	gapless := max(from.revision-boolToInt(from.sub == 0), oldest, 1)
 	wanted := true
 	d.eachRecord(from, through, func(r record) bool {
-		if r.revision > whole+1 && whole+1 < d.Compacted {
+		// Stop at a jump: revisions are missing before r, below the compact revision.
+		if r.revision > gapless+1 && gapless+1 < d.Compacted {
 			return false
 		}
-		whole, wanted = max(whole, r.revision), yield(r)
+		gapless, wanted = max(gapless, r.revision), yield(r)
 		return wanted
 	})
-	if wanted && whole < through && whole+1 < d.Compacted {
-		s.Through = whole
-		if whole < from.revision {
+	// If a jump has ended the scan, end the slice before it. If the reader stands right at the
+	// jump, tell it that the history is compacted.
+	if wanted && gapless < through && gapless+1 < d.Compacted {
+		s.Through = gapless
+		if gapless < from.revision {
 			s.Compacted = d.Compacted
 		}
 	}
@@ -75,10 +82,13 @@ func (d *draft) eachChange(s *Slice, from position, oldest, through int64, yield
 func (m *Machine) wholeRevisions(from int64, maxBytes int, withPrev bool, oldest func(*draft) int64) (Changes, error) {
 	s, err := m.readHistory(from, oldest, func(d *draft, s *Slice, from, oldest int64) {
 		d.eachChange(s, position{from, 0}, oldest, d.Revision, func(r record) bool {
+			// maxBytes counts down. Once it is used up, stop at the start of the next revision.
 			if n := len(s.Events); maxBytes <= 0 && n > 0 && r.revision > s.Events[n-1].Revision {
 				s.Through = r.revision - 1
 				return false
 			}
+			// Leave out the records that a compaction at oldest removes, even if they are still in
+			// the file.
 			if d.survives(r, oldest) {
 				e := d.peekEvent(r, r.decode(), withPrev && r.revision > oldest).cloneEvent()
 				s.Events = append(s.Events, e)
@@ -111,11 +121,11 @@ type SliceQuery struct {
 // go on where one has stopped.
 type Slice struct {
 	Changes
-	// If Rest is not 0, the revision goes on after so many changes, and Through is the
-	// revision before.
+	// If Rest is not 0, the slice ends within a revision. Rest is the number of that revision's
+	// changes that have been covered, and Through is the revision before.
 	Rest int64
-	// If Need is not 0, the first event alone takes so many bytes, more than MaxBytes, and the
-	// slice is empty.
+	// If Need is not 0, the slice is empty because the first event alone exceeds MaxBytes. Need is
+	// the size of that event in bytes.
 	Need int
 	// Leapt says that the slice has only changes of the query's Ranges.
 	Leapt bool
@@ -129,6 +139,7 @@ const scanFactor = 2
 // of keys or gigabytes of values. It is what watches read their events with.
 func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 	return m.readHistory(q.From, (*draft).oldestWatchable, func(d *draft, s *Slice, from, oldest int64) {
+		// A slice that continues a split revision ends with that revision.
 		through := d.Revision
 		if q.Skip > 0 {
 			through = from
@@ -146,10 +157,12 @@ func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 		}
 
 		bytesLeft := q.MaxBytes
+		// The min keeps the product from overflowing.
 		scanLeft := scanFactor * min(q.MaxBytes, math.MaxInt/scanFactor)
 
 		// add takes one record into the slice, and reports whether the slice has room for more.
 		add := func(r record) bool {
+			// The first record is exempt from the scan limit, so that the reader always advances.
 			first := r.position == position{from, q.Skip}
 			scanLeft -= len(r.pair) + int(recordOverhead)
 			if scanLeft < 0 && !first {
@@ -237,6 +250,7 @@ func (d *draft) peekEvent(r record, kv mvccwire.KeyValue, withPrev bool) Event {
 		d.pair = mvccwire.KeyValue{Key: kv.Key, ModRevision: r.revision}.Append(d.pair[:0])
 		e.KV = d.pair
 	}
+	// A key that was created in this revision has no previous pair.
 	if !withPrev || kv.CreateRevision == r.revision {
 		return e
 	}

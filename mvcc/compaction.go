@@ -7,9 +7,8 @@ import (
 )
 
 // compact carries out etcd's Compact. It hides the history before revision, and subtracts that
-// history from the keyspace's size. One lookup is enough for that, because each record stores how
-// many bytes were obsolete before it. The sweep, a garbage collection in the background, removes
-// the history from the file later.
+// history from the keyspace's size. The sweep, a garbage collection in the background, removes the
+// history from the file later.
 func (d *draft) compact(revision int64) error {
 	if revision == d.Compacted {
 		return mvccwire.ErrCompacted
@@ -17,6 +16,10 @@ func (d *draft) compact(revision int64) error {
 	if err := d.checkRevision(revision); err != nil {
 		return err
 	}
+	// d.obsolete is a running total of the bytes of replaced pairs and deletions, and d.reclaimed
+	// is that total as of the compact revision. Each record stores the total from before its
+	// change, so take it from the first record after revision. If there is none, the present total
+	// applies.
 	d.Compacted, d.reclaimed = revision, d.obsolete
 	d.eachRecord(position{revision + 1, 0}, d.Revision, func(r record) bool {
 		d.reclaimed = r.obsolete
@@ -33,8 +36,9 @@ type sweep struct {
 	goal    int64
 	next    position // the first record that it has not dealt with
 	running bool
-	// removed is the part of head.obsolete that has left the file. It is not stored, so after a
-	// start it is too high until the next slice.
+	// removed is how many bytes of obsolete records (head.obsolete) have left the file. It is not
+	// stored. After a restart it is set as if the sweep had finished, until the next slice
+	// corrects it.
 	removed int64
 }
 
@@ -48,9 +52,10 @@ func (m *Machine) addSweepWork(written int64) {
 	}
 }
 
-// sweepShare bounds the work of one slice of a sweep, as a multiple of Options.FlushBytes. The keys
-// of a slice are scattered, so it rewrites most of the history table however few they are. Fewer
-// and larger slices therefore write less.
+// A sweep proceeds in slices, each of which is one commit of the file. sweepShare bounds the work
+// of a slice, as a multiple of Options.FlushBytes. The keys of a slice are scattered, so it
+// rewrites most of the history table however few they are. Fewer and larger slices therefore
+// write less.
 const sweepShare = 4
 
 // advanceSweep does one tick's share of the planned sweep. It adds Options.FlushBytes to the bytes
@@ -68,6 +73,7 @@ func (m *Machine) advanceSweep() error {
 		p.pendingBytes -= max(work, perTick)
 		crashpoint.Here(crashpoint.SweepCommitted)
 		if !m.view.Load().sweep.running {
+			// The sweep has finished, so take it off the plan.
 			p.sweep, p.pendingBytes = 0, 0
 		}
 	}
@@ -78,18 +84,21 @@ func (m *Machine) advanceSweep() error {
 // It returns its work: the bytes of the records that it has scanned, and of the removals that it
 // has gathered.
 //
-// The compaction must have been flushed. The slice ignores the layers in memory, because of all
-// that it removes, they can refer only to deletions. The caller holds m.fileMu.
+// The compaction must have been flushed. The caller holds m.fileMu.
 func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 	err = m.withFile(func(d *draft) error {
+		// Read only the file, and bypass the cache. The changes in memory can be ignored: the only
+		// removed entries that they may refer to are deletions, whose absence readers tolerate.
 		d.data = tree.Reader{Map: tree.Map{Stored: d.data.Stored}, Once: true}
 		var removed tree.Layer
 		remove := func(key []byte) {
+			// Keep the scratch buffer, which may have grown.
 			d.key = key
 			removed.Set(key, nil)
 		}
 
-		// The deletions at goal stay in the file, for watches, so the next sweep begins with them.
+		// after is the sweep's state if this slice reaches the goal. The deletions at goal stay in
+		// the file, for watches, so the next sweep begins with them.
 		after := sweep{goal: goal, next: position{goal, 0}, removed: d.sweep.removed}
 		maxBytes := m.store.options.FlushBytes
 		d.eachRecord(d.sweep.next, goal, func(r record) bool {
@@ -122,6 +131,7 @@ func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 			return nil // Machine.read reports the error
 		}
 
+		// A sweep that has caught up with the compact revision has removed all that was reclaimed.
 		if !after.running && goal == m.stored.Compacted {
 			after.removed = m.stored.reclaimed
 		}

@@ -12,10 +12,11 @@ const (
 	// milestoneKeys is how many keys lie between two milestones. Counting that many is cheap next
 	// to reading a page of 500 values.
 	milestoneKeys = 1024
-	// milestoneKeyBytes is the length of key from which milestones lie further apart, so that long
-	// keys take no more memory.
+	// Milestones lie another milestoneKeys apart for each milestoneKeyBytes of a key's length, so
+	// that long keys take no more memory than short ones.
 	milestoneKeyBytes = 128
-	// recordSteps is how many keys can be counted in the time that it takes to pass a short record.
+	// recordSteps is the cost of reading a short record, in steps. A step is the time that it takes
+	// to count one key.
 	recordSteps = 4
 )
 
@@ -69,6 +70,7 @@ func (c *rangeCount) memory() int64 {
 
 // thinned returns c without the milestones that are fewer than gap keys from the one before.
 func (c rangeCount) thinned(gap int64) rangeCount {
+	// Return c itself, without allocating, if all milestones are far enough apart.
 	n := 1
 	for n < len(c.left) && c.left[n-1]-c.left[n] >= gap {
 		n++
@@ -91,6 +93,7 @@ func (c rangeCount) thinned(gap int64) rangeCount {
 // and d.work is not raised, because the cost depends on what this replica has cached.
 func (d *draft) countCached(s span, revision int64) int64 {
 	cached, known := d.rangeCountAt(s.end, revision)
+	// Cut the span off at the next milestone. beyond is the known count from there on.
 	i, beyond := cached.next(s.key), int64(0)
 	if i < len(cached.keys) {
 		s.end, beyond = cached.keys[i], cached.left[i]
@@ -100,6 +103,7 @@ func (d *draft) countCached(s span, revision int64) int64 {
 	if len(added.keys) > 0 {
 		cached.keys = slices.Concat(cached.keys[:i], added.keys, cached.keys[i:])
 		cached.left = slices.Concat(cached.left[:i], added.left, cached.left[i:])
+		// The milestones differ from those of the cache's entry, so they must be stored anew.
 		known = nil
 	}
 
@@ -114,14 +118,19 @@ func (d *draft) countCached(s span, revision int64) int64 {
 // number of keys between the end of s and the end of the whole range, and is included in
 // all counts.
 func (d *draft) sampleMilestones(s span, revision, beyond int64) (count int64, sampled milestones) {
-	keys, last := tree.Reader{Map: d.data.Map}, int64(0)
+	// The scan has a reader of its own, so that it can bypass the cache (Once) without affecting d.
+	// countAtMilestone is the value that count had at the latest milestone.
+	reader, countAtMilestone := tree.Reader{Map: d.data.Map}, int64(0)
 	visit := func(key, value []byte) bool {
 		d.step()
+		// Count the key if it exists at revision. existsSince is the fast path, for a key that has
+		// not changed since. key[1:] is the client's key, without the table's byte.
 		if existsSince(value, revision) || d.versionAt(key[1:], readVersion(value), revision).exists() {
-			if count-last >= d.counts.cache.gap*int64(1+len(key)/milestoneKeyBytes) {
-				sampled.add(bytes.Clone(key[1:]), -count) // the total is added below
-				last = count
-				if !keys.Once { // the second scan, below, goes on from here
+			if count-countAtMilestone >= d.counts.cache.gap*int64(1+len(key)/milestoneKeyBytes) {
+				// the total is added below, which gives the count from here on
+				sampled.add(bytes.Clone(key[1:]), -count)
+				countAtMilestone = count
+				if !reader.Once { // the second scan, below, goes on from here
 					return false
 				}
 			}
@@ -132,14 +141,14 @@ func (d *draft) sampleMilestones(s span, revision, beyond int64) (count int64, s
 
 	// Scan in two parts. Later pages will count the keys up to the first milestone again, so their
 	// tree nodes are cached. The keys after it will not be counted again, so they bypass the cache.
-	keys.Scan(latestKey(nil, s.key), s.tableEnd(), visit)
+	reader.Scan(latestKey(nil, s.key), s.tableEnd(), visit)
 	if len(sampled.keys) > 0 {
-		keys.Once = true
-		keys.Scan(latestKey(nil, sampled.keys[0]), s.tableEnd(), visit)
+		reader.Once = true
+		reader.Scan(latestKey(nil, sampled.keys[0]), s.tableEnd(), visit)
 	}
 
 	if d.data.Err == nil {
-		d.data.Err = keys.Err
+		d.data.Err = reader.Err
 	}
 	for i := range sampled.left {
 		sampled.left[i] += count + beyond
@@ -184,6 +193,7 @@ func (c *rangeCount) distance(revision int64) int64 {
 // and deleted. It returns no milestones if reading those records takes longer than counting the
 // keys again.
 func (d *draft) milestonesAt(base *rangeCount, revision int64) milestones {
+	// The budget is the cost of counting again: one step for each key.
 	stepsLeft := base.left[0]
 	if base.distance(revision) > stepsLeft/recordSteps {
 		return milestones{}
@@ -197,16 +207,17 @@ func (d *draft) milestonesAt(base *rangeCount, revision int64) milestones {
 	// replaced no pair.
 	var obsolete int64
 	// A record changes the count by +1 if its key exists afterwards, and by -1 if it existed
-	// before. The pair's version does not show the latter, because an imported history may have
-	// gaps. But draft.index raises head.obsolete when it replaces a pair, and each record has the
-	// value from before its change. So subtractReplaced makes the subtraction one record late, when
-	// that value is known.
+	// before. The record itself does not show whether the key existed before, because an imported
+	// history may have gaps in its versions. But head.obsolete, the running total of obsolete
+	// bytes, rises when a pair is replaced, and the next record stores that total. So
+	// subtractReplaced is called one record late, with the total after the last record.
 	subtractReplaced := func(after int64) {
 		if after > obsolete {
 			gains[slot]--
 		}
 		slot = 0
 	}
+	// Bypass the cache while reading the records, and restore the setting afterwards.
 	defer func(once bool) { d.data.Once = once }(d.data.Once)
 
 	d.data.Once = true
@@ -219,6 +230,7 @@ func (d *draft) milestonesAt(base *rangeCount, revision int64) milestones {
 			slot = base.next(key)
 			obsolete = r.obsolete
 			if r.deleted {
+				// A deletion's own record counts as obsolete immediately.
 				obsolete += int64(len(r.pair) + recordOverhead)
 			} else {
 				gains[slot]++

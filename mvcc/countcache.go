@@ -81,6 +81,7 @@ func (c *countCache) clear(list *countList) {
 // the cache already, known is their entry.
 func (snap *countSnapshot) keep(count rangeCount, known *cachedCount) {
 	c, list := snap.cache, snap.countList
+	// If the entry would not change, only mark it as used.
 	if known != nil && known.past == count.past {
 		known.used.Store(c.uses.Add(1))
 		return
@@ -93,9 +94,10 @@ func (snap *countSnapshot) keep(count rangeCount, known *cachedCount) {
 		return
 	}
 
-	// A count at the newest revision replaces the last such count of its range. Otherwise a client
-	// that counts after each write would push out the cached counts of paged lists that are
-	// under way.
+	// Drop the entries of the same range that the new one replaces. One is an entry of the same
+	// revision. The other is an entry that, like the new one, has served only reads of the newest
+	// revision (past is false). Otherwise a client that counts after each write would push out the
+	// cached counts of paged lists that are under way.
 	others := slices.DeleteFunc(slices.Clone(list.entries()), func(old *cachedCount) bool {
 		return old.end == entry.end && (old.revision == entry.revision || !old.past && !entry.past)
 	})
@@ -111,6 +113,7 @@ func (snap *countSnapshot) keep(count rangeCount, known *cachedCount) {
 // fit returns an entry for count, with its milestones thinned until it is small enough. It returns
 // nil if even a single milestone is too large.
 func (c *countCache) fit(count rangeCount) *cachedCount {
+	// The first round only drops milestones that are closer than half the usual gap.
 	for gap := c.gap / 2; ; gap *= 2 {
 		count = count.thinned(gap)
 		if size := count.memory(); size <= c.maxBytes/countCacheShare {
@@ -128,6 +131,7 @@ func (c *countCache) fit(count rangeCount) *cachedCount {
 // reads need, because the other lists may belong to keyspaces that nobody reads any more.
 func (c *countCache) victimLocked(list *countList) *countList {
 	const few = 4
+	// Go's order of map iteration supplies the random choice.
 	for random := range c.lists {
 		if len(list.entries()) > few && list.bytes >= random.bytes {
 			break

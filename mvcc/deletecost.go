@@ -77,8 +77,8 @@ func deletedRanges(spans []span, op any) []span {
 // deletions adds up the bytes that deleting keys writes to the file. The index is all tables that
 // lead from keys to their records.
 type deletions struct {
-	// index is the size of the file's index. spill is the size of the changes from which a large
-	// delete merges them into the file (largebatch.go).
+	// index is the size of the file's index in bytes. A large delete merges its changes into the
+	// file each time that they reach spill bytes in memory (largebatch.go).
 	index, spill int64
 
 	keys, hashed int64 // hashed counts the keys whose history is stored under a hash
@@ -93,9 +93,13 @@ func (d *deletions) add(key []byte, leased bool) {
 	d.hashed += boolToInt(len(key) > maxHistoryKey)
 	d.latest += filesize.OfKey(key)
 	d.added += int64(len(key)) + filesize.Entry + filesize.OfHistory(key)
+	// In memory, the key is in the deletion's record and in the index, and once more under
+	// its lease.
 	d.layer += (2+boolToInt(leased))*int64(len(key)) + layerOverhead
 }
 
+// cost returns the estimate in bytes. filesize.Entry and filesize.Leaf are the sizes of an entry
+// and of a leaf of the file's tree, which is copy-on-write.
 func (d *deletions) cost() int64 {
 	merges := d.layer / d.spill
 
@@ -103,9 +107,10 @@ func (d *deletions) cost() int64 {
 	neighbours := min(max(d.index-d.latest, 0), d.keys*filesize.Leaf)
 
 	// Hashes are in no order, so each merge rewrites the history entries of the earlier merges:
-	// half of them all, on average.
+	// half of them all, on average. The cost for each key thus grows with the merges, up to a cap
+	// of one and a half leaves.
 	scattered := d.hashed * min(merges*filesize.Entry*5/4, filesize.Leaf*3/2)
-	// Each merge also writes the branches above its changes.
+	// Each merge also writes the branches above its changes. The depth is that of a binary tree.
 	depth := int64(bits.Len64(uint64(d.keys)))
 	nodeBytes := max(filesize.Leaf, d.latest/max(d.keys, 1))
 	paths := merges * depth * nodeBytes

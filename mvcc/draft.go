@@ -114,6 +114,8 @@ func (d *draft) eachKey(s span, revision int64, yield func(key []byte, v version
 // because the work of a transaction must be equal on all replicas.
 func (d *draft) countKeys(s span, revision int64) (count int64) {
 	d.data.Scan(latestKey(nil, s.key), s.tableEnd(), func(key, value []byte) bool {
+		// The fast path is for a key that exists and has not changed since revision. It counts the
+		// same work as scanVersion.
 		if existsSince(value, revision) {
 			d.step()
 			d.work++
@@ -138,6 +140,7 @@ func (s span) tableEnd() []byte {
 // counts as no work, because some replicas have swept it already, and all must count alike.
 func (d *draft) scanVersion(key []byte, latest version, revision int64) version {
 	d.step()
+	// Passing a key is one unit of work. Looking up an older version costs lookupSteps more.
 	d.work += boolToInt(latest.exists() || latest.revision > d.Compacted)
 	if latest.revision <= revision {
 		return latest
@@ -175,6 +178,7 @@ func (r record) decode() mvccwire.KeyValue {
 // eachRecord yields the records from a position through a revision. That includes compacted records
 // that the sweep has yet to remove.
 func (d *draft) eachRecord(from position, through int64, yield func(record) bool) {
+	// A record's key has 17 bytes: the table, the revision and the sub-revision.
 	var bounds [2][17]byte
 	first := recordKey(bounds[0][:0], from)
 	end := recordKey(bounds[1][:0], position{through + 1, 0})
@@ -198,7 +202,8 @@ func (d *draft) isLatestAt(r record, revision int64) bool {
 }
 
 // survives reports whether a compaction at revision keeps r. As in etcd, it keeps a deletion at
-// that very revision for watches.
+// that very revision for watches. If the sweep has already removed that history, all remaining
+// records are survivors.
 func (d *draft) survives(r record, revision int64) bool {
 	if r.revision > revision || d.sweep.reached(revision) {
 		return true
@@ -216,6 +221,8 @@ func (d *draft) index(key []byte, old, v version, pair []byte) record {
 		obsolete: d.obsolete,
 		pair:     pair,
 	}
+	// Update the counters. A replaced pair is obsolete from here on, and so is a deletion's
+	// own record.
 	v.size = int64(len(pair))
 	d.written += v.size + recordOverhead
 	d.keys += boolToInt(v.exists()) - boolToInt(old.exists())
@@ -226,11 +233,13 @@ func (d *draft) index(key []byte, old, v version, pair []byte) record {
 		d.obsolete += v.size + recordOverhead
 	}
 
+	// Move the replaced version, if there is one, to the table of history.
 	if old.revision != 0 {
 		d.value = old.append(d.value[:0])
 		d.set(historyKey(d.key[:0], key, old.position), d.value)
 	}
 
+	// Store the new version, and move the key from its old lease to its new one.
 	d.value = v.append(d.value[:0])
 	d.set(latestKey(d.key[:0], key), d.value)
 	if old.lease != v.lease && old.lease != 0 {
@@ -294,6 +303,7 @@ func (d *draft) eachAttached(id int64, first []byte, yield func(key []byte) bool
 	}
 	d.data.Scan(from, to, func(key, _ []byte) bool {
 		d.step()
+		// Cut off the table's byte and the lease's id, which leaves the client's key.
 		return yield(key[len(from)-len(first):])
 	})
 }

@@ -22,6 +22,7 @@ func (d *draft) checkFencedQuery(op mvccwire.Op, message []byte) error {
 		return mvccwire.ErrCorrupt
 	case op == mvccwire.OpLeaseInfo:
 		// It is about a lease even if it reads no key.
+		// Any other query is harmless unless it has read a key with a lease.
 	case !d.metLease:
 		return nil
 	case op != mvccwire.OpTxn:

@@ -29,7 +29,9 @@ func (m *Machine) flushBytes() int64 {
 	return max(m.flushTarget.Load(), m.store.options.FlushBytes)
 }
 
-// readyToFlush reports whether the changes are enough for a flush.
+// readyToFlush reports whether the changes are enough for a flush. They must have at least
+// Options.FlushBytes. Then they are enough if they reach the planned size, or if they are so many
+// that applying them again after a crash would take too long.
 func (m *Machine) readyToFlush() bool {
 	v, minBytes := m.view.Load(), m.store.options.FlushBytes
 	return v.dirty() >= minBytes &&

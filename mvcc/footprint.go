@@ -28,9 +28,12 @@ func (m *Machine) Footprint() Footprint { return m.view.Load().footprint() }
 
 func (v *view) footprint() Footprint {
 	f := Footprint{Size: v.size(), File: v.data.Stored.Live + v.dirty()}
+	// The index is what remains of the file without the records that have not been swept. The quota
+	// charges recordOverhead for a record, but in the file it takes only filesize.Entry.
 	records := v.written - v.sweep.removed - v.keys*(recordOverhead-filesize.Entry)
 	f.Index = min(max(f.File-records, 0), maxKeyCopies*f.Size)
-	// A delete writes the index again, and for each key a record and an entry of the history.
+	// A delete writes three things, which are the three terms below: the index again, a record for
+	// each key, and an entry of the history for each key.
 	inUse := v.summary().SizeInUse
 	indexInUse := min(f.Index, maxKeyCopies*inUse)
 	f.Delete = indexInUse + min(indexInUse, inUse) + min(indexInUse, v.keys*(maxHistoryKey+filesize.Entry))

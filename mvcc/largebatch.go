@@ -54,6 +54,7 @@ func (d *draft) stage(bytes int) {
 	o := &d.overflow
 	batchBytes := d.data.Recent.Bytes - o.base
 	if total := batchBytes + int64(bytes); d.meter != nil && total > max(o.staged, stageStep) {
+		// Ask for a step more than is needed, so that the next changes need no call.
 		o.staged = total + stageStep
 		o.mustSpill = !d.meter.Stage(o.staged) && batchBytes >= o.minSpill
 	}
@@ -105,6 +106,7 @@ func (m *Machine) commitLarge(d *draft) {
 		reached := m.fileBytes()
 		d.data.Stored.File.Revert()
 		if fileutil.IsDiskFull(d.data.Err) {
+			// The batch needs what it had added to the file, and the layer that did not fit.
 			m.plan.largeNeeds = reached - m.fileBytes() + d.overflow.last
 		}
 		return
@@ -139,6 +141,7 @@ func (d *draft) spillLayer() {
 		err = stored.SyncAndVerify()
 	}
 
+	// Keep the state from before the current command for a rollback, since its undo list ends here.
 	o.before = new(d.beforeCommand())
 	o.written += layer.Bytes
 	o.last = layer.Bytes

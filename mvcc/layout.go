@@ -65,7 +65,8 @@ type record struct {
 	pair     []byte   // an mvccpb.KeyValue as etcd stores it
 }
 
-// appendOrdered encodes n so that the order of the bytes is that of the signed numbers.
+// appendOrdered encodes n so that the order of the bytes is that of the signed numbers. It flips
+// the sign bit for that.
 func appendOrdered(b []byte, n int64) []byte {
 	return binary.BigEndian.AppendUint64(b, uint64(n)^1<<63)
 }
@@ -86,6 +87,7 @@ func recordKey(b []byte, p position) []byte {
 // historyKey appends the key of a replaced version. The position is inverted, so that the versions
 // of a key are sorted newest first.
 func historyKey(b, key []byte, p position) []byte {
+	// The key is preceded by its length. No key is empty, so the length 0 marks a hash.
 	if len(key) > maxHistoryKey {
 		sum := sha256.Sum256(key)
 		b = append(append(b, tableHistory, 0), sum[:]...)
@@ -146,6 +148,7 @@ func (r record) append(b []byte) []byte {
 
 func readRecord(key []byte, b numbers) record {
 	r := record{
+		// The key is the table's byte and two numbers of 8 bytes.
 		position: position{readOrdered(key[1:]), readOrdered(key[9:])},
 		deleted:  b.next() != 0,
 		previous: position{b.next(), b.next()},

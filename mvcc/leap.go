@@ -49,8 +49,11 @@ func (d *draft) findChanges(ranges []KeyRange, from int64, maxBytes int) (found 
 	if from < d.Compacted {
 		return nil, false
 	}
+	// Set the two budgets, for keys scanned and for changes found, from the number of revisions
+	// that the watch is behind. The constants above give the rules.
 	revisions := int(min(d.Revision-from, maxLeapChanges*revisionsPerChange))
 	keysLeft := min(minLeapKeys+revisions*keysPerRevision, maxLeapKeys)
+	// A record with the sub-revision manyChanges exists only if the first revision has that many.
 	if keysLeft < maxLeapKeys && d.peek(recordKey(d.key[:0], position{from, manyChanges})) != nil {
 		keysLeft = maxLeapKeys
 	}

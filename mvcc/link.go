@@ -71,6 +71,7 @@ func (h *head) linkRefusal() error {
 // checkLinkedCommand refuses the commands that only the source may carry out.
 func (h *head) checkLinkedCommand(op mvccwire.Op, message []byte) error {
 	switch {
+	// A keyspace without a link refuses nothing.
 	case h.link == nil:
 	case op == mvccwire.OpAuth:
 		return mvccwire.ErrUsersLinked
@@ -87,16 +88,16 @@ func (h *head) checkLinkedQuery(op mvccwire.Op, message []byte) error {
 	if h.link == nil || !h.link.Follows() {
 		return nil
 	}
-	var stale bool
+	var allowsStale bool
 	switch op {
 	case mvccwire.OpRange, mvccwire.OpRangeChunk, mvccwire.OpTxn:
 		traits, err := Check(mvccwire.Request(op, message), MaxTxnOps)
 		if err != nil {
 			return err
 		}
-		stale = traits.Serializable
+		allowsStale = traits.Serializable
 	case mvccwire.OpLeaseInfo, mvccwire.OpLeases:
-		stale = !h.link.Forward // a standby has no other way to show its leases
+		allowsStale = !h.link.Forward // a standby has no other way to show its leases
 	case mvccwire.OpMayRenew:
 		if h.Retired {
 			return mvccwire.ErrRetired
@@ -108,7 +109,9 @@ func (h *head) checkLinkedQuery(op mvccwire.Op, message []byte) error {
 
 	switch barrier, inspects := linkwire.ReadBarrier(message); {
 	case inspects: // the link's own query
-	case !h.link.Replays() || barrier == 0 && !stale:
+		// The link is not replaying the source, or the query needs a current answer and has no
+		// barrier.
+	case !h.link.Replays() || barrier == 0 && !allowsStale:
 		return h.linkRefusal()
 	case barrier > h.Revision:
 		return mvccwire.ErrBehindSource
@@ -126,6 +129,7 @@ func (d *draft) linkCommand(c flotilla.Command) error {
 	}
 
 	switch term := flotilla.Term(ints[linkwire.ItemTerm]); {
+	// The command was meant for another term, so its proposer no longer runs the link.
 	case term != 0 && term != c.Term:
 		return mvccwire.ErrLinkChanged
 	case op == mvccwire.OpReplay && blobs[linkwire.ItemAmend] != nil:
@@ -136,6 +140,7 @@ func (d *draft) linkCommand(c flotilla.Command) error {
 		return d.replay(message)
 	}
 
+	// OpLink asks for a transition. Its response is the link as it is afterwards.
 	change, err := linkwire.ReadChange(message)
 	if err == nil {
 		err = d.changeLink(change)
@@ -148,6 +153,7 @@ func (d *draft) linkCommand(c flotilla.Command) error {
 func (d *draft) changeLink(c linkwire.Change) error {
 	before := d.currentLink()
 	next, err := before.After(c, d.Revision)
+	// These steps move the keyspace towards taking writes in place of its source.
 	takesOver := next.State != before.State &&
 		(c.Step == linkwire.Begin || c.Step == linkwire.Commit || c.Step == linkwire.Promote)
 	switch {
@@ -161,12 +167,14 @@ func (d *draft) changeLink(c linkwire.Change) error {
 	case d.alarmed(alarmCorrupt):
 		return mvccwire.ErrCorrupt
 	case c.Step == linkwire.Promote:
+		// Skip revisions, because the source may have made some that never arrived here.
 		if err := d.bump(c.Bump); err != nil {
 			return err
 		}
 	}
 
 	d.setLink(next)
+	// Once the replay has ended, the staged parts of a large revision will never be completed.
 	if d.link != nil && !next.Replays() {
 		d.dropParts()
 	}
@@ -189,6 +197,7 @@ func (d *draft) answerMayWrite(message []byte) error {
 		return err
 	case d.Retired:
 		return mvccwire.ErrRetired
+		// The keyspace has not taken over, but is not replaying its source either.
 	case d.link != nil && d.link.Follows() && !d.link.Replays():
 		return d.linkRefusal()
 	case d.alarmed(alarmCorrupt) && isCommand(op) && op != mvccwire.OpLeaseRenew:

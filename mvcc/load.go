@@ -28,6 +28,7 @@ func (m *Machine) load() error {
 			"group", m.group, "error", err)
 	}
 
+	// A file is suspect if an error of it has stopped the group's previous machine.
 	suspect := s.suspectReason(m.group)
 	v, err := m.readFile(*own, suspect)
 	foreign, isForeign := errors.AsType[*foreignError](err)
@@ -36,7 +37,7 @@ func (m *Machine) load() error {
 		err = s.setAsideForeign(foreign, v.applied)
 		v = nil
 	case errors.Is(err, syscall.EIO) && suspect == nil:
-		s.setSuspect(m.group, err) // the next attempt decides
+		s.setSuspect(m.group, err) // the error may be transient, so the next attempt decides
 	case errors.Is(err, tree.ErrDamaged):
 		v, err = nil, s.setAsideDamaged(m.group, err)
 	case errors.Is(err, fs.ErrNotExist):
@@ -61,6 +62,7 @@ func (m *Machine) load() error {
 
 	// Begin with the largest flush size, so that applying the log again waits for no flush.
 	m.expectGarbage(math.Inf(1))
+	// Tick must visit the machine if a flush, a rewrite or a sweep is outstanding.
 	m.active = m.unflushed() || m.hasMuchGarbage() || !m.view.Load().sweep.reached(m.stored.Compacted)
 	s.setSuspect(m.group, nil)
 	return nil

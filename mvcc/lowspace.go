@@ -14,6 +14,7 @@ const lowSpaceGarbageShare = 4
 // While it is, files are rewritten for less garbage, so that deleting a part of a keyspace frees
 // space too.
 func (s *Store) Squeeze(lowSpace bool) {
+	// When the mode turns on, wake all machines, so that Tick looks at their garbage again.
 	if s.lowSpace.Swap(lowSpace) || !lowSpace {
 		return
 	}
@@ -34,6 +35,8 @@ type shortfall struct{ goal, bytes int64 }
 // the compact revision for that rewrite, or 0 for an ordinary sweep. The caller holds m.fileMu.
 func (m *Machine) sweepByCopy(now int64) (goal int64) {
 	plan, v := &m.plan, m.view.Load()
+	// The sweep must be due, its compaction must be flushed, and the pause after a failed rewrite
+	// must be over.
 	if !due(plan.sweep, now) || m.stored.Compacted < plan.sweepGoal || now < plan.retryRewrite {
 		return 0
 	}

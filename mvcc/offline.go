@@ -90,6 +90,7 @@ func (f File) inspect(use func(*draft) error) (err error) {
 	}
 	defer stored.File.Release()
 
+	// Have the file closed by the Release above.
 	stored.File.Retire()
 	d := &draft{}
 	d.head, d.sweep, err = readMetadata(metadata)
@@ -100,6 +101,8 @@ func (f File) inspect(use func(*draft) error) (err error) {
 		return err
 	}
 
+	// tree.Inspect falls back to the older header if the newer is damaged. Do not pass that off as
+	// the file's state.
 	if h := f.newestCommit(); h != nil && h.applied > d.applied {
 		return fmt.Errorf("%w: the newest header of %s has flipped bits", tree.ErrDamaged, f.Path)
 	}

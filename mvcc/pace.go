@@ -77,8 +77,9 @@ func (m *Machine) Pace() {
 	p := m.pacer
 	p.charge(time.Now(), m.view.Load().dirty(), max(m.room(), m.store.options.FlushBytes/lastRoomPart, 1))
 	for m.fileIsBusy() {
-		// Sleep in short steps, so that the pause ends soon after the flush does. A machine that
-		// has no room and is behind keeps waiting. Any other waits only until its batch is due.
+		// Sleep in steps of an eighth of the round's age, so that the pause ends soon after the
+		// flush does. A machine that has no room and whose flush is overdue keeps waiting. Any
+		// other waits only until its batch is due, or until a flush has freed memory.
 		step := max(min(p.seen.Sub(p.began), maxPause)/8, minPause)
 		if m.room() > 0 || !m.behind() {
 			step = min(step, p.due.Sub(p.seen))
@@ -90,8 +91,8 @@ func (m *Machine) Pace() {
 	}
 }
 
-// fileIsBusy reports whether somebody works on the file. If the machine is behind and nobody does,
-// it starts that work.
+// fileIsBusy reports whether somebody works on the file. If the machine's flush is long overdue
+// (Machine.behind) and nobody does, it starts that work.
 func (m *Machine) fileIsBusy() bool {
 	return chore(m.chore.Load()) != choreNone || m.behind() && m.startMaintenance()
 }
@@ -108,6 +109,7 @@ func (p *pacer) endRound() {
 // charge sets the time at which the next batch is due. dirty is the size of the machine's changes,
 // whose growth since the last call is the size of the last batch.
 func (p *pacer) charge(now time.Time, dirty, room int64) {
+	// The round is over if a flush has freed memory, or if no batch has come for long.
 	if dirty < p.dirty || now.Sub(p.seen) > maxHorizon {
 		p.endRound()
 	}
@@ -115,6 +117,7 @@ func (p *pacer) charge(now time.Time, dirty, room int64) {
 		p.began, p.due, p.dirty = now, now, dirty
 	}
 	horizon := min(max(now.Sub(p.began), p.recent), maxHorizon)
+	// The last batch has used a fraction of the room, and so costs that fraction of the horizon.
 	share := time.Duration(float64(horizon) * min(float64(dirty-p.dirty)/float64(room), 1))
 	delay := p.due.Add(share).Sub(now)
 	p.due = now.Add(min(max(delay, 0), maxPause))
@@ -129,7 +132,7 @@ func (m *Machine) pause(d time.Duration) {
 	cause := max(chore(m.chore.Load()), choreFlush) // without a chore, a flush is about to begin
 	before := time.Now()
 
-	// a committed command must be applied, so nothing cancels this
+	// A committed command must be applied, so nothing cancels this sleep.
 	_ = syncutil.Sleep(context.Background(), d)
 	p.seen = time.Now()
 	if before.Sub(p.counted) > reportInterval {

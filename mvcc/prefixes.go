@@ -29,7 +29,7 @@ func (m *Machine) LargestPrefixes(meter Meter) (diagnose.PrefixListing, error) {
 	return m.largestPrefixes(meter, maxCountSteps, prefixSamples)
 }
 
-func (m *Machine) largestPrefixes(meter Meter, steps int64, samples int) (listing diagnose.PrefixListing, err error) {
+func (m *Machine) largestPrefixes(meter Meter, maxSteps int64, samples int) (listing diagnose.PrefixListing, err error) {
 	err = m.read(func(d *draft) error {
 		d.meter, d.isQuery = meter, true
 		listing = diagnose.PrefixListing{Revision: d.Revision, TotalBytes: d.written - d.reclaimed}
@@ -37,11 +37,13 @@ func (m *Machine) largestPrefixes(meter Meter, steps int64, samples int) (listin
 			return err
 		}
 		finder := diagnose.NewPrefixFinder(listing.TotalBytes)
-		if listing.TotalBytes == 0 || d.keys <= steps && d.countPrefixes(finder, steps) {
+		// Try the exact count if the keys are few enough. It gives up if their history is too long.
+		if listing.TotalBytes == 0 || d.keys <= maxSteps && d.countPrefixes(finder, maxSteps) {
 			listing.Rows = finder.Rows()
 		} else {
 			listing.Rows, listing.Estimated = d.estimatePrefixes(samples), true
 		}
+		// The sample is drawn from the file, so it is thin while that still has compacted history.
 		listing.Provisional = listing.Estimated && !d.sweep.reached(d.Compacted)
 		if d.stopped != nil {
 			d.data.Err = nil // the file is not at fault
@@ -51,26 +53,28 @@ func (m *Machine) largestPrefixes(meter Meter, steps int64, samples int) (listin
 	return listing, err
 }
 
-// countPrefixes adds every key to finder, and reports whether that took no more than steps.
-func (d *draft) countPrefixes(finder *diagnose.PrefixFinder, steps int64) bool {
+// countPrefixes adds every key to finder, and reports whether that took no more than maxSteps.
+func (d *draft) countPrefixes(finder *diagnose.PrefixFinder, maxSteps int64) bool {
 	keys := tree.Reader{Map: d.data.Map, Once: true}
 	keys.Scan([]byte{tableKeys}, []byte{tableKeys + 1}, func(key, value []byte) bool {
 		d.stepBytesRead(len(key))
+		// A long key counts as several steps.
 		d.work += 1 + int64(len(key)/maxHistoryKey)
-		finder.Add(key[1:], d.usageOf(key[1:], readVersion(value), steps))
-		return d.work <= steps && d.data.Err == nil
+		finder.Add(key[1:], d.usageOf(key[1:], readVersion(value), maxSteps))
+		return d.work <= maxSteps && d.data.Err == nil
 	})
 	if d.data.Err == nil {
 		d.data.Err = keys.Err
 	}
-	return d.work <= steps
+	return d.work <= maxSteps
 }
 
 // usageOf returns how much a key adds to the keyspace's size. It follows the rules of draft.index
 // and draft.compact: a deletion counts until it is compacted, and a replaced version counts until
-// the change that replaced it is compacted. It gives up once d.work exceeds steps.
-func (d *draft) usageOf(key []byte, latest version, steps int64) diagnose.Usage {
+// the change that replaced it is compacted. It gives up once d.work exceeds maxSteps.
+func (d *draft) usageOf(key []byte, latest version, maxSteps int64) diagnose.Usage {
 	u := latest.liveUsage()
+	// Skip the history if this key, or the whole keyspace, has none that is not compacted.
 	if latest.revision <= d.Compacted || d.obsolete == d.reclaimed {
 		return u
 	}
@@ -78,6 +82,8 @@ func (d *draft) usageOf(key []byte, latest version, steps int64) diagnose.Usage 
 		u.Add(diagnose.Usage{Versions: 1, HistoryBytes: latest.size + recordOverhead})
 	}
 
+	// Walk the key's replaced versions, newest first, through the first one at or below the compact
+	// revision.
 	d.work += seekSteps
 	d.key = historyKey(d.key[:0], key, latest.position)
 	d.value = historyKey(d.value[:0], key, position{})
@@ -88,7 +94,7 @@ func (d *draft) usageOf(key []byte, latest version, steps int64) diagnose.Usage 
 		if v.exists() || v.revision > d.Compacted {
 			u.Add(diagnose.Usage{Versions: 1, HistoryBytes: v.size + recordOverhead})
 		}
-		return v.revision > d.Compacted && d.work <= steps
+		return v.revision > d.Compacted && d.work <= maxSteps
 	})
 	return u
 }
@@ -116,6 +122,8 @@ func (d *draft) sampleRecords(samples int) (sample []sampledRecord) {
 		r := readRecord(at, value)
 		key := r.decode().Key
 		latest := readVersion(d.peek(latestKey(d.key[:0], key)))
+		// A record counts if it is newer than the compaction, or was its key's value at the compact
+		// revision.
 		if r.revision > d.Compacted || !r.deleted && d.versionAt(key, latest, d.Compacted).position == r.position {
 			sample = append(sample, sampledRecord{
 				key:   bytes.Clone(key[:min(len(key), diagnose.MaxLength)]),
@@ -134,7 +142,8 @@ func (d *draft) sampleRecords(samples int) (sample []sampledRecord) {
 func (d *draft) estimatePrefixes(samples int) []diagnose.PrefixRow {
 	sample := d.sampleRecords(samples)
 
-	// Both maps hold bytes of live data under true, and bytes of history under false.
+	// sampled has the bytes in the sample, and known the true totals. Both hold live data under
+	// true, and history under false.
 	sampled := map[bool]float64{}
 	for _, s := range sample {
 		sampled[s.live] += s.bytes
@@ -159,6 +168,7 @@ func (d *draft) estimatePrefixes(samples int) []diagnose.PrefixRow {
 	}
 
 	rows := finder.Rows()
+	// Correct the estimates where the truth is cheap to find: a single key can be looked up.
 	for i := range rows {
 		r := &rows[i]
 		r.Keys = min(r.Keys, d.keys)

@@ -37,9 +37,9 @@ func (d *draft) checkPut(p *putRequest) error {
 // busyBytes is the size of recent changes from which a keyspace counts as busy.
 const busyBytes = 512 << 10
 
-// replaced returns the version of key that a put replaces. If the cache is full, only a busy
-// keyspace keeps the tree's leaf there, because the leaves of many idle keyspaces would push the
-// branches out.
+// replaced returns the version of key that a put replaces. The lookup reads a leaf of the file's
+// tree. If the cache is full, it keeps that leaf only for a busy keyspace, because the leaves of
+// many idle keyspaces would push the tree's branches out.
 func (d *draft) replaced(key []byte) version {
 	if d.data.Recent.Bytes >= busyBytes || d.data.Stored.File.CacheHasSpace() {
 		return d.latest(key)
@@ -77,6 +77,8 @@ func (d *draft) put(p *putRequest) error {
 	}
 
 	d.change(old, kv)
+	// A command of mvccwire.Exact must fit the quota with the record as stored, which includes a
+	// value kept by ignore_value. The caller rolls the change back.
 	if d.exact && d.head.freeBytes() < 0 {
 		return mvccwire.ErrNoSpace
 	}

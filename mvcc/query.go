@@ -35,8 +35,11 @@ func (m *Machine) QueryMetered(request []byte, meter Meter) (response []byte, er
 		if err == nil {
 			err = d.checkFencedQuery(op, message)
 		}
+		// The meter ends a query by setting d.data.Err, as a failed read would. Clear that, so that
+		// Machine.read does not blame the file. Of the other errors, a refusal becomes the
+		// response.
 		if d.stopped != nil {
-			d.data.Err = nil // the file is not at fault
+			d.data.Err = nil
 			return d.stopped
 		} else if _, refused := err.(mvccwire.Refusal); err != nil && !refused {
 			return err
@@ -58,6 +61,7 @@ func (d *draft) answerQuery(op mvccwire.Op, message []byte) error {
 	if err := d.query(op, message); err != nil || d.skipped == 0 || d.data.Err != nil {
 		return err
 	}
+	// The first run has left d.skipped bytes out. Allocate for the full length, and run again.
 	length := d.length()
 	d.out = nil
 	if !d.grow(length + responseTail) {

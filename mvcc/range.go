@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// maxFirstPassHits is how many hits the first pass keeps. A range with more passes over its
-	// keys a second time.
+	// maxFirstPassHits is how many hits the first pass over a range keeps. If there are more, the
+	// keys are scanned a second time.
 	maxFirstPassHits = 1024
 	// hitBytes is the size of a hit in memory.
 	hitBytes = 72
@@ -57,7 +57,7 @@ func (r *rangeRequest) admits(v version) bool {
 
 // counter counts the keys of a span. It is countKeys in a transaction, and countCached for a Range
 // on its own.
-type counter func(stats span, revision int64) int64
+type counter func(s span, revision int64) int64
 
 // rangeKeys answers a Range. As in etcd, the count ignores the limit and the filters.
 //
@@ -72,6 +72,7 @@ func (d *draft) rangeKeys(r *rangeRequest, count counter) error {
 	stats := d.firstPass(r, revision, count)
 	defer d.keepHits(stats.hits)
 	switch {
+	// The first pass has kept all candidates, which are the keys that pass the filters.
 	case int64(len(stats.hits)) == stats.candidates:
 		err = d.appendHits(r, d.sortAndLimit(r, stats.hits))
 	case r.sorts():
@@ -120,6 +121,8 @@ func (d *draft) firstPass(r *rangeRequest, revision int64, count counter) rangeS
 		stats.responseSize = noPairs
 	}
 
+	// Without a limit, or if the order is not that of the keys, any key may be in the response.
+	// Otherwise, once there are enough candidates, the rest of the range is only counted.
 	needsAll := r.limit <= 0 || r.ordered() || r.filtered() && r.target != byKey
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
 		d.noteLease(v, r.revision)
@@ -143,6 +146,7 @@ func (d *draft) addCandidate(r *rangeRequest, stats *rangeStats, h hit) {
 	if len(stats.hits) < maxFirstPassHits {
 		stats.hits = appendHit(stats.hits, h)
 	}
+	// A key that must be sorted costs more work, and yet more if its value is compared.
 	if r.target != byKey {
 		d.work += lookupSteps + boolToInt(r.target == byValue)*h.valueSteps()
 	}
@@ -186,6 +190,7 @@ func (d *draft) longRange(r *rangeRequest, stats *rangeStats) error {
 	if !build {
 		return err
 	}
+	// The first pass has counted one candidate beyond the limit, if there is one. Leave that out.
 	answered := *stats
 	answered.candidates -= boolToInt(stats.more(r))
 	hits := d.candidatesAgain(r, &answered)

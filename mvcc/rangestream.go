@@ -70,6 +70,7 @@ func StreamRange(
 		if err != nil {
 			return err
 		}
+		// Pin all later chunks to the revision of the first, unless the request names one.
 		if firstRevision == 0 {
 			firstRevision = c.revision
 		}
@@ -77,7 +78,8 @@ func StreamRange(
 			r.revision = firstRevision
 		}
 
-		// A request without a limit has 0, which goes negative here and so never reaches 0 again.
+		// Go on after this chunk, with the rest of the limit. A request without a limit has 0,
+		// which goes negative here and so never reaches 0 again.
 		count += c.count
 		r.key = c.next
 		r.limit -= c.count
@@ -139,6 +141,7 @@ func queryChunk(r *rangeRequest, query func([]byte) ([]byte, error)) (c chunk, e
 		switch f.Number {
 		case etcdfield.RangeResponseKvs:
 			last = f.Bytes
+			// The pairs come first in the message, so they are all that has been read so far.
 			c.pairs = a.Message[:len(a.Message)-len(f.Rest)]
 		case etcdfield.RangeResponseMore:
 			c.more = f.Int != 0

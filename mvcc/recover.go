@@ -8,9 +8,9 @@ import (
 
 // These decide what mvccwire.OpRecover does, so they are part of the format.
 const (
-	// lostRevisions is more revisions than the lost replicas can have added. It is the step for a
-	// keyspace whose revision is already beyond the one that the proposer has derived from the
-	// clock. Package revisions has the same margin.
+	// lostRevisions is more revisions than the lost replicas can have added. Normally the revision
+	// jumps to a target that the proposer has derived from the clock. A keyspace that is beyond
+	// that target already jumps by lostRevisions instead. Package revisions has the same margin.
 	lostRevisions = 1_000_000_000
 	// lostAuthChanges is more than the lost replicas can have added to the Auth revision.
 	lostAuthChanges = 1_000_000
@@ -60,6 +60,7 @@ func (d *draft) bump(n int64) error {
 	if d.Bump(n) != nil {
 		return mvccwire.ErrMalformed
 	}
+	// All history is compacted, so none of it counts towards the size.
 	d.reclaimed = d.obsolete
 	return nil
 }

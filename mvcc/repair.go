@@ -100,8 +100,9 @@ func peerDonor(ask func([]byte) ([]byte, error)) donor {
 }
 
 // tryCommits calls repair for each commit in the group's files, the latest first, until one call
-// succeeds. It tries only commits from which the replica could continue: those that are at
-// job.Least or later, and ahead of the current machine.
+// succeeds. A file has two headers, and so up to two commits. It tries only commits from which the
+// replica could continue: those at the Raft index job.Least or later, and ahead of the current
+// machine.
 func (s storeRepairer) tryCommits(job repairapi.Job, mode int, repair func(*Machine, *repairer) error) error {
 	machine := s.Lookup(job.Group)
 	if machine == nil {
@@ -133,6 +134,7 @@ func (s storeRepairer) tryCommits(job repairapi.Job, mode int, repair func(*Mach
 // and makes that file the group's again.
 func (s storeRepairer) Patch(job repairapi.Job) error {
 	return s.tryCommits(job, os.O_RDWR, func(machine *Machine, r *repairer) error {
+		// A file opens at its newer commit, so only that one is worth patching.
 		if !r.base.newest || s.isIncoherent(job.Group) {
 			return repairapi.ErrNoUsableFile
 		}
@@ -189,7 +191,8 @@ func (m *Machine) replaceFile(path string) error {
 		return err
 	}
 
-	// This replaces any suspicion of the earlier file, and makes load sync the directory.
+	// Mark the file as suspect, so that Machine.load syncs the directory and so makes the rename
+	// durable. This also replaces the error that was recorded for the earlier file.
 	m.store.setSuspect(m.group, errors.New("it was repaired"))
 	return nil
 }
@@ -199,7 +202,9 @@ func (m *Machine) replaceFile(path string) error {
 // repeats failed attempts, and each would otherwise write most of a file.
 func (s storeRepairer) Stitch(job repairapi.Job) error {
 	return s.tryCommits(job, os.O_RDONLY, func(machine *Machine, r *repairer) error {
-		// A restore holds the index twice for a while.
+		// The new file needs as much space as the old one's content. While it is built, a restore
+		// also keeps a temporary copy of the key index, which is about the content without
+		// the data.
 		indexBytes := max(r.base.Live-r.base.size(), 0)
 		if err := s.checkFreeSpace(r.base.Live + indexBytes); err != nil {
 			return err
@@ -219,6 +224,7 @@ func (s storeRepairer) Stitch(job repairapi.Job) error {
 			}))
 		}()
 		err := machine.Restore(flotilla.Index(r.base.applied), pipeReader)
+		// Unblock the writer, in case Restore has stopped reading, and wait for it.
 		pipeReader.CloseWithError(err)
 		<-written
 		if err == nil {

@@ -52,6 +52,7 @@ func (d *draft) replay(message []byte) (err error) {
 
 	for f := (mvccwire.Fields{Rest: message}); err == nil && d.data.Err == nil && f.Next(); {
 		switch f.Number {
+		// These describe the command itself, and change nothing.
 		case linkwire.ItemTerm, linkwire.ItemTime:
 		case linkwire.ItemGrant:
 			var l linkwire.Lease
@@ -111,6 +112,7 @@ func (d *draft) replayChunk(item mvccwire.Fields) error {
 		return apply(fieldsOf(chunk.Body))
 	}
 
+	// Stage the part. After the last one, apply all parts as one message.
 	if err := d.addPart(chunk); err != nil || !chunk.Last {
 		return err
 	}
@@ -129,10 +131,13 @@ func (d *draft) replayRevision(events fieldSource) error {
 	} else if d.changes == 0 {
 		return mvccwire.ErrMalformed
 	}
+	// Finish the revision here, because one command may carry several.
 	d.Revision, d.changes = d.Revision+1, 0
 	return nil
 }
 
+// replayEvent stores one event of the source. The field holds the key of a deletion, or the encoded
+// pair of a put.
 func (d *draft) replayEvent(f mvccwire.Fields) error {
 	if len(f.Bytes) == 0 || len(f.Bytes) > state.MaxRecord || d.data.Err != nil {
 		return mvccwire.ErrMalformed

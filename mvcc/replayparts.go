@@ -20,7 +20,8 @@ func (d *draft) setStaged(staged linkwire.Staged) {
 }
 
 // addPart stages the next part of a message. It ignores a repetition of the last part, and refuses
-// a part that does not continue the staged ones.
+// a part that does not continue the staged ones. A part's Sum is the checksum of the message up to
+// and including that part.
 func (d *draft) addPart(part linkwire.Chunk) error {
 	if staged := d.link.Staged; len(part.Body) == 0 {
 		return mvccwire.ErrMalformed
@@ -36,7 +37,8 @@ func (d *draft) addPart(part linkwire.Chunk) error {
 	}
 
 	// Parts do not count towards the quota, or a full keyspace could not replay a large delete.
-	// They still need a bound, and no message that could be applied is this large.
+	// They still need a bound. No message that could be applied is larger than a full keyspace plus
+	// the most that users and roles can take.
 	if staged.Bytes-state.MaxAuth > max(d.quota(), d.size()) {
 		return mvccwire.ErrNoSpace
 	}
@@ -70,6 +72,7 @@ func (d *draft) stagedFields(use func(mvccwire.Fields) error) error {
 		} else if len(buffer) > state.MaxRecord {
 			return mvccwire.ErrMalformed
 		}
+		// Use all complete fields. The loop ends at the first incomplete one, which stays in rest.
 		buffer = append(buffer, part...)
 		rest := buffer
 		for f := (mvccwire.Fields{Rest: rest}); f.Next(); rest = f.Rest {

@@ -71,7 +71,8 @@ func (d *draft) replaceUsers(fields fieldSource) error {
 		return nil // the keyspace has newer users already
 	}
 
-	// A user's logins stay valid unless its password has changed.
+	// next is the Auth revision after a change. A login from before a user's Since is invalid, so
+	// Since moves to next only if the user is new or its password has changed.
 	next := max(d.Auth.Revision+1, source.revision)
 	for name, u := range source.users {
 		u.Since = next
@@ -89,6 +90,8 @@ func (d *draft) replaceUsers(fields fieldSource) error {
 	if err := cmp.Or(storeAll(d, source.users, d.setUser), storeAll(d, source.roles, d.setRole)); err != nil {
 		return err
 	}
+	// Raise the Auth revision if anything has changed, or if the source's is ahead. As in etcd,
+	// enabling Auth alone does not raise it.
 	changed := removed+len(source.users)+len(source.roles) > 0
 	disables := d.Auth.Enabled && !source.enabled
 	if changed || disables || source.revision > d.authRevision() {

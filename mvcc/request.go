@@ -82,6 +82,8 @@ func isExact(command []byte) bool {
 	return op == mvccwire.OpExactPut || op == mvccwire.OpExactTxn
 }
 
+// isCommand reports whether op may be proposed to the log. Some ops, such as OpTxn, can be both a
+// command and a query. The range of ops is the writes of keys and leases, and Compact.
 func isCommand(op mvccwire.Op) bool {
 	return op >= mvccwire.OpPut && op <= mvccwire.OpLeaseExpire ||
 		op == mvccwire.OpAlarm ||
@@ -194,6 +196,7 @@ func parsePut(message []byte) (putRequest, error) {
 	return p, err
 }
 
+// cost returns the bytes that the put counts towards the quota.
 func (p *putRequest) cost() int64 { return int64(len(p.key)+len(p.value)) + recordOverhead }
 
 type deleteRequest struct {

@@ -80,15 +80,15 @@ func (h *head) deletePlaceholder(key []byte) []byte {
 
 // Rescue is WriteState for a damaged file of a stopped node. It fills in the damaged parts from
 // others, the paths of other files of the same keyspace, as a running replica does from its peers.
-// Those files may be damaged too. Rescue writes the state even if parts of it are in no file, and
-// describes those parts in the Loss.
+// Those files are the donors, and may be damaged too. Rescue writes the state even if parts of it
+// are in no file, and describes those parts in the Loss.
 func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 	paths := append([]string{f.Path}, others...)
 	files := openSalvageSet(fileOwner{f.cluster, f.Group}, os.O_RDONLY, paths...)
 	defer files.close()
 
-	// Patch the newest commit of every file in memory, each with the help of all other commits.
-	// A patched file is a better donor too.
+	// A file has two headers, and so up to two commits. Patch the newer commit of every file in
+	// memory, each with the help of all other commits. A patched file is a better donor too.
 	var own *repairer // the repairer of f itself
 	for _, commit := range files.all {
 		if !commit.newest {
@@ -121,6 +121,7 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 		return Loss{}, err
 	}
 
+	// Parts are lost. Write the rest, and report any failed read, which may succeed another time.
 	loss, err := own.writePartial(to)
 	if errors.Is(files.err, syscall.EIO) {
 		loss.Unread = offlineError(files.err)
@@ -148,6 +149,7 @@ func (r *repairer) writePartial(to io.Writer) (Loss, error) {
 		return Loss{}, err
 	}
 
+	// The dry run above has found the gaps. Describe them, and then write the state in earnest.
 	missing := r.missing()
 	loss, lost, err := r.describeLoss()
 	if err != nil {
@@ -189,6 +191,7 @@ func (r *repairer) describeLoss() (loss Loss, lost []lostKey, err error) {
 		return loss, nil, nil
 	}
 
+	// A gap is a range of keys of the file. A record's key has its revision after the table's byte.
 	last := min(readOrdered(gaps[len(gaps)-1].end[1:]), r.base.Revision)
 	addNote("changes up to revision %d are missing from the history: compact it before anybody reads or watches it",
 		last)

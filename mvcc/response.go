@@ -16,8 +16,8 @@ const (
 	// are part of the format.
 	pairFraming  = 5
 	responseTail = 32
-	// maxRegrown is the size up to which the response to a query is copied to make it longer. A
-	// larger one is measured first.
+	// A query's buffer grows by copying until the response has maxRegrown bytes. Beyond that, the
+	// rest is only measured, and the query runs again with a buffer of the right size.
 	maxRegrown = 1 << 20
 	// maxLeaf is about the size of the largest leaf of the file. Copying a pair needs its leaf
 	// in memory.
@@ -53,7 +53,8 @@ func (d *draft) beginResponse(limit int) {
 }
 
 // endResponse returns the current response, or the refusal if err is one. It leaves the rest of the
-// buffer to the next response.
+// buffer to the next response. A response begins with one byte for the refusal, 0 for none, and
+// eight for the revision.
 func (d *draft) endResponse(err error) []byte {
 	response := slices.Clip(d.out)
 	if refusal, refused := err.(mvccwire.Refusal); refused {
@@ -111,15 +112,16 @@ func (d *draft) reserveResponse(e encodedSize) (build bool, err error) {
 		return true, nil
 	case d.isQuery && len(d.out) > maxRegrown: // measure the rest, and run the query again
 	case d.grow(max(needed+needed/128, min(2*len(d.out), d.outLimit))):
-		// The buffer has a little to spare, because a transaction puts a few bytes around each
-		// response.
+		// The buffer doubles, up to the limit. It always has a little (1/128) to spare, because a
+		// transaction puts a few bytes around each response.
 		return true, nil
 	}
 	d.skipped += int(e.bytes)
 	return false, nil
 }
 
-// grow moves the response to a buffer of that size, if the meter allows it.
+// grow moves the response to a buffer of that size, if the meter allows it. It also reserves memory
+// for the leaf from which a pair is copied.
 func (d *draft) grow(size int) bool {
 	if !d.reserve(int64(size + min(size, maxLeaf))) {
 		return false
@@ -155,7 +157,7 @@ func (d *draft) appendPairs(field int, hits []hit) error {
 	switch {
 	case !build:
 	case e.counted > chunkBytes/2:
-		// So many pairs would flood the cache.
+		// Pairs of this total size would flood the cache, so peekRecord reads them past it.
 		d.appendManyPairs(field, len(hits), slices.Values(hits), d.peekRecord)
 	case len(hits) >= minSortedPairs:
 		d.appendManyPairs(field, len(hits), slices.Values(hits), d.record)
@@ -180,6 +182,7 @@ const gapBytes = 24
 // leaves a gap for each pair, and then fills the gaps in the order of the file, with read. If there
 // is memory to record all gaps, it reads no part of the file twice.
 func (d *draft) appendManyPairs(field, count int, hits func(yield func(hit) bool), read func(position) record) {
+	// Find how many gaps there is memory to record. From here on, count is that number.
 	for count > minGaps && !d.reserve(int64(count)*gapBytes+maxLeaf) {
 		count /= 4
 	}

@@ -50,6 +50,8 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 	}
 
 	r.OnPart(l.loadPart)
+	// A snapshot has no compacted history, so the sweep (its garbage collection) counts as done.
+	// Compacted is -1 if there has been no compaction.
 	l.sweep = sweep{goal: max(l.Compacted, 0), next: position{max(l.Compacted, 0), 0}}
 	err = r.Visit(state.Visitor{
 		User:   l.addUser,
@@ -88,8 +90,9 @@ type loader struct {
 // is large because each merge of the layer may rewrite the whole index.
 const layerShare = 8
 
-// Records are written in steps, so that the disk works while the next are read. Each merge rewrites
-// the last leaf, so a step needs many records.
+// Records are written once recordsStep bytes of them have gathered, so that the disk works while
+// the next are read. Each write rewrites the last leaf, so it also waits for minStepRecords
+// records.
 const (
 	recordsStep    = 1 << 20
 	minStepRecords = 128
@@ -124,6 +127,7 @@ func (l *loader) addRecord(rec state.Record) error {
 	}
 
 	r := l.index(kv.Key, old, v, rec.KV)
+	// Whatever this record has made obsolete is compacted, and does not count towards the size.
 	if rec.Revision <= l.Compacted {
 		l.reclaimed = l.obsolete
 
@@ -149,6 +153,7 @@ func (l *loader) loadPart(index int64, body []byte) error {
 // spill moves the layer to the scratch index, and the gathered records to the file, if they have
 // grown too large for limit.
 func (l *loader) spill(limit int64) (err error) {
+	// A restore is never rolled back change by change, so the undo list need not grow.
 	l.undo = l.undo[:0]
 	if l.data.Err != nil {
 		return l.data.Err
@@ -188,7 +193,7 @@ func (l *loader) finish() error {
 	if err := l.writeRecords(0); err != nil {
 		return err
 	}
-	whole, err := l.scratch.copyTo(l.file, l.data.Recent)
-	l.data = tree.Reader{Map: tree.Map{Stored: whole}}
+	complete, err := l.scratch.copyTo(l.file, l.data.Recent)
+	l.data = tree.Reader{Map: tree.Map{Stored: complete}}
 	return err
 }

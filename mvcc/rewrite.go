@@ -21,8 +21,9 @@ type rewrite struct {
 	goal int64
 }
 
-// hasMuchGarbage reports whether the file has more garbage than content, and enough to be worth
-// three syncs. See Squeeze for the exception.
+// hasMuchGarbage reports whether the file is worth rewriting. Normally it must have more garbage
+// than content. On a disk that is nearly full, a share of the content is enough (see Squeeze). In
+// both cases, a fraction of FlushBytes is the least garbage that is worth a rewrite's three syncs.
 func (m *Machine) hasMuchGarbage() bool {
 	stored := m.view.Load().data.Stored
 	if m.store.lowSpace.Load() &&
@@ -37,8 +38,11 @@ func (m *Machine) hasMuchGarbage() bool {
 func (m *Machine) rewriteSlice() error {
 	defer m.busyWith(choreRewrite)()
 	err := m.withFile(func(d *draft) error {
+		// Read only the file, without the changes in memory, and bypass the cache.
 		d.data = tree.Reader{Map: tree.Map{Stored: d.data.Stored}, Once: true}
 		if m.rewrite == nil {
+			// A copy that leaves out compacted history (goal is not 0) needs less space than the
+			// content, and sweepByCopy has checked that it fits.
 			goal := m.sweepByCopy(m.store.ticks.Load())
 			if err := m.store.checkFreeSpace(d.data.Stored.Live); err != nil && goal == 0 {
 				return err
@@ -50,8 +54,9 @@ func (m *Machine) rewriteSlice() error {
 			m.rewrite = &rewrite{copy: empty, goal: goal}
 		}
 
-		r, slice := m.rewrite, m.store.options.FlushBytes
-		for r.pendingBytes += slice; r.pendingBytes >= slice; r.pendingBytes -= slice {
+		// Copy one slice, and further ones for the bytes that were committed since the last call.
+		r, sliceBytes := m.rewrite, m.store.options.FlushBytes
+		for r.pendingBytes += sliceBytes; r.pendingBytes >= sliceBytes; r.pendingBytes -= sliceBytes {
 			if err := r.advance(m.store, d); err != nil || d.data.Err != nil {
 				return err
 			}
@@ -62,6 +67,8 @@ func (m *Machine) rewriteSlice() error {
 		}
 		return r.copy.SyncAndVerify() // one large sync at the end would delay the syncs of the log
 	})
+	// Remember that a copy at this goal needs more space than it had reached, so that the next
+	// attempt does not fill the disk again.
 	if r := m.rewrite; err != nil && r != nil && r.goal != 0 {
 		m.plan.shortfall = shortfall{r.goal, r.copy.Live + 2*m.store.options.FlushBytes}
 	}
@@ -76,6 +83,7 @@ func (m *Machine) finishRewrite(s sweep) error {
 	defer m.dropRewrite()
 	r := m.rewrite
 	if r.goal != 0 {
+		// The copy has done the sweep's work.
 		s = sweep{goal: r.goal, next: position{r.goal, 0}, removed: m.stored.reclaimed}
 	}
 	err := m.install(r.copy, m.stored, s, func(v *view) { v.data.Stored, v.sweep = r.copy, s })
@@ -96,6 +104,7 @@ func (r *rewrite) advance(s *Store, d *draft) (err error) {
 
 	r.next = nil
 	r.copy, err = r.copy.Append(func(yield func(key, value []byte) bool) {
+		// 0xff is above the first byte of every key.
 		from.Scan(first, []byte{0xff}, func(key, value []byte) bool {
 			if left <= 0 {
 				r.next = bytes.Clone(key)

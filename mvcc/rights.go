@@ -53,6 +53,8 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 		return nil
 	}
 
+	// The node that took the request has added the caller. A request without one is the owner's,
+	// who may do everything. claimed.Login is the Auth revision of a login by password, and else 0.
 	claimed, _, found := mvccwire.CutCaller(message)
 	switch {
 	case !found:
@@ -63,6 +65,8 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 		op == mvccwire.OpRetire,
 		op == mvccwire.OpLink || op == mvccwire.OpReplay || op == mvccwire.OpRecover:
 		return mvccwire.ErrPermissionDenied // these ops are for the owner only
+		// With Auth off, everybody may do everything, except a caller who is admitted only as
+		// a user.
 	case !d.Auth.Enabled && !claimed.NeedsAuth:
 		return nil
 	case claimed.Login != 0 && (claimed.User == "" || !d.Auth.Enabled):
@@ -138,8 +142,9 @@ func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 		return last.end, nil
 	}
 
-	remembers := d.lastReadable != nil && a == reading
-	if remembers {
+	// Only a query has d.lastReadable, the machine's cache.
+	usesCache := d.lastReadable != nil && a == reading
+	if usesCache {
 		r := d.lastReadable.Load()
 		if r != nil && r.revision == d.Auth.Revision && r.user == d.caller.name && r.has(key) {
 			return r.end, nil
@@ -154,11 +159,11 @@ func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 		}
 		*last = d.intervalAt(role, a, key)
 		if last.begin != nil {
-			if remembers && len(last.begin)+len(last.end) <= maxReadable {
+			if usesCache && len(last.begin)+len(last.end) <= maxReadable {
 				d.lastReadable.Store(&readableInterval{
-					d.Auth.Revision,
-					d.caller.name,
-					interval{bytes.Clone(last.begin), bytes.Clone(last.end)},
+					revision: d.Auth.Revision,
+					user:     d.caller.name,
+					interval: interval{bytes.Clone(last.begin), bytes.Clone(last.end)},
 				})
 			}
 			return last.end, nil
@@ -173,6 +178,8 @@ func (d *draft) permit(a access, s span) error {
 	// Step from one allowed interval to the next, until one reaches the end of s.
 	for key := s.key; d.caller.limited; {
 		end, err := d.allowedUntil(a, key)
+		// An interval without an end covers the rest. A span that ends at "\x00" has no end itself,
+		// so only such an interval can cover it.
 		if err != nil || len(end) == 0 || string(s.end) != "\x00" && bytes.Compare(end, s.end) >= 0 {
 			return err
 		}
@@ -184,6 +191,7 @@ func (d *draft) permit(a access, s span) error {
 // permitLease refuses unless the caller has the access a to every key of a lease. It checks one
 // key, and then skips to the end of the allowed interval that holds that key.
 func (d *draft) permitLease(a access, id int64) (err error) {
+	// next is the key at which to go on. It is nil once no key of the lease remains unchecked.
 	for next := []byte{}; d.caller.limited && id != 0 && next != nil && err == nil; {
 		first := next
 		next = nil
@@ -290,6 +298,7 @@ func (d *draft) answerPermit(message []byte) error {
 	}
 
 	switch mvccwire.Need(n[ownfield.PermitNeed]) {
+	// identify has already checked that the caller is a user.
 	case mvccwire.NeedUser:
 	case mvccwire.NeedRead:
 		err = cmp.Or(err, d.permit(reading, s))

@@ -130,11 +130,13 @@ func (set *salvageSet) serve(q fragmentQuery) (fragments []fragment) {
 
 	for _, commit := range set.all {
 		switch {
+		// Unverified entries are read from the newer commit of each file only.
 		case q.RawBytes > 0 && commit.newest:
 			fragments = append(fragments, commit.readUnverified(q))
 		case q.RawBytes == 0 && len(q.From) > 0:
 			f := commit.read(q.From, q.To, &requester)
 			fragments = append(fragments, f)
+			// The fragment is complete, and covers at least some keys.
 			if f.Ahead == 0 && bytes.Compare(f.Reached, q.From) > 0 {
 				return fragments
 			}
@@ -171,6 +173,8 @@ func (c *salvagedCommit) read(from, to []byte, requester *head) (f fragment) {
 			return false
 		}
 		left -= len(key) + len(value) + recordOverhead
+		// Leave out what the requester's state lacks: a lease that was granted or renewed later,
+		// and a record that its compaction has removed.
 		belongs, known := true, true
 		switch key[0] {
 		case tableLeases:
@@ -187,11 +191,11 @@ func (c *salvagedCommit) read(from, to []byte, requester *head) (f fragment) {
 }
 
 // coverage tells which part of the range [from, to) this commit can supply for the requester's
-// state. It can supply the keys below end, and complete says whether it has all of those. If it
-// cannot supply from itself, then end <= from, and it may be able to supply the keys from
-// resume on.
+// state. It can supply the keys below end, and complete says whether it has all of those. If end <=
+// from, it can supply nothing at the start of the range, but may be able to from the key resume on.
 //
-// Most tables change in place, so they serve only if both states have the same version of them.
+// The first byte of a key names its table. Most tables change in place, so they serve only if both
+// states have the same version of them.
 func (c *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume []byte, complete bool) {
 	switch from[0] {
 	case tableUsers, tableRoles:
@@ -208,16 +212,18 @@ func (c *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume
 			return to, to, complete
 		}
 	case tableRecords:
-		// A record never changes, so any commit that has it can supply it. But this commit's sweep
-		// may have removed records that the requester's state still has.
+		// A record never changes, so any commit that has it can supply it, up to the lower of the
+		// two revisions. But this commit's sweep may have removed records that the requester's
+		// state still has. That cannot be if the sweep has not passed the requester's compact
+		// revision, or if the range begins above the sweep's goal.
 		end = minKey(to, revisionKey(min(c.Revision, requester.Revision)+1))
 		if c.sweep.goal <= max(requester.Compacted, 0) || bytes.Compare(from, revisionKey(c.sweep.goal+1)) >= 0 {
 			return end, to, true
 		}
 
-		// Supply no possibly incomplete fragment for the requester's compact revision. Its
-		// deletions add nothing to the state's size, so the requester would not notice that they
-		// are missing.
+		// Records may be missing. The requester notices that from its size, except for the
+		// deletions at its compact revision, which add nothing to the size. So stop before that
+		// revision, and resume after it.
 		after := revisionKey(requester.Compacted + 1)
 		if requester.Compacted > 0 && bytes.Compare(from, after) < 0 {
 			return minKey(end, revisionKey(requester.Compacted)), minKey(to, after), false
@@ -243,6 +249,7 @@ func (c *salvagedCommit) survives(rec record, compacted int64) (survives, known 
 		return false, false
 	}
 	key := rec.decode().Key
+	// Find the key's version at the compact revision: its latest, or else one from its history.
 	v, known := c.firstVersion(latestKey(nil, key), append(latestKey(nil, key), 0))
 	if known && v.revision > compacted {
 		v, known = c.firstVersion(historyKey(nil, key, endOf(compacted)), historyKey(nil, key, position{}))
@@ -257,6 +264,7 @@ func (c *salvagedCommit) firstVersion(from, to []byte) (v version, known bool) {
 		v = readVersion(value)
 		return false
 	})
+	// Scan returns two different keys if it has stopped at a damaged range.
 	return v, bytes.Equal(reached, resume)
 }
 

@@ -32,6 +32,7 @@ func (x *scratchIndex) add(layer tree.Layer) (err error) {
 		return cmp.Or(err, old.File.Sync())
 	}
 
+	// Begin a new file, and unlink it immediately, so that not even a crash leaves it behind.
 	next, err := x.store.pool.Create(x.path)
 	if err != nil {
 		return err
@@ -63,6 +64,7 @@ func (x *scratchIndex) copyTo(to tree.Version, layer tree.Layer) (_ tree.Version
 	from := tree.Reader{Map: tree.Map{Recent: layer, Stored: x.version}, Once: true}
 	from.Scan(nil, []byte{0xff}, func(key, value []byte) bool {
 		batch.Add(key, value)
+		// Go on while the batch has room, or if it was written successfully.
 		return batch.Bytes() < max(x.store.options.FlushBytes, recordsStep) || write()
 	})
 	if err == nil {

@@ -39,6 +39,7 @@ func (s *Store) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err
 		switch {
 		case stop != nil:
 			return bytes, damaged, stop
+			// Refreshed means that damage on the disk was repaired from the page cache.
 		case errors.Is(failed, flotilla.ErrDamaged), failed == nil && m.view.Load().data.Stored.File.Refreshed():
 			damaged++
 		case !errors.Is(failed, ErrClosed):
@@ -60,8 +61,8 @@ func (m *Machine) scrub(proceed func(bytes int64) bool) error {
 	defer m.closeIdle()
 
 	var from []byte
-	// Bound the pass, because a writer may add keys faster than they are read. The rest is left to
-	// the next pass.
+	// Bound the pass at twice the file's content, because a writer may add keys faster than they
+	// are read. The rest is left to the next pass.
 	for left := 2*stored.Live + scrubSlice; left > 0; {
 		next, n, err := m.scrubFrom(from)
 		if err != nil || !proceed(n) || next == nil {

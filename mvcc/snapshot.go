@@ -147,6 +147,8 @@ func (d *draft) writeSegment(to io.Writer, from []byte, limit int) (next []byte,
 		}
 		return err == nil
 	}
+	// The tables of users and roles lie between the leases and the records, so two scans are
+	// needed. The second covers the records and the staged parts.
 	if err == nil && from[0] == tableLeases {
 		d.data.Scan(from, []byte{tableLeases + 1}, visit)
 		from = []byte{tableRecords}

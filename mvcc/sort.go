@@ -7,17 +7,17 @@ import (
 )
 
 const (
-	// maxSortBytes bounds the values that a sort keeps in memory. It asks the meter for sortStep of
-	// them at a time.
+	// maxSortBytes bounds the values that a sort keeps in memory. The sort asks the meter for
+	// sortStep bytes at a time.
 	maxSortBytes = 256 << 20
 	sortStep     = 1 << 20
 	// valueOverhead is the memory of a kept value besides its bytes.
 	valueOverhead = 96
 
-	// A sort with a limit gathers at most this many candidates, and then drops all but the best.
-	// Below that number, ties come out in the same order as in etcd. A transaction with more than
-	// maxSortedByCommand candidates has used up its steps, so no later operation depends on the
-	// order of its ties.
+	// A sort with a limit gathers at most this many candidates (keys that pass the filters), and
+	// then drops all but the best. Below that number, ties come out in the same order as in etcd. A
+	// transaction with more than maxSortedByCommand candidates has exceeded its bound on work, so
+	// no later operation depends on the order of its ties.
 	maxSortedByQuery   = 1 << 16
 	maxSortedByCommand = 1 << 20
 )
@@ -46,6 +46,9 @@ func (d *draft) sortedRange(r *rangeRequest, stats *rangeStats) error {
 			return nil
 		}
 	} else {
+		// Only the best r.limit candidates are in the response. Refuse early if even the smallest
+		// pairs would be too large. The list must hold a quarter more than the limit, so that each
+		// cut makes room.
 		if err := d.checkLimit(encodedSize{counted: r.limit * stats.smallest}); err != nil {
 			return err
 		}
@@ -64,6 +67,7 @@ func (d *draft) sortedRange(r *rangeRequest, stats *rangeStats) error {
 			}
 		}
 		if !r.keysOnly {
+			// The stored pair has the key, so do not keep its tree node in memory.
 			h.key = nil
 		}
 		hits = append(hits, h)
@@ -74,6 +78,7 @@ func (d *draft) sortedRange(r *rangeRequest, stats *rangeStats) error {
 // sortedAtOnce returns how many candidates a sort with a limit may gather before it drops
 // the worst.
 func (d *draft) sortedAtOnce(r *rangeRequest, stats *rangeStats) int64 {
+	// longest is the size of the response if all its pairs are as large as the largest candidate.
 	switch longest := (encodedSize{counted: responseTail + r.limit*(stats.largest+pairFraming)}); {
 	case d.isQuery || r.target == byKey:
 		return maxSortedByQuery
@@ -126,8 +131,8 @@ func (d *draft) sort(r *rangeRequest, hits []hit) {
 // comparisons. Values for which there is no memory are read again each time.
 func (d *draft) valueCache() func(position) []byte {
 	values := map[position][]byte{}
-	used := 0
-	allowed := 0
+	usedBytes := 0
+	reservedBytes := 0
 	full := false
 	return func(p position) []byte {
 		value, known := values[p]
@@ -135,15 +140,15 @@ func (d *draft) valueCache() func(position) []byte {
 			return value
 		}
 		value = bytes.Clone(d.peekRecord(p).decode().Value)
-		for !full && used+len(value)+valueOverhead > allowed {
-			full = allowed >= maxSortBytes || !d.reserveScratch(sortStep)
+		for !full && usedBytes+len(value)+valueOverhead > reservedBytes {
+			full = reservedBytes >= maxSortBytes || !d.reserveScratch(sortStep)
 			if !full {
-				allowed += sortStep
+				reservedBytes += sortStep
 			}
 		}
 		if !full {
 			values[p] = value
-			used += len(value) + valueOverhead
+			usedBytes += len(value) + valueOverhead
 		}
 		return value
 	}

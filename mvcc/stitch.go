@@ -21,6 +21,7 @@ const (
 	// keys that the leaf lacks.
 	extraRawBytes = 32 << 10
 
+	// The lengths of keys in the file: a byte for the table, and two numbers or one of 8 bytes.
 	recordKeyBytes, leaseKeyBytes, partKeyBytes = 17, 9, 9
 )
 
@@ -134,10 +135,13 @@ func (r *repairer) next(from, to []byte) fragment {
 			f = r.filter(f, q)
 			switch {
 			case bytes.Compare(f.Reached, from) <= 0:
-				// This file lacks from. Ask again from the key at which it can resume.
+				// This file has nothing at from. End the result where the file can resume, so that
+				// the next call asks it again from there.
 				if bytes.Compare(f.Resume, from) > 0 {
 					to = minKey(to, f.Resume)
 				}
+				// Ahead is 0 for a complete fragment, and otherwise the Raft index of its
+				// later state.
 			case f.Ahead == 0:
 				return f
 			case partial == nil || f.Ahead < partial.Ahead:
@@ -150,6 +154,7 @@ func (r *repairer) next(from, to []byte) fragment {
 	if partial != nil {
 		return r.filter(*partial, fragmentQuery{From: from, To: to})
 	}
+	// No file has the range. Extend the last gap if it ends here, or else begin another.
 	if last := len(r.gaps) - 1; last >= 0 && bytes.Equal(r.gaps[last].end, from) {
 		r.gaps[last].end = to
 	} else {
@@ -251,6 +256,7 @@ func (r *repairer) writeState(w *state.Writer, lost []lostKey) error {
 		}
 
 		rec := readRecord(key, value)
+		// Count the record as the state's size does, in which a compacted deletion is not included.
 		if !rec.deleted || rec.revision > r.base.Compacted {
 			r.recordBytes += int64(len(rec.pair)) + recordOverhead
 		}
@@ -288,9 +294,9 @@ func (r *repairer) missing() int64 {
 func (r *repairer) isComplete() bool {
 	first := revisionKey(r.base.Compacted)
 	end := revisionKey(r.base.Compacted + 1)
-	uncounted := func(gap span) bool {
+	overlapsCompactRevision := func(gap span) bool {
 		return bytes.Compare(gap.key, end) < 0 && bytes.Compare(gap.end, first) > 0
 	}
 	return r.missing() == 0 && r.leases == r.base.leases && r.parts == r.base.currentLink().Staged.Parts &&
-		(r.base.Compacted <= 0 || !slices.ContainsFunc(r.gaps, uncounted))
+		(r.base.Compacted <= 0 || !slices.ContainsFunc(r.gaps, overlapsCompactRevision))
 }

@@ -128,6 +128,8 @@ func Open(dir string, o Options) (*Store, error) {
 
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	o.Guard = cmp.Or(o.Guard, &guard.Guard{Log: o.Logger})
+	// On a small node, the defaults are fractions of its memory. Unknown memory lowers none
+	// of them.
 	memory := cmp.Or(o.Memory, math.MaxInt64)
 	o.FlushBytes = cmp.Or(o.FlushBytes, min(8<<20, memory/256+1))
 	o.FlushBytes = min(o.FlushBytes, maxFlushBytes)
@@ -155,6 +157,7 @@ func Open(dir string, o Options) (*Store, error) {
 		return key[0] == tableKeys || key[0] == tableUsers || key[0] == tableIntervals
 	}
 	s.pool.LargeFile = largeFileShare * o.FlushBytes
+	// Records are appended in order. Writes to all other tables may land anywhere.
 	s.pool.Scattered = func(key []byte) bool { return key[0] != tableRecords }
 	s.syncDir = fileutil.SyncDir
 	if o.NoSync {
@@ -162,6 +165,7 @@ func Open(dir string, o Options) (*Store, error) {
 		s.syncDir = func(string) error { return nil }
 	}
 
+	// The cached counts of ranges take their share out of the memory for tree nodes.
 	s.counts = countCache{
 		maxBytes: s.pool.MaxCached / countCacheShare,
 		gap:      milestoneKeys,
@@ -188,6 +192,7 @@ func (s *Store) Machine(g flotilla.GroupID) (flotilla.StateMachine, error) {
 
 	m := &Machine{store: s, group: g}
 	if err := s.options.Guard.Do(g, "opening the file", m.load); err != nil {
+		// The file has no machine. Listing it as a leftover keeps prune from removing it.
 		s.leftovers[g] = true
 		if earlier != nil {
 			s.forget(earlier)

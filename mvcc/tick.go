@@ -23,8 +23,8 @@ const (
 	// that the log keeps its share of the disk.
 	maxMaintainedPerTick = 16
 	// Flushes take up to a twelfth of the processor time of puts, and wait for the disk besides. So
-	// Tick gets a further goroutine for every helperProcessors, as far as the node has helperMemory
-	// for each.
+	// Tick gets one helper goroutine for every helperProcessors processors, but at most one for
+	// every helperMemory bytes of the node's memory.
 	helperProcessors = 4
 	helperMemory     = 2 << 30
 )
@@ -66,6 +66,7 @@ func (s *Store) Tick() {
 	var helpers errgroup.Group
 	helpers.SetLimit(s.helpers)
 	s.active = slices.DeleteFunc(s.active, func(m *Machine) (leaves bool) {
+		// Somebody else is writing this machine's file. It stays in the queue.
 		if !m.fileMu.TryLock() {
 			return false
 		}
@@ -73,6 +74,8 @@ func (s *Store) Tick() {
 		survived := m.runGuarded(func() {
 			dirty := m.view.Load().dirty()
 			memoryIsShort := s.dirty.Load() > s.options.MaxDirtyBytes/2
+			// A flush is urgent if enough changes have gathered. When memory is short, it is also
+			// urgent for the machines that hold more than the average.
 			urgent := m.readyToFlush() || memoryIsShort && dirty >= averageDirty
 			if m.schedule(now, urgent) {
 				tickHasRoom := len(served) < maxMaintainedPerTick
@@ -87,6 +90,7 @@ func (s *Store) Tick() {
 		}
 
 		served = append(served, m)
+		// maintain takes over the lock.
 		maintain := func() error {
 			defer m.fileMu.Unlock()
 			m.runGuarded(func() { m.doMaintenance(now) })
@@ -131,6 +135,8 @@ func (m *Machine) paused() bool {
 // is set, a flush is due immediately.
 func (m *Machine) schedule(now int64, urgent bool) bool {
 	plan, v := &m.plan, m.view.Load()
+	// Resume an unfinished sweep immediately. After a new compaction, plan one after a
+	// grace period.
 	if plan.sweep == 0 && v.sweep.running {
 		plan.sweep, plan.sweepGoal = now, v.sweep.goal
 	} else if plan.sweep == 0 && v.sweep.goal < v.Compacted {
@@ -140,6 +146,7 @@ func (m *Machine) schedule(now int64, urgent bool) bool {
 	// A sweep cannot begin before its compaction is in the file.
 	sweepWaits := due(plan.sweep, now) && m.stored.Compacted < plan.sweepGoal
 	switch {
+	// There is nothing to flush.
 	case !m.unflushed():
 	case urgent || m.needsOwner() || sweepWaits:
 		plan.flush = now

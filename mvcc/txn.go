@@ -69,6 +69,7 @@ func (d *draft) chooseBranches(t *txnRequest) (err error) {
 // holds reports whether all keys in the range of c satisfy the comparison. If the range has no
 // keys, a comparison of numbers is made against 0, and a comparison of values fails.
 func (d *draft) holds(c *compare) bool {
+	// This is the result for a range without keys. The first key overwrites it.
 	holds := c.target != targetValue && d.satisfies(c, version{})
 	d.eachKey(c.span, d.Revision, func(_ []byte, v version) bool {
 		d.noteLease(v, 0)
@@ -114,7 +115,8 @@ func (d *draft) execute(t *txnRequest) (err error) {
 		if d.exhausted() {
 			return mvccwire.ErrTooMuchWork
 		}
-		start, before, field := len(d.out), d.length(), 0
+		// d.length() also counts the bytes that were left out of d.out for lack of memory.
+		start, lengthBefore, field := len(d.out), d.length(), 0
 		switch op := op.(type) {
 		case *rangeRequest:
 			field, err = etcdfield.ResponseOpResponseRange, d.rangeKeys(op, d.countKeys)
@@ -128,7 +130,7 @@ func (d *draft) execute(t *txnRequest) (err error) {
 		if err != nil {
 			return err
 		}
-		d.wrap(start, d.length()-before, field)
+		d.wrap(start, d.length()-lengthBefore, field)
 	}
 	return nil
 }
@@ -137,6 +139,7 @@ func (d *draft) execute(t *txnRequest) (err error) {
 // into a ResponseOp of the transaction. It inserts the protobuf framing and a header before it. As
 // in etcd, the header has only the revision, and that of a nested transaction is empty.
 func (d *draft) wrap(start, size, field int) {
+	// Build the framing from the inside out. The buffers are on the stack, to avoid allocations.
 	var buffers [4][32]byte
 	var revision []byte
 	if field != etcdfield.ResponseOpResponseTxn {

@@ -124,17 +124,20 @@ func (t *txnRequest) addBranchCost(branch []any) {
 		case *txnRequest:
 			writes, cost = writes+op.writes, cost+op.cost
 			if op.traits.ReadOnly {
-				// etcd puts every nested transaction through its log, so its reads are linearizable
+				// etcd puts every nested transaction through its log, so its reads are
+				// linearizable.
 				t.traits.Serializable = false
 				continue
 			}
 		}
+		// Only an operation that writes gets here.
 		t.traits = Traits{}
 	}
 	t.writes = max(t.writes, writes)
 	t.cost = max(t.cost, cost)
 }
 
+// parseOp decodes a RequestOp. That is a oneof, so if several fields are set, the last one counts.
 func parseOp(message []byte, maxOps, depth int) (any, error) {
 	f, field := mvccwire.Fields{Rest: message}, 0
 	for f.Next() {
@@ -169,6 +172,7 @@ func parseCompare(message []byte) (c compare, err error) {
 		isBytes := f.Number == etcdfield.CompareKey ||
 			f.Number == etcdfield.CompareValue ||
 			f.Number == etcdfield.CompareRangeEnd
+			// Skip a field that has the wrong wire type.
 		if isBytes != (f.Bytes != nil) {
 			continue
 		}
@@ -182,6 +186,8 @@ func parseCompare(message []byte) (c compare, err error) {
 			c.key = f.Bytes
 		case f.Number == etcdfield.CompareRangeEnd:
 			c.end = f.Bytes
+			// The remaining fields are a oneof of operands. operand is the target that this one
+			// is for.
 		case f.Number <= etcdfield.CompareLease:
 			operand = int32(f.Number - firstOperand)
 			c.number = f.Int
@@ -189,6 +195,7 @@ func parseCompare(message []byte) (c compare, err error) {
 		}
 	}
 
+	// As in etcd, an operand for another target counts as zero.
 	if operand != c.target {
 		c.number, c.value = 0, nil
 	}
@@ -208,6 +215,8 @@ type writeSet struct {
 // twice. It overlooks what etcd overlooks: a delete whose end is "\x00", and a nested delete after
 // a nested put. So one revision can have several changes of a key.
 func writeSetOf(branch []any) (all writeSet, err error) {
+	// Gather the branch's own writes. Its puts are kept apart, and are checked last, against all
+	// deletes. The puts of a nested transaction are checked only against the deletes known by then.
 	var ownPuts [][]byte
 	for _, op := range branch {
 		switch op := op.(type) {

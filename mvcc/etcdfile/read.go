@@ -59,6 +59,8 @@ func toState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota in
 	}
 
 	d := &database{
+		// -1 means no compaction. etcd's leases have no stamps (sequence numbers), so all get the
+		// stamp 1.
 		head:     state.Head{Compacted: -1, Quota: quota, Stamp: 1},
 		tenant:   only,
 		fileSize: temp.size,
@@ -78,7 +80,13 @@ func toState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota in
 	} else if errors.Is(err, state.ErrInvalid) {
 		err = faultf("the file is damaged: %v", err)
 	}
-	return Summary{d.head.Revision, d.size, d.notes, d.head.Auth.Revision != 0, d.largest}, err
+	return Summary{
+		Revision: d.head.Revision,
+		Size:     d.size,
+		Notes:    d.notes,
+		HasAuth:  d.head.Auth.Revision != 0,
+		Largest:  d.largest,
+	}, err
 }
 
 // database is etcd's database while it is converted.
@@ -142,11 +150,12 @@ func (d *database) each(bucket string, use func(key, value []byte) error) error 
 // compaction counts, because etcd finishes it when it starts. The revision is at least the compact
 // revision, because a compaction may have removed the last records.
 func (d *database) readHead() error {
-	var root boltfile.Page
+	// Both buckets must exist. The bucket "key" comes last, so root is its root page afterwards.
+	var keysRoot boltfile.Page
 	for _, name := range []string{metaBucket, keyBucket} {
 		var found bool
 		var err error
-		root, found, err = d.file.Bucket([]byte(name))
+		keysRoot, found, err = d.file.Bucket([]byte(name))
 		if !found {
 			return cmp.Or(err, faultf("the file is a bbolt database, but not etcd's: it has no bucket %q", name))
 		}
@@ -156,7 +165,7 @@ func (d *database) readHead() error {
 		return err
 	}
 	var last state.Record
-	key, err := root.LastKey()
+	key, err := keysRoot.LastKey()
 	if key != nil {
 		last, err = readPosition(key)
 	}

@@ -68,6 +68,7 @@ func (db *tempDatabase) receive(r io.Reader, dir string) error {
 	if err != nil && err != io.EOF {
 		return err
 	}
+	// These two bytes begin a gzip file.
 	if string(magic) != "\x1f\x8b" {
 		return db.copy(in, dir)
 	}
@@ -90,6 +91,7 @@ func (db *tempDatabase) receive(r io.Reader, dir string) error {
 // copy writes the database's pages from in to the temporary file, and verifies the checksum after
 // them, if there is one.
 func (db *tempDatabase) copy(in *bufio.Reader, dir string) error {
+	// The first two pages are bbolt's meta pages, which give the database's size.
 	start, err := in.Peek(2 * maxPageSize)
 	if err != nil && err != io.EOF {
 		return err
@@ -112,14 +114,16 @@ func (db *tempDatabase) copy(in *bufio.Reader, dir string) error {
 			return readErr
 		}
 
-		// Hash all whole sectors, but store only those within the database's size.
-		whole := len(b) - len(b)%sector
-		sum.Write(b[:whole])
-		if _, err := db.Write(b[:min(int64(whole), max(db.size-done, 0))]); err != nil {
+		// Hash all whole sectors, but store only those within the database's size. Bytes beyond the
+		// last whole sector of the file are the checksum.
+		sectorBytes := len(b) - len(b)%sector
+		sum.Write(b[:sectorBytes])
+		if _, err := db.Write(b[:min(int64(sectorBytes), max(db.size-done, 0))]); err != nil {
 			return err
 		}
+		// The file has ended, or is far too long.
 		if readErr != nil || done > db.size+maxSlack {
-			return db.checkEnd(done+int64(len(b)), b[whole:], sum.Sum(nil))
+			return db.checkEnd(done+int64(len(b)), b[sectorBytes:], sum.Sum(nil))
 		}
 		_, _ = in.Discard(len(b)) // they are buffered
 	}

@@ -34,7 +34,8 @@ const (
 	retryBackoff = 500 * time.Millisecond
 )
 
-// Lease is a lease as its last grant or renewal left it.
+// Lease is a lease as its last grant or renewal left it. Its Stamp is the sequence number of that
+// grant or renewal in the keyspace.
 type Lease = state.Lease
 
 // Batch holds leases of one group that this node, as its leader in Term, has found due. The caller
@@ -46,7 +47,8 @@ type Batch struct {
 	from   *group
 
 	// These are set in a Batch that searches the machine for due leases that are not in the queue
-	// (overflow.go).
+	// (overflow.go). searching says that the search must go on, at the lease id searchFrom.
+	// searched counts the leases that it has looked at.
 	isSearch, searching bool
 	searchFrom          int64
 	searched            int
@@ -65,13 +67,16 @@ type Queue struct {
 	byDeadline *btree.BTreeG[entry[wire.GroupID]]
 	// tracked is the number of leases in all groups, and capacity is its limit.
 	tracked, capacity int64
-	// searchedUntil is the time that the searches so far have used up, at searchPace.
+	// searchedUntil limits the rate of searches. Each lease that is looked at moves it on by
+	// searchPace, and the group's next search waits until then.
 	searchedUntil time.Duration
 	// abandoned has the groups that Abandon was called for.
 	abandoned map[wire.GroupID]bool
 }
 
-// group holds the leases of one Raft group, by id and by deadline.
+// group holds the leases of one Raft group, by id and by deadline. Leases for which the queue has
+// no memory are not held one by one. The overflow stands for them all, and the leader finds the due
+// ones by searching the state machine.
 type group struct {
 	// leases is a B-tree because a built-in map would keep the memory of the leases that
 	// have ended.
@@ -124,10 +129,13 @@ func (q *Queue) Renew(id wire.GroupID, l Lease, now time.Duration) {
 	switch {
 	case g.has(l.ID):
 		g.set(l, fullTime(l, now))
+		// If the overflow already accounts for this stamp, a search may have found the lease, so it
+		// must stay outside the queue.
 	case q.hasCapacity(g, l) && !g.overflow.covers(l):
 		q.add(g, l, now)
 	default:
 		g.addToOverflow(l, now)
+		// From here on, Adopt cannot tell whether a lease that it was given has been renewed since.
 		g.overflow.sealed = true
 	}
 	q.schedule(id, g)
@@ -215,6 +223,7 @@ func (q *Queue) End(id wire.GroupID, lease int64) {
 func (q *Queue) Forget(id wire.GroupID) {
 	if g := q.groups[id]; g != nil {
 		q.tracked -= int64(g.leases.Len())
+		// Keep only due, which schedule needs to find the group's entry.
 		*g = group{due: g.due}
 		q.schedule(id, g)
 	}
@@ -284,11 +293,13 @@ func (q *Queue) Due(now time.Duration) (Batch, bool) {
 	g.busy = true
 	q.schedule(id, g)
 	b := Batch{Group: id, Term: q.terms[id], from: g}
+	// If a search is due first, return a Batch without leases, which the caller fills by searching.
 	if g.overflow.searchAt() < g.firstDeadline() {
 		g.overflow.beginSearch(&b)
 		return b, true
 	}
 
+	// Mark the leases as due in this term, so that Extend refuses them.
 	b.Leases = g.dueBy(now, MaxBatch)
 	for _, l := range b.Leases {
 		due := g.get(l.ID)
@@ -303,10 +314,12 @@ func (q *Queue) Due(now time.Duration) (Batch, bool) {
 // no other.
 func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
 	g := q.groups[b.Group]
+	// The group was dropped while the Batch was under way.
 	if g != b.from {
 		return
 	}
 
+	// Assume a failure. If the commands were applied, the backoff is lifted below.
 	g.busy, g.notBefore = false, now+retryBackoff
 	if b.isSearch {
 		q.endSearch(b, appliedIn, now)
@@ -314,8 +327,8 @@ func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
 	if appliedIn == b.Term {
 		g.notBefore = now
 		for _, l := range b.Leases {
-			// An applied expiry normally ends the lease through End. One that is still here
-			// unchanged had ended before Adopt added it.
+			// Applying an expiry normally removes the lease, through End. A lease that is still
+			// here with the same stamp had ended before Adopt added it, so no End will come for it.
 			if g.get(l.ID).Lease == l {
 				q.remove(g, l.ID)
 			}
@@ -359,6 +372,8 @@ func (g *group) get(lease int64) timedLease {
 	return l
 }
 
+// set stores l with a deadline. If the stamp is unchanged, an expiry that was proposed for the
+// lease can still end it, so dueIn is kept.
 func (g *group) set(l Lease, deadline time.Duration) {
 	next := timedLease{Lease: l, deadline: deadline}
 	if was, known := g.leases.Get(l.ID); known {

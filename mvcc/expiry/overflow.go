@@ -60,6 +60,7 @@ type overflow struct {
 	// pass has yet to see.
 	next time.Duration
 	// While passing is set, a pass over all leases is under way, and goes on at the id from.
+	// notBefore is the earliest time for the next search.
 	passing   bool
 	from      int64
 	notBefore time.Duration
@@ -72,9 +73,10 @@ type checkpoint struct {
 	first, last time.Duration
 }
 
-// hasCapacity reports whether g may put l into the queue. A group may hold as many leases as it
-// leaves free for the others. Short leases may go further, because a late expiry and a renewal
-// through the log cost them most.
+// hasCapacity reports whether g may put l into the queue. A small group may use the whole capacity,
+// including the reserve. Any other may hold as many leases as it leaves free for the others. For a
+// short lease it may hold twice that, because a late expiry and a renewal through the log cost such
+// leases most.
 func (q *Queue) hasCapacity(g *group, l Lease) bool {
 	own := int64(g.leases.Len())
 	free := q.capacity - q.capacity/reservePart - q.tracked
@@ -124,6 +126,7 @@ func (q *Queue) Search(b *Batch, page []Lease, now time.Duration) {
 	}
 
 	o := g.overflow
+	// An empty page ends the pass, and so does the highest possible id.
 	o.passing = len(page) > 0
 	for _, l := range page {
 		switch deadline := o.deadline(l, now); {
@@ -161,8 +164,10 @@ func (o *overflow) beginSearch(b *Batch) {
 // the overflow ends.
 func (q *Queue) endSearch(b Batch, appliedIn wire.Term, now time.Duration) {
 	o := b.from.overflow
+	// Charge the search to the node's rate limit.
 	q.searchedUntil = max(q.searchedUntil, now-searchSlack) + time.Duration(b.searched)*searchPace
 	o.notBefore = q.searchedUntil
+	// The expiries may not have been applied, so another pass must find those leases again.
 	if appliedIn != b.Term {
 		o.next = min(o.next, now)
 	}
@@ -193,7 +198,9 @@ func (g *group) addToOverflow(l Lease, now time.Duration) {
 	}
 	o := g.overflow
 	switch newest := &o.checkpoints[len(o.checkpoints)-1]; {
+	// The stamp has a checkpoint already.
 	case o.covers(l):
+		// The newest checkpoint is still young enough to take this stamp too.
 	case now-newest.first < checkpointSpan:
 		newest.stamp, newest.last = l.Stamp, now
 	default:
@@ -238,6 +245,9 @@ func (o *overflow) deadline(l Lease, now time.Duration) time.Duration {
 	if i < len(o.checkpoints) {
 		renewed = o.checkpoints[i].last
 	}
+	// The lease has its full time from the renewal. From the election, it has its full time or the
+	// Grace, whichever is shorter.
 	deadline := max(fullTime(l, renewed), min(fullTime(l, o.elected), o.elected+Grace))
+	// The value never is kept for "no lease is left".
 	return min(deadline, never-1)
 }

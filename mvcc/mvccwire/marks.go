@@ -68,6 +68,8 @@ func AppendTime(command []byte, millis int64) []byte {
 // ReadTime returns the time that AppendTime has appended last. A value that merely ends like such a
 // field is not taken for one.
 func ReadTime(command []byte) (millis int64, found bool) {
+	// The field would be the tag and 8 bytes. It is one only if all before it is a complete
+	// message.
 	at := len(command) - len(timeTag) - 8
 	if at < 1 || !bytes.HasPrefix(command[at:], timeTag) || Decode(command[1:at], nil, nil) != nil {
 		return 0, false

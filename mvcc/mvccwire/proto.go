@@ -28,6 +28,8 @@ type Fields struct {
 func (f *Fields) Next() bool {
 	for len(f.Rest) > 0 {
 		tag := f.varint()
+		// A tag is the field's number, followed by three bits for the wire type. The number must
+		// not be 0, and the tag must fit in 32 bits.
 		if tag>>3 == 0 || tag>>32 != 0 {
 			f.fail()
 			break

@@ -174,9 +174,9 @@ func ReadPermission(message []byte) (Permission, error) {
 	var b [etcdfield.PermissionRangeEnd + 1][]byte
 	err := mvccwire.Decode(message, n[:], b[:])
 	return Permission{
-		int32(n[etcdfield.PermissionPermType]),
-		b[etcdfield.PermissionKey],
-		b[etcdfield.PermissionRangeEnd],
+		Type: int32(n[etcdfield.PermissionPermType]),
+		Key:  b[etcdfield.PermissionKey],
+		End:  b[etcdfield.PermissionRangeEnd],
 	}, err
 }
 
@@ -216,6 +216,8 @@ func (r *rules) admitRole(role Role) error {
 	return r.admitAuth(role.Size())
 }
 
+// admitAuth adds the size of a user or role to the total. It refuses one in a stream whose head has
+// no Auth revision, and one that comes after a lease or a record.
 func (r *rules) admitAuth(size int64) error {
 	r.authSize += size
 	if r.head.Auth.Revision == 0 || r.lease != 0 || r.revision != 0 || r.authSize > MaxAuth {

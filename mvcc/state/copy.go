@@ -56,14 +56,15 @@ func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) 
 	addThrough := func(id int64) {
 		for ; len(added) > 0 && added[0].ID <= id; added = added[1:] {
 			stamp++
-			// the next call of w returns the error
-			_ = w.Lease(Lease{added[0].ID, added[0].TTL, stamp})
+			// The Writer keeps its error, and the next call returns it.
+			_ = w.Lease(Lease{ID: added[0].ID, TTL: added[0].TTL, Stamp: stamp})
 		}
 	}
 	lease := func(l Lease) error {
 		addThrough(l.ID)
 		return w.Lease(l)
 	}
+	// All leases come before the records, so a record first writes the remaining added ones.
 	record := func(rec Record) error {
 		addThrough(math.MaxInt64)
 		if rec.Revision > h.Revision {
@@ -80,7 +81,7 @@ func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) 
 		})
 	}
 
-	if err := r.Visit(Visitor{w.User, w.Role, lease, record}); err != nil {
+	if err := r.Visit(Visitor{User: w.User, Role: w.Role, Lease: lease, Record: record}); err != nil {
 		return err
 	}
 	addThrough(math.MaxInt64)
@@ -105,6 +106,7 @@ func LostLeases(from io.Reader, revision, ttl int64) (lost []Lease, _ error) {
 		return nil
 	}, func(rec Record) error {
 		kv, err := mvccwire.ReadKeyValue(rec.KV)
+		// Records come in order, so the last one of a key up to revision decides.
 		switch _, known := slices.BinarySearch(ids, kv.Lease); {
 		case err != nil || rec.Revision > revision:
 		case rec.Deleted || kv.Lease == 0 || known:

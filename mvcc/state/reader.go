@@ -96,10 +96,15 @@ func (r *Reader) Visit(v Visitor) error {
 				err = pass(role, r.rules.admitRole(role), v.Role)
 			}
 		case frameLease:
-			l := Lease{ints[leaseID], ints[leaseTTL], uint64(ints[leaseStamp])}
+			l := Lease{ID: ints[leaseID], TTL: ints[leaseTTL], Stamp: uint64(ints[leaseStamp])}
 			err = pass(l, r.rules.admitLease(l), v.Lease)
 		case frameRecord:
-			rec := Record{ints[recordRevision], ints[recordSub], ints[recordDeleted] != 0, blobs[recordKV]}
+			rec := Record{
+				Revision: ints[recordRevision],
+				Sub:      ints[recordSub],
+				Deleted:  ints[recordDeleted] != 0,
+				KV:       blobs[recordKV],
+			}
 			err = pass(rec, r.rules.admitRecord(rec), v.Record)
 		case framePart:
 			err = r.rules.admitPart(ints[partIndex], blobs[partBody])

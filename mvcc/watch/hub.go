@@ -39,6 +39,8 @@ func (h *Hub) Publish(b Batch) {
 	if b.From != h.revision+1 || b.Empty() || b.NoPrev && h.WantsPrev() {
 		return
 	}
+	// If a compaction has removed revision b.From, cancel the watches that needed the removed
+	// history, and go on from the compact revision.
 	if b.gone() {
 		for _, w := range h.live.all() {
 			if w.next < b.Compacted {
@@ -58,6 +60,7 @@ func (h *Hub) Publish(b Batch) {
 		h.revision = b.Through
 	}
 
+	// The hub has advanced, so pending progress requests may be answerable.
 	for _, s := range h.waiting {
 		s.waits = false
 		s.wake()

@@ -36,7 +36,8 @@ func (x *index) remove(w *watch) { x.root = x.root.without(w) }
 // all returns the watches in order. The caller may change the index while it goes through them.
 func (x *index) all() []*watch { return x.root.appendAll(nil) }
 
-// appendMatches appends the watches whose range has key.
+// appendMatches appends the watches whose range has key. It skips a subtree whose ranges all end at
+// or before key, and stops at the first range that begins after key.
 func (n *node) appendMatches(to []*watch, key []byte) []*watch {
 	for ; n != nil && n.maxEnd.above(key); n = n.right {
 		to = n.left.appendMatches(to, key)

@@ -6,8 +6,9 @@ import (
 )
 
 // Skip passes over a revision that is too large for a batch, such as a delete of a million keys.
-// All live watches fall behind, and each stream then reads its own part of the revision with a
-// Selection. Skip does nothing unless the revision comes right after Revision.
+// All live watches fall behind, which means that the hub stops feeding them. Each stream then reads
+// its own part of the revision with a Selection. Skip does nothing unless the revision comes right
+// after Revision.
 func (h *Hub) Skip(revision int64) { h.skip(revision, func(*watch) bool { return true }) }
 
 func (h *Hub) skip(revision int64, mayWant func(*watch) bool) {
@@ -19,6 +20,7 @@ func (h *Hub) skip(revision int64, mayWant func(*watch) bool) {
 			w.fallBehind(revision)
 		}
 	}
+	// An empty batch advances the hub, and the watches that are still live.
 	h.Publish(Batch{From: revision, Through: revision})
 }
 
@@ -31,7 +33,8 @@ type Sieve struct {
 	serial   uint64
 }
 
-// Sieve begins to pass over the revision after Revision.
+// Sieve begins to pass over the revision after Revision. It marks the watches that are live at this
+// moment, so that Finish can tell them from later ones.
 func (h *Hub) Sieve() *Sieve {
 	h.serial++
 	for _, w := range h.live.all() {
@@ -45,6 +48,8 @@ func (h *Hub) Sieve() *Sieve {
 func (x *Sieve) Ranges() (ranges []Range) {
 	keyBytes := 0
 	for _, w := range x.hub.live.all() {
+		// The watches come sorted by key. One that begins at or after the last range's end begins a
+		// new range.
 		if n := len(ranges); n == 0 || !bound(ranges[n-1].End).above([]byte(w.key)) {
 			ranges = append(ranges, Range{w.key, string(w.end), x.revision})
 			keyBytes += len(w.key) + len(w.end)
@@ -153,7 +158,8 @@ func (e *Event) AppendEncoded(b []byte) []byte {
 	return b
 }
 
-// selected returns the stream's watches of which sel has copies, if they still need its revision.
+// selected returns the stream's watches of which sel has copies, if they still need its revision. A
+// client may reuse an id, so the serial number tells whether it is the same watch.
 func (s *Stream) selected(sel *Selection) (watches []*watch) {
 	for _, copied := range sel.copies.all() {
 		w := s.watches[copied.id]
@@ -179,6 +185,8 @@ func (s *Stream) Pass(sel *Selection, events []Event) {
 
 	s.reserveExisting()
 	for _, w := range s.selected(sel) {
+		// Events that the caller has sent count as activity too, which suppresses the next progress
+		// notification. Past the large revision, the watch may leap again.
 		w.busy = w.busy || events == nil
 		w.walks = false
 		w.next++

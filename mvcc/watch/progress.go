@@ -31,9 +31,9 @@ func (s *Stream) Tick() {
 	}
 }
 
-// isCurrent reports whether w stands exactly at the hub's revision. A client resumes after the
-// revision of a notification, so one that is too high makes a gap, and one that is too low a
-// repetition.
+// isCurrent reports whether w stands exactly at the hub's revision: the hub feeds it, it has had no
+// later event, and it does not start in the future. A client resumes after the revision of a
+// notification, so one that is too high makes a gap, and one that is too low a repetition.
 func (w *watch) isCurrent() bool {
 	h := w.stream.hub
 	return w.in == &h.live && w.next-1 <= h.revision && w.start <= h.revision
@@ -50,6 +50,7 @@ func (s *Stream) answerProgress() {
 	startsInFuture := false
 	allCurrent := s.hub.revision >= s.wanted
 	for _, w := range s.watches {
+		// A watch that is in no index has been canceled.
 		if w.in != nil {
 			hasWatch = true
 			allCurrent = allCurrent && w.isCurrent()

@@ -6,8 +6,8 @@ const (
 	// maxReserved bounds the responses for which an empty queue allocates space in advance.
 	maxReserved = 1024
 
-	// minMeteredBytes is the size from which a queue's memory is reserved. A shorter one costs less
-	// than its stream.
+	// minMeteredBytes is the size from which a queue asks for a reservation of its memory. A
+	// shorter queue takes less memory than its stream does anyway.
 	minMeteredBytes = 16 << 10
 
 	// What a queue counts for its own structures, in bytes.
@@ -102,6 +102,7 @@ func (q *queue) openResponse(w *watch) *Response {
 // deliver queues e for w. It adds e to the watch's open response, and begins a new one if there is
 // none, or if that is full and e begins another revision.
 func (q *queue) deliver(w *watch, e *Event) {
+	// Store the event, unless it has just been stored for another watch.
 	if n := len(q.events); n == 0 || q.events[n-1] != e {
 		q.events = append(q.events, e)
 		q.bytes += eventCost + e.size()
@@ -120,6 +121,7 @@ func (q *queue) deliver(w *watch, e *Event) {
 
 	r.Revision, w.busy = e.Revision, true
 	r.bytes += e.size()
+	// Extend the response's last run if it ends just before e, or else begin a new run.
 	if at, n := len(q.events)-1, len(r.runs); n > 0 && r.runs[n-1].end == at {
 		r.runs[n-1].end++
 	} else {

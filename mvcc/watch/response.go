@@ -104,6 +104,7 @@ func (enc *Encoder) encode(m *message, r *Response) error {
 	size := headSize
 	for e := range r.Events() {
 		n := e.messageSize()
+		// If this event would make the message too large, send the events so far as a fragment.
 		if r.fragment && size > headSize && size+fieldSize(n)+flagBytes >= enc.FragmentBytes {
 			m.tail = mvccwire.AppendBool(m.tail, etcdfield.WatchResponseFragment, true)
 			if err := enc.Send(m.cut()); err != nil {
@@ -114,7 +115,7 @@ func (enc *Encoder) encode(m *message, r *Response) error {
 		}
 		size += fieldSize(n)
 		m.tail = mvccwire.AppendLength(m.tail, etcdfield.WatchResponseEvents, n)
-		// PUT is 0, DELETE is 1
+		// The type PUT is 0 and DELETE is 1, so it is encoded like a bool.
 		m.tail = mvccwire.AppendBool(m.tail, etcdfield.EventType, e.Deleted)
 		m.add(etcdfield.EventKv, e.KV)
 		m.add(etcdfield.EventPrevKv, e.Prev)
@@ -176,7 +177,8 @@ func (e *Event) messageSize() int {
 	return size
 }
 
-// fieldSize is the size of a field with n bytes. An empty one is left out.
+// fieldSize is the encoded size of a protobuf field with n bytes: its tag, the varint of n, and the
+// bytes. An empty field is left out.
 func fieldSize(n int) int {
 	if n == 0 {
 		return 0

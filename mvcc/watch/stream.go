@@ -114,6 +114,8 @@ func (s *Stream) Create(r Request, now Position) {
 	switch {
 	case w.next < now.Compacted:
 		w.cancelCompacted(now.Compacted)
+		// The watch needs history. One that starts exactly at the compact revision catches up too,
+		// since replay must leave the previous records out of that revision's events.
 	case w.next <= s.hub.revision || w.next == now.Compacted:
 		w.moveTo(&s.behind)
 	default:
@@ -179,17 +181,20 @@ func (s *Stream) catchUp(b Batch, l *Leap) {
 		return
 	}
 	for _, w := range s.behind.all() {
+		// Cancel the watches that need a compacted revision. A watch that was live and has only
+		// fallen behind is spared for as long as the replica still has its events.
 		if w.next < b.Compacted && (!w.wasLive || b.gone() && w.next <= b.From) {
 			w.cancelCompacted(b.Compacted)
 		}
 	}
 
-	// Queue whole revisions until the queue is full. The first is always taken.
-	through, before := b.Through, s.bytes
+	// Queue whole revisions until this call has added maxBytes, or memory is refused. The first
+	// revision with events for the stream is always taken.
+	through, bytesBefore := b.Through, s.bytes
 	for rest := b.Events; len(rest) > 0; {
 		var events []Event
 		events, rest = firstRevision(rest)
-		if s.bytes-before >= s.maxBytes || s.bytes > before && !s.tryReserve(s.bytes+queuedSize(events), false) {
+		if s.bytes-bytesBefore >= s.maxBytes || s.bytes > bytesBefore && !s.tryReserve(s.bytes+queuedSize(events), false) {
 			through = events[0].Revision - 1
 			break
 		}
@@ -203,7 +208,8 @@ func (s *Stream) catchUp(b Batch, l *Leap) {
 
 	s.reserveExisting()
 
-	// Advance the watches that were served.
+	// Advance the watches that were served: those of l whose next revision lay in the queued part
+	// of b. One that has caught up with the hub becomes live.
 	for _, w := range s.behind.all() {
 		if w.next < b.From || w.next > through || !l.has(w) {
 			continue
@@ -221,7 +227,7 @@ func (s *Stream) catchUp(b Batch, l *Leap) {
 // replay queues e, an event of b, for the watches in s.hub.matches. It skips those that do not
 // belong to l, and those that still need revisions before b.
 func (s *Stream) replay(e *Event, b Batch, l *Leap) {
-	var shared, bare *Event
+	var shared, withoutPrev *Event
 	defer clear(s.hub.matches)
 	for _, w := range s.hub.matches {
 		switch {
@@ -229,15 +235,15 @@ func (s *Stream) replay(e *Event, b Batch, l *Leap) {
 		case e.Revision <= b.Compacted && !w.wasLive:
 			// Leave Prev out. It is compacted, and the answer must not depend on whether a replica
 			// happens to have it still.
-			if bare == nil {
-				bare = (&Event{
+			if withoutPrev == nil {
+				withoutPrev = (&Event{
 					Key:      e.Key,
 					Revision: e.Revision,
 					Deleted:  e.Deleted,
 					KV:       e.KV,
 				}).clone()
 			}
-			s.deliver(w, bare)
+			s.deliver(w, withoutPrev)
 		default:
 			if shared == nil {
 				shared = e.clone()

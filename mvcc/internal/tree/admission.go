@@ -12,10 +12,10 @@ import (
 // there is a sign that it will be used again.
 
 const (
-	// The pool remembers one recent miss for each so many bytes of cache. While the cache has free
-	// space, that is twice as many misses as the cache can hold leaves. Once it is full, it is a
-	// fifth as many. Otherwise a repeated list that does not fit in the cache would keep replacing
-	// its own leaves.
+	// The pool remembers recent cache misses: one for every cachedBytesPerMiss bytes of cache. That
+	// is twice as many misses as the cache can hold leaves. Once the cache is full, it remembers
+	// only a fifth as many as the cache holds. Otherwise a repeated list that does not fit in the
+	// cache would keep replacing its own leaves.
 	cachedBytesPerMiss, cachedBytesPerMissWhenFull = nodeBytes / 2, nodeBytes * 5
 	// missesPerBucket is more than one, so that two keys that take turns in a bucket do not erase
 	// each other each time.

@@ -48,6 +48,7 @@ func wordsFor(bytes int) int { return (bytes + wordBytes - 1) / wordBytes }
 
 // from returns the bytes from an address to the end of its chunk.
 func (a *arena) from(at address) []byte {
+	// The high bits are the chunk's number, from 1. The low bits are the offset in words.
 	chunk := a.allocations.Load().chunks[at>>offsetBits-1]
 	return chunk[at%(1<<offsetBits)*wordBytes:]
 }
@@ -113,6 +114,7 @@ func (a *arena) listed() *allocations {
 	if p := a.allocations.Load(); p != nil {
 		return new(*p)
 	}
+	// Count the two slice headers of the first lists.
 	a.bytes += 2 * sliceBytes
 	return new(allocations)
 }

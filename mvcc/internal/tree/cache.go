@@ -57,6 +57,7 @@ func (p *Pool) addToCache(c *cache, r ref, n node) {
 		if len(c.nodes) > len(larger.nodes) {
 			larger = c
 		}
+		// Go's order of map iteration supplies the random choice.
 		for random := range larger.nodes {
 			p.forgetLocked(larger, random)
 			break
@@ -94,6 +95,7 @@ func (p *Pool) forgetLocked(c *cache, r ref) {
 	defer c.mu.Unlock()
 	delete(c.nodes, r)
 	if len(c.nodes) == 0 {
+		// Move the last cache into the place of c.
 		last := len(p.caches) - 1
 		p.caches[c.index] = p.caches[last]
 		p.caches[c.index].index = c.index

@@ -20,7 +20,8 @@ const (
 	// maxFlipped is the size of the largest node in which flipped bits are looked for. The search
 	// takes some 200 times that memory.
 	maxFlipped = 16 << 10
-	// metadataAt is where a header's metadata begins, after its length.
+	// metadataAt is where a header's metadata begins. Before it come the checksum (4 bytes), the
+	// magic, and 34 bytes of fixed fields, of which the last 2 are the metadata's length.
 	metadataAt = 4 + len(magic) + 34
 	// maxCorrectedMetadata is above the length of metadata with all alarms raised.
 	maxCorrectedMetadata = 600
@@ -31,7 +32,8 @@ const (
 func bitSyndromes(size, prefix int) map[uint32]int {
 	syndromes, syndrome := make(map[uint32]int, 8*prefix), uint32(1)
 	for bit := 8*size - 1; bit >= 0; bit-- {
-		// One step of the CRC's shift register gives the syndrome of the bit before.
+		// One step of the CRC's shift register gives the syndrome of the bit before: shift right,
+		// and XOR with the polynomial if the bit shifted out was 1.
 		syndrome = syndrome>>1 ^ crc32.Castagnoli&-(syndrome&1)
 		if bit < 8*prefix {
 			syndromes[syndrome] = bit
@@ -102,6 +104,7 @@ func correctHeader(h []byte) []byte {
 	// The length of the metadata may be damaged too. Try it as it is (i = 0), and then with each of
 	// its 16 bits flipped, which uses up one of the two flips.
 	for i := range 17 {
+		// The mask is 0 for i = 0, and else has bit i-1 set.
 		flip := 1 << i >> 1
 		length := int(order.Uint16(h[metadataAt-2:])) ^ flip
 		if length > maxCorrectedMetadata {
@@ -120,12 +123,14 @@ func correctHeader(h []byte) []byte {
 			}
 		}
 
-		// A flip in the stored checksum changes the difference by just that bit.
+		// A flip in the stored checksum changes the difference by just that bit. The checksum is
+		// big-endian, so its lowest bits are in byte 3.
 		for bit := range 32 {
 			syndromes[1<<bit] = 8*(3-bit/8) + bit%8
 		}
 		for found := range matchingFlips(syndromes, order.Uint32(candidate)^checksum(candidate[4:])) {
 			corrected := flipped(candidate, found)
+			// A flip in the length counts too.
 			flips := len(found) + min(i, 1)
 			if flips <= 2 && hasMagic(corrected) && intactHeader(corrected) {
 				return corrected

@@ -67,7 +67,8 @@ func (m *memory) valueAt(item, watermark address) (value []byte, found bool) {
 		return nil, false
 	}
 
-	// Go back to the newest change below the watermark. Take a jump unless it might pass that.
+	// Go back to the newest change below the watermark. Take the jump if its target is still too
+	// new. Otherwise it might skip the wanted change, so take a single step.
 	change := address(atomic.LoadUint32(m.word(item + itemNewest)))
 	for change >= watermark {
 		update := m.from(change)
@@ -80,6 +81,7 @@ func (m *memory) valueAt(item, watermark address) (value []byte, found bool) {
 		return nil, false
 	}
 
+	// Find the value's word and the start of its bytes. In an item, the key lies before them.
 	b := m.from(change)
 	start := uint32(updateWords * wordBytes)
 	word := uint32(0)
@@ -120,6 +122,7 @@ func (m *memory) fill(at address, words ...uint32) []byte {
 func (m *memory) newItem(key, value []byte) address {
 	word, rest := m.pack(value)
 	item := m.allocate(itemWords + wordsFor(len(key)+len(rest)))
+	// The words are itemValue, itemNewest and itemKeyLength. The key and the value follow.
 	b := m.fill(item, word, uint32(item), uint32(len(key)))
 	copy(b[copy(b, key):], rest)
 	return item
@@ -140,6 +143,7 @@ func (m *memory) update(item address, value []byte) {
 	}
 	word, rest := m.pack(value)
 	update := m.allocate(updateWords + wordsFor(len(rest)))
+	// Write the update's four words and its value, and only then make it reachable.
 	copy(m.fill(update, word, uint32(previous), uint32(jump), span), rest)
 	atomic.StoreUint32(newest, uint32(update))
 }

@@ -70,9 +70,12 @@ func (l Layer) AddSince(earlier, later Layer) Layer {
 	m := l.memory
 	for _, t := range m.tablesFrom(nil) {
 		for _, item := range t.items[:t.count.Load()] {
+			// Skip a key whose newest change is one that earlier already has.
 			if m == earlier.memory && address(atomic.LoadUint32(m.word(item+itemNewest))) < earlier.watermark {
 				continue
 			}
+			// Add the key unless earlier has the same value. nil, a deletion, differs from an
+			// empty value.
 			value, set := m.valueAt(item, l.watermark)
 			old, found := earlier.get(m.key(item))
 			if set && (!found || (old == nil) != (value == nil) || !bytes.Equal(old, value)) {

@@ -11,8 +11,9 @@ import (
 
 const (
 	writeBytes = 256 << 10
-	// maxPending is the size of a level's pending entries above which a node is made of them. Half
-	// a node is then left over, so that an insertion into a full node leaves no tiny one.
+	// maxPending is the size in bytes of a level's pending entries above which a node is made of
+	// them. Half a node is then left over, so that an insertion into a full node leaves no
+	// tiny one.
 	maxPending = nodeBytes * 3 / 2
 
 	// A leaf that a merge writes for at most fewChanges is split into leaves of smallLeafBytes.
@@ -111,7 +112,8 @@ type builder struct {
 // level is a builder's work on one level of the tree.
 type level struct {
 	pending run // the entries that are in no node yet
-	// for reading the nodes that are replaced, which mostly follow each other in the file
+	// old is the buffer for reading the nodes that are replaced, which mostly follow each other in
+	// the file.
 	old    window
 	cached bool // whether the last of those was in the cache
 }
@@ -149,6 +151,7 @@ func (b *builder) merge(r ref, buffer *window, changes []Entry) {
 		return
 	}
 
+	// The old node is replaced: it becomes garbage, and leaves the cache.
 	b.live -= int64(r.size)
 	l := b.level(n.level())
 	l.cached = b.file.pool.forget(&b.file.cache, r)
@@ -158,6 +161,7 @@ func (b *builder) merge(r ref, buffer *window, changes []Entry) {
 	}
 
 	for i := 0; i < n.count(); {
+		// changed is the first child from i on that has a change, or the count if none has.
 		changed := n.count()
 		if len(changes) > 0 {
 			changed, _ = n.searchFrom(i, changes[0].Key)
@@ -185,6 +189,7 @@ func (b *builder) merge(r ref, buffer *window, changes []Entry) {
 
 // Below returns how many of the sorted entries are below key. It is quickest if they are few.
 func Below(entries []Entry, key []byte) int {
+	// Gallop: double end until it passes key, and then search the last half.
 	end := 1
 	for end < len(entries) && bytes.Compare(entries[end].Key, key) < 0 {
 		end *= 2
@@ -256,11 +261,14 @@ func (b *builder) add(level int, e Entry) {
 func (b *builder) cut(level int) {
 	b.height = max(b.height, level+1)
 	pending := &b.levels[level].pending
+	// That is 1 for a leaf, and 2 for a branch.
 	minEntries := min(level+1, 2)
 	size := nodeBytes
 	if level == 0 {
 		size = b.leaf
 	}
+	// While one and a half nodes are pending, fill one node, and leave at least minEntries for
+	// the next.
 	for pending.count() >= 2*minEntries && pending.size(pending.count()) > size*maxPending/nodeBytes {
 		n := minEntries
 		for n < pending.count()-minEntries && pending.size(n+1) <= size {
@@ -282,7 +290,7 @@ func (b *builder) emit(level, n int) {
 // addToParent adds the node at b.out[start:] to the level above it.
 func (b *builder) addToParent(start int) {
 	n := node(b.out[start:])
-	r := ref{b.at + int64(start), uint32(len(n)), checksum(n)}
+	r := ref{offset: b.at + int64(start), size: uint32(len(n)), sum: checksum(n)}
 	b.live += int64(r.size)
 	b.cacheIfHot(r, n)
 	if b.file.Advanced != nil {
@@ -323,6 +331,7 @@ func (b *builder) write() {
 func (b *builder) finish() ref {
 	for level := 0; level < b.height; level++ {
 		pending := &b.levels[level].pending
+		// A single entry at the top level needs no branch. Its value is the ref of the root.
 		if level > 0 && level == b.height-1 && pending.count() == 1 {
 			return readRef(pending.data[len(pending.data)-refBytes:])
 		}
@@ -334,8 +343,8 @@ func (b *builder) finish() ref {
 // Batch gathers copies of entries for Merge, in memory that Reset keeps.
 type Batch struct {
 	Entries []Entry
-	// chunks hold the keys and values. The first used of them are in use, and Add appends to the
-	// last of those.
+	// chunks hold the keys and values. chunks[:used] are in use, and Add appends to the last of
+	// those. The others are kept from before a Reset.
 	chunks [][]byte
 	used   int
 	bytes  int

@@ -133,12 +133,15 @@ func (r *run) addFrom(n node, i, end int) {
 
 // moveToNode takes the first n entries out of r, and appends a node of them to b.
 func (r *run) moveToNode(b []byte, level, n int) []byte {
+	// Write the level, the count, the n+1 offsets and the entries. first is the first
+	// entry's offset.
 	first, length := nodeHead+4*(n+1), r.ends[n-1]
 	b = order.AppendUint32(order.AppendUint16(append(b, byte(level)), uint16(n)), uint32(first))
 	for _, end := range r.ends[:n] {
 		b = order.AppendUint32(b, uint32(first+end))
 	}
 	b = append(b, r.data[:length]...)
+	// Move the remaining entries to the front of the run.
 	for i, end := range r.ends[n:] {
 		r.ends[i] = end - length
 	}
@@ -155,6 +158,7 @@ func (n node) offset(i int) int { return int(order.Uint32(n[nodeHead+4*i:])) }
 func (n node) entry(i int) (key, value []byte) {
 	bounds := order.Uint64(n[nodeHead+4*i:]) // offsets i and i+1, in one load
 	b := n[bounds>>32 : uint32(bounds) : uint32(bounds)]
+	// size is the key's length, and skip is the length of its varint.
 	size, skip := binary.Uvarint(b)
 	return b[skip:][:size:size], b[skip:][size:]
 }
@@ -187,6 +191,7 @@ func (n node) searchFrom(first int, key []byte) (i int, found bool) {
 			end = mid
 		}
 	}
+	// A branch has the first key of each child, so key belongs to the child before.
 	if n.level() > 0 {
 		i = max(i-1, first)
 	}

@@ -17,6 +17,7 @@ type runs struct{ long, short []address }
 
 // ordered returns runs with at least those items of t that a watermark includes.
 func (m *memory) ordered(t *table, watermark address) (r runs) {
+	// A table without a hash index has got its keys in rising order, so it is sorted already.
 	if t.index == nil {
 		return runs{long: t.items[:t.count.Load()]}
 	}
@@ -26,14 +27,16 @@ func (m *memory) ordered(t *table, watermark address) (r runs) {
 	}
 
 	missing := t.items[len(r.long)+len(r.short) : t.count.Load()]
+	// Items are in the order of their addresses. If the first unsorted one is too new for this
+	// reader, all are.
 	if len(missing) == 0 || missing[0] >= watermark {
 		return r
 	}
 
 	r.short = m.join(r.short, m.sorted(missing))
 
-	// Fold the short run into the long one when it reaches about the square root of that. A new
-	// item then costs about as much copying in either run.
+	// Fold the short run into the long one when its length exceeds four times the square root of
+	// the long one's. A new item then costs about as much copying in either run.
 	if n := int64(len(r.short)); n*n > 16*int64(len(r.long)) {
 		r = runs{long: m.join(r.long, r.short)}
 	}
@@ -107,6 +110,8 @@ func (m *memory) sort(list []sortable, skip, passes int) {
 
 	skip += len(common)
 	for i, s := range list {
+		// copy fills up to all 8 bytes, and the last is then overwritten with the number that it
+		// has copied. So a shorter key sorts before a longer one that continues with zeros.
 		var prefix [prefixBytes + 1]byte
 		prefix[prefixBytes] = byte(copy(prefix[:], m.key(s.item)[skip:]))
 		list[i].prefix = binary.BigEndian.Uint64(prefix[:])
@@ -215,6 +220,8 @@ func (o *overlay) next() (smallest Entry, found bool) {
 	default:
 		sign = bytes.Compare(upper.Key, lower.Key)
 	}
+	// Advance the cursor with the smaller key. If the keys are equal, advance both, and let the
+	// upper entry win.
 	if sign >= 0 {
 		smallest = lower.Entry
 		lower.next()

@@ -49,7 +49,9 @@ func (r *Salvager) Patch(donors Donors, sync func(*os.File) error) (repaired, le
 	return p.repaired, p.left, err
 }
 
-// patcher is the state of one Patch. bytes is the size of the patches that are not stored yet.
+// patcher is the state of one Patch. A patch is the original bytes of a damaged node, and is kept
+// in Salvager.patches until store writes it. left counts the nodes that could not be repaired, and
+// bytes is the size of the patches that are not stored yet.
 type patcher struct {
 	*Salvager
 	donors                Donors
@@ -65,6 +67,8 @@ func (p *patcher) visit(at nodeRange) error {
 	}
 	n, intact := p.fetch(at.ref)
 	children := p.children(at, n, intact) // this repairs a damaged branch, if it can
+	// A damaged leaf is put together from the donors' entries. The level is negative if it is
+	// unknown.
 	mayBeLeaf := children == nil && at.size > 0 && at.level <= 0
 	withinLimits := p.left < maxUnrepairedLeaves && p.bytes < maxPatchBytes
 	if !intact && mayBeLeaf && withinLimits {

@@ -53,6 +53,8 @@ func (c *check) readBack(at ref, buffer *window) error {
 		return err
 	}
 
+	// All leaves share one read-ahead buffer. Each higher level needs its own, since n must
+	// stay valid.
 	below := &c.leaves
 	if n.level() > 1 {
 		below = new(window)
@@ -76,6 +78,7 @@ func (c *check) readRun(branch node, i int) {
 		return
 	}
 
+	// Extend run, a range of the file, over each further new leaf that lies closely behind it.
 	for i++; i < branch.count() && run.size < maxRun; i++ {
 		next := branch.child(i)
 		if !c.file.isNew(next) {

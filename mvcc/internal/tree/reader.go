@@ -21,8 +21,9 @@ type Reader struct {
 	Once bool // scans leave the cache alone, and what they yield is valid only during the call
 	Err  error
 
-	// Neighbouring keys are often asked for in a row, so the Reader keeps the leaf of the last Get,
-	// the leaf of the last other lookup, and the last branch above a leaf.
+	// Neighbouring keys are often asked for in a row, so the Reader keeps three nodes: got is the
+	// leaf of the last Get, uncached that of the last other lookup, and parent the last branch
+	// above a leaf.
 	got, uncached, parent node
 	buffer                window // for a leaf that is not cached
 }
@@ -73,10 +74,12 @@ func (r *Reader) find(key []byte, how caching) []byte {
 		return value
 	}
 
+	// A leaf that is read with a nil buffer goes to the cache.
 	leaf, buffer := &r.uncached, &r.buffer
 	if how == cacheAlways {
 		leaf, buffer = &r.got, nil
 	}
+	// Unless the last leaf covers key, descend from the last branch, or else from the root.
 	if !leaf.covers(key) {
 		n := r.parent
 		if !n.covers(key) {
@@ -132,6 +135,7 @@ func (r *Reader) Scan(from, to []byte, yield func(key, value []byte) bool) {
 	}
 
 	layers := overlay{r.Recent.seek(from, to), r.Sealed.seek(from, to)}
+	// emit reports whether the scan goes on. It skips a deletion, which has a nil value.
 	emit := func(key, value []byte) bool {
 		return r.Err == nil && bytes.Compare(key, to) < 0 && (value == nil || yield(key, value))
 	}
@@ -155,6 +159,7 @@ func (r *Reader) Scan(from, to []byte, yield func(key, value []byte) bool) {
 		}
 		return emit(key, value)
 	})
+	// Emit the changes that lie after the last stored entry.
 	for more && hasChange && emit(change.Key, change.Value) {
 		change, hasChange = layers.next()
 	}
@@ -170,6 +175,7 @@ func (r *Reader) walk(n node, from []byte, buffer *window, yield visit) bool {
 	if from != nil {
 		i, _ = n.search(from)
 	}
+	// from matters only in the first child. The later ones are walked from their start.
 	for count, leaf := n.count(), n.level() == 0; i < count; i, from = i+1, nil {
 		if leaf {
 			if !yield(n.entry(i)) {
@@ -193,6 +199,7 @@ func (r *Reader) child(n node, i int, buffer *window) node {
 
 // node reads the node at. It returns nil for the empty tree, and once r.Err is set.
 func (r *Reader) node(at ref, buffer *window) (n node) {
+	// For a large leaf that the Reader's own buffer cannot hold, borrow one from the pool.
 	if buffer == &r.buffer && at.size > maxReadAhead && cap(buffer.data) < int(at.size) {
 		if large, ok := largeBuffers.Get().(*[]byte); ok {
 			buffer.data = *large

@@ -57,25 +57,30 @@ func reconstructLeaf(at nodeRange, damaged node, donors Donors) node {
 }
 
 // plausible reports whether there is evidence for a correction that has flipped bits to give the
-// leaf n. For a flip in the offsets, it is enough that n is well formed. A flip in an entry must be
+// leaf n. The payload is the end of a value that is equal in all files; see Donors.Payload.
+//
+// For a flip in the offsets, it is enough that n is well formed. A flip in an entry must be
 // confirmed by a donor. But bytes outside the payload may exist in this file alone, so one bit
 // there needs no confirmation.
 func (n node) plausible(bits []int, donated map[string][][]byte, payload func(Entry) int) bool {
 	guessed := 0
 	for _, bit := range bits {
 		for i := range n.count() {
+			// Find the entry that has the bit.
 			if bit/8 < n.offset(i) || bit/8 >= n.offset(i+1) {
 				continue
 			}
 			key, value := n.entry(i)
-			size := payload(Entry{key, value})
-			inPayload := bit/8 >= n.offset(i+1)-size
+			payloadBytes := payload(Entry{key, value})
+			inPayload := bit/8 >= n.offset(i+1)-payloadBytes
 			if inPayload {
-				value = value[len(value)-size:]
+				value = value[len(value)-payloadBytes:]
 			}
+			// If no donor has the corrected value, the flip is a guess. A guess is never accepted
+			// in a payload. In an entry without a payload, it is accepted only as the sole flip.
 			if !slices.ContainsFunc(donated[string(key)], func(v []byte) bool { return bytes.HasSuffix(v, value) }) {
 				guessed++
-				if inPayload || len(bits) > 1 && size == 0 {
+				if inPayload || len(bits) > 1 && payloadBytes == 0 {
 					return false
 				}
 			}
@@ -142,6 +147,7 @@ func newSlot(key, own []byte, donated [][]byte, payload func(Entry) int, prefer 
 		candidates = [][]byte{majority(own, votes)}
 	}
 
+	// All other known values follow it. Repetitions are dropped below.
 	candidates = slices.Concat(candidates, votes, [][]byte{own})
 	if len(donated) == 0 {
 		candidates = append(candidates, nil) // the key itself may be damaged
@@ -182,6 +188,7 @@ func blends(a, b []byte) (all [][]byte) {
 	if len(a) != len(b) || len(a) > maxFlipped {
 		return nil
 	}
+	// Each differing byte doubles the list, so three of them give 8 values.
 	all = [][]byte{a}
 	for i := range a {
 		if a[i] == b[i] {
@@ -216,6 +223,7 @@ func newSearch(
 	payload func(Entry) int,
 	prefer preference,
 ) *search {
+	// An empty leaf has its head and one offset.
 	s := &search{want: want, size: nodeHead + 4}
 	keys := slices.AppendSeq(slices.Collect(maps.Keys(own)), maps.Keys(donated))
 	slices.Sort(keys)

@@ -96,6 +96,7 @@ func (r *Salvager) Scan(from, to []byte, yield func(key, value []byte) bool) (re
 	r.leaves = window{}
 	defer func() { r.leaves = buffer }()
 	reached, resume = bytes.Clone(from), to
+	// hidden says that the last node was damaged. reached then stays where the damage begins.
 	hidden := false
 	r.eachLeaf(from, to, &buffer, func(at nodeRange, n node, intact bool) bool {
 		// After damage, go on only to the next node whose first key is known.
@@ -121,6 +122,7 @@ func (r *Salvager) Scan(from, to []byte, yield func(key, value []byte) bool) (re
 				resume = bytes.Clone(key)
 				return false
 			}
+			// The key followed by a zero byte is the smallest key above it.
 			reached = append(append(reached[:0], key...), 0)
 		}
 		return true
@@ -139,6 +141,7 @@ func (r *Salvager) ScanUnverified(from, to []byte, yield func(key, value []byte)
 		if n == nil {
 			n, _ = r.read(p.hint, &r.leaves)
 		}
+		// Yield the entries in the range, and stop once yield returns false.
 		return !slices.ContainsFunc(n.guessEntries(), func(e Entry) bool {
 			return e.within(from, to) && !yield(e.Key, e.Value)
 		})
@@ -163,6 +166,7 @@ func (r *Salvager) eachLeaf(from, to []byte, buffer *window, visit func(at nodeR
 			}
 		}
 
+		// Begin with the last child that is known to start at or before from.
 		start := 0
 		for i, c := range children {
 			if c.first != nil && bytes.Compare(c.first, from) <= 0 {
@@ -211,16 +215,20 @@ func (r *Salvager) children(parent nodeRange, n node, intact bool) (all []nodeRa
 	}
 	n = slices.Clone(n)
 	if !intact {
-		var found int
-		all, found = r.provenChildren(parent, n)
-		if found > 0 && len(all)-found <= 2*maxUncertainKeys {
+		// The branch is damaged. First see which of its entries still lead to intact children. If
+		// few do not, correct those with the help of the children. Then try to restore the whole
+		// branch by its checksum. If that fails, n becomes nil, and the proven children are all
+		// that is known.
+		var proven int
+		all, proven = r.provenChildren(parent, n)
+		if proven > 0 && len(all)-proven <= 2*maxUncertainKeys {
 			r.correctEntries(parent, n)
-			all, found = r.provenChildren(parent, n)
+			all, proven = r.provenChildren(parent, n)
 		}
-		n = r.correctBranch(parent, n, found)
+		n = r.correctBranch(parent, n, proven)
 		if n != nil {
 			all, r.patches[parent.ref] = nil, n
-		} else if found == 0 {
+		} else if proven == 0 {
 			return nil
 		}
 	}
@@ -238,6 +246,7 @@ func (r *Salvager) children(parent nodeRange, n node, intact bool) (all []nodeRa
 		}
 	}
 
+	// Cache the result. When the cache is full, start it afresh.
 	r.branchBytes += int(parent.size)
 	if r.branchBytes > maxBranchBytes {
 		clear(r.branches)
@@ -289,6 +298,7 @@ func (p nodeRange) mayHave(child ref) bool {
 func (r *Salvager) correctEntries(parent nodeRange, n node) {
 	var buffer window
 	for _, e := range n.guessEntries() {
+		// The bit -1 stands for the ref as it is.
 		for bit := -1; bit < 8*refBytes && len(e.Value) == refBytes; bit++ {
 			value := e.Value
 			if bit >= 0 {
@@ -299,6 +309,7 @@ func (r *Salvager) correctEntries(parent nodeRange, n node) {
 			}
 			child, intact := r.read(readRef(value), &buffer)
 			if intact && child.wellFormed() && len(child.key(0)) == len(e.Key) {
+				// e points into n, so this repairs n in place.
 				copy(e.Key, child.key(0))
 				copy(e.Value, value)
 				break
@@ -324,13 +335,16 @@ func (r *Salvager) correctBranch(parent nodeRange, n node, found int) node {
 // the count and the first offset say how many there are, and the last offset shows which of them
 // is right.
 func (n node) guessEntries() []Entry {
+	// The smallest node has its head and two offsets.
 	if len(n) < nodeHead+8 {
 		return nil
 	}
+	// A count is possible if its offsets, of 4 bytes each, fit in the node.
 	fits := func(count int) bool {
 		return count > 0 && count < (len(n)-nodeHead)/4 && count <= maxPending
 	}
 	count := n.count()
+	// other is the count that the first offset implies, since the entries begin after the offsets.
 	if other := (n.offset(0)-nodeHead)/4 - 1; fits(other) && (!fits(count) || n.offset(other) == len(n)) {
 		count = other
 	} else if !fits(count) {

@@ -36,6 +36,7 @@ func (r *Reader) Sample(table byte, count int, pause func(), yield func(key, val
 		leaves:       stratifier{rng: rng, next: rng.Float64()},
 		branches:     stratifier{rng: rng, next: rng.Float64()},
 	}
+	// Sample the file first, and then the entries that are only in memory.
 	s.descend(r.node(r.Stored.root, nil), 1)
 	layers := Reader{Map: Map{Recent: r.Recent, Sealed: r.Sealed}}
 	layers.Scan(s.from, s.to, func(key, value []byte) bool {
@@ -77,6 +78,9 @@ func (s *sampler) descend(n node, weight float64) {
 	for i, _ := n.search(s.from); i < n.count() && bytes.Compare(n.key(i), s.to) < 0 && s.Err == nil; i++ {
 		child, drawn := n.child(i), 1.0
 		var buffer *window
+		// Leaves (the children of level 1) and the lowest branches are drawn. Higher branches are
+		// all read. If only some of the lowest branches are drawn, their leaves get a higher chance
+		// in return.
 		switch n.level() {
 		case 1:
 			drawn = s.leaves.draw(weight * min(float64(child.size)*s.perByte, s.maxChance))
@@ -98,6 +102,7 @@ func (s *sampler) pick(leaf node, weight float64) {
 	for leaf.offset(i+1) <= at {
 		i++
 	}
+	// The entry's chance was its share of the leaf's bytes, so its weight grows by the inverse.
 	if key, value := leaf.entry(i); bytes.HasPrefix(key, s.from) {
 		s.yield(key, value, weight*float64(size)/float64(leaf.offset(i+1)-leaf.offset(i)))
 	}
@@ -117,6 +122,8 @@ func (s *stratifier) draw(chance float64) (weight float64) {
 	if chance >= 1 {
 		return 1
 	}
+	// The item wins each point that falls within its stretch of the line. The next point is drawn
+	// at random in the next unit.
 	for s.passed += chance; s.next < s.passed; s.next = float64(int(s.next)+1) + s.rng.Float64() {
 		weight += 1 / chance
 	}

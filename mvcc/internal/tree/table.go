@@ -8,7 +8,9 @@ import (
 	"unsafe"
 )
 
-// table has the items whose keys begin with the same byte, in the order in which they came.
+// table has those items of a layer's memory whose keys begin with the same byte, in the order in
+// which they came. An item is a key with its changes, and is known by its address (items.go). That
+// first byte is the table's name.
 //
 // Putting each key in its place would be most of the cost of a change, and is mostly wasted. Some
 // tables get their keys in rising order, some are only read by key, and some are hardly read before
@@ -16,16 +18,16 @@ import (
 // is sorted, and a lookup is a binary search. Once a key comes out of order, the table gets a hash
 // index for lookups, and a scan or flush sorts the keys when it needs them in order (order.go).
 //
-// A table that is full or needs an index is replaced by a copy. A reader of the old one finds all
-// there that its watermark includes.
+// A table that is full or needs an index is replaced by a copy. A reader may go on using the old
+// one, which has all items that existed when the reader took its snapshot.
 type table struct {
 	name  byte
 	count atomic.Int32
 	items []address // the first count are set; the length is a power of two
 
-	// index is a hash table with open addressing and two slots for each of items, or nil. A free
-	// slot is 0. In a used slot, the low bits (as many as number the slots) hold 1 + a position in
-	// items, and the high bits hold those of the key's hash.
+	// index is a hash table with open addressing, or nil. It has twice as many slots as items has.
+	// A free slot is 0. A used slot is split by the mask len(index)-1: the bits under the mask hold
+	// 1 + a position in items, and the bits above it are those of the key's hash.
 	index []uint32
 	order atomic.Pointer[runs]
 }
@@ -142,12 +144,14 @@ func (m *memory) set(key, value []byte) address {
 	}
 
 	n := int(t.count.Load())
+	// The table needs an index once any key has come out of order.
 	indexed := t.index != nil || n > 0 && bytes.Compare(key, m.key(t.items[n-1])) < 0
 	if n == len(t.items) || indexed && t.index == nil {
 		t = m.successor(t, indexed)
 		m.enter(t)
 	}
 
+	// Store the item before the count and the index slot, through which readers find it.
 	item = m.newItem(key, value)
 	t.items[n] = item
 	t.count.Add(1)

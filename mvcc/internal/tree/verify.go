@@ -86,6 +86,8 @@ func (c *check) node(at ref, from []byte, buffer *window) error {
 	if from != nil {
 		i, _ = n.search(from)
 	}
+	// All leaves share one read-ahead buffer. Each higher level needs its own, since n must
+	// stay valid.
 	if n.level() > 1 {
 		below = new(window)
 	}
@@ -150,6 +152,7 @@ func (v Version) CheckHeader() error {
 		return gone(f.path)
 	case err != nil:
 		return err
+		// The file on the disk has an older commit than v, or another one of the same number.
 	case found.File.commits < f.commits || found.File.commits == f.commits && found.root != v.root:
 		return f.damage(ref{}, errors.New("the newest header is lost"))
 	}

@@ -51,6 +51,7 @@ func (w *window) switchTo(r ref) {
 		}
 		i = len(w.parked) - 1
 	}
+	// Take segment i out, and park the current one at the front.
 	next := w.parked[i]
 	copy(w.parked[1:], w.parked[:i])
 	w.segment, w.parked[0] = next, w.segment
@@ -59,6 +60,8 @@ func (w *window) switchTo(r ref) {
 // read returns an unverified node, which is valid until the next read.
 func (w *window) read(fd io.ReaderAt, r ref) (node, error) {
 	size, ahead := int(r.size), maxReadAhead
+	// A small leaf that lies elsewhere gets another segment, since the scan will probably come back
+	// to this one. A segment that a large value has grown is not worth parking.
 	if size <= 2*smallLeafBytes {
 		ahead = smallReadAhead
 		if len(w.data) > 0 && cap(w.data) <= 2*maxReadAhead && !w.leadsTo(r) {
@@ -66,6 +69,7 @@ func (w *window) read(fd io.ReaderAt, r ref) (node, error) {
 		}
 	}
 	if !w.has(r) {
+		// If this read follows the last, read ahead by as much as the segment had, up to the limit.
 		want := size
 		if w.leadsTo(r) {
 			want += min(len(w.data), ahead)

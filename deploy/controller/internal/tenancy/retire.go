@@ -18,6 +18,11 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
+// This file ends a resource's access to its keyspaces. It works from the record, a Secret in which
+// the controller keeps the resource's CA and a claim on each of its keyspaces. The record outlives
+// the resource. Its UID is that of the resource which holds it, and is empty once that resource's
+// access has ended. p.resource is nil if the resource is absent from Kubernetes.
+//
 // reportAbsence logs, and shows in a metric, that a resource is absent although its deletion was
 // not seen. Its certificates then still work.
 func (p *reconciliation) reportAbsence(ctx context.Context) {
@@ -38,6 +43,7 @@ func (p *reconciliation) reportAbsence(ctx context.Context) {
 // access and then its finalizer. An absent one keeps its access unless the operator asks to revoke
 // it, because it may be about to come back from a backup.
 func (p *reconciliation) finalize(ctx context.Context) error {
+	// Record the deletion first. Here, a resource that still exists is being deleted.
 	if p.record.UID != "" && (p.resource != nil || p.record.revoke) {
 		p.record.Deleted = true
 	}
@@ -75,6 +81,7 @@ func (p *reconciliation) settleClaims(ctx context.Context) error {
 	if err := p.followRestores(ctx); err != nil {
 		return err
 	}
+	// The resource is only absent, so it keeps its access.
 	if p.record.UID != "" && !p.record.Deleted {
 		if err := p.loadCA(); err != nil {
 			// A restore is under way. The poll that sees its end causes another reconcile.
@@ -246,9 +253,11 @@ func (p *reconciliation) lockOutPasswords(ctx context.Context, c *claim) error {
 		return nil
 	}
 	entry, err := ops.ShowAccess.Call(ctx, p.observed.client, ops.KeyspaceRequest{Keyspace: c.Keyspace})
+	// With Auth off and the keyspace not open to all, only a certificate gives access.
 	if err != nil || entry.AuthOff && !entry.Open {
 		return err
 	}
+	// Record the suspension before making it, so that it is known to be the controller's.
 	c.Suspended = true
 	if err := p.save(ctx); err != nil {
 		return err

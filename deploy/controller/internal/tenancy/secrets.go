@@ -22,6 +22,7 @@ import (
 func (p *reconciliation) syncSecrets(ctx context.Context) error {
 	layouts, firstErr := layoutsOf(p.resource)
 	names := p.secretNames()
+	// Record the names before writing the Secrets, so that none is forgotten after a crash.
 	p.record.Secrets = union(p.record.Secrets, names)
 	if err := p.save(ctx); err != nil {
 		return err
@@ -29,8 +30,8 @@ func (p *reconciliation) syncSecrets(ctx context.Context) error {
 	for _, l := range layouts {
 		firstErr = cmp.Or(firstErr, p.syncSecret(ctx, l))
 	}
-	// After a failure, keep the old Secrets, so that clients have them until the new ones
-	// are there.
+	// After a failure, keep the old Secrets, so that clients have them until the new ones are
+	// there. They are deleted all the same if the record's list of them has grown too long.
 	if firstErr != nil && len(p.record.Secrets) <= maxRecordedSecrets {
 		return firstErr
 	}
@@ -54,6 +55,8 @@ func (p *reconciliation) syncSecret(ctx context.Context, l layout) error {
 		)
 	}
 
+	// If the Secret is to hold a client certificate, keep the present one or issue another. why is
+	// the reason for a new one.
 	var client *keyPair
 	var why string
 	if _, needed := l.keys[clientCert]; needed {
@@ -155,6 +158,8 @@ func (p *reconciliation) render(old *corev1.Secret, l layout, client *keyPair) *
 	s := old.DeepCopy()
 	s.Labels = labels.Merge(s.Labels, labels.Merge(l.labels, p.Release.Labels()))
 	metav1.SetMetaDataAnnotation(&s.ObjectMeta, resourceAnnotation, p.record.Resource.String())
+	// Make this resource the owner, in place of an earlier resource of the same name. A Secret can
+	// have only one controller, so leave it to another that has claimed it.
 	if !slices.ContainsFunc(s.OwnerReferences, func(o metav1.OwnerReference) bool { return o.UID == p.resource.UID }) {
 		s.OwnerReferences = slices.DeleteFunc(s.OwnerReferences, p.namesResource)
 		if metav1.GetControllerOf(s) == nil {

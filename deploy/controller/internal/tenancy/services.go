@@ -29,6 +29,8 @@ func (c *Controller) addressOf(k *claim) string {
 	return c.Release.host(k.Keyspace) + etcdPort
 }
 
+// syncServices creates the missing Services of the shards. It skips the first active claim, which
+// is that of the main keyspace.
 func (p *reconciliation) syncServices(ctx context.Context) error {
 	for _, shard := range p.record.active()[1:] {
 		s, err := p.readService(ctx, shard)

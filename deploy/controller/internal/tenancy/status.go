@@ -43,8 +43,8 @@ const (
 // refusal is a known reason why a resource is not ready.
 type refusal struct {
 	reason, message string
-	// cause is the failed write behind the refusal, if there is one. It is retried as soon as any
-	// other failed write.
+	// cause is the failed write behind the refusal, if there is one. A refusal with a cause is
+	// retried after the same short delay as any other failed write.
 	cause error
 }
 
@@ -57,17 +57,15 @@ func refuse(reason, format string, args ...any) error {
 
 // lockedOutBy returns the refusal for a failed write without which clients cannot connect.
 func lockedOutBy(reason string, cause error) error {
-	return &refusal{
-		reason,
-		cause.Error() + "; remove what refuses this write, such as a ResourceQuota, and the controller tries again",
-		cause,
-	}
+	const advice = "; remove what refuses this write, such as a ResourceQuota, and the controller tries again"
+	return &refusal{reason: reason, message: cause.Error() + advice, cause: cause}
 }
 
 var errUnreachable = refuse(reasonUnreachable,
 	"the controller cannot reach flotilla, or group 0 has no quorum; the keyspace may still serve: see the controller's log and `flotilla status`")
 
-// report writes the status of a reconcile that ended with outcome, if it has changed.
+// report writes the resource's status, if it has changed. outcome is the error that the reconcile
+// ended with, or nil.
 func (p *reconciliation) report(ctx context.Context, outcome error) error {
 	before := p.resource.DeepCopy()
 	status := &p.resource.Status
@@ -76,6 +74,8 @@ func (p *reconciliation) report(ctx context.Context, outcome error) error {
 	ready := readiness(outcome)
 	ready.ObservedGeneration = p.resource.Generation
 	changed := meta.SetStatusCondition(&status.Conditions, ready)
+	// p.state is what flotilla has reported about its keyspaces. It is nil if the reconcile ended
+	// before it was read.
 	if p.state != nil {
 		p.describe(status)
 	}
@@ -98,6 +98,9 @@ func (p *reconciliation) report(ctx context.Context, outcome error) error {
 	return nil
 }
 
+// readiness returns the condition Ready for the outcome of a reconcile. It is False for a refusal.
+// It is Unknown after any other error, and if flotilla is unreachable, since the keyspace may
+// still serve.
 func readiness(outcome error) metav1.Condition {
 	if outcome == nil {
 		return metav1.Condition{
@@ -126,12 +129,15 @@ func readiness(outcome error) metav1.Condition {
 // describe fills in all of the status but the condition Ready. If no replica has answered, the last
 // size and quota stay.
 func (p *reconciliation) describe(status *v1alpha1.Status) {
+	// Remember the previous status of the main keyspace and of each shard, by keyspace name.
 	last := map[string]v1alpha1.KeyspaceStatus{status.Keyspace: status.KeyspaceStatus}
 	for _, s := range status.Shards {
 		last[s.Keyspace] = s.KeyspaceStatus
 	}
 
-	// The name stays, because the operator needs it to restore a missing keyspace.
+	// Clear the status, and fill it in again from the keyspaces that the resource claims. The main
+	// keyspace's name stays in any case, because the operator needs it to restore a missing
+	// keyspace.
 	status.KeyspaceStatus = v1alpha1.KeyspaceStatus{Keyspace: status.Keyspace}
 	status.Shards = nil
 	for _, c := range p.record.active() {
@@ -139,10 +145,13 @@ func (p *reconciliation) describe(status *v1alpha1.Status) {
 		s.Keyspace = c.Keyspace
 		s.Address = p.addressOf(c)
 		s.Endpoint = "https://" + s.Address
-		if actual := p.state.Keyspaces[c.Keyspace]; actual.Quota > 0 {
+		// Size and quota come from a replica. The quota is 0 only if none has answered.
+		actual := p.state.Keyspaces[c.Keyspace]
+		if replicaAnswered := actual.Quota > 0; replicaAnswered {
 			s.Size = roundedQuantity(actual.Size)
 			s.Quota = p.shownQuota(c.Keyspace, actual.Quota)
 		}
+		// The claim without a shard is that of the main keyspace.
 		if c.Shard == "" {
 			status.KeyspaceStatus = s
 		} else {
@@ -150,6 +159,7 @@ func (p *reconciliation) describe(status *v1alpha1.Status) {
 		}
 	}
 
+	// Show the earliest expiry among the client certificates in the resource's Secrets.
 	for i, c := range p.certificates {
 		if i == 0 || c.NotAfter.Before(status.CertificateExpiry.Time) {
 			status.CertificateExpiry = metav1.NewTime(c.NotAfter)
@@ -158,13 +168,14 @@ func (p *reconciliation) describe(status *v1alpha1.Status) {
 	p.describeCompaction(status)
 }
 
-// shownQuota writes a quota in binary units, which scripts have compared since version 0.4, unless
-// the spec has it with a suffix like that of 8G.
+// shownQuota formats a quota for the status. It uses binary units (8Gi), because scripts rely on
+// that form. It uses decimal units (8G) only if the spec gives this same quota in them.
 func (p *reconciliation) shownQuota(keyspace string, bytes int64) string {
 	format := resource.BinarySI
 	for _, w := range p.wanted() {
 		size, _ := textutil.ParseSize(w.quota)
-		if w.keyspace == keyspace && size == bytes && strings.TrimRight(w.quota, "kMGT") != w.quota {
+		hasDecimalSuffix := strings.TrimRight(w.quota, "kMGT") != w.quota
+		if w.keyspace == keyspace && size == bytes && hasDecimalSuffix {
 			format = resource.DecimalSI
 		}
 	}
@@ -191,11 +202,14 @@ func quantity(bytes int64) string {
 	return binary
 }
 
-// roundedQuantity rounds up to whole units, so that small changes of size cause no status update.
+// roundedQuantity rounds a size up to whole Ki, Mi, Gi and so on, so that small changes of size
+// cause no status update. It takes the smallest unit in which the number is below 10,240.
 func roundedQuantity(bytes int64) string {
-	unit := int64(1 << 10)
-	for bytes >= 10<<10*unit {
-		unit <<= 10
+	const maxUnits = 10 * 1024
+	unit := int64(1024)
+	for bytes >= maxUnits*unit {
+		unit *= 1024
 	}
-	return resource.NewQuantity((bytes+unit-1)/unit*unit, resource.BinarySI).String()
+	roundedUp := (bytes + unit - 1) / unit * unit
+	return resource.NewQuantity(roundedUp, resource.BinarySI).String()
 }

@@ -68,8 +68,8 @@ func parseAuth(message []byte) (r authRequest, err error) {
 			Key: fields[etcdfield.AuthRoleRevokePermissionRequestKey],
 			End: fields[etcdfield.AuthRoleRevokePermissionRequestRangeEnd],
 		}
-		// These calls have no argument besides the name.
 	case mvccwire.AuthEnable, mvccwire.AuthDisable, mvccwire.UserDelete, mvccwire.RoleAdd, mvccwire.RoleDelete:
+		// These calls have no argument besides the name.
 	default:
 		if !r.isQuery() {
 			err = mvccwire.ErrMalformed
@@ -144,8 +144,8 @@ func TryFirstAuth(message []byte) (changes bool, err error) {
 // enableAuth leaves the Auth revision as it is, like etcd.
 func (d *draft) enableAuth() error {
 	switch root, found := d.user(state.Root); {
-	// Enabling Auth again changes nothing.
 	case d.Auth.Enabled:
+		// Enabling Auth again changes nothing.
 	case !found:
 		return mvccwire.ErrRootUserNotFound
 	case !slices.Contains(root.Roles, state.Root):

@@ -83,11 +83,11 @@ func intervalsOf(permissions []state.Permission, a access) (merged []interval) {
 	for _, next := range all {
 		last := len(merged) - 1
 		switch {
-		// There is a gap before next, so it begins a new interval.
 		case last < 0 || !merged[last].has(next.begin) && !bytes.Equal(merged[last].end, next.begin):
+			// There is a gap before next, so it begins a new interval.
 			merged = append(merged, next)
-			// next overlaps or touches the last interval, and reaches further.
 		case merged[last].end != nil && (next.end == nil || bytes.Compare(next.end, merged[last].end) > 0):
+			// next overlaps or touches the last interval, and reaches further.
 			merged[last].end = next.end
 		}
 	}

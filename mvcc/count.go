@@ -127,7 +127,7 @@ func (d *draft) sampleMilestones(s span, revision, beyond int64) (count int64, s
 		// not changed since. key[1:] is the client's key, without the table's byte.
 		if existsSince(value, revision) || d.versionAt(key[1:], readVersion(value), revision).exists() {
 			if count-countAtMilestone >= d.counts.cache.gap*int64(1+len(key)/milestoneKeyBytes) {
-				// the total is added below, which gives the count from here on
+				// Adding the total, below, turns this into the count from here on.
 				sampled.add(bytes.Clone(key[1:]), -count)
 				countAtMilestone = count
 				if !reader.Once { // the second scan, below, goes on from here

@@ -22,8 +22,8 @@ func (d *draft) checkFencedQuery(op mvccwire.Op, message []byte) error {
 		return mvccwire.ErrCorrupt
 	case op == mvccwire.OpLeaseInfo:
 		// It is about a lease even if it reads no key.
-		// Any other query is harmless unless it has read a key with a lease.
 	case !d.metLease:
+		// Any other query is harmless unless it has read a key with a lease.
 		return nil
 	case op != mvccwire.OpTxn:
 		// Only a Range can pass as serializable. A Txn that only compares counts as serializable

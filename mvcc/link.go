@@ -71,8 +71,8 @@ func (h *head) linkRefusal() error {
 // checkLinkedCommand refuses the commands that only the source may carry out.
 func (h *head) checkLinkedCommand(op mvccwire.Op, message []byte) error {
 	switch {
-	// A keyspace without a link refuses nothing.
 	case h.link == nil:
+		// A keyspace without a link refuses nothing.
 	case op == mvccwire.OpAuth:
 		return mvccwire.ErrUsersLinked
 	case isClientWrite(op, message) || op == mvccwire.OpCompact || op == mvccwire.OpLeaseExpire:
@@ -109,9 +109,9 @@ func (h *head) checkLinkedQuery(op mvccwire.Op, message []byte) error {
 
 	switch barrier, inspects := linkwire.ReadBarrier(message); {
 	case inspects: // the link's own query
+	case !h.link.Replays() || barrier == 0 && !allowsStale:
 		// The link is not replaying the source, or the query needs a current answer and has no
 		// barrier.
-	case !h.link.Replays() || barrier == 0 && !allowsStale:
 		return h.linkRefusal()
 	case barrier > h.Revision:
 		return mvccwire.ErrBehindSource
@@ -129,8 +129,8 @@ func (d *draft) linkCommand(c flotilla.Command) error {
 	}
 
 	switch term := flotilla.Term(ints[linkwire.ItemTerm]); {
-	// The command was meant for another term, so its proposer no longer runs the link.
 	case term != 0 && term != c.Term:
+		// The command was meant for another term, so its proposer no longer runs the link.
 		return mvccwire.ErrLinkChanged
 	case op == mvccwire.OpReplay && blobs[linkwire.ItemAmend] != nil:
 		// An amendment is a transaction that the link does not refuse. File.Rescue makes them.
@@ -197,8 +197,8 @@ func (d *draft) answerMayWrite(message []byte) error {
 		return err
 	case d.Retired:
 		return mvccwire.ErrRetired
-		// The keyspace has not taken over, but is not replaying its source either.
 	case d.link != nil && d.link.Follows() && !d.link.Replays():
+		// The keyspace has not taken over, but is not replaying its source either.
 		return d.linkRefusal()
 	case d.alarmed(alarmCorrupt) && isCommand(op) && op != mvccwire.OpLeaseRenew:
 		return mvccwire.ErrCorrupt

@@ -29,7 +29,11 @@ func (m *Machine) LargestPrefixes(meter Meter) (diagnose.PrefixListing, error) {
 	return m.largestPrefixes(meter, maxCountSteps, prefixSamples)
 }
 
-func (m *Machine) largestPrefixes(meter Meter, maxSteps int64, samples int) (listing diagnose.PrefixListing, err error) {
+func (m *Machine) largestPrefixes(
+	meter Meter,
+	maxSteps int64,
+	samples int,
+) (listing diagnose.PrefixListing, err error) {
 	err = m.read(func(d *draft) error {
 		d.meter, d.isQuery = meter, true
 		listing = diagnose.PrefixListing{Revision: d.Revision, TotalBytes: d.written - d.reclaimed}

@@ -72,8 +72,8 @@ func (d *draft) rangeKeys(r *rangeRequest, count counter) error {
 	stats := d.firstPass(r, revision, count)
 	defer d.keepHits(stats.hits)
 	switch {
-	// The first pass has kept all candidates, which are the keys that pass the filters.
 	case int64(len(stats.hits)) == stats.candidates:
+		// The first pass has kept all candidates, which are the keys that pass the filters.
 		err = d.appendHits(r, d.sortAndLimit(r, stats.hits))
 	case r.sorts():
 		err = d.sortedRange(r, &stats)

@@ -52,8 +52,8 @@ func (d *draft) replay(message []byte) (err error) {
 
 	for f := (mvccwire.Fields{Rest: message}); err == nil && d.data.Err == nil && f.Next(); {
 		switch f.Number {
-		// These describe the command itself, and change nothing.
 		case linkwire.ItemTerm, linkwire.ItemTime:
+			// These describe the command itself, and change nothing.
 		case linkwire.ItemGrant:
 			var l linkwire.Lease
 			l, err = linkwire.ReadLease(f.Bytes)

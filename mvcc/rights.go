@@ -65,9 +65,9 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 		op == mvccwire.OpRetire,
 		op == mvccwire.OpLink || op == mvccwire.OpReplay || op == mvccwire.OpRecover:
 		return mvccwire.ErrPermissionDenied // these ops are for the owner only
-		// With Auth off, everybody may do everything, except a caller who is admitted only as
-		// a user.
 	case !d.Auth.Enabled && !claimed.NeedsAuth:
+		// With Auth off, everybody may do everything, except a caller who is admitted only as a
+		// user.
 		return nil
 	case claimed.Login != 0 && (claimed.User == "" || !d.Auth.Enabled):
 		return mvccwire.ErrInvalidAuthToken
@@ -298,8 +298,8 @@ func (d *draft) answerPermit(message []byte) error {
 	}
 
 	switch mvccwire.Need(n[ownfield.PermitNeed]) {
-	// identify has already checked that the caller is a user.
 	case mvccwire.NeedUser:
+		// identify has already checked that the caller is a user.
 	case mvccwire.NeedRead:
 		err = cmp.Or(err, d.permit(reading, s))
 	case mvccwire.NeedWrite:

@@ -130,8 +130,8 @@ func (set *salvageSet) serve(q fragmentQuery) (fragments []fragment) {
 
 	for _, commit := range set.all {
 		switch {
-		// Unverified entries are read from the newer commit of each file only.
 		case q.RawBytes > 0 && commit.newest:
+			// Unverified entries are read from the newer commit of each file only.
 			fragments = append(fragments, commit.readUnverified(q))
 		case q.RawBytes == 0 && len(q.From) > 0:
 			f := commit.read(q.From, q.To, &requester)

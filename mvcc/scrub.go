@@ -39,8 +39,8 @@ func (s *Store) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err
 		switch {
 		case stop != nil:
 			return bytes, damaged, stop
-			// Refreshed means that damage on the disk was repaired from the page cache.
 		case errors.Is(failed, flotilla.ErrDamaged), failed == nil && m.view.Load().data.Stored.File.Refreshed():
+			// Refreshed means that damage on the disk was repaired from the page cache.
 			damaged++
 		case !errors.Is(failed, ErrClosed):
 			err = cmp.Or(err, failed) // the other files are still read

@@ -140,9 +140,9 @@ func (r *repairer) next(from, to []byte) fragment {
 				if bytes.Compare(f.Resume, from) > 0 {
 					to = minKey(to, f.Resume)
 				}
-				// Ahead is 0 for a complete fragment, and otherwise the Raft index of its
-				// later state.
 			case f.Ahead == 0:
+				// Ahead is 0 for a complete fragment, and otherwise the Raft index of its later
+				// state.
 				return f
 			case partial == nil || f.Ahead < partial.Ahead:
 				partial = &f

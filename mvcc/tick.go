@@ -146,8 +146,8 @@ func (m *Machine) schedule(now int64, urgent bool) bool {
 	// A sweep cannot begin before its compaction is in the file.
 	sweepWaits := due(plan.sweep, now) && m.stored.Compacted < plan.sweepGoal
 	switch {
-	// There is nothing to flush.
 	case !m.unflushed():
+		// There is nothing to flush.
 	case urgent || m.needsOwner() || sweepWaits:
 		plan.flush = now
 	case plan.flush == 0:

@@ -186,9 +186,9 @@ func parseCompare(message []byte) (c compare, err error) {
 			c.key = f.Bytes
 		case f.Number == etcdfield.CompareRangeEnd:
 			c.end = f.Bytes
-			// The remaining fields are a oneof of operands. operand is the target that this one
-			// is for.
 		case f.Number <= etcdfield.CompareLease:
+			// The remaining fields are a oneof of operands. operand is the target that this one is
+			// for.
 			operand = int32(f.Number - firstOperand)
 			c.number = f.Int
 			c.value = f.Bytes

@@ -30,6 +30,7 @@ func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog
 		Absent:    []wire.NodeID{},
 		Keyspace:  g.Name,
 	}
+	// Check each possible membership. A joint one needs a majority of its outgoing voters too.
 	hasMajority := true
 	for _, m := range possible {
 		for _, voters := range [][]wire.NodeID{m.Voters, m.Outgoing} {
@@ -53,8 +54,10 @@ func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog
 		out.Damaged = true
 		out.LostKeys = h.diskState.loss.Keys
 	case hasMajority && !reverted && !h.cut && out.Index >= out.Committed:
+		// h.cut says that some log may continue the history, but was not followed.
 		out.Verdict = Complete
 	case out.Index == 0 && h.view == nil:
+		// Neither an entry nor, for group 0, a catalog was found.
 		out.Verdict = Missing
 	case out.Index < out.Committed:
 		out.Verdict = Incomplete
@@ -65,7 +68,8 @@ func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog
 }
 
 // hasVoter reports whether one of the logs holds all that the voter id has acknowledged. The log on
-// a replaced disk does not, nor does that of a replica that was rebuilt and has not caught up.
+// a replaced disk does not, and has another generation. Nor does that of a replica that was
+// rebuilt, until its commit index has reached ReplicaSince.
 func (h *history) hasVoter(id wire.NodeID, g *catalog.Group, nodes *catalog.Topology) bool {
 	node, _ := nodes.Find(id)
 	return !slices.Contains(g.Lost, id) && slices.ContainsFunc(h.replicas, func(r *replica) bool {
@@ -105,6 +109,7 @@ func (h *history) memberships(ctx context.Context, g *catalog.Group) ([]wire.Mem
 			if next.Index == last.Index {
 				continue
 			}
+			// A committed change rules out all memberships before it.
 			if next.Index <= h.committed {
 				possible = nil
 			}

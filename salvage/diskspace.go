@@ -95,6 +95,7 @@ func (j *job) measureSpace(ctx context.Context, dir string, free int64) (need in
 			return 0, err
 		}
 		archived += int64(size)
+		// The spool file has the state once more, and the machine's files take free-left.
 		need = max(need, archived+int64(size)+free-left)
 	}
 	return need, nil

@@ -82,6 +82,8 @@ func (j *job) startAtDiskState(ctx context.Context, h *history, doubtful bool) b
 		if state.Doubtful != doubtful || !j.leadsFurther(h, &state) {
 			continue
 		}
+		// Even a damaged state shows that its index was committed. Then test it by writing it to a
+		// counter.
 		h.committed = max(h.committed, state.Index)
 		err := retryRead(ctx, func() error {
 			state.size = 0
@@ -97,8 +99,9 @@ func (j *job) startAtDiskState(ctx context.Context, h *history, doubtful bool) b
 	return false
 }
 
-// leadsFurther reports whether state is a better base than the one that h has. If the state's term
-// is unknown, no log can be shown to continue it, so a log that reaches as far is better.
+// leadsFurther reports whether state is a better base than the one that h has. It must be ahead of
+// h. If the state's term is unknown, no log can be shown to continue it, so it loses against an
+// uncommitted tail of a log that reaches as far, unless such tails are not used.
 func (j *job) leadsFurther(h *history, state *diskState) bool {
 	tail := h.bestTail()
 	return state.Index > h.index && (state.Term != 0 || j.cfg.CommittedOnly || tail == nil || tail.Last < state.Index)

@@ -80,10 +80,10 @@ func (j *job) trace(ctx context.Context, g wire.GroupID) (*history, error) {
 		j.startAtCatalog(h)
 	}
 
-	// Notes[before:after] are the notes of the last followCommitted.
-	before := len(j.report.Notes)
+	// Notes[notesFrom:notesTo] are the notes of the last followCommitted.
+	notesFrom := len(j.report.Notes)
 	j.followCommitted(h)
-	after := len(j.report.Notes)
+	notesTo := len(j.report.Notes)
 
 	// A machine's own state may reach further than the snapshots and logs. Try those states, from
 	// the most to the least trustworthy.
@@ -94,10 +94,10 @@ func (j *job) trace(ctx context.Context, g wire.GroupID) (*history, error) {
 		if start(h) {
 			// The logs that were left out may continue the new base. So withdraw the notes about
 			// them, and follow them again.
-			j.report.Notes = slices.Delete(j.report.Notes, before, after)
-			before = len(j.report.Notes)
+			j.report.Notes = slices.Delete(j.report.Notes, notesFrom, notesTo)
+			notesFrom = len(j.report.Notes)
 			j.followCommitted(h)
-			after = len(j.report.Notes)
+			notesTo = len(j.report.Notes)
 		}
 	}
 	j.followTail(h)

@@ -77,6 +77,8 @@ func (j *job) startAtRepaired(ctx context.Context, h *history) bool {
 			j.startAt(h, state)
 			return true
 		case h.partial == nil || state.Index == h.partial.Index && state.loss.Share < h.partial.loss.Share:
+			// The states are sorted newest first. Among those at the same index, keep the one that
+			// lacks least.
 			h.partial = &state
 		}
 	}

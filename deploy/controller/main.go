@@ -133,6 +133,8 @@ func run(ctx context.Context, o *options) error {
 func cacheOptions(o *options) cache.Options {
 	all := cache.Options{DefaultTransform: cache.TransformStripManagedFields()}
 	secrets := cache.ByObject{Label: labels.SelectorFromSet(o.Release.Labels())}
+	// Watch only the served namespaces. Secrets are also watched in the release's own, which has
+	// the controller's records.
 	if len(o.Namespaces) > 0 {
 		all.DefaultNamespaces = map[string]cache.Config{}
 		secrets.Namespaces = map[string]cache.Config{o.Release.Namespace: {}}

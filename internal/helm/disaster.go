@@ -123,6 +123,8 @@ func (r *Release) findGone(ctx context.Context, list *roster) (gone []wire.NodeI
 	if err != nil {
 		return nil, err
 	}
+	// empty has, by ordinal, the node id of each pod that says that it has no data, and NoNode for
+	// the others. Without a NoNode, all pods are empty.
 	if !slices.Contains(empty, wire.NoNode) {
 		return nil, &RefusalError{
 			"no pod has data, so there is nothing to recover from",
@@ -142,10 +144,13 @@ func (r *Release) findGone(ctx context.Context, list *roster) (gone []wire.NodeI
 		votes := func(g client.GroupStatus) bool { return slices.Contains(g.Voters, n.ID) }
 		switch ordinal := slices.Index(list.IDs[:list.Replicas], n.ID); {
 		case n.State == "removed":
+			// A removed node still counts if an earlier attempt has named it, or if it is a
+			// group's voter.
 			if slices.Contains(list.Disaster.Gone, n.ID) || slices.ContainsFunc(st.Groups, votes) {
 				gone = append(gone, n.ID)
 			}
-		case n.Reached || ordinal < 0: // the recovery itself refuses a silent member that is no pod
+		case n.Reached || ordinal < 0:
+			// The node answers, or is no pod. The recovery itself refuses a silent one of those.
 		case empty[ordinal] == n.ID:
 			gone = append(gone, n.ID)
 		default:
@@ -224,6 +229,8 @@ func (r *Release) Restore(
 		return r.renumber(ctx, list, before)
 	}
 
+	// If the first pod does not exist, it cannot say that it is empty. This job has its volume
+	// mounted, and looks for itself.
 	firstIsUnused := r.isMissing(ctx, podKind, r.pod(0)) && !HoldsData(volume, list.IDs[0])
 	allEmpty := func() error { return r.checkAllEmpty(ctx, list, firstIsUnused) }
 	if err := r.awaitEvidence(ctx, allEmpty); err != nil {
@@ -255,6 +262,7 @@ func (r *Release) Restore(
 // isRestored reports whether the first pod's volume still has what an unfinished restore has
 // written.
 func (r *Release) isRestored(ctx context.Context, list *roster, volume string) bool {
+	// empty[0] is the node id under which the first pod says that it has no data, if it does.
 	empty, err := r.askEmpty(ctx, 1)
 	return err == nil && empty[0] != list.IDs[0] && hasCatalog(volume, list.IDs[0])
 }
@@ -264,6 +272,7 @@ func (r *Release) checkAllEmpty(ctx context.Context, list *roster, firstIsUnused
 	empty, err := r.askEmpty(ctx, list.Replicas)
 	for ordinal, id := range empty {
 		unused := ordinal == 0 && firstIsUnused && r.isMissing(ctx, podKind, r.pod(0))
+		// NoNode stands for a pod that has not said that it is empty.
 		if id == wire.NoNode && !unused && !r.neverStarted(ctx, ordinal) {
 			return r.refuseUnproven(ordinal, "a restore is for the loss of all volumes, and 'recover' for the loss of some, but")
 		}
@@ -299,7 +308,9 @@ func (r *Release) isDue(ctx context.Context, list *roster, confirmed time.Time) 
 		return true, nil
 	}
 
-	// The confirmation is used or too old. Ignore it, unless there are signs of a disaster.
+	// The confirmation is used or too old. Ignore it, unless there are signs of a disaster: the
+	// cluster does not answer, and some pod says that it has no data, or the last pod has never
+	// started.
 	if nodes, _, err := r.connect(ctx, list.Replicas); err == nil {
 		_ = nodes.Close() // it has answered
 	} else if empty, _ := r.askEmpty(ctx, list.Replicas); slices.ContainsFunc(empty, isNode) ||
@@ -345,7 +356,8 @@ func (r *Release) renumber(ctx context.Context, list *roster, before []wire.Node
 	return err
 }
 
-// awaitEvidence repeats check for evidenceTimeout, and returns its last error.
+// awaitEvidence repeats check until it passes, for at most evidenceTimeout, and returns its
+// last error.
 func (r *Release) awaitEvidence(ctx context.Context, check func() error) (last error) {
 	waiting, cancel := context.WithTimeout(ctx, cmp.Or(r.evidenceTimeout, evidenceTimeout))
 	defer cancel()

@@ -48,6 +48,7 @@ func (r *Release) noteKeyspaces(ctx context.Context, list *roster) error {
 			list.Keyspaces = map[string]bool{}
 		}
 		hasSecret := err == nil
+		// A cluster that is still being bootstrapped cannot have had the keyspace.
 		list.Keyspaces[name] = hasSecret && !list.Founding
 	}
 	return nil
@@ -78,6 +79,7 @@ func (r *Release) provideKeyspaces(ctx context.Context, nodes Nodes, list *roste
 				))
 			}
 		case list.Keyspaces[name]:
+			// The roster says that the keyspace has existed.
 			faults = append(faults, fmt.Sprintf("keyspace %s was in use and no longer exists: bring it back with "+
 				"`flotilla keyspace restore %[1]s`, or start it without data with `flotilla keyspace create %[1]s`",
 				name))

@@ -109,12 +109,16 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 	if err != nil {
 		return err
 	}
+	// There is no roster. If one was lost, the nodes' certificates still say which node each
+	// pod is.
 	if list.Replicas == 0 {
 		if err := r.recoverRoster(ctx, list); err != nil {
 			return err
 		}
 	}
 
+	// The release is fresh if nothing is left of an earlier installation: no roster, no certificate
+	// of a node, and none of the administrator.
 	_, err = r.readSecret(ctx, r.admin().secret)
 	fresh := list.Replicas == 0 && errors.Is(err, ErrNotFound)
 	// Create no CA before a restore: the tenants of a restored cluster trust only its old CA.
@@ -132,6 +136,7 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 	if err := r.ensureCertificates(ctx, certIssuer, r.admin()); err != nil {
 		return err
 	}
+	// With the release's own CA and a cluster that has served, reissue revoked certificates.
 	if own, ok := certIssuer.(*caIssuer); ok && list.Replicas > 0 && !list.Founding {
 		if err := own.replaceRevoked(ctx, list); err != nil {
 			return err
@@ -212,6 +217,8 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 	case err == nil:
 		defer nodes.Close()
 	case list.Replicas == 0 || list.Replicas == replicas:
+		// The cluster does not answer. That is tolerated only if the number of pods does not
+		// change.
 		r.Log.Warn("the cluster does not answer, so its members are not checked", "error", err)
 		return nil
 	case list.Founding:
@@ -317,6 +324,8 @@ func (r *Release) finish(ctx context.Context) error {
 		}
 		defer nodes.Close()
 		if list.Founding {
+			// The cluster has served, so no pod may bootstrap it again. Change a copy, so that a
+			// failed write is repeated by the next attempt.
 			bootstrapped := *list
 			bootstrapped.Founding = false
 			if err := r.writeRoster(ctx, &bootstrapped); err != nil {
@@ -392,6 +401,7 @@ func (r *Release) await(ctx context.Context, check func() error) error {
 		if err == nil {
 			return nil
 		}
+		// An error after ctx has ended says little, so it does not replace an earlier reason.
 		if err.Error() != last && (ctx.Err() == nil || last == "") {
 			last = err.Error()
 			r.Log.Info("waiting", "because", last)

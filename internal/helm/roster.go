@@ -67,10 +67,13 @@ func (l *roster) updateFromStatus(st client.Status, address func(ordinal int) st
 		if ordinal >= MaxReplicas || n.Address != address(ordinal) {
 			continue
 		}
+		// A member's pod counts towards Replicas, but that of a removed node does not.
 		id, replicas := n.ID, max(l.Replicas, ordinal+1)
 		if n.State == "removed" {
 			id, replicas = id+idStep, l.Replicas
 		}
+		// setReplicas is called only to extend IDs. A pod may have had several nodes, and its
+		// highest id is the current one.
 		l.setReplicas(ordinal + 1)
 		l.IDs[ordinal] = max(l.IDs[ordinal], id)
 		l.Replicas = replicas
@@ -94,6 +97,7 @@ func (l *roster) split(st client.Status, replicas int) (stay, leave []client.Nod
 // settings returns the configuration file of a pod. Each id has its own directory, so a volume that
 // is left from a removed node does no harm.
 func (r *Release) settings(l *roster, ordinal int) string {
+	// While the cluster is being bootstrapped, a pod gets the list of founders. Later it joins.
 	key, peers := "join", []string{}
 	for other := range l.Replicas {
 		if l.Founding {

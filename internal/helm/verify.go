@@ -35,6 +35,8 @@ func (r *Release) verifyCertificates(ctx context.Context, nodes Nodes, list *ros
 		if err != nil && !errors.Is(err, ErrNotFound) {
 			return err
 		}
+		// The certificate must have the right names, verify against its own ca.crt and against the
+		// administrator's, and not be revoked.
 		leaf, err := c.leafIn(data)
 		if err == nil {
 			_, err = c.load(data, data)

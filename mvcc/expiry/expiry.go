@@ -129,9 +129,9 @@ func (q *Queue) Renew(id wire.GroupID, l Lease, now time.Duration) {
 	switch {
 	case g.has(l.ID):
 		g.set(l, fullTime(l, now))
+	case q.hasCapacity(g, l) && !g.overflow.covers(l):
 		// If the overflow already accounts for this stamp, a search may have found the lease, so it
 		// must stay outside the queue.
-	case q.hasCapacity(g, l) && !g.overflow.covers(l):
 		q.add(g, l, now)
 	default:
 		g.addToOverflow(l, now)

@@ -198,10 +198,10 @@ func (g *group) addToOverflow(l Lease, now time.Duration) {
 	}
 	o := g.overflow
 	switch newest := &o.checkpoints[len(o.checkpoints)-1]; {
-	// The stamp has a checkpoint already.
 	case o.covers(l):
-		// The newest checkpoint is still young enough to take this stamp too.
+		// The stamp has a checkpoint already.
 	case now-newest.first < checkpointSpan:
+		// The newest checkpoint is still young enough to take this stamp too.
 		newest.stamp, newest.last = l.Stamp, now
 	default:
 		if len(o.checkpoints) == maxCheckpoints {

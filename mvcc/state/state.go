@@ -233,7 +233,7 @@ func (r *rules) admitPart(index int64, body []byte) error {
 	if r.head.Link == "" || index < r.parts || index > maxRevision || len(body) == 0 || len(body) > MaxRecord {
 		return invalid("part %d is out of place or too large", index)
 	}
-	// this revision makes any later lease or record out of order
+	// This revision makes any later lease or record out of order.
 	r.parts, r.revision = index+1, maxRevision+1
 	return nil
 }

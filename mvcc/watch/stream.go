@@ -114,9 +114,9 @@ func (s *Stream) Create(r Request, now Position) {
 	switch {
 	case w.next < now.Compacted:
 		w.cancelCompacted(now.Compacted)
+	case w.next <= s.hub.revision || w.next == now.Compacted:
 		// The watch needs history. One that starts exactly at the compact revision catches up too,
 		// since replay must leave the previous records out of that revision's events.
-	case w.next <= s.hub.revision || w.next == now.Compacted:
 		w.moveTo(&s.behind)
 	default:
 		w.moveTo(&s.hub.live)
@@ -194,7 +194,8 @@ func (s *Stream) catchUp(b Batch, l *Leap) {
 	for rest := b.Events; len(rest) > 0; {
 		var events []Event
 		events, rest = firstRevision(rest)
-		if s.bytes-bytesBefore >= s.maxBytes || s.bytes > bytesBefore && !s.tryReserve(s.bytes+queuedSize(events), false) {
+		addedBytes := s.bytes - bytesBefore
+		if addedBytes >= s.maxBytes || addedBytes > 0 && !s.tryReserve(s.bytes+queuedSize(events), false) {
 			through = events[0].Revision - 1
 			break
 		}

@@ -85,6 +85,7 @@ func (b *builder) result(v Version) (Version, error) {
 	b.write()
 	if b.err != nil {
 		_ = v.File.fd.Truncate(v.File.end) // only to free the disk space
+		// The cache may hold nodes of the failed merge, which are not in the file.
 		v.File.pool.forgetAll(&v.File.cache)
 		return v, b.err
 	}

@@ -152,8 +152,8 @@ func (v Version) CheckHeader() error {
 		return gone(f.path)
 	case err != nil:
 		return err
-		// The file on the disk has an older commit than v, or another one of the same number.
 	case found.File.commits < f.commits || found.File.commits == f.commits && found.root != v.root:
+		// The file on the disk has an older commit than v, or another one of the same number.
 		return f.damage(ref{}, errors.New("the newest header is lost"))
 	}
 	return f.RefreshHeaders()

@@ -53,6 +53,7 @@ func NewAccess(api kube.Client, namespaces []string) *Access {
 // forbidden.
 func (a *Access) Served(ctx context.Context) ([]string, error) {
 	_, a.leftOut = a.check(ctx)
+	// If all are forbidden, return the check's error.
 	if len(a.leftOut) == len(a.watched) {
 		return nil, a.ready(nil)
 	}
@@ -113,6 +114,7 @@ func (a *Access) check(ctx context.Context) (allowed, forbidden []string) {
 		fault = errors.Join(fault, err)
 	}
 
+	// Store the result for the readiness probe, and log only the first of a series of failures.
 	if before := a.fault.Swap(&fault); fault != nil && (before == nil || *before == nil) {
 		log.FromContext(ctx).Error(fault, "some resources are not served: if their namespace was deleted, take it off controller.watchNamespaces")
 	}

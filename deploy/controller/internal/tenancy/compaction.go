@@ -22,6 +22,7 @@ func (p *reconciliation) getsDefaultRetention(c *claim) bool {
 	forKamaji := slices.ContainsFunc(p.resource.Spec.Secrets, func(s v1alpha1.Secret) bool {
 		return s.Format == v1alpha1.FormatKamaji
 	})
+	// The claim gets the keyspace's Raft group only once the adoption has taken effect.
 	beingAdopted := c.Group == 0
 	return !c.Adopted || (beingAdopted && forKamaji)
 }

@@ -104,12 +104,15 @@ func (c *Controller) AddTo(m manager.Manager) error {
 	if err := m.Add(manager.RunnableFunc(c.keepLabelling)); err != nil {
 		return err
 	}
+	// A resource is reconciled if its spec has changed, if it was replaced, or if it has lost a
+	// finalizer. A change of its status alone does not count.
 	specChanged := predicate.Funcs{UpdateFunc: func(e event.UpdateEvent) bool {
 		was, is := e.ObjectOld, e.ObjectNew
 		return was.GetGeneration() != is.GetGeneration() ||
 			was.GetUID() != is.GetUID() ||
 			len(is.GetFinalizers()) < len(was.GetFinalizers())
 	}}
+	// A Service matters only when it is deleted.
 	deleted := predicate.Funcs{
 		CreateFunc: func(event.CreateEvent) bool { return false },
 		UpdateFunc: func(event.UpdateEvent) bool { return false },
@@ -224,6 +227,7 @@ func (c *Controller) poll(ctx context.Context) (resources []types.NamespacedName
 		log.FromContext(ctx).Error(err, "poll the cluster and the mounted files")
 	}
 
+	// After the first poll, let the reconciles begin.
 	select {
 	case <-c.polled:
 	default:

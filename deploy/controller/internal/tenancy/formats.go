@@ -101,7 +101,8 @@ func expand(s v1alpha1.Secret) (layouts []layout, _ error) {
 		return nil, refuse(reasonInvalid, "spec.secrets: %q is not a format", s.Format)
 	}
 
-	var original []string
+	// defaultKeys gathers the keys that the format has, which are those that s.Keys may rename.
+	var defaultKeys []string
 	for _, suffix := range slices.Sorted(maps.Keys(format)) {
 		l := layout{
 			name:     s.Name + suffix,
@@ -117,8 +118,9 @@ func expand(s v1alpha1.Secret) (layouts []layout, _ error) {
 
 		for what, key := range format[suffix] {
 			l.keys[what] = cmp.Or(s.Keys[key], key)
-			original = append(original, key)
+			defaultKeys = append(defaultKeys, key)
 		}
+		// union drops repetitions, so it is shorter if a rename has made two keys equal.
 		if len(union(slices.Collect(maps.Values(l.keys)))) < len(l.keys) {
 			return nil, refuse(reasonInvalid, "spec.secrets: two keys of %s would have the same name", l.name)
 		}
@@ -126,9 +128,9 @@ func expand(s v1alpha1.Secret) (layouts []layout, _ error) {
 	}
 
 	for _, from := range slices.Sorted(maps.Keys(s.Keys)) {
-		if !slices.Contains(original, from) {
+		if !slices.Contains(defaultKeys, from) {
 			return nil, refuse(reasonInvalid, "spec.secrets: %s has no key %q to rename, only %q",
-				s.Name, from, union(original))
+				s.Name, from, union(defaultKeys))
 		}
 		if faults := validation.IsConfigMapKey(s.Keys[from]); len(faults) > 0 {
 			return nil, refuse(reasonInvalid, "spec.secrets: %q cannot name a key: %s", s.Keys[from], faults[0])

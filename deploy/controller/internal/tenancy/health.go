@@ -56,7 +56,8 @@ func (p *reconciliation) health(ctx context.Context, stepsErr error) error {
 		polled = polled.or(verdict{p.observed.keyspaces[c.Keyspace].obstacle, c.Keyspace})
 	}
 	if stepsErr != nil {
-		// If a step failed for no known reason, a keyspace that is down is the better explanation.
+		// If a step failed for no known reason, or because flotilla is unreachable, a keyspace that
+		// is down is the better explanation.
 		_, refused := errors.AsType[*refusal](stepsErr)
 		unexplained := (!refused && !apierrors.IsConflict(stepsErr)) || errors.Is(stepsErr, errUnreachable)
 		if unexplained && (polled.Obstacle == serving.NoQuorum || polled.Obstacle == serving.Stuck) {
@@ -73,15 +74,15 @@ func (p *reconciliation) health(ctx context.Context, stepsErr error) error {
 		return v.err()
 	}
 
-	now, err := p.survey(ctx)
+	surveyed, err := p.survey(ctx)
 	// If the survey differs from the last poll, have schedule reconcile again soon. The next poll
 	// may find the same as the last one and so cause no reconcile, and the passing state that the
 	// survey saw would stay in the status.
-	p.pollDisagrees = now != polled && !p.hasNewKeyspace()
+	p.pollDisagrees = surveyed != polled && !p.hasNewKeyspace()
 	if err != nil {
 		return err
 	}
-	return p.ignoreBrief(now).err()
+	return p.ignoreBrief(surveyed).err()
 }
 
 // reportedReason returns the reason of the resource's condition Ready, or "" if there is no such
@@ -126,6 +127,8 @@ func (p *reconciliation) survey(ctx context.Context) (verdict, error) {
 	defer cancel()
 	for began := time.Now(); ; {
 		v, err := p.surveyOnce(ctx)
+		// A keyspace is about to serve if its obstacle is a brief one that would be reported, or if
+		// it is new and has no leader yet.
 		starting := p.ignoreBrief(v).Brief ||
 			p.hasNewKeyspace() && (v.Obstacle == serving.Unreported || v.Obstacle == serving.NoQuorum)
 		if err != nil || !starting || time.Since(began) > startTimeout || syncutil.Sleep(ctx, firstRetry) != nil {

@@ -30,6 +30,11 @@ const (
 )
 
 // want is a keyspace that the spec asks for: the main one, or a shard.
+//
+// The controller's record of a resource has a claim on each keyspace that the resource owns. A
+// claim is pending until the keyspace exists and has its quota, then active, and retained once
+// access has ended while the data stays. Its Group is the keyspace's Raft group, and is 0 until the
+// resource has been given the keyspace.
 type want struct {
 	keyspace, shard, quota string
 	// existing says that the name comes from spec.existingKeyspace.
@@ -97,6 +102,8 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 		}
 	}
 
+	// held is what the resource has now. claims is what it will have: the wanted keyspaces, and its
+	// other claims, whose data still counts.
 	others := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool {
 		return slices.Contains(names, c.Keyspace)
 	})
@@ -108,7 +115,8 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 		return err
 	}
 
-	deleted, err := p.checkPast(ctx, plan, file)
+	// Refuse to create an empty keyspace under a name that the backup has data for.
+	warnings, err := p.checkPast(ctx, plan, file)
 	if err != nil {
 		return err
 	}
@@ -140,21 +148,22 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 	}
 
 	// Send one Event for all, because the recorder would keep only the first message of several.
-	if len(deleted) > 0 {
+	if len(warnings) > 0 {
 		p.event(corev1.EventTypeWarning, "StartedEmpty", "starting without data, although %s",
-			strings.Join(deleted, "; "))
+			strings.Join(warnings, "; "))
 	}
 	if err := p.apply(ctx, plan); err != nil {
 		return err
 	}
 
+	// The keyspaces are as declared, so activate the claims, and shrink them to the actual values.
 	for _, c := range wanted {
 		c.Phase = active
 		c.Suspended = false
 		c.Settings = slices.Sorted(maps.Keys(p.resource.Spec.Settings))
 		actual := p.state.Keyspaces[c.Keyspace]
 		c.Group = cmp.Or(actual.Group, c.Group)
-		if actual.Quota > 0 {
+		if replicaAnswered := actual.Quota > 0; replicaAnswered {
 			c.Bytes = max(actual.Quota, actual.Size)
 			c.Replicas = p.replicas(actual.Settings)
 		}
@@ -214,6 +223,8 @@ func (p *reconciliation) admit(w want) (*claim, error) {
 			w.keyspace,
 		)
 	case !exists && (c.Group != 0 || c.Phase == retained || p.isMarked(w.keyspace) || p.hasLostRecord()):
+		// The keyspace is gone, although the claim, the resource's annotation or a sibling keyspace
+		// shows that the resource has been in use.
 		return nil, refuseMissing(w.keyspace)
 	case !exists && w.existing:
 		return nil, refuse(
@@ -273,6 +284,7 @@ func (p *reconciliation) declare(w want, c *claim) (k declared.Keyspace, err err
 	if !c.Adopted {
 		k.Quota = k.WithDefaults().Quota
 	}
+	// The controller has suspended the keyspace when it revoked access, so resume it.
 	if c.Suspended {
 		k.Suspended = new(false)
 	}
@@ -285,6 +297,8 @@ func (p *reconciliation) declare(w want, c *claim) (k declared.Keyspace, err err
 		}
 	}
 	if exists && actual.Quota == 0 { // no replica has answered
+		// Without the present quota, go on only for an active keyspace whose quota is not
+		// to change.
 		if c.Phase != active || quota != 0 && quota != c.Bytes {
 			return k, fmt.Errorf("no replica of keyspace %s has reported its quota", w.keyspace)
 		}
@@ -301,6 +315,8 @@ func (p *reconciliation) declare(w want, c *claim) (k declared.Keyspace, err err
 func (p *reconciliation) settingsFor(c *claim) (map[string]string, error) {
 	settings := map[string]string{}
 	defaults := declared.Keyspace{}.WithDefaults().Settings
+	// Reset all settings that the spec has ever set. Those that it still has are set again below.
+	// audit-writes is exempt, because only the operator may switch it off.
 	for _, name := range c.Settings {
 		if name != settingAuditWrites {
 			settings[name] = defaults[name]
@@ -330,6 +346,7 @@ func (p *reconciliation) settingsFor(c *claim) (map[string]string, error) {
 		)
 	}
 
+	// Below this upgrade level the cluster does not know the setting, so it must wait.
 	if value, set := settings[settingCompaction]; set && p.state.Level < level.Numbered {
 		delete(settings, settingCompaction)
 		p.compactionWaits = p.compactionWaits || value != inherited

@@ -38,6 +38,7 @@ func (c *Controller) keepLabelling(ctx context.Context) error {
 
 // labelOlderObjects labels the records and Services that version 0.4 has written.
 func (c *Controller) labelOlderObjects(ctx context.Context) error {
+	// Select the controller's objects that lack the chart's label.
 	unlabelled := labels.FormatLabels(c.Release.Labels()) + ",!" + helm.InstanceLabel
 	return errors.Join(
 		c.labelAll(ctx, &corev1.SecretList{}, unlabelled+","+recordLabel),

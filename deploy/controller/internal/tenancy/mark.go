@@ -58,17 +58,20 @@ func (p *reconciliation) patchResource(ctx context.Context, before *v1alpha1.Key
 // hasHad reports whether anything shows that the resource has had the keyspace w: its mark, its
 // status, its record or an old Secret.
 func (p *reconciliation) hasHad(ctx context.Context, w want) (bool, error) {
-	_, marked := p.resource.Annotations[markAnnotation]
+	// hasMark is whether the annotation exists at all, and isMarked whether it lists the keyspace.
+	_, hasMark := p.resource.Annotations[markAnnotation]
 	switch c := p.record.claim(w.keyspace); {
-	case p.isMarked(w.keyspace), !marked && p.wasReported(w.keyspace):
+	case p.isMarked(w.keyspace), !hasMark && p.wasReported(w.keyspace):
 		return true, nil
 	case p.record.UID == p.resource.UID:
+		// The record is this very resource's. A claim has a group once its keyspace was handed out.
 		return c != nil && c.Group != 0, nil
-	case !marked &&
+	case !hasMark &&
 		p.resource.Status.Cluster == "" &&
 		controllerutil.ContainsFinalizer(p.resource, p.Release.finalizer()):
 		return true, nil // it comes from a backup that was made under version 0.4
 	case w.shard != "" || p.record.Deleted:
+		// An old Secret says nothing about a shard, or after the earlier resource was deleted.
 		return false, nil
 	}
 	return p.hasOldSecret(ctx)
@@ -116,6 +119,8 @@ func (p *reconciliation) isStranger() bool {
 	if main == nil || p.record.UID == p.resource.UID {
 		return false
 	}
+	// The first wanted keyspace is the main one. A resource that asks for another one is a
+	// stranger.
 	if main.Keyspace != p.wanted()[0].keyspace {
 		return true
 	}

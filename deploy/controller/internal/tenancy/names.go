@@ -35,6 +35,7 @@ const (
 func keyspaceName(resource types.NamespacedName, shard string) string {
 	suffix := "-" + digest(resource.Namespace, resource.Name, shard)[:12]
 	readable := strings.ReplaceAll(resource.Namespace+"-"+resource.Name+"-"+shard, ".", "-")
+	// A Service's name must not begin with a digit.
 	if readable[0] <= '9' {
 		readable = "k" + readable
 	}

@@ -99,17 +99,17 @@ func (o *observer) readOutage(ctx context.Context, into *observation) bool {
 	ctx, cancel := context.WithTimeout(ctx, pollInterval/2)
 	defer cancel()
 	status, _ := client.StatusOf(ctx, o.clientConfig()) // without it, nothing is known
-	lost := slices.ContainsFunc(status.Groups, func(g protocol.GroupStatus) bool {
+	noQuorum := slices.ContainsFunc(status.Groups, func(g protocol.GroupStatus) bool {
 		return g.ID == wire.MetadataGroup && g.State == protocol.GroupLeaderless
 	})
-	if !lost && o.failures < pollsUntilUnreachable {
+	if !noQuorum && o.failures < pollsUntilUnreachable {
 		return false
 	}
 	into.keyspaces = map[string]keyspaceFacts{}
 	for _, k := range status.Keyspaces {
 		into.keyspaces[k.Name] = keyspaceFacts{obstacle: serving.Check(k)}
 	}
-	return lost
+	return noQuorum
 }
 
 func (o *observer) readFiles(into *observation) error {
@@ -173,6 +173,7 @@ func (o *observer) readCluster(ctx context.Context, claimed []string, into *obse
 		keyspaces[k.Name] = facts
 	}
 
+	// Ask for the revocations of the existing keyspaces, and of those that are claimed but missing.
 	missing := slices.DeleteFunc(slices.Clone(claimed), func(name string) bool {
 		_, exists := keyspaces[name]
 		return exists

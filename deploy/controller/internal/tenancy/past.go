@@ -39,6 +39,7 @@ func (p *reconciliation) checkPast(
 	deleted, err := plan.CheckPast(ctx, p.observed.client, file)
 	if past, had := errors.AsType[*declared.HadDataError](err); had {
 		err = refuse(reasonKeyspaceMissing, "%v", past)
+		// Remember only a refusal that is certain.
 		if !slices.ContainsFunc(past.Keyspaces, func(k ops.PastKeyspace) bool { return k.Uncertain }) {
 			p.pastRefusals.add(question, err)
 		}

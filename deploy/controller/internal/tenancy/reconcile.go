@@ -99,6 +99,8 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 	p.reportAbsence(ctx)
 	work, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
+	// Maintain a live resource, and finalize one that is deleted or absent. Only one that still
+	// exists afterwards gets a status.
 	if p.resource != nil && p.resource.DeletionTimestamp == nil {
 		err = p.health(ctx, p.ensureDeclared(work))
 	} else {
@@ -167,6 +169,7 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 	if err := p.loadCA(); err != nil {
 		return err
 	}
+	// An earlier resource of this name still has access, and may be another tenant's (mark.go).
 	if p.isStranger() {
 		err := cmp.Or(p.keepWaiting(ctx), p.refuseStranger())
 		p.state = nil // the status must not describe another tenant's keyspaces
@@ -196,6 +199,8 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 // shards must distrust it too.
 func (p *reconciliation) keepWaiting(ctx context.Context) (firstErr error) {
 	for _, c := range p.record.Claims {
+		// Distrust the controller's CAs other than the record's own. For a retained keyspace,
+		// distrust all that were trusted for the resource.
 		obsolete := func(ca *x509.Certificate) bool {
 			return p.record.supersedes(ca) && (p.ca == nil || !p.ca.hasKeyOf(ca))
 		}
@@ -240,6 +245,8 @@ func (p *reconciliation) recordWrite(ctx context.Context, s step, what string) {
 // schedule returns when to reconcile again after a reconcile that ended with err.
 func (p *reconciliation) schedule(err error) (reconcile.Result, error) {
 	known, refused := errors.AsType[*refusal](err)
+	// Returning the error has the work queue retry soon, with a backoff. That suits unexpected
+	// errors, failed writes and an unreachable cluster. Other refusals wait for retryInterval.
 	if err != nil && (!refused || known.cause != nil || errors.Is(err, errUnreachable)) {
 		return reconcile.Result{}, err
 	}
@@ -250,7 +257,8 @@ func (p *reconciliation) schedule(err error) (reconcile.Result, error) {
 	if p.pollDisagrees {
 		after = pollInterval
 	}
-	// Add jitter, so that resources that were created together are not checked together.
+	// Wait between half of that time and all of it, so that resources that were created together
+	// are not checked together. Come back earlier if a certificate is due for renewal.
 	after = wait.Jitter(after/2, 1)
 	for _, c := range p.certificates {
 		after = min(after, time.Until(renewalOf(c)))

@@ -168,8 +168,8 @@ func (store *recordStore) reserve(r *record, held, claims []*claim, limit namesp
 	return err
 }
 
-// check decides whether a resource that has the claims held may have claims instead, which include
-// those. Only growth is refused, so a namespace whose limits were lowered keeps what it has.
+// check decides whether a resource may grow from the claims in held to those in claims. Only growth
+// is refused, so a namespace whose limits were lowered keeps what it has.
 func (store *recordStore) check(owner types.NamespacedName, held, claims []*claim, limit namespaceLimits) error {
 	store.mu.Lock()
 	defer store.mu.Unlock()
@@ -180,6 +180,7 @@ func (store *recordStore) checkLocked(owner types.NamespacedName, held, claims [
 	has, wants := usageOf(held), usageOf(claims)
 	count := len(wants.keyspaces)
 	storage := wants.storageBytes
+	// No other resource may have one of the keyspaces. Add up the usage of the namespace meanwhile.
 	for resource, other := range store.usages {
 		if resource == owner {
 			continue

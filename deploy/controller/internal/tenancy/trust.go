@@ -33,6 +33,7 @@ func (p *reconciliation) loadCA() error {
 	ca, err := p.record.parseCA()
 	switch {
 	case err != nil:
+		// The record has no usable key, as after it was erased below.
 	case exists && !p.trusts(main, ca) && actual.TrustMissing:
 		return refuse(
 			reasonKeyspaceMissing,
@@ -54,6 +55,7 @@ func (p *reconciliation) loadCA() error {
 		// Erase the CA's key, so that no restore can bring the CA back into use.
 		p.record.CA = string(certPEM(ca.cert))
 	case lastRevoked(p.observed.revoked, given) <= p.record.RevokedAt:
+		// There has been no revocation since the CA was made, so it is still good.
 		p.ca = ca
 	case exists:
 		// The keyspace's certificates were revoked after the CA was made. Erase its key.
@@ -76,6 +78,8 @@ func (p *reconciliation) loadCA() error {
 // stay trusted for the sake of their clients.
 func (p *reconciliation) unrevokedCAs(main *claim, after time.Time, revokedAt uint64) (fingerprints []string) {
 	for _, ca := range p.state.Keyspaces[main.Keyspace].Trust {
+		// A certificate is backdated, so it was made at NotBefore plus backdate. revokedAt is in
+		// Unix seconds.
 		if certauth.MadeByController(ca) &&
 			ca.NotBefore.After(after) &&
 			int64(revokedAt) < ca.NotBefore.Add(backdate).Unix() {
@@ -110,6 +114,7 @@ func (p *reconciliation) syncCA(ctx context.Context) (err error) {
 		}
 		p.ca, err = newCA(claims[0].Keyspace, time.Now())
 	} else if time.Until(p.ca.cert.NotAfter) < maxValidity+day {
+		// A client certificate could soon outlast the CA, so extend the CA, with the same key.
 		p.ca, err = certifyCA(claims[0].Keyspace, p.ca.key, time.Now())
 	}
 	if err != nil {
@@ -189,6 +194,8 @@ func (p *reconciliation) admitCA(ctx context.Context, ca *x509.Certificate) erro
 	}
 
 	claims := p.record.active()
+	// A CA that one of the resource's keyspaces trusts already needs no further check. For any
+	// other, ask the cluster whether trusting it would take clients from another keyspace.
 	isSame := func(t *x509.Certificate) bool { return certauth.IDOf(t) == certauth.IDOf(ca) }
 	for _, c := range claims {
 		if slices.ContainsFunc(p.state.Keyspaces[c.Keyspace].Trust, isSame) {

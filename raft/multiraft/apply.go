@@ -13,9 +13,15 @@ import (
 )
 
 // applyJob is one unit of work for a group's machine: committed entries, a read, a freeze of the
-// state for a snapshot, the install of a snapshot, or the replica's removal. A job goes this way:
+// state for a snapshot, the install of a snapshot, or the replica's removal. The worker, which runs
+// the group's Raft core, makes the jobs. An applier, which is another goroutine, runs them
+// in order:
 //
 //	worker.applyGroup -> applyPool -> applier.run -> StateMachine.Apply -> the callers
+//
+// Two things stop a group's jobs. If the machine has no disk space, they are kept and retried
+// (deferredWork). If the replica has a fault (group.fault), it is out of service and they are
+// refused.
 type applyJob struct {
 	g       *group
 	entries []wire.Entry // contiguous
@@ -23,7 +29,9 @@ type applyJob struct {
 	read    *read
 	freeze  *freezeRequest
 	install *installation
-	last    func() // the replica was removed; the machine is not called after this
+	// last is set in the final job of a replica that was removed. The machine is not called
+	// after it.
+	last func()
 }
 
 // waiter holds the proposals that went into the entry at index.
@@ -58,6 +66,8 @@ func (w *worker) applyGroup(job *applyJob) {
 		for i := range entries {
 			e := &entries[i]
 			assert.That(e.Index == g.handedOut+1, "group %d: entry %d follows %d", g.id, e.Index, g.handedOut)
+			// The entry that closes the group ends the replica. g.core is then nil, and the job is
+			// refused below.
 			if w.closeAt(g, e) {
 				return
 			}
@@ -82,6 +92,7 @@ func (w *worker) applyGroup(job *applyJob) {
 			}
 		}
 	})
+	// The replica is out of service, or has gone out of service in the loop above.
 	if g.core == nil {
 		job.refuse(g.fault.Load())
 		return
@@ -139,14 +150,17 @@ type span struct {
 // reads of the applied state continue.
 func (a *applier) run(g *group) {
 	a.done = 0
+	// First retry the batch for which the machine had no space the last time, if there is one.
 	noSpace := a.handleError(g, a.resume(g))
 	for ; a.done < len(a.jobs); a.done++ {
 		job := &a.jobs[a.done]
 		fault := g.fault.Load()
 		switch {
 		case job.last != nil:
+			// When run returns, wait for a freeze that still runs in the background, and then call
+			// job.last. Deferred calls run in reverse order.
 			defer job.last()
-			defer g.apply.awaitFreeze() // runs before job.last
+			defer g.apply.awaitFreeze()
 		case fault != nil:
 			job.refuse(fault)
 		case job.read != nil:
@@ -190,15 +204,15 @@ func (a *applier) handleError(g *group, err error) (noSpace bool) {
 func (a *applier) addToBatch(g *group, job *applyJob) error {
 	for i := range job.entries {
 		e := &job.entries[i]
-		before := len(a.commands)
+		commandsBefore := len(a.commands)
 		var err error
 		a.commands, err = AppendCommands(a.commands, e)
 		if err != nil {
-			a.commands = a.commands[:before]
+			a.commands = a.commands[:commandsBefore]
 			return err
 		}
 
-		s := span{index: e.Index, term: e.Term, count: len(a.commands) - before}
+		s := span{index: e.Index, term: e.Term, count: len(a.commands) - commandsBefore}
 		if len(job.waiters) > 0 && job.waiters[0].index == e.Index {
 			s.waiting = job.waiters[0].props
 			job.waiters = job.waiters[1:]
@@ -206,6 +220,8 @@ func (a *applier) addToBatch(g *group, job *applyJob) error {
 
 		a.spans = append(a.spans, s)
 		a.bytes += e.Size()
+		// Replicas compare samples of their state at entries without commands. Take the sample if
+		// one was requested for this index.
 		if s.count == 0 {
 			err = a.sampleAt(g, e.Index)
 		}
@@ -268,8 +284,11 @@ func (a *applier) flush(g *group) error {
 }
 
 // canDeferNotice reports whether the worker can wait until its next turn to learn of the batch that
-// was just applied. It cannot if the core may be holding back further entries, if an entry had no
-// commands (such as the first of a term), in group 0, or while the node stops.
+// was just applied. The worker must be woken immediately in these cases:
+//   - The batch was large, or more entries wait. The core may be holding further entries back.
+//   - The group is group 0.
+//   - The node is stopping.
+//   - An entry had no commands, such as the first entry of a term.
 func (a *applier) canDeferNotice(g *group) bool {
 	return a.bytes <= maxDeferredNoticeBytes &&
 		g.applied.Load() == g.commit.Load() &&
@@ -278,7 +297,8 @@ func (a *applier) canDeferNotice(g *group) bool {
 		!slices.ContainsFunc(a.spans, func(s span) bool { return s.count == 0 })
 }
 
-// apply calls the machine's Apply with the batch.
+// apply calls the machine's Apply with the batch. The first function below makes the call. The
+// second gets its error, or a *guard.Abort if the machine panicked or called runtime.Goexit.
 func (a *applier) apply(g *group) (results [][]byte, failure error) {
 	a.callMachine(g, "Apply", func() (err error) {
 		results, err = g.machine.Apply(a.commands)
@@ -303,18 +323,20 @@ func (a *applier) apply(g *group) (results [][]byte, failure error) {
 // deliverResults gives each waiting proposal its command's result: position n of an entry's
 // proposals is command n.
 func (a *applier) deliverResults(g *group, results [][]byte) {
-	at := 0
+	firstResult := 0
 	for _, s := range a.spans {
+		// Tell the worker how many callers are being answered. It may wait a moment for their next
+		// requests, to batch them.
 		g.w.inbox.callers.Expect(len(s.waiting))
 		for n, p := range s.waiting {
 			var value []byte
 			if results != nil && n < s.count {
 				// Copy the result, because it may share memory with the state or the log.
-				value = byteio.CloneLarge(results[at+n])
+				value = byteio.CloneLarge(results[firstResult+n])
 			}
 			p.finish(Result{Index: s.index, Term: s.term, Value: value}, nil)
 		}
-		at += s.count
+		firstResult += s.count
 	}
 }
 
@@ -350,6 +372,7 @@ type deferredWork struct {
 
 // deferBatch keeps the applier's batch for the next try, which comes with a tick.
 func (a *applier) deferBatch(g *group, why error) {
+	// Move the batch to the group, together with its buffers. The applier starts with new ones.
 	g.apply.deferred.batch = new(a.applyBatch)
 	a.applyBatch = applyBatch{}
 	if !g.noSpace.Swap(true) {

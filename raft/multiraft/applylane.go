@@ -8,9 +8,9 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// applyLane is a queue of runnable groups, which are those with jobs, and the appliers that serve
-// it. The applyPool has one lane for group 0 and one for the data groups. The pool's lock
-// guards both.
+// applyLane is a queue of runnable groups, which are those with jobs for their state machines. It
+// also counts the appliers, the goroutines that take groups from the queue and run their jobs. The
+// applyPool has one lane for group 0 and one for the data groups. The pool's lock guards both.
 type applyLane struct {
 	cond     *sync.Cond // signalled when a group is runnable, or the pool is closed
 	runnable []*group
@@ -64,6 +64,7 @@ func (p *applyPool) addApplier(l *applyLane) {
 	p.e.running.Go(func() {
 		a := &applier{e: p.e}
 		defer p.replace(l, a)
+		// Run one group after another, until the pool is closed or has enough idle appliers.
 		for p.runNextOf(l, a) {
 		}
 	})
@@ -72,6 +73,8 @@ func (p *applyPool) addApplier(l *applyLane) {
 // replace runs when a's goroutine ends. If a machine ended it with runtime.Goexit, the group's
 // remaining jobs go back to the head of its queue, and a new applier starts.
 func (p *applyPool) replace(l *applyLane, a *applier) {
+	// a.calling is set only while the applier is inside a machine. If it is nil, the applier has
+	// ended normally.
 	g := a.calling
 	if g == nil {
 		return
@@ -113,7 +116,8 @@ func (p *applyPool) grow() {
 		}
 
 		p.mu.Lock()
-		taken, waiting := l.taken, uint64(l.len())
+		// Note the state of the queue, and look again after applierTimeout.
+		takenBefore, waiting := l.taken, uint64(l.len())
 		p.mu.Unlock()
 		began := time.Now()
 		select {
@@ -124,8 +128,9 @@ func (p *applyPool) grow() {
 
 		late := time.Since(began) > lateTimer
 		p.mu.Lock()
-		served := l.taken - taken
+		served := l.taken - takenBefore
 		shortOfProcessors := late && served != 0
+		// If fewer groups were served than were waiting, one of them has waited the whole time.
 		if p.needsApplier() && served < waiting && !shortOfProcessors {
 			p.addApplier(l)
 		}

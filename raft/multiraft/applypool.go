@@ -9,9 +9,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// applyPool is the queue between the workers and the appliers. A group with work is queued once,
-// and any applier may run it, but only one at a time. A slow machine therefore occupies one
-// applier, and the pool adds another for the other groups.
+// applyPool is the queue between the workers, which run the Raft cores, and the appliers, which run
+// the state machines. Each group has its own queue of jobs. A group with jobs stands once in a
+// lane, which is a queue of groups. Any applier may run it, but only one at a time. A slow machine
+// therefore occupies one applier, and the pool adds another for the other groups.
+//
+// An engine that was not started is driven by a simulator (Stepper). It has no applier goroutines,
+// and all its groups use the data lane.
 type applyPool struct {
 	e        *Engine
 	growWake chan struct{} // capacity 1: wakes grow
@@ -63,10 +67,12 @@ func (p *applyPool) submitLast(g *group, do func()) bool {
 	return p.put(g, &applyJob{g: g, last: do})
 }
 
-// read queues r for an applier, and returns false after close. A read of a ConcurrentQuerier whose
-// index is applied already needs no applier, and is released immediately.
+// read queues r for an applier, and returns false after close. A read of a ConcurrentQuerier needs
+// no applier if its index is applied already. It is finished immediately, without an answer, and
+// its caller then runs the query.
 func (p *applyPool) read(r *read) bool {
 	if r.concurrent && uint64(r.index) <= r.g.applied.Load() {
+		// Tell the worker that this caller may soon send its next request.
 		r.g.w.inbox.callers.Expect(1)
 		r.finish(nil, nil)
 		return true
@@ -106,10 +112,11 @@ func (p *applyPool) push(g *group) {
 // or after close.
 func (p *applyPool) runNext(a *applier) bool { return p.runNextOf(&p.mu.data, a) }
 
-// runNextOf has a run the jobs of the next group in l, and reports whether it did. It returns false
-// after close. If no group is runnable, the applier of a started engine waits for one, unless
-// enough others are waiting already. In all other cases runNextOf returns false, which ends the
-// applier.
+// runNextOf runs the jobs of the next group in l on the applier a, and reports whether it did. A
+// false result ends the applier.
+//
+// If no group is runnable, the applier of a started engine waits for one, unless enough other
+// appliers are idle already. After close, runNextOf always returns false.
 func (p *applyPool) runNextOf(l *applyLane, a *applier) bool {
 	p.mu.Lock()
 	for l.len() == 0 && !p.mu.closed && p.e.started.Load() {
@@ -127,6 +134,7 @@ func (p *applyPool) runNextOf(l *applyLane, a *applier) bool {
 	}
 
 	g := l.pop()
+	// Take the group's jobs, and give it the applier's empty slice for the next ones.
 	a.jobs, g.apply.queue = g.apply.queue, a.jobs[:0]
 	g.apply.running = true
 	p.mu.Unlock()
@@ -137,7 +145,7 @@ func (p *applyPool) runNextOf(l *applyLane, a *applier) bool {
 	p.mu.Lock()
 	g.apply.running = false
 	if len(g.apply.queue) > 0 {
-		p.push(g) // behind the other groups, so that a busy one cannot starve them
+		p.push(g) // Queue the group behind the others, so that a busy group cannot starve them.
 	} else {
 		g.apply.scheduled = false
 	}
@@ -185,7 +193,8 @@ func (s *applyState) park(r *read) {
 		s.pruneAt = int32(2 * len(s.parked))
 	}
 	at := len(s.parked)
-	if at > 0 && s.parked[at-1].index > r.index { // rare: indexes rise
+	// This is rare, because reads usually arrive in the order of their indexes.
+	if at > 0 && s.parked[at-1].index > r.index {
 		at = s.reached(r.index)
 	}
 	s.parked = slices.Insert(s.parked, at, r)

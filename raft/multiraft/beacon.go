@@ -8,11 +8,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// beacons watches other nodes on behalf of the sleeping groups, which have no heartbeats or
-// election timeouts of their own. It sends each peer one beacon per tick, and notifies the workers
-// when a peer is lost, is back, or sends a wake-up for a group. Groups that are awake act on a lost
-// peer too, which spares them the random part of their timeouts. sleep.go describes the whole
-// mechanism. It is safe for concurrent use.
+// beacons watches other nodes on behalf of the sleeping groups. An idle group sleeps: it sends no
+// heartbeats and has no election timeout. Instead, each node sends each peer one small message per
+// tick, the beacon, which stands for all groups. A beacon may also carry a wake-up, which asks the
+// peer to wake its replica of one group. sleep.go describes the whole mechanism.
+//
+// beacons notifies the workers when a peer is lost, is back, or sends a wake-up. Groups that are
+// awake act on a lost peer too, which spares them the random part of their election timeouts. It is
+// safe for concurrent use.
 //
 // It changes a peer's state before it notifies the workers. So a replica that is about to sleep
 // either sees the new state, or is asleep when its worker gets the notification.
@@ -107,6 +110,7 @@ func (b *beacons) tick() {
 		if p.silentTicks > b.e.cfg.electionTicks() {
 			b.setAlive(p, false)
 		} else if p.alive && p.silentTicks > freshBeaconTicks {
+			// A beacon is overdue, so the peer may be gone. Prepare the ticker for elections.
 			b.e.expectElection()
 		}
 		out = b.appendBeacons(out, p)
@@ -114,6 +118,7 @@ func (b *beacons) tick() {
 
 	b.mu.Unlock()
 	b.out = out
+	// A node that hangs or has halted sends no beacons, so that its peers treat it as lost.
 	if !b.e.isResponsive() {
 		return
 	}
@@ -134,8 +139,10 @@ func (b *beacons) tick() {
 // appendBeacons appends p's unsent wake-ups, or else a plain beacon. A peer that sends beacons gets
 // them even if it shares no group: a new or lagging replica here may not know yet that it does.
 func (b *beacons) appendBeacons(out []wire.Message, p *peer) []wire.Message {
-	// Alarms is the wire's name for the count of wake-ups.
+	// Alarms is the wire's name for the count of wake-ups. It starts at the count before the unsent
+	// ones, and each of those raises it by one below.
 	beacon := wire.Beacon{Boot: b.bootID, Alarms: p.wakeUpsOut - uint64(len(p.unsent))}
+	// Echo the peer's boot id, to tell the peer that its beacons arrive here.
 	if p.silentTicks <= b.e.cfg.electionTicks() {
 		beacon.Hears = p.bootID
 	}
@@ -172,13 +179,17 @@ func (b *beacons) handleBeacon(from wire.NodeID, beacon wire.Beacon) {
 	p := b.peer(from)
 	switch {
 	case beacon.Boot != p.bootID:
-		b.setAlive(p, false) // a new process leads nothing
+		// The peer has restarted. Treat its former process as lost, because the new one leads
+		// nothing.
+		b.setAlive(p, false)
 		p.bootID, p.wakeUpsIn = beacon.Boot, 0
 	case beacon.Alarms == p.wakeUpsIn+1 && beacon.Wake != 0:
+		// This is the next wake-up in sequence, so only the group that it names must wake.
 		if g := b.e.lookup(beacon.Wake); g != nil {
 			g.w.inbox.enqueueTask(func(w *worker) { w.wakeIfReliesOn(g, from) })
 		}
-	case beacon.Alarms > p.wakeUpsIn: // the lost wake-ups may have named any group
+	case beacon.Alarms > p.wakeUpsIn:
+		// The count has jumped, so wake-ups were lost. They may have named any group.
 		b.forAllGroups((*worker).wakeIfReliesOn, from)
 	}
 
@@ -211,7 +222,9 @@ func (b *beacons) setAlive(p *peer, alive bool) {
 		b.e.expectElection()
 		b.forAllGroups((*worker).peerLost, p.id)
 	}
-	if alive || p.noBeacons { // with noBeacons, it may be back as a version without beacons
+	// Wake the groups that rely on the peer when it is back. With noBeacons it has connected again
+	// and may run a version without beacons, so it would never count as alive.
+	if alive || p.noBeacons {
 		b.forAllGroups((*worker).wakeIfReliesOn, p.id)
 	}
 }

@@ -9,11 +9,12 @@ import (
 
 // A replica is behind if it lacks its group's required index. That is the only definition: status,
 // readiness, promotions, removals and hand-overs all follow it. An entry is required if the leader
-// has applied it, and
+// has applied it, and one of these holds:
 //
-//   - that was behindElections election timeouts ago, or up to twice that, or
-//   - behindBytes of log follow it, or
-//   - it has left the leader's log, and a follower lacks it. That follower awaits a snapshot.
+//   - The leader applied it long enough ago. The age is checked every behindElections election
+//     timeouts, so the delay is between one and two such periods.
+//   - behindBytes of log follow it.
+//   - It has left the leader's log, and a follower lacks it. That follower awaits a snapshot.
 //
 // The leader compares the index with the logs of its followers. It also sends it with heartbeats
 // and appends, and each follower compares it with its own machine. A command that is slow on all
@@ -23,7 +24,9 @@ import (
 // next. Owner: the worker.
 type requiredTracker struct {
 	index wire.Index
-	next  wire.Index // what was applied here when index last moved by time
+	// next is the applied index at the start of the current period. It becomes required at the end
+	// of the period.
+	next wire.Index
 }
 
 // tickRequiredIndex advances the required index, and publishes which members are behind. Once no
@@ -31,18 +34,22 @@ type requiredTracker struct {
 func (g *group) tickRequiredIndex() {
 	required := &g.required
 	applied := g.snaps.applied
+	// The rule of age. requiredTicks counts the ticks of the current period.
 	g.sleep.requiredTicks++
 	if int(g.sleep.requiredTicks) >= behindElections*g.e.cfg.electionTicks() {
 		required.index = max(required.index, required.next)
 		required.next = applied
 		g.sleep.requiredTicks = 0
 	}
+	// The two rules about the log, which only the leader applies.
 	if g.view.Load().role == raft.Leader {
 		byLog := max(g.snaps.log.before(behindBytes), g.compactedPastFollower())
 		required.index = max(required.index, min(applied, byLog))
+		// handedOut is the last entry that was passed on to be applied.
 		g.core.SetRecent(g.handedOut)
 	}
 	g.publishBehind()
+	// Compact once no snapshot is being sent and no member is behind.
 	if s := &g.snaps; s.followerCatchingUp && len(s.sends)+len(g.unhealthyPeers().behind) == 0 {
 		s.followerCatchingUp, s.compact = false, true
 	}
@@ -53,6 +60,7 @@ func (g *group) tickRequiredIndex() {
 // node that has just started would have called itself ready.
 func (g *group) compactedPastFollower() wire.Index {
 	for _, match := range g.core.Matches() {
+		// A follower that has all applied entries cannot lack a compacted one.
 		if match < g.snaps.applied {
 			if first, _ := g.e.cfg.Log.Bounds(g.id); match+1 < first {
 				return first - 1
@@ -94,6 +102,7 @@ func carriesRequiredIndex(m *wire.Message) bool {
 // attachRequiredIndex writes the required index into a leader's message, and whether the snapshot
 // for its receiver is urgent.
 func (g *group) attachRequiredIndex(m *wire.Message) {
+	// In heartbeats and appends, the field Hint carries the required index.
 	m.Hint = g.required.index
 	if g.snaps.isUrgent(m.To) {
 		m.SetSnapshotUrgent()

@@ -48,6 +48,8 @@ func (e *Engine) CloseGroup(ctx context.Context, id wire.GroupID) error {
 	case cancelErr != nil:
 		return cancelErr
 	case g.closed():
+		// The closing entry ends the replica, which fails all its proposals, including this one. So
+		// success shows in the group's state, not in out.
 		return nil
 	}
 	return out.err
@@ -79,6 +81,7 @@ func (w *worker) proposeClosing(p *proposal) {
 		return
 	}
 
+	// withActiveCore does not call the function if the replica is out of service.
 	proposed := false
 	w.withActiveCore(g, func(core *raft.Core) {
 		g.keepAwake()
@@ -88,6 +91,7 @@ func (w *worker) proposeClosing(p *proposal) {
 			p.finish(Result{}, g.toWireError(err))
 			return
 		}
+		// This node leads, so restart the time for which a former leader keeps its proposals.
 		g.deposedTicks = 0
 		g.pending.add(pendingEntry{index: index, term: term, props: []*proposal{p}})
 	})
@@ -111,6 +115,7 @@ func (w *worker) closeAt(g *group, e *wire.Entry) bool {
 	}
 	if g.fault.CompareAndSwap(nil, fault) {
 		w.e.stats.quarantined.Add(1)
+		// Status reports visit only the groups in the set awake, and must see this one.
 		w.e.awake.Store(g, nil)
 		g.changed()
 		w.e.appliers.put(g, nil) // fails the reads that are parked

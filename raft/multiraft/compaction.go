@@ -9,9 +9,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A group's log keeps up to neededBytes for the reader of Config.NeededAfter. On a node with many
-// groups that bound shrinks, but not below minNeededBytes. That covers minutes of an outage for a
-// busy group, and hours for an ordinary one.
+// The log of a group may have a reader outside the engine, such as a backup, which names its
+// position through Config.NeededAfter. The log keeps up to neededBytes for that reader. On a node
+// with many groups that bound shrinks, but not below minNeededBytes. That covers minutes of an
+// outage for a busy group, and hours for an ordinary one.
 const neededBytes, minNeededBytes = 256 << 20, 16 << 20
 
 // logSizes estimates how many bytes of log follow an index, from checkpoints at regular distances.
@@ -26,8 +27,8 @@ type sizeCheckpoint struct {
 	total int64
 }
 
-// start resets the count. The log begins after base, and the entries from there to index
-// take bytes.
+// start resets the count. The log begins after base. bytes is the size of the entries after base,
+// up to and including index.
 func (sizes *logSizes) start(base, index wire.Index, bytes int64) {
 	sizes.total = bytes
 	sizes.checkpoints = append(sizes.checkpoints[:0], sizeCheckpoint{index: base})
@@ -84,8 +85,9 @@ func (w *worker) shareOf(full, minBytes int64) int64 {
 	return full
 }
 
-// tail returns how many bytes of log survive a compaction. Among many groups, only a state that is
-// costly to send keeps TailBytes.
+// tail returns the size in bytes of the tail, which is the newest part of the log and survives a
+// compaction. It is Config.TailBytes, and shrinks on a node with many groups. It shrinks less for a
+// large state (s.bytes), because a snapshot of that is costly to send.
 func (w *worker) tail(s *snapshots) int64 {
 	return w.shareOf(w.e.cfg.TailBytes, max(minTailBytes, s.bytes/stateShare))
 }
@@ -93,6 +95,7 @@ func (w *worker) tail(s *snapshots) int64 {
 // beforeTail returns the last index that is not part of the tail.
 func (w *worker) beforeTail(s *snapshots) wire.Index {
 	index := s.log.before(w.tail(s))
+	// In a log that grows slowly, entries also leave the tail by their age.
 	if s.age != nil {
 		return max(index, s.age.agedOut)
 	}
@@ -108,13 +111,15 @@ func (w *worker) keptForFollowers(s *snapshots) int64 {
 //
 //   - The tail, so that a follower that lags a little needs no snapshot. It is shorter if the log
 //     grows slowly (dueByAge).
-//   - Those that a responsive follower lacks, or will need after its transfer. They are bounded by
-//     the size of the state, beyond which a snapshot is cheaper, or by tailsForFollowers tails if
-//     that is more. While a transfer moves, and until its follower has caught up, the bound is
-//     neededBytes at least: for a small, busy state the next transfer would be wasted too.
+//   - Those that a responsive follower lacks, or will need after its snapshot has arrived.
 //   - Those after g.durableApplied. A machine on disk restarts at its last command, and would
 //     otherwise need a restore at each start.
 //   - Those that Config.NeededAfter names, up to neededBytes.
+//
+// The entries for followers are bounded by the size of the state, beyond which a snapshot is
+// cheaper. The bound is at least tailsForFollowers tails. From the start of a snapshot transfer
+// until its follower has caught up, the bound is also at least this group's share of neededBytes.
+// Otherwise the log of a small, busy state would outrun one transfer after another.
 //
 // If lowSpace is set, the disk is low on space: no tail stays, and no more than the size of the
 // state is kept for followers.
@@ -122,21 +127,24 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 	s := &g.snaps
 	s.refresh(w.e, g) // a damaged snapshot may have been set aside
 	if s.newest > g.handedOut {
-		return // not installed yet; if it proves damaged, the older snapshot needs the log
+		// The newest snapshot was received and is not installed yet. If it proves damaged, the
+		// older snapshot needs the log.
+		return
 	}
 
+	// to is the last index to drop, and followerBytes is the most that is kept for followers.
 	to := min(s.newest, s.applied, wire.Index(g.durableApplied.Load()))
-	forFollowers := max(s.bytes, minTailBytes)
+	followerBytes := max(s.bytes, minTailBytes)
 	if !lowSpace {
 		to = min(to, w.beforeTail(s), w.limitForReader(g))
-		forFollowers = w.keptForFollowers(s)
+		followerBytes = w.keptForFollowers(s)
 	}
 	if !lowSpace && s.followerCatchingUp {
-		forFollowers = max(forFollowers, w.shareOf(neededBytes, minNeededBytes))
+		followerBytes = max(followerBytes, w.shareOf(neededBytes, minNeededBytes))
 	}
 
 	// No follower or transfer can hold back the entries up to this index.
-	floor := s.log.before(forFollowers)
+	floor := s.log.before(followerBytes)
 	for _, send := range s.sends {
 		to = min(to, max(send.minIndex, floor))
 	}
@@ -148,6 +156,7 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 	s.log.forget(compacted)
 	// The rest is kept for a follower. That follower may fall silent, so try again later.
 	if compacted < to {
+		// compactIn is the number of ticks until the next try.
 		s.compactIn = uint8(min(w.e.cfg.electionTicks(), math.MaxUint8))
 	}
 	w.activate(g)

@@ -61,6 +61,8 @@ func (g *group) condition() Condition {
 	if g.fault.Load() != nil {
 		return OutOfService
 	}
+	// replayTo is the last command that this replica may have applied before its start. A replica
+	// that has applied nothing at all counts as replaying too.
 	if g.applied.Load() < max(g.replayTo.Load(), 1) {
 		return Replaying
 	}
@@ -74,6 +76,7 @@ func (g *group) localCondition() Condition {
 	case g.e.halted.Load() || g.diskErr() != nil:
 		return Stalled
 	case blocksApplier(g.e.calls.stuckNow()[g.id].Method):
+		// The method is empty if no call of this group's machine is stuck.
 		return Stuck
 	case g.e.slowness.slow.Load():
 		return Slow
@@ -91,6 +94,7 @@ const maxIdleTail = 16
 // change nothing that a client sees.
 func (e *Engine) lastCommand(id wire.GroupID, known, last wire.Index) wire.Index {
 	var entries []wire.Entry
+	// Walk back from the end of the log, one entry at a time, until an entry has commands.
 	for n := 0; last > known && n < maxIdleTail; last, n = last-1, n+1 {
 		var err error
 		entries, err = e.cfg.Log.Entries(id, entries[:0], last, last+1, 1)
@@ -112,9 +116,12 @@ func (g *group) trackWritten(entries []wire.Entry) {
 	}
 }
 
-// unfit reports whether g should avoid the leadership. Replaying counts only while the machine is
-// behind what it was given. A replica that has applied all of that is waiting for a leader to
-// commit the rest, so it may as well become that leader.
+// unfit reports whether g should avoid the leadership: the node is shutting down, or the replica is
+// behind its group, or its condition is not Fit.
+//
+// Replaying counts only while the machine has not applied all entries that it was handed. A replica
+// that has applied them all is waiting for a leader to commit the rest, so it may as well become
+// that leader.
 func (w *worker) unfit(g *group) bool {
 	return w.draining ||
 		g.isBehind() ||
@@ -126,12 +133,13 @@ func (w *worker) unfit(g *group) bool {
 // command, they have not had the time to say so yet.
 func (g *group) newlyStuck() bool {
 	cfg := &g.e.cfg
+	// A call counts as stuck after stuckElections. Add the time that a follower may take to answer.
 	limit := stuckElections*cfg.ElectionTimeout + (responsiveTicks+1)*cfg.Heartbeat
 	return g.localCondition() == Stuck && g.e.calls.stuckNow()[g.id].For <= limit
 }
 
-// handleCondition acts on g's condition once per tick. It notifies the feeds of a change, and has
-// an unfit leader hand over.
+// handleCondition acts on g's condition once per tick. It notifies the subscribers to status
+// changes, and has an unfit leader hand the leadership over.
 func (w *worker) handleCondition(g *group) {
 	if now := g.condition(); now != g.lastCondition {
 		g.lastCondition = now

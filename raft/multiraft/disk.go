@@ -7,9 +7,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// watchDisk counts the ticks for which this worker has waited for the disk. After an election
-// timeout it hands its leaderships over. A core with a pending write steps down automatically; the
-// hand-over also moves idle groups, before a request needs them.
+// watchDisk runs at each tick, and counts the ticks for which this worker has waited for a write to
+// the log. After an election timeout it hands the leadership of its groups to other nodes. A core
+// with a pending write steps down automatically; the hand-over also moves idle groups, before a
+// request needs them.
 func (w *worker) watchDisk() {
 	w.ticked.Store(w.e.ticks.Load())
 	w.stallTicks++
@@ -21,7 +22,8 @@ func (w *worker) watchDisk() {
 	switch {
 	case hangs && !w.stalled:
 		w.e.stats.stalls.Add(1)
-		w.e.emit(DiskStalled{Led: w.handOver()})
+		led := w.handOver()
+		w.e.emit(DiskStalled{Led: led})
 	case !hangs && w.stalled:
 		w.e.emit(DiskRecovered{})
 	}
@@ -29,7 +31,9 @@ func (w *worker) watchDisk() {
 	w.stalled = hangs
 	w.handleFullLog()
 	if w.draining {
-		w.handOver() // a follower may have caught up since the last try
+		// The node is shutting down. Try the hand-over again, because a follower may have caught up
+		// since the last try.
+		w.handOver()
 	}
 }
 
@@ -89,14 +93,15 @@ func (e *Engine) Err() error {
 	return nil
 }
 
-// A log counts as slow when its writes keep taking longer than an election timeout divided by
-// slowShare. Each tick that finds such a write adds slowWeight to a score, and any other tick takes
-// one away. The log is slow from a score of slowElections election timeouts until the score is back
-// at zero.
+// A score decides whether the log counts as slow. A write is slow if it takes longer than an
+// election timeout divided by slowShare. Each tick that finds a slow write in progress adds
+// slowWeight to the score, and any other tick subtracts one. The log becomes slow when the score
+// reaches the number of ticks in slowElections election timeouts. It stays slow until the score is
+// back at zero.
 //
 // With the default timeouts, one write of 700 ms after another makes the log slow in about three
-// seconds, and it stays so for eight seconds after the last slow one. A single write never does:
-// beyond an election timeout it counts as a hang.
+// seconds, and it stays so for eight seconds after the last slow one. A single write never makes it
+// slow: beyond an election timeout it counts as a hang.
 const (
 	slowShare     = 5
 	slowWeight    = 4
@@ -123,6 +128,7 @@ func (e *Engine) watchSlowness() {
 	}
 	switch {
 	case slowness.score == limit && !slowness.slow.Swap(true):
+		// Swap returns the old value, so each event is emitted only at the change.
 		e.emit(DiskSlow{})
 	case slowness.score == 0 && slowness.slow.Swap(false):
 		e.emit(DiskRecovered{})

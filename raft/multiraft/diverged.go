@@ -9,8 +9,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// outvotedElections is for how many election timeouts a leader must go on without a diverged
-// replica. A leader that no majority answers steps down after one.
+// outvotedElections is a time, in election timeouts. If a leader still sends heartbeats that long
+// after a replica has diverged, a majority follows that leader. A leader that no majority answers
+// steps down after one election timeout.
 const outvotedElections = 3
 
 // divergence is the cause of a quarantine after a message proved that the replicas of a group have

@@ -63,9 +63,10 @@ type Engine struct {
 
 	// What all groups share, written by any goroutine. To reserve, a goroutine adds first, and
 	// subtracts again if the sum is over the limit.
-	bytes       atomic.Int64 // of waiting requests, within nodeCapacity
-	sends       atomic.Int64 // outgoing snapshot transfers, within Config.SnapshotSends
-	urgentUntil atomic.Int64 // the tick until which one of those slots is kept for urgent transfers
+	bytes atomic.Int64 // of waiting requests, within nodeCapacity
+	sends atomic.Int64 // outgoing snapshot transfers, within Config.SnapshotSends
+	// urgentUntil is the tick until which one of the SnapshotSends is kept for urgent transfers.
+	urgentUntil atomic.Int64
 	stats       counters
 	workCounts  workTracker
 
@@ -124,7 +125,8 @@ func New(cfg Config) (*Engine, error) {
 	e.ctx, e.cancel = context.WithCancelCause(context.Background())
 	e.nextTick.Store(new(make(chan struct{})))
 	e.beacons.e = e
-	// The clock is mixed in because a data directory that was restored from a copy repeats a seed.
+	// The boot id is a random number other than zero. The clock is mixed in because a data
+	// directory that was restored from a copy repeats a seed.
 	e.beacons.bootID = 1 + mix(cfg.Seed, uint64(e.cfg.Now().UnixNano()))%wire.MaxNumber
 	e.log = newLogWriter(e)
 	e.saver, e.metadataSaver, e.remover = newSaver(), newSaver(), newSaver()

@@ -142,9 +142,9 @@ func (e *Engine) QueryStaleAt(ctx context.Context, to wire.NodeID, id wire.Group
 	return res.Value, err
 }
 
-// ReadAt is QueryAt, or with stale QueryStaleAt, and also reports how far that replica was: the
-// result has its term, and an index that it had applied. A stale answer has everything up to that
-// index. Version 0.2 leaves both 0.
+// ReadAt is QueryAt, or QueryStaleAt if stale is set. It also reports how far the replica on node
+// to was: the result has that replica's term, and an index that it had applied. A stale answer
+// reflects all entries up to that index. Version 0.2 leaves both numbers 0.
 func (e *Engine) ReadAt(
 	ctx context.Context,
 	to wire.NodeID,
@@ -202,7 +202,8 @@ func (e *Engine) sendForward(ctx, until context.Context, to wire.NodeID, request
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer context.AfterFunc(until, func() { cancel(context.Cause(until)) })()
+	stopWatching := context.AfterFunc(until, func() { cancel(context.Cause(until)) })
+	defer stopWatching()
 	return e.cfg.Transport.Forward(ctx, to, request)
 }
 
@@ -227,6 +228,7 @@ func (e *Engine) beginForward(req *forwardRequest) ([]byte, error) {
 		return nil, &wire.Error{Code: wire.CodeOverloaded, Group: req.group}
 	}
 	e.stats.forwarded.Add(1)
+	// The 16 extra bytes are room for the encoding of the other fields.
 	return req.append(make([]byte, 0, len(req.data)+16)), nil
 }
 
@@ -282,11 +284,16 @@ func (e *Engine) decodeForwarded(from wire.NodeID, encoded []byte) (request, err
 	if err != nil {
 		return request{}, err
 	}
+	// Refuse commands and queries while requests pile up behind a stuck machine. They would use up
+	// the transport's capacity, which all groups share.
 	if req.op != opTransfer && req.op != opChange && g.isBackedUp() {
 		return request{}, e.countFailure(g.errorf(
 			wire.CodeOverloaded, "the state machine on node %d is stuck: try later", e.cfg.Self,
 		))
 	}
+	// Refuse a stale read if the state may be older than one that clients have seen, or if the read
+	// would wait for a stuck machine. g.readers is nil unless the machine answers queries while it
+	// applies.
 	if req.op == opQueryStale {
 		condition := g.condition()
 		waitsForApplier := condition == Stuck && g.readers == nil
@@ -316,8 +323,10 @@ func (r *request) reply(res Result, err error) ([]byte, error) {
 	case opQuery:
 		res.Index, res.Term = wire.Index(r.g.applied.Load()), r.g.view.Load().term
 	case opQueryStale:
+		// r.applied was read before the query, so the answer is at least that new.
 		res.Index, res.Term = r.applied, r.g.view.Load().term
 	}
+	// The 32 extra bytes are room for the index, the term and the headers.
 	return appendForwardReply(make([]byte, 0, len(res.Value)+32), res), nil
 }
 
@@ -336,6 +345,9 @@ func (g *group) toWireError(err error) *wire.Error {
 
 // forwardedProposal is a proposal that another node forwarded, served by StartForward. No goroutine
 // waits for it. The goroutine that learns its outcome calls done.
+//
+// r.local is non-nil while the proposal waits in this node, and is cleared when r has its outcome.
+// So only the first of handleResponse and cancel calls done.
 type forwardedProposal struct {
 	mu   sync.Mutex // orders its start, its answer and its caller's cancellation
 	r    request
@@ -372,8 +384,10 @@ func (e *Engine) StartForward(
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
+	// begin copies the data, so the reference to the transport's buffer can be dropped.
 	f.r.begin(e, nil)
 	f.r.data = nil
+	// The proposal was refused immediately.
 	if f.r.local == nil {
 		f.finish()
 	}

@@ -8,9 +8,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// When the log has no space, the refused updates wait in the log writer. Work that could free space
-// must not wait behind them, so the store keeps a reserve. These updates bypass the queue and use
-// the reserve:
+// When the disk has no space for the log, the refused updates wait in the log writer. Work that
+// could free space must not wait behind them, so the store keeps a reserve of disk space. These
+// updates bypass the queue and use the reserve:
 //   - those of a group without waiting entries, such as votes, compactions and drops;
 //   - those of group 0, which decides on deletions;
 //   - those of a group whose waiting entries are all empty. A new leader answers no read before it
@@ -20,9 +20,13 @@ import (
 //
 // The updates of one group always stay in order. An update that is written leaves the queue:
 // writing it again later could lower a term, and the store would refuse that and halt.
+//
+// A logBatch has three lists. updates[i] is what to write, and notices[i] says whom to tell when it
+// is durable. turns divides the updates into runs, each of which a worker has submitted in one pass
+// of its loop.
 
-// closingElections is for how many election timeouts after a call of CloseGroup the group may use
-// the reserve.
+// closingElections is how long a group may use the reserve after a call of CloseGroup, in election
+// timeouts.
 const closingElections = 4
 
 // markClosing lets group id use the reserve for a while.
@@ -47,6 +51,7 @@ func (g *group) logFull() bool {
 // commitFromReserve runs when the disk has no space for the batch. It commits what may use the
 // reserve, from the batch and from the queue behind it, and puts the rest back into the queue.
 func (l *logWriter) commitFromReserve() error {
+	// Add the whole queue to the refused batch, so that all waiting updates are in one place.
 	waiting := &l.writing
 	l.mu.Lock()
 	waiting.move(&l.mu.queue, len(l.mu.queue.turns))
@@ -60,6 +65,8 @@ func (l *logWriter) commitFromReserve() error {
 	}()
 
 	l.forgetDropped()
+	// Classify the groups: which have entries waiting, and which have an entry that is not empty.
+	// privileged lists the groups with entries that may use the reserve.
 	hasEntries := map[wire.GroupID]bool{}
 	hasData := map[wire.GroupID]bool{}
 	var privileged []wire.GroupID
@@ -110,6 +117,8 @@ func (l *logWriter) forgetDropped() {
 	}
 	if len(dropped) > 0 {
 		l.remove(func(i int) bool {
+			// An update with a done function does not come from a core. The drop itself is one,
+			// and stays.
 			return dropped[b.updates[i].Group] && b.notices[i].done == nil
 		})
 	}
@@ -122,6 +131,7 @@ func (l *logWriter) commitPart(include func(wire.GroupID) bool) (refused bool, e
 	b := &l.writing
 	for i, u := range b.updates {
 		if include(u.Group) {
+			// Closing asks the store to let a data group's entries use the reserve. u is a copy.
 			u.Closing = len(u.Entries) > 0 && u.Group != wire.MetadataGroup
 			part.updates = append(part.updates, u)
 			part.notices = append(part.notices, b.notices[i])
@@ -138,8 +148,8 @@ func (l *logWriter) commitPart(include func(wire.GroupID) bool) (refused bool, e
 	return false, nil
 }
 
-// remove takes those updates out of the batch for whose position gone returns true. Their turns
-// still count, so workers go on seeing that the disk is behind.
+// remove takes update i out of the batch if gone(i) returns true. Its turn stays in the batch, so
+// the worker goes on seeing that the disk is behind.
 func (l *logWriter) remove(gone func(i int) bool) {
 	b := &l.writing
 	from, to := 0, 0 // the updates that stay are moved to the front
@@ -151,6 +161,7 @@ func (l *logWriter) remove(gone func(i int) bool) {
 				to++
 				continue
 			}
+			// Subtract the removed update from the totals of its turn and of the writer.
 			entries, size := b.updates[from].Entries, 0
 			for i := range entries {
 				size += entries[i].Size()

@@ -14,11 +14,11 @@ import (
 
 // group is one replica on this node.
 //
-// Three kinds of goroutine work on a replica at the same time: its worker runs the core, an applier
-// runs the machine, and callers bring requests and read the status. None may wait for another, or
-// one slow machine would hold up all groups of a worker. So a group has no lock. Each field either
-// never changes, or belongs to one goroutine, or is atomic. Work passes from one owner to the next
-// through the worker's inbox and the apply pool.
+// Three kinds of goroutine work on a replica at the same time: its worker runs the Raft core, an
+// applier runs the state machine, and callers bring requests and read the status. None may wait for
+// another, or one slow machine would hold up all groups of a worker. So a group has no lock. Each
+// field either never changes, or belongs to one goroutine, or is atomic. Work passes from one owner
+// to the next through the worker's inbox and the apply pool.
 //
 // Invariants:
 //
@@ -31,8 +31,9 @@ import (
 //     that it holds (evict), and the appliers refuse theirs. RestartGroup does not revive a group;
 //     it makes a new one.
 //
-// A sleeping replica costs little more than this struct and its core. The small fields stand next
-// to each other so that there is no padding, and TestReplicaStaysSmall bounds the size.
+// An idle replica sleeps: it is not ticked and sends no heartbeats. It then costs little more than
+// this struct and its core. The small fields stand next to each other so that there is no padding,
+// and TestReplicaStaysSmall bounds the size.
 type group struct {
 	// Set by newGroup and never changed, so anyone may read them.
 	id       wire.GroupID
@@ -56,15 +57,16 @@ type group struct {
 	sleep         sleepState
 
 	// Owned by the worker: the requests that it holds. failAll fails them all.
-	incoming     []*proposal     // not in the log yet; they outlast a turn only during a hand-over
-	pending      pendingQueue    // in the log, and not committed yet
-	reads        readTracker     // linearizable reads without a read index
-	transfer     []*transferWait // callers that wait for the leadership to move
-	deposedTicks int32           // since the leadership was lost with proposals pending
+	incoming []*proposal     // not in the log yet; they outlast a turn only during a hand-over
+	pending  pendingQueue    // in the log, and not committed yet
+	reads    readTracker     // linearizable reads without a read index
+	transfer []*transferWait // callers that wait for the leadership to move
+	// deposedTicks counts the ticks since the leadership was lost with proposals pending.
+	deposedTicks int32
 
 	// Owned by the worker: what it does automatically about elections and members.
 	campaignTicks int32 // ticks left of GroupConfig.Campaign
-	// bumpedTerm is the last term in which the epoch bump was proposed.
+	// bumpedTerm is the last term in which this node proposed the command of Config.EpochBump.
 	bumpedTerm wire.Term
 	learner    wire.NodeID // a learner that has caught up in this turn, or NoNode
 	// promote is the index of the promotion in progress, 0 for none.
@@ -131,7 +133,9 @@ type view struct {
 	term    wire.Term
 	leader  wire.NodeID
 	members wire.Membership
-	tenure  *tenure // set by publish; nil before the first leader
+	// tenure bounds how long proposals wait for this leader after it was replaced. publish sets it.
+	// It is nil before the first leader.
+	tenure *tenure
 }
 
 // publish replaces g's view and updates the node's totals. If g has slept, other members may still
@@ -149,6 +153,7 @@ func (g *group) publish(v *view) {
 	if v.members.Index != old.members.Index {
 		g.e.beacons.setMembers(g, v.members.Members())
 	}
+	// Each total changes by +1, 0 or -1.
 	g.e.stats.led.Add(oneIf(v.role == raft.Leader) - oneIf(old.role == raft.Leader))
 	g.e.stats.withLeader.Add(oneIf(v.leader != wire.NoNode) - oneIf(old.leader != wire.NoNode))
 	g.changed()
@@ -229,6 +234,8 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	}
 
 	seed := mix(e.cfg.Seed, uint64(cfg.ID), uint64(e.cfg.Self)) + cfg.salt
+	// Read rounds are numbered from a random start, so that an answer to an earlier replica's read
+	// matches none of them.
 	g.reads.next = seed
 	if cfg.Campaign {
 		g.campaignTicks = int32(e.cfg.electionTicks())
@@ -236,8 +243,9 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 
 	g.leaderSince.Store(e.ticks.Load())
 	// Reconcile the machine with the snapshots and the log, unless the replica is known to be
-	// damaged. An error from here on quarantines the replica. cfg.Fault comes first, because
-	// without a machine a damaged replica could not be rebuilt either.
+	// damaged. An error from here on skips the later steps and quarantines the replica at the end.
+	// If there are two errors, cfg.Fault is the one reported, because without a machine a damaged
+	// replica could not be rebuilt either.
 	err := cmp.Or(cfg.Fault, state.Err)
 	if err == nil {
 		var r restored
@@ -250,6 +258,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 		g.appliedTerm, _ = e.cfg.Log.Term(cfg.ID, cfg.Applied) // 0 if the entry is gone
 	}
 
+	// All positions start at the index that the machine has applied.
 	g.handedOut, g.required.next = cfg.Applied, cfg.Applied
 	g.applied.Store(uint64(cfg.Applied))
 	g.durableApplied.Store(uint64(cfg.Applied))
@@ -274,16 +283,19 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 			Applied:    cfg.Applied,
 		})
 	}
-	// Take the membership from the core, because the machine may have applied changes that the
-	// store has not recorded.
 	if err == nil {
 		g.snaps.begin(e, g, cfg.Applied)
 		committed := max(cfg.Applied, state.HardState.Commit)
+		// Clients may have seen commands beyond the stored commit index. The replica must apply
+		// them again before it serves.
 		g.replayTo.Store(uint64(e.lastCommand(cfg.ID, committed, state.Last)))
 		g.sleep.commitUnstored = g.replayTo.Load() > uint64(committed)
+		// Take the membership from the core, because the machine may have applied changes that the
+		// store has not recorded.
 		g.view.Store(&view{term: state.HardState.Term, members: g.core.Status().Membership})
 		g.snaps.wanted = g.lacksOwnCopy(&g.view.Load().members)
 		if m, ok := cfg.Machine.(FileMachine); ok {
+			// A panic in Attach ends up in err.
 			guard.Run(func() error {
 				m.Attach(g.beginRead)
 				return nil
@@ -344,6 +356,8 @@ func (g *group) release(n int) {
 // requests.
 func (g *group) addBytes(n int) int64 {
 	sum := g.bytes.Add(int64(n))
+	// d is +1 if the group had no waiting bytes before and has some now, and -1 in the opposite
+	// case. The sum before was sum-n.
 	if d := oneIf(sum > 0) - oneIf(sum > int64(n)); d != 0 {
 		g.e.stats.pending.Add(d)
 	}

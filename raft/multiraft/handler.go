@@ -29,6 +29,8 @@ func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 
 		g := e.lookup(m.Group)
 		if g == nil {
+			// The replica may be about to be created here. Keep the message for it, if it belongs
+			// to the group's first election.
 			g = e.keepEarly(*m)
 		}
 
@@ -36,6 +38,7 @@ func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 		case g == nil:
 			buf.refuse(m, wire.RefuseUnknownGroup)
 		case g.fault.Load() != nil:
+			// The replica is out of service. It only notes that its group has a leader.
 			g.observeHeartbeat(m)
 			buf.refuse(m, g.refuseCode())
 		default:
@@ -47,13 +50,15 @@ func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 	e.stats.messagesIn.Add(uint64(len(msgs) - beacons))
 	for n, inbound := range buf.inbound {
 		if len(inbound) > 0 {
+			// deliver queues the messages for the worker, and returns how many did not fit.
 			e.stats.dropped.Add(uint64(e.workers[n].inbox.deliver(inbound)))
 		}
 	}
 	if len(buf.refusals) > 0 {
 		e.stats.refusedHere.Add(uint64(len(buf.refusals)))
 		if !e.halted.Load() {
-			_ = e.cfg.Transport.Send(from, wire.LaneControl, buf.refusals) // it will ask again
+			// A failed send does no harm: the peer's next message is refused again.
+			_ = e.cfg.Transport.Send(from, wire.LaneControl, buf.refusals)
 		}
 	}
 	e.putBack(buf)
@@ -105,12 +110,14 @@ func refusal(m *wire.Message, why wire.RefuseCode) wire.Message {
 func (w *worker) refusedBy(g *group, m *wire.Message) {
 	w.e.stats.refusedByPeers.Add(1)
 	if g.campaignTicks > 0 {
-		return // the peer is about to create its replica
+		// The group is new and in its first election, so the peer is about to create its replica.
+		return
 	}
 
 	w.wakeIfReliesOn(g, m.From)
-	// The refusal of a first vote may arrive just after the election. It must not hold back the
-	// first append, which the peer keeps.
+	// Tell the core that the peer is unreachable, except in a new group that has committed nothing
+	// in term 1. There, the refusal of the first vote request may arrive just after the election.
+	// It must not make the leader hold back the first append, which the peer keeps (earlyMessages).
 	if m.Term != 1 || g.commit.Load() > 0 {
 		g.core.Unreachable(m.From)
 	}
@@ -186,8 +193,9 @@ func (w *worker) peerLeft(id wire.NodeID, event wire.PeerEvent) {
 }
 
 // handleDeaths notifies the cores of the peers that have died. It runs after the turn's messages,
-// because the last messages of a dead leader would make its followers follow it again. The view of
-// an active group may not name that leader yet.
+// because the last messages of a dead leader would make its followers follow it again. Every group
+// that was active in this turn is notified too: it may have learned of that leader just now, and
+// its published view does not show that yet.
 func (w *worker) handleDeaths() {
 	for _, id := range w.died {
 		for _, g := range w.groups {
@@ -233,10 +241,11 @@ func (e *Engine) keepEarly(m wire.Message) *group {
 	if g := e.lookup(m.Group); g != nil {
 		return g
 	}
+	// A full map is simply started afresh. The senders repeat their messages.
 	if e.early.kept == nil || len(e.early.kept) >= maxEarlyMessages {
 		e.early.kept = map[wire.GroupID]earlyMessage{}
 	}
-	e.early.kept[m.Group] = earlyMessage{m, e.ticks.Load()}
+	e.early.kept[m.Group] = earlyMessage{m: m, tick: e.ticks.Load()}
 	return nil
 }
 
@@ -251,6 +260,7 @@ func (e *Engine) deliverEarly(g *group) {
 	}
 	e.early.mu.Unlock()
 	if found && e.ticks.Load()-early.tick <= campaignInterval && g.fault.Load() == nil {
-		e.stats.dropped.Add(uint64(g.w.inbox.deliver([]inboundMessage{{g: g, m: early.m}})))
+		dropped := g.w.inbox.deliver([]inboundMessage{{g: g, m: early.m}})
+		e.stats.dropped.Add(uint64(dropped))
 	}
 }

@@ -77,7 +77,9 @@ type inbox struct {
 		// proposalsHeld says that the last swap left the proposals here, because the disk
 		// is behind.
 		proposalsHeld bool
-		lastLoneGroup wire.GroupID // of the last request that mayStartBurst found alone
+		// lastLoneGroup is the group of the last request that mayStartBurst found alone in
+		// the inbox.
+		lastLoneGroup wire.GroupID
 	}
 }
 
@@ -133,6 +135,7 @@ func (b *inbox) mayStartBurst() bool {
 	in, last := &b.mu.in, b.mu.lastLoneGroup
 	switch {
 	case len(in.proposals)+len(in.reads) != 1:
+		// No request is alone. lastLoneGroup stays as it is, so the result is false.
 	case len(in.proposals) == 1:
 		b.mu.lastLoneGroup = in.proposals[0].g.id
 	default:
@@ -197,16 +200,19 @@ func (b *inbox) appliedNoWake(notice appliedNotice) {
 	b.putNoWake(func(in *inboxItems) { in.applied = append(in.applied, notice) })
 }
 
-// swap hands the pending items to the worker in exchange for empty, which is filled next. awaited
-// is how many of the worker's log batches must be durable before it takes more proposals. If the
-// items report fewer, the proposals stay in the inbox.
-func (b *inbox) swap(empty *inboxItems, awaited int) {
+// swap exchanges the inbox's items with the worker's. The worker passes an empty set in items, and
+// finds the pending items there afterwards.
+//
+// awaited is how many of the worker's log batches must become durable before it takes more
+// proposals. If the pending items report fewer, the proposals stay in the inbox.
+func (b *inbox) swap(items *inboxItems, awaited int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.mu.in, *empty = *empty, b.mu.in
-	b.mu.proposalsHeld = empty.batches < awaited
+	b.mu.in, *items = *items, b.mu.in
+	b.mu.proposalsHeld = items.batches < awaited
 	if b.mu.proposalsHeld {
-		b.mu.in.proposals, empty.proposals = empty.proposals, b.mu.in.proposals
+		// Swap the proposals back.
+		b.mu.in.proposals, items.proposals = items.proposals, b.mu.in.proposals
 	}
 }
 

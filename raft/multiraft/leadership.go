@@ -25,6 +25,7 @@ func (w *worker) publishLeadership(g *group, rd *raft.Ready) {
 // callers that wait for a transfer, and restarts the reads that waited for a leader.
 func (w *worker) leadershipMoved(g *group, before *view, rd *raft.Ready) {
 	if rd.Role != raft.Leader && before.role == raft.Leader {
+		// Forget the promotion of a learner that this node had proposed as the leader.
 		g.promote = 0
 	}
 	if rd.Term != before.term || rd.Leader != wire.NoNode {
@@ -37,6 +38,7 @@ func (w *worker) leadershipMoved(g *group, before *view, rd *raft.Ready) {
 		g.completeTransfers(rd.Leader)
 	}
 	if rd.Leader != wire.NoNode {
+		// There is a leader to ask, so reads that were refused or waited for one can start again.
 		g.reads.refused = false
 		if len(g.reads.waiting) > 0 {
 			g.reads.startRound(g.core)
@@ -52,14 +54,17 @@ func (g *group) campaignEarly(core *raft.Core) {
 	if g.campaignTicks == 0 {
 		return
 	}
+	// campaignTicks counts down from electionTicks, so the difference is the number of ticks
+	// so far.
 	if (g.e.cfg.electionTicks()-int(g.campaignTicks))%campaignInterval == 0 {
 		core.Campaign()
 	}
 	g.campaignTicks--
 }
 
-// bumpEpoch proposes the epoch bump once for each acquisition of group 0's leadership. It is called
-// in the turn in which the new leader's no-op leaves, and again if the core had no capacity for it.
+// bumpEpoch proposes the command of Config.EpochBump, once for each term in which this node leads
+// group 0. It is called in the turn in which the new leader sends its empty first entry. If the
+// core has no capacity for the command then, a later turn tries again.
 func (w *worker) bumpEpoch(g *group, term wire.Term) {
 	if w.e.cfg.EpochBump == nil || g.bumpedTerm == term {
 		return
@@ -146,7 +151,8 @@ func (g *group) tenureAfter(old, v *view) *tenure {
 	return t
 }
 
-// ageTenures counts a tick for the tenures that have expired.
+// ageTenures counts a tick for the tenures that have expired. A tenure leaves the list when its
+// leader is back, or when it ends.
 func (w *worker) ageTenures() {
 	w.expiredTenures = slices.DeleteFunc(w.expiredTenures, func(t *tenure) bool {
 		switch v := t.g.view.Load(); {
@@ -154,6 +160,8 @@ func (w *worker) ageTenures() {
 			t.expired, t.age = false, 0
 			return true
 		case v.leader == wire.NoNode || t.g.appliedTerm > t.term || !t.g.localCondition().Serves():
+			// The tenure ages unless this replica is still applying entries of its term under a new
+			// leader.
 			t.age++
 		}
 		if t.ended() {
@@ -179,13 +187,17 @@ func (g *group) tenureContext(n wire.NodeID) context.Context {
 // waitInTenure is caller.wait for a proposal that was given to g's worker. It also gives up when
 // the tenure of this node ends.
 func (p *proposal) waitInTenure(ctx context.Context, g *group) (out outcome, cancelErr *wire.Error) {
+	// If the caller's context or the tenure ends first, p.wait below cancels the proposal with that
+	// context's cause.
 	tenure := g.tenureContext(g.e.cfg.Self)
 	select {
 	case out = <-p.done:
 		return out, nil
 	case <-ctx.Done():
 	case <-tenure.Done():
-		if g.e.ctx.Err() == nil { // a shutdown has a more exact answer
+		// If the tenure ended only because the engine stops, keep waiting: the shutdown answers the
+		// proposal with a more exact error.
+		if g.e.ctx.Err() == nil {
 			ctx = tenure
 		}
 	}

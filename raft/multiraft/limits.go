@@ -14,7 +14,8 @@ const (
 	// system call holds a thread, and this many threads are harmless.
 	defaultMaxApplyWorkers = 256
 	// applierTimeout is how long a group waits before another applier is started: about one disk
-	// commit. If that timer takes lateTimer, it had to wait for a processor.
+	// commit. If a timer of that length fires later than lateTimer, the node is short of
+	// processors.
 	applierTimeout = time.Millisecond
 	lateTimer      = 5 * time.Millisecond
 	// stuckElections is after how many election timeouts without progress a call of a machine
@@ -67,16 +68,18 @@ const (
 	// leader has in flight to a follower.
 	behindElections = 2
 	behindBytes     = 64 << 20
-	// urgentShare: a transfer is urgent once the log has used 1/urgentShare of the headroom that it
-	// had when the transfer began.
+	// urgentShare decides when a snapshot transfer becomes urgent. When the transfer begins, the
+	// leader's log may grow by some amount before it drops entries that the follower will need. The
+	// transfer is urgent once 1/urgentShare of that amount is used up.
 	urgentShare = 4
 
 	// maxCommitBytes bounds one disk commit unless one turn alone is larger: beyond it a commit
 	// takes longer than an election should wait for its vote.
 	maxCommitBytes = 16 << 20
 
-	// maxDeferredNoticeBytes is the largest batch whose end wakes no worker. It is far below the
-	// backlog at which a core holds entries back.
+	// maxDeferredNoticeBytes is the largest applied batch of which the worker is told only at its
+	// next turn, without being woken. It is far below the backlog at which a core holds
+	// entries back.
 	maxDeferredNoticeBytes = 64 << 10
 	// maxApplyBytes bounds one StateMachine.Apply call, so that reads and other groups do not
 	// wait long.
@@ -133,8 +136,8 @@ const (
 	// resume a transfer only until its next snapshot. And the shorter the log is, the sooner a
 	// follower that is down needs a transfer.
 	referredShare = 8
-	// checkpointsPerTail is the number of logSizes per TailBytes, and so the precision of
-	// compaction.
+	// checkpointsPerTail is the number of checkpoints that logSizes keeps per TailBytes of log, and
+	// so the precision of compaction.
 	checkpointsPerTail = 8
 	// tailsForFollowers times TailBytes of log may be kept for responsive followers, however small
 	// the state is.

@@ -26,8 +26,9 @@ type logBatch struct {
 type logTurn struct {
 	w                       *worker
 	updates, entries, bytes int
-	// merged counts further turns of w that this one stands for. On a full disk, their updates have
-	// all bypassed the queue or were discarded, but w must still learn that the turns are done
+	// merged counts further turns of w that this one stands for. It is above zero only on a full
+	// disk, where turns lose their updates because those are written from the reserve or discarded.
+	// Such empty turns are merged into one, and w must still learn that each is done
 	// (mergeEmptyTurns).
 	merged int
 }
@@ -89,8 +90,9 @@ type logWriter struct {
 		sync.Mutex
 		queue logBatch
 	}
-	wake  chan struct{} // capacity 1
-	bytes atomic.Int64  // of the entries that were submitted and are not durable yet; see full
+	wake chan struct{} // capacity 1
+	// bytes is the size of the entries that were submitted and are not durable yet. See full.
+	bytes atomic.Int64
 
 	// The commit in progress, owned by the writer's goroutine.
 	writing    logBatch
@@ -178,10 +180,13 @@ func (l *logWriter) finish() {
 	l.since.Store(l.began.UnixNano())
 	err := l.write(l.writing.updates)
 	l.since.Store(0)
+	// Crash tests can stop the process here, just after a log was reset to an installed snapshot.
 	if slices.ContainsFunc(l.writing.updates, func(u wire.LogUpdate) bool { return u.ResetTo != 0 }) {
 		crashpoint.Here(crashpoint.InstallMoved)
 	}
 	if errors.Is(err, wire.ErrNoSpace) {
+		// Nothing was written. Write the few updates that may use the store's reserve of space, and
+		// keep the rest for a retry.
 		l.e.outOfSpace(err)
 		err = l.commitFromReserve()
 	} else if err == nil {

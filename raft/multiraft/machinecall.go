@@ -14,14 +14,16 @@ import (
 // for ever, and none of that may harm the other groups. So every call is guarded, and listed where
 // the ticker can see how long it takes.
 type machineCall struct {
-	group    wire.GroupID
-	method   string
-	reader   *group         // the replica that reads, for methodRead
-	progress *atomic.Uint64 // the counter of methodFlush
-	position int            // its index in its callList, whose lock guards it
-	age      atomic.Int64   // ticks since the call last made progress
-	seen     uint64         // the machine's progress at the last tick; owned by the ticker
-	inEngine atomic.Bool    // it has called back into the engine, to read or write a snapshot
+	group  wire.GroupID
+	method string
+	// reader is the replica whose machine reads its file. It is set only for methodRead.
+	reader *group
+	// progress is the call's own progress counter. It is set only for methodFlush.
+	progress *atomic.Uint64
+	position int          // its index in its callList, whose lock guards it
+	age      atomic.Int64 // ticks since the call last made progress
+	seen     uint64       // the machine's progress at the last tick; owned by the ticker
+	inEngine atomic.Bool  // it has called back into the engine, to read or write a snapshot
 }
 
 // pause stops the call's clock until resume, because time spent in the snapshot store is not the
@@ -52,11 +54,13 @@ func (g *group) progressed() uint64 {
 	return g.progress.Load()
 }
 
-// Names of the methods that run concurrently with a group's applier.
+// Names of the methods that run concurrently with a group's applier, the goroutine that calls
+// Apply. The last two are called by a saver, a goroutine that writes snapshots.
 const (
 	methodValidate        = "Vet"
 	methodQueryConcurrent = "QueryConcurrent"
-	// methodFlush is what remains of FreezeBeside after it has let the group continue.
+	// methodFlush is the second part of a machine's FreezeBeside, in which it writes its state to
+	// disk while the group applies further commands.
 	methodFlush       = "the flush for a snapshot"
 	methodWriteTo     = "Frozen.WriteTo"
 	methodCloseFrozen = "Frozen.Close"
@@ -107,6 +111,7 @@ func (e *Engine) callInline(c *machineCall, id wire.GroupID, method string, f fu
 // callIsolated is callInline for a goroutine that must survive a runtime.Goexit in f. It runs f in
 // another goroutine and waits for it, unless the engine is stepped or Config.NoGoexit is set.
 func (e *Engine) callIsolated(id wire.GroupID, method string, f func(*machineCall) error) error {
+	// One struct, so that the three variables cost one allocation.
 	var c struct {
 		machineCall
 		ended sync.WaitGroup
@@ -138,6 +143,7 @@ func (l *callList) add(c *machineCall) {
 func (l *callList) remove(c *machineCall) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	// Move the last call into c's place.
 	n := len(l.calls) - 1
 	last := l.calls[n]
 	l.calls[c.position], last.position = last, c.position
@@ -215,6 +221,8 @@ func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers
 		if age <= stuckElections*e.cfg.ElectionTimeout {
 			return
 		}
+		// This call is stuck. other is the stuck call that was found earlier for the group, or the
+		// zero value.
 		other := stuck[c.group]
 		outranksOther := !blocksApplier(other.Method) && (blocksApplier(c.method) || age > other.For)
 		if outranksOther {
@@ -232,6 +240,8 @@ func (e *Engine) watchMachines() {
 	e.calls.stuck.Store(&stuck)
 	var waiting int64
 	for id, event := range stuck {
+		// The machine has just become stuck. Wake its group, so that the worker sees the new
+		// condition.
 		if _, reported := before[id]; !reported {
 			e.emit(event)
 			e.wakeGroup(id)

@@ -7,9 +7,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// outbox collects one turn's messages of all groups by peer and lane, so that a turn makes one Send
-// for each peer and lane. Some messages linger: they stay behind for a moment, in case a later one
-// makes them unnecessary (see lingerTime). Owner: the worker.
+// outbox collects the messages of all groups during one turn of a worker, so that the turn makes
+// one Send for each peer and lane. A peer has two lanes: one for small control messages, and one
+// for appends. Some messages linger: they stay behind for a moment, in case a later one makes them
+// unnecessary (see lingerTime). Owner: the worker.
 type outbox struct {
 	peers   map[wire.NodeID]*peerBuffer
 	touched []*peerBuffer // the peers with messages, in the order of their first one
@@ -30,7 +31,8 @@ type peerBuffer struct {
 // add queues m until flush.
 func (o *outbox) add(m wire.Message) { o.put(&m, false) }
 
-// put queues m. An empty append or a redundant heartbeat may wait beyond the next flush: see
+// put queues m. redundant says that m is a heartbeat for a read round that other followers can
+// confirm without it. Such a heartbeat, or an empty append, may wait beyond the next flush: see
 // lingerTime.
 func (o *outbox) put(m *wire.Message, redundant bool) {
 	b := o.peers[m.To]
@@ -85,6 +87,7 @@ func (o *outbox) send(w *worker, b *peerBuffer, lane wire.Lane) {
 	if err := e.cfg.Transport.Send(b.id, lane, msgs); err != nil {
 		b.busy = false
 		for i := range msgs {
+			// Tell a group only once for a run of its messages.
 			if g := e.lookup(msgs[i].Group); g != nil && (i == 0 || msgs[i].Group != msgs[i-1].Group) {
 				w.withActiveCore(g, func(core *raft.Core) { core.Unreachable(b.id) })
 			}
@@ -123,7 +126,9 @@ type lingerClock struct {
 	tick           int64 // Engine.ticks when the two counts were last reset
 	seen           int   // empty appends in this tick
 	redundantCount int   // redundant heartbeats in this tick
-	reading        bool  // in the last tick, those came more than once per lingerTime
+	// reading says that the worker is busy with reads: in the last tick, there was more than one
+	// redundant heartbeat per lingerTime.
+	reading bool
 }
 
 // start allows lingering in w's outbox.
@@ -139,6 +144,7 @@ func (c *lingerClock) shouldLinger(m *wire.Message, redundant bool) bool {
 	lingers := false
 	switch {
 	case c.timer == nil || m.Group == wire.MetadataGroup:
+		// Lingering is off, or the group is exempt.
 	case redundant:
 		c.redundantCount++
 		lingers = c.reading
@@ -181,8 +187,11 @@ func (o *outbox) releaseLingering(b *peerBuffer, next *wire.Message) {
 // the earlier read rounds too.
 func supersedes(next, m *wire.Message) bool {
 	if next.IsCommitNotice() && !m.IsCommitNotice() {
-		return false // m asks for an answer, and next would get none
+		// A commit notice is an empty append that gets no answer. It cannot replace m, which asks
+		// for one.
+		return false
 	}
+	// An append supersedes m only if it continues from the same index, with the same context.
 	return next.Type == m.Type &&
 		next.Term == m.Term &&
 		(m.Type == wire.MsgHeartbeat || next.Index == m.Index && next.Context == m.Context)
@@ -205,6 +214,7 @@ func (o *outbox) endLingering(w *worker) {
 	for _, b := range o.peers {
 		l := &b.lingering
 		for i := range l.msgs {
+			// An element without a receiver is the gap that releaseLingering has left.
 			if l.msgs[i].To != wire.NoNode && !w.halted {
 				o.queue(b, &l.msgs[i])
 			}

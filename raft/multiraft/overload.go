@@ -40,6 +40,7 @@ func (o *overload) recordTurn(cfg *Config, d time.Duration) {
 func (o *overload) skips(cfg *Config, ticking int) bool {
 	o.left = max(o.left-1, 0)
 	overloaded := o.left != 0 && ticking >= minOverloadGroups
+	// Withholding n ticks in a row slows time by a factor of n+1.
 	if !overloaded || o.skipped+1 >= min(maxSlowdown, cfg.electionTicks()/3) {
 		o.skipped = 0
 		return false

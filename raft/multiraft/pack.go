@@ -27,6 +27,7 @@ func batchOf(props []*proposal) int {
 		size += len(p.data) + packOverhead
 		switch {
 		case p.change != nil || p.empty:
+			// End the entry before p. If p is the first proposal, it makes up the entry alone.
 			return max(n, 1)
 		case n > 0 && (n >= maxPackedCommands || size > maxPackedBytes):
 			return n
@@ -42,6 +43,7 @@ func packOne(data []byte) []byte {
 
 // pack encodes the commands of props into one entry's data, in an allocation of its own.
 func pack(props []*proposal) []byte {
+	// Leave room for the array's header and the version.
 	size := 2 + packOverhead
 	for _, p := range props {
 		size += len(p.data) + packOverhead
@@ -81,6 +83,7 @@ func unpack(dst []Command, e *wire.Entry) ([]Command, error) {
 		r.Fail("pack version", wire.ErrInvalid)
 	}
 
+	// The first element was the version.
 	for range n - 1 {
 		data := r.Bytes()
 		if r.Err() != nil {

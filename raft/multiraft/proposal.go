@@ -86,6 +86,7 @@ func (r *request) beginProposal() error {
 			return err
 		}
 	}
+	// Config.Stamp appends to the command. A command that has no room for that goes without.
 	if r.op == opPropose && g.usesStamp && len(p.data)+maxStampBytes <= int(g.maxCommand) {
 		p.data = g.e.cfg.Stamp(p.data)
 	}
@@ -97,6 +98,7 @@ func (r *request) beginProposal() error {
 		g.release(p.cost)
 		return g.stoppedError()
 	}
+	// The request now waits for this node's worker.
 	r.proposal, r.local = p, &p.caller
 	return nil
 }
@@ -146,7 +148,8 @@ func (e *Engine) newProposal(g *group, data []byte, set *wire.ChangeSet) *propos
 	p.g = g
 	p.change = set
 	p.cost = len(data) + commandOverhead
-	if g.validate != nil || len(data) > maxReusedBytes { // Vet may keep the command
+	// Give the command its own memory if it is large, or if Vet sees it, because Vet may keep it.
+	if g.validate != nil || len(data) > maxReusedBytes {
 		p.data = append(make([]byte, 0, len(data)+maxStampBytes), data...)
 	} else {
 		p.buffer = append(p.buffer[:0], data...)
@@ -220,6 +223,8 @@ func (q *pendingQueue) commit(g *group, index wire.Index, term wire.Term) []*pro
 		if p.term == term && p.index == index {
 			return q.pop()
 		}
+		// The oldest proposal lies beyond this entry and may still commit, and so may those
+		// after it.
 		if p.term >= term && p.index > index {
 			return nil
 		}

@@ -16,6 +16,7 @@ func (g *group) quarantine(cause error) {
 		return
 	}
 	g.e.stats.quarantined.Add(1)
+	// Status reports visit only the groups in the set awake, and must see this one.
 	g.e.awake.Store(g, nil)
 	g.changed()
 	g.e.emit(GroupQuarantined{Group: g.id, Err: cause})

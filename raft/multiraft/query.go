@@ -14,6 +14,8 @@ import (
 // applier from when it knows its index until then.
 func (a *applier) serveReads(g *group) {
 	if n := g.apply.reached(wire.Index(g.applied.Load())); n > 0 {
+		// Tell the worker how many callers are being answered. It may wait a moment for their next
+		// requests, to batch them.
 		g.w.inbox.callers.Expect(n)
 		a.serve(g, n)
 	}
@@ -27,9 +29,12 @@ func (a *applier) serveReads(g *group) {
 // call, and the next call continues with the read after it.
 func (a *applier) serve(g *group, n int) {
 	served := 0
-	inQuery := false // an error must come from the machine's Query, and not from this code
+	// inQuery is set while the machine's Query runs. The assertion below uses it to check that an
+	// error or a panic came from the machine, and not from this code.
+	inQuery := false
 	// This is deferred so that it also runs if the machine calls runtime.Goexit.
 	defer func() { g.apply.parked = slices.Delete(g.apply.parked, 0, served) }()
+	// ask answers reads until all n are served or a query fails.
 	ask := func() error {
 		for ; served < n; served++ {
 			inQuery = false
@@ -39,7 +44,9 @@ func (a *applier) serve(g *group, n int) {
 			case r.cancelled():
 				r.release()
 			case r.op == opWait || r.concurrent:
-				r.finish(nil, nil) // the caller only waits for the index
+				// The caller only waits for the index. A concurrent query is then run on the
+				// caller's side.
+				r.finish(nil, nil)
 			default:
 				inQuery = true
 				value, err := g.machine.Query(r.request)
@@ -103,6 +110,7 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, ca
 
 	select {
 	case g.readers <- struct{}{}:
+		// g.readers is a semaphore that bounds the concurrent queries.
 	case <-ctx.Done():
 		return outcome{}, r.cancel(g.id, context.Cause(ctx))
 	case <-g.e.done:

@@ -15,7 +15,9 @@ import (
 )
 
 // read is a query or a Watcher.Wait that waits until the machine has applied index. A linearizable
-// read belongs to the worker until it has its read index; then, like the others, to the applier.
+// read belongs to the group's worker until the leader has confirmed a read index for it. Then it
+// belongs to the applier, the goroutine that runs the machine. Other reads go straight to the
+// applier.
 type read struct {
 	caller
 	g       *group
@@ -34,9 +36,9 @@ func (r *read) finish(value []byte, err error) {
 	r.respond(outcome{result: Result{Value: value}, err: err})
 }
 
-// release returns r's reserved bytes. A read that is skipped because its caller cancelled gets only
-// this, and no answer: caller.wait looks for an answer once more after cancelling, and would take
-// an empty one for the machine's.
+// release returns r's reserved bytes without answering r. That is all that happens to a read whose
+// caller has cancelled. It must get no answer, because caller.wait looks for one once more after
+// cancelling, and would take an empty answer for the machine's.
 func (r *read) release() {
 	if r.cost > 0 {
 		r.g.release(r.cost)
@@ -101,6 +103,8 @@ func (r *request) queueRead(cost int) error {
 	rd.cost = cost
 	rd.callback = r.callback
 	rd.request = bytes.Clone(r.data) // the caller may cancel while the machine reads it
+	// g.readers is set for a ConcurrentQuerier. A concurrent query is started by the waiting
+	// caller, so a request with a callback cannot have one.
 	rd.concurrent = g.readers != nil && r.op != opWait && r.callback == nil
 	if r.op == opQuery {
 		ok = g.w.inbox.read(rd)
@@ -130,8 +134,8 @@ type readTracker struct {
 	next    uint64
 	waiting []*read
 	rounds  []readRound
-	// refused is set when the core refused the last round. The next one waits for a tick or
-	// a leader.
+	// refused is set when the core refused the last round. The next round then waits until the next
+	// tick, or until a leader becomes known.
 	refused bool
 	// leaderless counts the ticks for which no leader has been known.
 	leaderless int32
@@ -196,6 +200,7 @@ func (t *readTracker) handleReadIndex(g *group, answer raft.Read) {
 // known for limit ticks, all reads fail: that is longer than an election, so the majority is
 // probably lost.
 func (t *readTracker) tick(g *group, limit int) bool {
+	// Count the tick, without overflowing.
 	t.leaderless = min(t.leaderless, math.MaxInt32-1) + 1
 	if g.view.Load().leader != wire.NoNode {
 		t.leaderless = 0
@@ -212,6 +217,7 @@ func (t *readTracker) tick(g *group, limit int) bool {
 			i--
 		}
 	}
+	// A round that the core refused may be tried again once per tick.
 	t.refused = false
 	t.waiting = dropAbandoned(t.waiting)
 	return len(t.waiting) > 0
@@ -258,24 +264,26 @@ func (g *group) leaderFallback() *wire.Error {
 	}
 }
 
-// waitOrFallBack is caller.wait, except that a linearizable read is refused within a heartbeat once
-// it has to fall back to the leader. If another node forwarded the read, that node gets the refusal
-// and asks the leader itself.
+// waitOrFallBack is caller.wait for a linearizable read. At each tick it also checks whether the
+// read has to fall back to the leader, and refuses it then. If another node forwarded the read,
+// that node gets the refusal and asks the leader itself.
 //
 // A read of group 0 has no fallback. It fails once the disk has held it up for two election
-// timeouts, because operations without a deadline begin with one.
+// timeouts. It must not wait for ever, because some operations that have no deadline begin with
+// such a read.
 func (r *read) waitOrFallBack(ctx context.Context) (out outcome, cancelErr *wire.Error) {
-	for stalled := 0; ; {
+	for stalledTicks := 0; ; {
 		select {
 		case out = <-r.done:
 			return out, nil
 		case <-ctx.Done():
 			return r.wait(ctx, r.g.id)
 		case <-*r.g.e.nextTick.Load():
+			// This channel is closed at the next tick.
 			refusal := r.g.leaderFallback()
 			if why := r.g.diskErr(); why != nil && r.g.id == wire.MetadataGroup {
-				stalled++
-				if stalled > 2*r.g.e.cfg.electionTicks() {
+				stalledTicks++
+				if stalledTicks > 2*r.g.e.cfg.electionTicks() {
 					refusal = r.g.errorf(wire.CodeStorage, "on node %d %v: ask another node", r.g.e.cfg.Self, why)
 				}
 			}
@@ -296,9 +304,12 @@ func (e *Engine) queryWithFallback(ctx context.Context, id wire.GroupID, request
 		return nil, err
 	}
 
-	for tries := 0; ; tries++ { // each lasts until the next tick or longer
+	// Each try lasts until the next tick or longer, so tries also measures the time in ticks.
+	for tries := 0; ; tries++ {
 		if refusal := g.leaderFallback(); refusal != nil {
 			answer, err := e.QueryAt(ctx, refusal.Leader, id, request)
+			// The leader's answer is final, unless the error is temporary or that node has no
+			// replica.
 			if err == nil || !g.toWireError(err).Retryable() && wire.CodeOf(err) != wire.CodeUnknownGroup {
 				return answer, err
 			}

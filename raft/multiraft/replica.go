@@ -60,9 +60,9 @@ func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, onDone fun
 	})
 }
 
-// LayGroup durably creates a log that begins after snapshot s, with s.Membership in effect. s must
-// be in the store. CreateGroup then starts the replica. Errors are those of CreateGroup, and
-// CodeConflict if a log exists.
+// LayGroup durably creates the log of group id without starting a replica. The log begins after
+// snapshot s, with s.Membership in effect. s must be in the store. CreateGroup then starts the
+// replica. Errors are those of CreateGroup, and CodeConflict if a log exists.
 func (e *Engine) LayGroup(ctx context.Context, id wire.GroupID, s wire.Snapshot) error {
 	return e.await(ctx, id, func(onDone func(error)) { e.createLog(id, s, onDone) })
 }
@@ -81,6 +81,7 @@ func (e *Engine) createLog(id wire.GroupID, s wire.Snapshot, onDone func(error))
 		})
 		return
 	}
+	// Create an empty log, and move it to the snapshot in the same commit.
 	create := wire.LogUpdate{Group: id, Create: true, SetMembership: true}
 	reset := raft.MoveTo(id, wire.HardState{}, s, s.Term)
 	e.enqueueTask(id, done, func(w *worker) { w.commitUpdates(func() { done(nil) }, create, reset) })
@@ -143,8 +144,10 @@ func (e *Engine) removeGroup(id wire.GroupID, onDone func(error)) {
 	e.stats.groups.Add(-1)
 	g.changed()
 	gone := g.errorf(wire.CodeUnknownGroup, "the replica on node %d was removed", e.cfg.Self)
+	// The fault makes the replica refuse all further work.
 	if !g.fault.CompareAndSwap(nil, gone) {
-		e.stats.quarantined.Add(^uint64(0)) // subtract one: it was counted as out of service
+		// The replica had a fault already, and was counted as quarantined. Subtract one.
+		e.stats.quarantined.Add(^uint64(0))
 	}
 
 	var closeErr error
@@ -210,6 +213,7 @@ func (e *Engine) await(ctx context.Context, id wire.GroupID, start func(onDone f
 // worker calls done when they are durable.
 func (w *worker) commitUpdates(done func(), updates ...wire.LogUpdate) {
 	b := logBatch{updates: updates}
+	// Each update needs a notice. Only that of the last one calls done.
 	for range updates[1:] {
 		b.notices = append(b.notices, durableNotice{w: w, done: func() {}})
 	}

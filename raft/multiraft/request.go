@@ -58,10 +58,13 @@ func (r *request) begin(e *Engine, expired error) {
 			return
 		}
 	}
+	// Each begin function queues the request here, or returns why it cannot. r.fail(nil) does
+	// nothing.
 	switch leader := r.g.view.Load().leader; {
 	case r.op == opWait:
 		r.fail(r.beginWait())
-	case r.op == opTransfer && leader == r.target: // nothing to do
+	case r.op == opTransfer && leader == r.target:
+		// The target leads already, so the transfer has succeeded.
 	case r.mayForward() && leader != wire.NoNode && leader != e.cfg.Self:
 		r.forwardTo = leader
 	case expired != nil:
@@ -102,7 +105,8 @@ func (r *request) handleResponse(out outcome) {
 	if ok && r.mayForward() && refusal.Code == wire.CodeNotLeader && refusal.Leader != e.cfg.Self {
 		r.forwardTo = refusal.Leader
 	}
-	if p := r.proposal; p != nil { // proposal.finish has counted it
+	// For a proposal, proposal.finish has counted the outcome in Stats already.
+	if p := r.proposal; p != nil {
 		if r.forwardTo != wire.NoNode {
 			r.data = bytes.Clone(p.data) // the caller of Submit may have reused its buffer
 		}
@@ -126,6 +130,7 @@ func (r *request) handleResponse(out outcome) {
 
 // handleCancel ends r after its caller gave up. err is what caller.cancel returned.
 func (r *request) handleCancel(err *wire.Error) {
+	// A missing leader is the likely reason why the read timed out, so report that.
 	if r.read != nil && r.g.view.Load().leader == wire.NoNode {
 		err.Code = wire.CodeNoLeader
 	}
@@ -147,7 +152,9 @@ func (r *request) wait(ctx context.Context) (Result, error) {
 			return r.out.result, r.out.err
 		}
 
-		result, err := r.g.e.forward(ctx, r.g.tenureContext(r.forwardTo), r.forwardTo, r.forwardRequest())
+		// The forward also ends some time after that node has been replaced as the leader.
+		tenure := r.g.tenureContext(r.forwardTo)
+		result, err := r.g.e.forward(ctx, tenure, r.forwardTo, r.forwardRequest())
 		if r.op == opPropose && wire.CodeOf(err) == wire.CodeStopped {
 			r.g.awaitSuccessor(ctx, r.forwardTo)
 		}
@@ -172,6 +179,8 @@ func (r *request) redirected(err error) bool {
 
 	e := r.g.e
 	leader := cmp.Or(refusal.Leader, r.g.view.Load().leader)
+	// Without a known leader a retry is pointless, unless the old leader is stopping and
+	// hands over.
 	noSuccessor := leader == wire.NoNode && refusal.Code != wire.CodeStopped
 	if leader == r.forwardTo || noSuccessor || e.closing.Load() {
 		return false
@@ -196,6 +205,7 @@ func (g *group) awaitSuccessor(ctx context.Context, leader wire.NodeID) {
 	for n := 0; n < g.e.cfg.electionTicks() && g.view.Load().leader == leader && !g.e.closing.Load(); n++ {
 		select {
 		case <-*g.e.nextTick.Load():
+			// This channel is closed at the next tick.
 		case <-ctx.Done():
 			return
 		case <-g.e.done:

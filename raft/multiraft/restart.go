@@ -25,11 +25,13 @@ var ErrNoState = errors.New("the replica waits for the state of a peer")
 // that the replica cannot simply start again with a new machine.
 var ErrLogUnread = errors.New("the disk failed a read of the log")
 
-// afterFailedRead returns the fault of a replica whose core has stopped because the disk failed a
-// read. That error may be transient, so the replica normally starts again with a new machine
-// (ErrReopen). But the earlier machine is not closed then, and one that has a Close method may hold
-// resources that its successor needs (ErrLogUnread). A FileMachine is the exception: it expects to
-// be replaced in this way.
+// afterFailedRead returns the cause to report if the disk fails a read of the log of m's replica.
+// That error may be transient, so normally the cause is ErrReopen, and the replica is restarted
+// with a new machine.
+//
+// A restart does not close the earlier machine. If that machine has a Close method, it may hold
+// resources that its successor needs, so the cause is ErrLogUnread. A FileMachine is the exception:
+// it expects to be replaced without being closed.
 func afterFailedRead(m StateMachine) error {
 	_, hasClose := m.(io.Closer)
 	if _, isFileMachine := m.(FileMachine); hasClose && !isFileMachine {
@@ -55,6 +57,7 @@ func Passing(err error) bool {
 	if errors.Is(err, ErrReopen) || errors.Is(err, ErrNoState) {
 		return true
 	}
+	// A *restoreError says that the machine's Restore has failed and left its state undefined.
 	machineIntact := errors.As(err, new(*startError)) && !errors.As(err, new(*restoreError))
 	if !machineIntact {
 		return false
@@ -121,6 +124,8 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 	// are equal.
 	cfg.salt = mix(old.reads.next, uint64(e.ticks.Load()))
 	cfg.pace = r.Pace
+	// In a running engine, the start of the replica must write to the log through the group's
+	// worker and the log writer.
 	cfg.commit = func(u wire.LogUpdate) error {
 		return e.await(ctx, id, func(onDone func(error)) {
 			e.enqueueTask(id, onDone, func(w *worker) {
@@ -133,6 +138,7 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 		return fmt.Errorf("restart group %d: %w", id, err)
 	}
 
+	// The new replica exists, so wait for the exchange even if the caller gives up.
 	return e.await(context.WithoutCancel(ctx), id, func(onDone func(error)) {
 		e.enqueueTask(id, onDone, func(w *worker) {
 			w.replace(old, g)
@@ -159,8 +165,8 @@ func (g *group) quiesce(onDone func(error)) {
 		// Wait for the concurrent queries in progress. Later ones see the fault.
 		release := g.excludeReaders()
 		release()
-		// The worker evicts g first. Updates that it has collected in this turn are submitted
-		// before it takes the next task.
+		// The fault has queued a task that evicts g from its worker, so that task runs before
+		// flushLog. The core's last updates are then submitted ahead of flushLog's.
 		e.enqueueTask(g.id, onDone, flushLog)
 	})
 	if !queued {
@@ -171,7 +177,7 @@ func (g *group) quiesce(onDone func(error)) {
 // replace puts g in the place of old, which is out of service.
 func (w *worker) replace(old, g *group) {
 	w.removeGroup(old)
-	w.e.stats.quarantined.Add(^uint64(0)) // subtracts one
+	w.e.stats.quarantined.Add(^uint64(0)) // Subtract one, because old is gone.
 	w.e.groups.Store(g.id, g)
 	w.e.awake.Store(g, nil)
 	// Damage that was found while g was restored has been reported to old, which keeps its first

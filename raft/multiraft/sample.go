@@ -106,6 +106,8 @@ func (a *applier) sampleAt(g *group, index wire.Index) error {
 	if s == nil || s.g != g || index <= s.after {
 		return nil
 	}
+	// Apply the batch, so that the machine is at index. Then claim the sample, unless its context
+	// has ended meanwhile.
 	if err := a.flush(g); err != nil || !a.e.sampling.CompareAndSwap(s, nil) {
 		return err
 	}

@@ -84,7 +84,9 @@ func (w *worker) checkDrained() {
 			continue
 		}
 		v := g.view.Load()
+		// The only voter of a group has nobody to hand over to.
 		leads := v.role == raft.Leader && len(v.members.AllVoters()) > 1
+		// Also wait for proposals that are not committed, and for entries that are not applied.
 		if leads || len(g.incoming)+g.pending.len() > 0 || g.handedOut > wire.Index(g.applied.Load()) {
 			return
 		}
@@ -107,7 +109,9 @@ func (e *Engine) shutDown(ctx context.Context) error {
 	e.saver.close()
 	e.metadataSaver.close()
 	e.remover.close()
-	e.looping.Wait() // a turn waits for nothing
+	// This waits for the workers and the ticker. They return promptly, because they never wait for
+	// the disk or a machine.
+	e.looping.Wait()
 	for n, w := range e.workers {
 		w.abandon(&remaining[n])
 	}

@@ -101,15 +101,17 @@ func (w *worker) tickSleep(g *group) {
 	v := g.view.Load()
 	switch {
 	case !g.maySleep():
+		// The group always stays awake.
 	case v.role != raft.Leader:
-		// If beacons arrive and heartbeats do not, MsgSleep was probably lost. Asking is cheaper
-		// than an election.
+		// A follower: if the leader's beacons arrive and its heartbeats do not, its MsgSleep was
+		// probably lost. Waking the leader is cheaper than an election.
 		if g.core.MissesLeader() {
 			if p := w.e.beacons.peerState(v.leader); p.alive && p.silentTicks <= freshBeaconTicks {
 				g.core.Rouse() // wakes the leader too
 			}
 		}
 	case w.draining || g.localCondition() == Stuck || slices.ContainsFunc(v.members.Learners, g.awaitsPromotion):
+		// The leader stays awake to hand its leadership over, or to promote a learner.
 		g.core.Wake()
 	case sleep.awakeFor == 0 && !w.stalled && g.hasNoWork() && g.core.SleepAmong(g.presence):
 		sleep.slept = true
@@ -175,7 +177,9 @@ func (g *group) finishSleep() (stopTicking bool) {
 		return false
 	}
 	g.setAsleep(true)
-	g.required.index = max(g.required.index, g.snaps.applied) // without ticks, it would never rise
+	// All that is applied becomes required (behind.go). Ticks would do that after a while, but they
+	// stop here.
+	g.required.index = max(g.required.index, g.snaps.applied)
 	g.storeCommit()
 	// Config.Promote can change its answer without notice, so a leader with learners goes
 	// on asking.
@@ -197,6 +201,7 @@ func (g *group) setAsleep(asleep bool) {
 	g.asleep.Store(asleep)
 	e := g.e
 	if asleep {
+		// The queues are empty. Free their memory.
 		g.pending = pendingQueue{}
 		e.appliers.freeQueue(g)
 		e.awake.Delete(g)
@@ -214,6 +219,7 @@ func (g *group) setAsleep(asleep bool) {
 // between turns, when they are empty.
 func (w *worker) freeBuffers() {
 	w.peakTicking = max(w.peakTicking, len(w.ticking))
+	// Wait until the number of groups awake has fallen far below its peak.
 	if w.peakTicking < freeBuffersFactor*(len(w.ticking)+1) {
 		return
 	}
@@ -249,7 +255,9 @@ func (w *worker) attachBeaconState(m *wire.Message) {
 
 // checkSleep runs after the MsgSleep m has put a follower to sleep. The follower relies on the
 // beacons to tell it when its leader is gone. If that notification may have come before m, it will
-// not come again, so the group is woken immediately.
+// not come again, so the group is woken immediately. That is so if the leader's node is lost, has
+// restarted since it sent m, or has sent a wake-up since. attachBeaconState explains m.Context
+// and m.Hint.
 func (w *worker) checkSleep(g *group, m *wire.Message) {
 	g.sleep.slept = true
 	if p := w.e.beacons.peerState(m.From); !p.alive || m.Context != p.bootID || uint64(m.Hint) < p.wakeUpsIn {
@@ -258,7 +266,8 @@ func (w *worker) checkSleep(g *group, m *wire.Message) {
 }
 
 // isStaleHeartbeatReply reports whether m merely answers a heartbeat from before g fell asleep. If
-// such replies woke the leader, a group whose round trip is longer than a tick would never sleep.
+// such replies woke the leader, a group whose round trip is longer than a tick would never sleep. A
+// follower that does mean to wake its leader sets Hint.
 func (g *group) isStaleHeartbeatReply(m *wire.Message) bool {
 	return m.Type == wire.MsgHeartbeatReply && m.Hint == 0 && g.core.Asleep() && m.Term == g.view.Load().term
 }

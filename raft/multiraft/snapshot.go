@@ -12,18 +12,21 @@ import (
 // snapshots is the state of a group's snapshots and log compaction. The worker owns it.
 //
 // The log must not grow for ever, so the machine's state is saved from time to time and the log
-// before it is dropped. Saving, sending and installing a state can each take minutes, and the
-// worker must not wait. So it only starts them and records here what is in progress; an applier, a
-// saver or the courier does the work and reports back through the inbox. What cannot start now is
-// recorded too, and tick tries it again. DESIGN.md has a state diagram of the flags.
+// before it is dropped. A snapshot is either a file with a copy of the state, or a reference to the
+// file in which a machine on disk keeps its state anyway (snapshotrefer.go).
+//
+// Saving, sending and installing a state can each take minutes, and the worker must not wait. So it
+// only starts them and records here what is in progress; other goroutines do the work and report
+// back through the inbox. Work that cannot start yet is recorded too, and tick tries it again.
+// DESIGN.md has a state diagram of the flags.
 //
 // Invariants:
 //
 //   - A snapshot is begun only when the group is free: none is being made or installed, and no
 //     backoff follows a failure.
 //   - The log is never compacted beyond newest or applied, so snapshot and log together give the
-//     whole state. If the snapshot is a reference, that is true only while the machine has its file
-//     (snapshotrefer.go).
+//     whole state. If the snapshot is a reference, that is true only while the machine has
+//     its file.
 //   - Each caller in requests, and the caller of an install, is answered once, at the latest by
 //     drop when the replica stops.
 //   - While tick has something to do or to wait for, the group is ticked even in its sleep
@@ -69,8 +72,8 @@ type snapshots struct {
 
 // logAge records when a snapshot last came due, so that dueByAge can tell how old the log is.
 type logAge struct {
-	// A snapshot last came due after the entry at index. logSizes.total and the engine's tick are
-	// of that moment.
+	// index is the entry after which a snapshot last came due. total is the running count of log
+	// bytes (logSizes.total) at that moment, and tick is the engine's tick.
 	index       wire.Index
 	total, tick int64
 	// The entries up to agedOut are too old to be kept as the tail.
@@ -98,6 +101,7 @@ func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 	if s.machine == nil {
 		return false
 	}
+	// Whenever the log has grown by a step, the oldest part of its tail may be dropped.
 	if s.log.add(e.Index, size, w.tail(s)/checkpointsPerTail) {
 		s.compact = true
 	}
@@ -105,6 +109,7 @@ func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 	s.bytesSinceLast += size
 	s.quietTicks = 0
 	threshold := w.shareOf(w.e.cfg.SnapshotBytes, minSnapshotBytes)
+	// The threshold is at least 1/share of the size of the state.
 	share := int64(stateShare)
 	if s.isReference {
 		share = referredShare
@@ -127,21 +132,26 @@ func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 
 // dueByAge reports whether a log that grows slowly has outgrown its state, so that a snapshot is
 // due after the entry at index. A light tenant's log would otherwise grow for days, to hundreds of
-// times its state. The tail then reaches back to the snapshot before.
+// times its state. After such a snapshot, the log is kept only back to the previous one.
 //
-// Replicas differ in these snapshots, which costs little with so small a state. bytesSinceLast goes
-// on counting, so they still agree on the others. A configuration that asks for more log than the
-// default gets it, because its program may read old commands.
+// Replicas take these snapshots at different indexes, which costs little with so small a state.
+// bytesSinceLast goes on counting, so they still agree on the snapshots that are due by size.
+//
+// The rule is off if the configuration asks for more log than the default, because such a program
+// may read old commands.
 func (w *worker) dueByAge(s *snapshots, index wire.Index) bool {
 	if cfg := &w.e.cfg; cfg.SnapshotBytes > defaultSnapshotBytes || cfg.TailBytes > defaultTailBytes {
 		return false
 	}
+	// The log's age is measured from when it first has minSnapshotBytes.
 	if s.age == nil {
 		if s.log.total >= minSnapshotBytes {
 			s.age = &logAge{tick: w.e.ticks.Load()}
 		}
 		return false
 	}
+	// Since the last snapshot, the log must have grown to several times the size of the state, and
+	// enough time must have passed.
 	if s.log.total-s.age.total < max(minSnapshotBytes, stateShare*s.bytes) {
 		return false
 	}
@@ -159,6 +169,7 @@ func (w *worker) dueByAge(s *snapshots, index wire.Index) bool {
 func (w *worker) takeSnapshot(g *group) {
 	s := &g.snaps
 	s.wanted = true
+	// handedOut is the last entry given to the machine, and so the index of the new snapshot.
 	if !s.canStart() || g.handedOut == 0 {
 		return
 	}
@@ -212,7 +223,8 @@ func (w *worker) finishSave(g *group, state wire.Snapshot, err error) {
 }
 
 // refresh asks the store for g's newest snapshot, and shows it in g's status. A reference counts
-// even if it has lapsed.
+// even if it has lapsed, which means that the machine has replaced the file: the new file has that
+// state too.
 func (s *snapshots) refresh(e *Engine, g *group) {
 	if e.cfg.Snapshots == nil {
 		return
@@ -280,6 +292,7 @@ func (s *snapshots) tick(w *worker, g *group) {
 	}
 	if s.compactIn > 0 {
 		s.compactIn--
+		// The countdown has ended: try the compaction again.
 		s.compact = s.compact || s.compactIn == 0
 	}
 
@@ -321,13 +334,14 @@ func (e *Engine) MakeAnySnapshot(ctx context.Context, id wire.GroupID) (wire.Sna
 	return e.awaitSnapshot(ctx, id, false)
 }
 
+// awaitSnapshot requests a snapshot and waits for it. file says that a reference will not do.
 func (e *Engine) awaitSnapshot(ctx context.Context, id wire.GroupID, file bool) (wire.Snapshot, error) {
 	type answer struct {
 		s   wire.Snapshot
 		err error
 	}
 	made := make(chan answer, 1)
-	e.makeSnapshot(id, file, func(s wire.Snapshot, err error) { made <- answer{s, err} })
+	e.makeSnapshot(id, file, func(s wire.Snapshot, err error) { made <- answer{s: s, err: err} })
 	select {
 	case a := <-made:
 		return a.s, a.err
@@ -352,6 +366,8 @@ func (e *Engine) makeSnapshot(id wire.GroupID, file bool, onDone func(wire.Snaps
 	}
 }
 
+// requestSnapshot is the worker's part of makeSnapshot. It answers immediately if a stored snapshot
+// is recent enough, and otherwise lists the caller and starts one.
 func (w *worker) requestSnapshot(g *group, file bool, onDone func(wire.Snapshot, error)) {
 	s := &g.snaps
 	switch {

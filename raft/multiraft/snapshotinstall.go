@@ -66,21 +66,25 @@ func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error
 
 	wanted := false
 	w.withActiveCore(g, func(core *raft.Core) {
-		if m.Relayed() { // only group 0's snapshots may come from a node that does not lead
+		// A relayed snapshot comes from a node that does not lead. Only group 0 accepts one.
+		if m.Relayed() {
 			wanted = g.id == wire.MetadataGroup && core.AnnounceCommitted(m) == nil && core.WantsSnapshot(m.Index)
 			return
 		}
 		wanted = w.stepCore(g, &m) && core.WantsSnapshot(m.Index)
 	})
 	if g.snaps.machine == nil {
-		if wanted { // the replica can never catch up
+		// The replica needs a snapshot and its machine cannot restore one, so it can never
+		// catch up.
+		if wanted {
 			g.quarantine(errNoRestore)
 		}
 		onDone(g.takesNoSnapshots())
 		return
 	}
 
-	// CodeOverloaded makes the sender keep its log: see group.stillInstalling.
+	// The sender takes CodeOverloaded as a sign of progress, and keeps its log for this replica
+	// (group.stillInstalling).
 	if g.snaps.installing != nil {
 		onDone(g.errorf(wire.CodeOverloaded, "an earlier snapshot is being installed"))
 		return
@@ -89,7 +93,8 @@ func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error
 		onDone(g.errorf(wire.CodeNotApplied, "node %d does not need the snapshot at %d", w.e.cfg.Self, m.Index))
 		return
 	}
-	// A replica that awaits a snapshot is behind. A leader of an older release does not tell it so.
+	// A replica that awaits a snapshot is behind its group. Mark it so by requiring an entry that
+	// it lacks, because a leader of an older release sends no required index.
 	g.required.index = max(g.required.index, g.handedOut+1)
 	onDone(nil)
 }
@@ -132,6 +137,7 @@ func (w *worker) beginInstall(g *group, inst *installation) {
 		inst.onDone(g.outOfService())
 		return
 	}
+	// This error remains only if the core panics, which withActiveCore contains.
 	err := error(g.errorf(wire.CodeQuarantined, "the core failed"))
 	w.withActiveCore(g, func(core *raft.Core) { err = core.BeginInstall(inst.state) })
 	switch {
@@ -156,8 +162,10 @@ func (a *applier) install(g *group, inst *installation) error {
 
 	release := g.excludeReaders()
 	defer release()
+	// Note the restore durably before it begins, for the start after a crash.
 	err := a.e.recordRestore(g.snaps.machine, g.id, RestoreNote{Index: inst.state.Index, Term: inst.state.Term})
 	if err == nil {
+		// duty pauses the restore while clients keep the node busy. A nil duty never pauses.
 		var duty *throttle.Duty
 		if a.e.cfg.YieldInstalls && g.id != wire.MetadataGroup {
 			duty = throttle.NewDuty(a.e.Yielding)
@@ -202,6 +210,7 @@ func (w *worker) finishInstall(g *group, inst *installation, err error) {
 		return
 	}
 
+	// This error remains if the core panics or fails.
 	err = g.errorf(wire.CodeQuarantined, "the core failed")
 	w.withActiveCore(g, func(core *raft.Core) {
 		core.Installed()
@@ -220,6 +229,8 @@ func (w *worker) advanceToSnapshot(g *group, s *wire.Snapshot) {
 	g.replayTo.Store(min(g.replayTo.Load(), uint64(s.Index)))
 	g.pending.advanceToSnapshot(g, s.Index, s.Term)
 	if g.promote != 0 && s.Index >= g.promote {
+		// The promotion of a learner that was in progress lies within the snapshot, so it is
+		// decided.
 		g.promote = 0
 	}
 	if v := *g.view.Load(); s.Membership.Index > v.members.Index {
@@ -238,8 +249,9 @@ func (s *snapshots) begin(e *Engine, g *group, applied wire.Index) {
 	s.refresh(e, g)
 	s.applied = applied
 	// The size of the entries that a machine on disk applied before this start is unknown, so
-	// estimate it. References end with the process, and then only the beginning of the log shows
-	// about where the last one was.
+	// estimate it from their number since the last snapshot. A snapshot that was only a reference
+	// to the machine's file is forgotten at a restart. The beginning of the log then shows roughly
+	// where it was.
 	first, _ := e.cfg.Log.Bounds(g.id)
 	base := min(applied, max(s.newest, first-1))
 	uncounted := int64(applied-base) * uncountedEntryBytes

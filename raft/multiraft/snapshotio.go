@@ -59,9 +59,11 @@ func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, onChunk 
 		from := &restoreReader{from: r, e: e, onChunk: onChunk}
 		err := e.callIsolated(id, "Restore", func(c *machineCall) error {
 			from.call = c
+			// from.err records whether the stream failed, as opposed to the machine.
 			return m.Restore(s.Index, from)
 		})
 		from.close()
+		// A panic or a runtime.Goexit may have interrupted Restore anywhere.
 		undefined = guard.Aborted(err)
 		if err == nil {
 			// A Restore that succeeds without the whole state has left a partial one. Record that,
@@ -85,7 +87,8 @@ func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, onChunk 
 		}
 		return err
 	})
-	// If the snapshot proves damaged, an ordinary error of Restore was a correct refusal.
+	// Blame the machine, except if it returned an ordinary error and the store then found the
+	// snapshot damaged. That error was a correct refusal.
 	if broken != nil && (undefined || !errors.Is(err, snapshotstream.ErrCorrupt)) {
 		return broken
 	}
@@ -124,8 +127,10 @@ func (r *restoreReader) Read(p []byte) (n int, err error) {
 		return 0, r.err
 	}
 
+	// Time spent in the store must not make the machine's call count as stuck.
 	r.call.pause()
 	defer r.call.resume()
+	// Report the previous chunk. Read on only if the engine runs and onChunk has no objection.
 	err = cmp.Or(r.e.stopReason(nil), r.onChunk(r.last))
 	if err == nil {
 		n, err = r.from.Read(p)
@@ -167,6 +172,7 @@ func (r *restoreReader) checkEnd() error {
 // A decoder that knows where its value ends need not have asked for io.EOF, and that of JSON may
 // leave the encoder's line feed.
 func CheckConsumed(state io.Reader) error {
+	// Two bytes are enough to tell a single line feed from anything longer.
 	rest, err := io.ReadAll(io.LimitReader(state, 2))
 	if err == nil && len(rest) > 0 && string(rest) != "\n" {
 		return errors.New("the state machine's Restore returned nil before the end of the state: it must read until io.EOF")
@@ -193,6 +199,7 @@ type snapshotWriter struct {
 func (w *snapshotWriter) Write(p []byte) (n int, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	// Time spent in the store must not make the machine's call count as stuck.
 	w.call.pause()
 	defer w.call.resume()
 	for len(p) > 0 && w.err == nil {
@@ -225,8 +232,10 @@ func (w *snapshotWriter) finish(counted int64, err error) error {
 		return fmt.Errorf("the state machine's Frozen.WriteTo returned nil although a write had failed: it must return that error: %w",
 			failed)
 	case counted > w.bytes && w.bytes%bufioBytes == 0 && (w.bytes == 0 || counted-w.bytes <= bufioBytes):
-		// Any other wrong count is tolerated: a machine that compresses often counts what went into
-		// the compressor.
+		// WriteTo counted more than arrived here, and the numbers look like a bufio.Writer that was
+		// not flushed: only whole buffers arrived, and either nothing arrived or at most one buffer
+		// is missing. Any other wrong count is tolerated, because a machine that compresses often
+		// counts the bytes that went into the compressor.
 		return fmt.Errorf("the state machine's Frozen.WriteTo counted %d bytes and wrote %d: it must flush its buffer before it returns",
 			counted, w.bytes)
 	}

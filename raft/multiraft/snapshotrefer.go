@@ -17,7 +17,8 @@ import (
 // the machine replaces its file. The log may still be compacted up to a lapsed reference, because
 // the new file has that state too. A transfer or an export then asks for a new one, which is cheap.
 
-// referable is a Frozen whose state stays readable after Close, for as long as its machine likes.
+// referable is a Frozen whose state stays readable after Close, until the machine replaces
+// its file.
 type referable interface {
 	Source() snapshotstream.Source
 }
@@ -83,6 +84,7 @@ func (e *Engine) saveReference(g *group, state wire.Snapshot, frozen Frozen) boo
 
 	var source snapshotstream.Source
 	var size int64
+	// These calls run the machine's code, so contain a panic.
 	err := guard.Catch(func() error {
 		source = r.Source()
 		size = source.Size()
@@ -118,6 +120,8 @@ func (g *group) lacksOwnCopy(members *wire.Membership) bool {
 		return false
 	}
 	first, _ := g.e.cfg.Log.Bounds(g.id)
-	// A reference that is being made, or has just been, is yet to shorten the log.
+	// The copy is lacking if the newest snapshot file ends before the log begins. It is also
+	// lacking if a snapshot is being made or the newest one is a reference, because the log is
+	// about to be compacted up to that.
 	return g.snaps.saving || g.snaps.isReference || g.e.newestReadable(g.id, true).Index+1 < first
 }

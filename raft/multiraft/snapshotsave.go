@@ -97,15 +97,18 @@ type freezeRequest struct {
 	state    wire.Snapshot
 	mayRefer bool
 
-	lastCommand uint64 // applyState.lastCommand when the applier reached the request
+	// lastCommand is the index of the machine's last command when it was frozen. Once the frozen
+	// state is durable, a machine on disk restarts at that index or later.
+	lastCommand uint64
 }
 
 // concurrentFreezer is a Snapshotter that can make a frozen state durable while it applies further
 // commands, as a keyspace does.
 type concurrentFreezer interface {
-	// FreezeBeside is Freeze, but may call resume once before it returns, when the state is fixed.
-	// The group then goes on. resume is passed a counter like that of a Progressor, which only the
-	// freeze's own work on the disk raises.
+	// FreezeBeside is Freeze, but may call resume once before it returns, as soon as the state is
+	// fixed. The group then goes on applying commands while FreezeBeside writes to the disk. The
+	// machine passes resume a counter that it raises as that writing progresses, so that the engine
+	// can tell whether it is stuck.
 	FreezeBeside(resume func(progress *atomic.Uint64)) (Frozen, error)
 }
 
@@ -122,7 +125,9 @@ func (a *applier) freeze(g *group, req *freezeRequest) error {
 		})
 	}
 
-	resumed := make(chan error, 2) // one for resume, one for the end; the applier takes the first
+	// The channel has room for two sends, one by resume and one at the end. The applier takes
+	// the first.
+	resumed := make(chan error, 2)
 	ended := make(chan struct{})
 	g.apply.frozen = ended
 	e.running.Go(func() {
@@ -163,9 +168,12 @@ func (e *Engine) freezeAndSave(g *group, req *freezeRequest, freeze func(*machin
 	case err == nil && frozen == nil:
 		return fmt.Errorf("freeze group %d: %w", g.id, errNotFrozen)
 	case err != nil:
+		// An ordinary error fails only this snapshot, which the worker tries again later.
 		g.w.inbox.enqueueTask(func(w *worker) { w.finishSave(g, req.state, err) })
 	default:
 		g.durableApplied.Store(req.lastCommand)
+		// For a large state on disk, a reference to the machine's file may take the place of
+		// a copy.
 		if req.mayRefer && e.saveReference(g, req.state, frozen) {
 			break
 		}

@@ -24,15 +24,18 @@ type snapshotSend struct {
 	term     wire.Term  // in which the transfer began
 	minIndex wire.Index // the log after this index is kept for the follower
 	cancel   context.CancelCauseFunc
-	// urgentFrom is the logSizes.total beyond which the transfer no longer yields to clients.
+	// urgentFrom is a value of the running count of log bytes (logSizes.total). Once the log has
+	// grown beyond it, the transfer no longer slows down for clients.
 	urgentFrom int64
 }
 
 // startTransfers starts transfers to the followers for which the core has asked for a snapshot in
-// this turn. If all SnapshotSends slots are taken, a follower is skipped, and the core asks again
-// within an election timeout.
+// this turn. Each such need names the follower, the term, and the lowest snapshot index that will
+// do. If all SnapshotSends slots are taken, a follower is skipped, and the core asks again within
+// an election timeout.
 func (w *worker) startTransfers(g *group) {
 	needs := g.snaps.needs
+	// The list is refilled in place with the needs that are postponed.
 	g.snaps.needs = needs[:0]
 	if w.e.cfg.Courier == nil || w.e.cfg.Snapshots == nil {
 		return
@@ -46,9 +49,11 @@ func (w *worker) startTransfers(g *group) {
 			continue
 		}
 
+		// Raise the required index, so that this follower is reported as behind.
 		g.required.index = max(g.required.index, min(need.Index, g.snaps.applied))
 		state := w.e.newestReadable(g.id, false)
-		// No snapshot is recent enough: the newest was damaged, or is a reference that has lapsed.
+		// No snapshot is recent enough. The newest was damaged, or is a reference to a file that
+		// the machine has replaced since.
 		if state.Index == 0 || state.Index < need.Index {
 			if !g.snaps.saving {
 				w.takeSnapshot(g)
@@ -72,9 +77,9 @@ func (w *worker) startTransfers(g *group) {
 	}
 }
 
-// postpone keeps need until the snapshot that is being made is there. Waiting for the core to ask
-// again could take for ever: a busy machine might replace its file each time before that, which
-// makes the reference lapse.
+// postpone keeps need until the snapshot that is being made is there, if that may be a reference to
+// the machine's file. Waiting for the core to ask again could take for ever: a busy machine might
+// replace its file each time before that, which makes the reference useless.
 func (s *snapshots) postpone(need raft.SnapshotNeed) {
 	if s.saving && s.referable {
 		s.needs = append(s.needs, need)
@@ -83,6 +88,8 @@ func (s *snapshots) postpone(need raft.SnapshotNeed) {
 
 // send starts a transfer. The caller has taken a slot with beginSend.
 func (w *worker) send(g *group, need raft.SnapshotNeed, state wire.Snapshot) {
+	// Give the slot back if the core refuses or panics. Once the courier has the transfer, its
+	// callback gives the slot back.
 	releaseSlot := true
 	defer func() {
 		if releaseSlot {
@@ -173,7 +180,8 @@ func (s *snapshots) cancelUnawaited(core *raft.Core) {
 func (w *worker) requestNewerSnapshot(g *group, core *raft.Core) {
 	g.snaps.refresh(w.e, g)
 	g.snaps.wantedAfter = g.snaps.newest
-	// If there are uncommitted entries, one more would not help.
+	// If the newest snapshot already includes every applied entry, a newer one needs a further
+	// entry. Propose an empty one, unless uncommitted entries are on their way anyway.
 	if st := core.Status(); g.snaps.wantedAfter >= g.handedOut && st.Last == st.Commit {
 		_, _, _ = core.ProposeEmpty() // a deposed leader needs no snapshot
 	}
@@ -189,9 +197,9 @@ func isSnapshotUnusable(err error) bool {
 
 // beginSend takes one of the node's SnapshotSends slots. It returns false if all are taken.
 //
-// A transfer is urgent if it goes to a voter or is of group 0. While one waits, the others leave a
-// slot free, unless there is only one. Otherwise it would compete with the learners of hundreds of
-// moving groups.
+// A transfer is urgent here if it goes to a voter or is of group 0. After an urgent transfer has
+// found no slot, the other transfers leave one free for a while, unless there is only one.
+// Otherwise it would compete with the learners of hundreds of moving groups.
 func (e *Engine) beginSend(urgent bool) bool {
 	slots := int64(e.cfg.SnapshotSends)
 	now := e.ticks.Load()
@@ -200,7 +208,7 @@ func (e *Engine) beginSend(urgent bool) bool {
 	}
 	if e.sends.Add(1) > slots {
 		e.endSend()
-		if urgent { // the core asks again within one election timeout
+		if urgent { // The core asks again within one election timeout, so keep a slot free for two.
 			e.urgentUntil.Store(now + 2*int64(e.cfg.electionTicks()))
 		}
 		return false

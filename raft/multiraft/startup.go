@@ -17,7 +17,8 @@ var errNoRestore = errors.New("the replica needs a snapshot, and this program's 
 // cannot do in a running engine. Its text completes that of resetLog's error.
 var errLogNotReset = errors.New("a restart of the replica finishes it")
 
-// restored is the state from which a replica starts.
+// restored is the state from which a replica starts. restore fills it in step by step. state
+// describes the log, and applied is the index of the machine's state.
 type restored struct {
 	state   wire.GroupState
 	applied wire.Index
@@ -26,10 +27,12 @@ type restored struct {
 	damaged error     // what was wrong with the last snapshot that was found damaged
 }
 
-// restore reconciles a replica's machine, snapshots and log when it starts. Its error is a
-// *startError.
+// restore reconciles a replica's machine, snapshots and log when it starts. Afterwards the log
+// continues the machine's state without a gap. Its error is a *startError.
 func (e *Engine) restore(cfg *GroupConfig, state wire.GroupState) (restored, error) {
 	r := restored{state: state, applied: cfg.Applied}
+	// cfg.Restored is the durable note of the machine's last Restore. It describes the present
+	// state if the machine has applied nothing since.
 	if cfg.Restored.Index != 0 && cfg.Restored.Index == cfg.Applied {
 		r.term = cfg.Restored.Term
 		r.partial = cfg.Restored.Partial
@@ -43,6 +46,7 @@ func (e *Engine) restore(cfg *GroupConfig, state wire.GroupState) (restored, err
 		return r, nil
 	}
 
+	// Record how far the machine got, so that another attempt can go on with it.
 	failed := &startError{cause: err, cfg: *cfg}
 	failed.cfg.Applied = r.applied
 	if r.term != 0 {
@@ -57,10 +61,11 @@ func (e *Engine) restore(cfg *GroupConfig, state wire.GroupState) (restored, err
 // the previous one serves if the log reaches back to it.
 func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 	machine, _ := cfg.Machine.(Snapshotter)
+	// The loop repeats only after a damaged snapshot, to try the one before.
 	for machine != nil && e.cfg.Snapshots != nil {
 		s, _, ok := e.cfg.Snapshots.Newest(cfg.ID)
 		if !ok || s.Index+1 < r.state.First {
-			return nil // too old to be of use
+			return nil // There is no snapshot, or it ends before the log begins and is of no use.
 		}
 
 		logLacks, err := e.logLacks(cfg.ID, &r.state, &s)
@@ -95,6 +100,7 @@ func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 		if logLacks {
 			return e.resetLog(cfg, r, &s)
 		}
+		// The snapshot may know of a later membership than the log store has recorded.
 		if r.applied >= s.Index && s.Membership.Index > r.state.Membership.Index {
 			r.state.Membership = s.Membership
 		}
@@ -112,7 +118,10 @@ func (e *Engine) loadAtStart(cfg *GroupConfig, r *restored, s *wire.Snapshot, lo
 	if pace == nil {
 		pace = func(int) error { return nil }
 	}
-	if logLacks && !r.partial { // the note of a partial state must stay until the state is replaced
+	// If the log will have to be moved to s, note the restore before it begins, for the start after
+	// a crash. But the note of a partial state must stay until that state is replaced, so it is
+	// overwritten only after the restore.
+	if logLacks && !r.partial {
 		if err := e.recordRestore(machine, cfg.ID, record); err != nil {
 			return err
 		}
@@ -143,6 +152,7 @@ func (e *Engine) checkLogContinues(cfg *GroupConfig, r *restored) error {
 		why = fmt.Sprintf("the log begins after %d, the state machine has applied %d, and no local snapshot covers the gap",
 			r.state.First-1, r.applied)
 		if cfg.Referable && len(r.state.Membership.Members()) > 1 {
+			// The group has other members, so the replica can fetch the state from a peer.
 			kind = ErrNoState
 		}
 	case r.partial:
@@ -177,8 +187,9 @@ func (e *Engine) logLacks(id wire.GroupID, state *wire.GroupState, s *wire.Snaps
 func (e *Engine) resetLog(cfg *GroupConfig, r *restored, s *wire.Snapshot) error {
 	id := r.state.Group
 	commit := cfg.commit
-	// In a started engine only the log writer may commit. The caller may be a worker, which must
-	// not wait for it.
+	// cfg.commit is set by RestartGroup, and goes through the log writer. Without it, the store is
+	// called directly. That is not allowed in a started engine, where only the log writer may
+	// commit. Nor can this code wait for the log writer, because its caller may be a worker.
 	if commit == nil && e.started.Load() {
 		return fmt.Errorf("a crash cut off the install of the snapshot at %d: %w", s.Index, errLogNotReset)
 	} else if commit == nil {

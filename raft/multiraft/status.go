@@ -83,6 +83,7 @@ func (e *Engine) Awake() []GroupStatus {
 	}
 	for key := range e.awake.Range {
 		g := key.(*group)
+		// Skip a replica that was removed or replaced and is still in the set.
 		if _, listed := stuck[g.id]; !listed && e.lookup(g.id) == g {
 			all = append(all, g.status())
 		}
@@ -125,6 +126,8 @@ func (g *group) status() GroupStatus {
 	s.Condition = g.condition()
 	if fault := g.fault.Load(); fault != nil {
 		s.Err, s.Asleep = fault, false
+		// A recent heartbeat shows that the group goes on under a leader. heard is 0 if none
+		// has come.
 		heard := g.lastHeartbeatTick.Load()
 		recently := uint32(outvotedElections * g.e.cfg.electionTicks())
 		s.LeftBehind = heard != 0 && uint32(g.e.ticks.Load())-heard <= recently
@@ -146,14 +149,15 @@ func (g *group) status() GroupStatus {
 // done nothing.
 func (g *group) watchProgress() {
 	applied := g.applied.Load()
-	waits := false
-	done := applied + g.progressed()
-	if g.view.Load().role == raft.Leader && done == g.lastProgress {
+	entriesWait := false
+	// The sum changes if an entry was applied, or the machine has reported progress within a call.
+	progress := applied + g.progressed()
+	if g.view.Load().role == raft.Leader && progress == g.lastProgress {
 		_, last := g.e.cfg.Log.Bounds(g.id)
-		waits = uint64(last) > applied
+		entriesWait = uint64(last) > applied
 	}
-	g.lastProgress = done
-	if waits {
+	g.lastProgress = progress
+	if entriesWait {
 		g.noProgressTicks.Add(1)
 	} else {
 		g.noProgressTicks.Store(0)

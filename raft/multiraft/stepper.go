@@ -214,7 +214,7 @@ func (s *Stepper) start(r request, done func(Result, error)) *Call {
 // proceed does what the state of the request asks for.
 func (c *Call) proceed() {
 	switch {
-	case c.r.local != nil: // the callback continues
+	case c.r.local != nil: // The request waits in this node. Its callback calls proceed again.
 	case c.r.forwardTo != wire.NoNode:
 		c.forward()
 	default:
@@ -226,10 +226,12 @@ func (c *Call) proceed() {
 func (c *Call) Leave(cause error) {
 	switch {
 	case c.done == nil:
+		// The call has ended already.
 	case c.r.local != nil:
 		c.r.handleCancel(c.r.local.cancel(c.r.group, cause))
 		c.proceed()
 	default:
+		// The request waits for another node.
 		c.cancel()
 		c.finish(Result{}, c.s.e.countFailure(&wire.Error{
 			Code:   wire.CodeUnknownOutcome,
@@ -269,7 +271,9 @@ func (c *Call) forward() {
 		}
 		return at >= 0
 	}
-	c.cancel = func() { endForward() } // for a Leave from within the Forwarder
+	// The Forwarder may call Leave before it has returned its own cancel function. This one serves
+	// until then.
+	c.cancel = func() { endForward() }
 	cancel := c.s.forward(c.r.forwardTo, encoded, func(reply []byte, err error) {
 		if !endForward() {
 			return
@@ -280,7 +284,9 @@ func (c *Call) forward() {
 			c.finish(result, err)
 		}
 	})
-	if c.r.redirects != redirects { // the reply came immediately, and the next forward has begun
+	// The Forwarder has replied before it returned, and the request was redirected. c.cancel then
+	// belongs to the next forward, and must stay.
+	if c.r.redirects != redirects {
 		return
 	}
 

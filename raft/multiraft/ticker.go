@@ -14,8 +14,9 @@ import (
 // campaign at the same instant and split the vote. So a node that expects an election moves its
 // ticks to a random phase.
 
-// randomPhaseElections is for how many election timeouts that phase outlasts the last sign of an
-// election. An unfit replica campaigns within three.
+// randomPhaseElections is how long the node keeps the random phase after the last sign of an
+// election, in election timeouts. Three are enough, because even a replica that is unfit to lead,
+// and therefore waits longer than the others, campaigns within three.
 const randomPhaseElections = 3
 
 // runTicker is the one ticker of the engine.
@@ -28,11 +29,16 @@ func (e *Engine) runTicker() {
 		case <-e.done:
 			return
 		case <-e.electing:
+			// Shift the ticks by a random fraction of a heartbeat, for the given number of ticks.
 			ticker.Jitter(randomPhaseElections*e.cfg.electionTicks(), phases.Float64())
 		case <-ticker.C:
+			// Schedule the next tick.
 			ticker.Advance()
 			e.tick()
-			close(*e.nextTick.Swap(new(make(chan struct{}))))
+			// Wake everybody who waits for this tick, and give later waiters a fresh channel.
+			fresh := make(chan struct{})
+			current := e.nextTick.Swap(&fresh)
+			close(*current)
 			e.watchMachines()
 			e.watchSlowness()
 		}
@@ -63,8 +69,9 @@ func (e *Engine) tick() {
 // goroutine may call it.
 func (e *Engine) expectElection() { syncutil.Notify(e.electing) }
 
-// expectElectionIfLeaderless expects an election if g is awake and has no leader, or misses its
-// heartbeats. For sleeping groups the beacons do that.
+// expectElectionIfLeaderless calls expectElection if g has no leader, or misses its leader's
+// heartbeats. It runs at each tick of g. A sleeping group has no ticks; for it, the beacons between
+// the nodes notice the loss of a leader and call expectElection.
 func (g *group) expectElectionIfLeaderless() {
 	if v := g.view.Load(); v.role != raft.Leader && (v.leader == wire.NoNode || g.core.MissesLeader()) {
 		g.e.expectElection()

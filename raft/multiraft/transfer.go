@@ -88,6 +88,7 @@ func (g *group) completeTransfers(leader wire.NodeID) {
 		case t.to:
 			t.respond(outcome{})
 		case wire.NoNode, g.e.cfg.Self:
+			// The election is not decided, or the hand-over has not begun: keep waiting.
 			kept = append(kept, t)
 		default:
 			t.respond(outcome{err: &wire.Error{
@@ -142,13 +143,15 @@ func (w *worker) handOver() (led int) {
 // successor returns the voter that is best suited to take over, NoNode when there is none.
 func successor(core *raft.Core) wire.NodeID { return bestFollower(core).Node }
 
-// bestFollower returns what is known of the successor. A voter that is fit and answers comes first,
-// then the one with the longest log. The result is zero if there is no other voter.
+// bestFollower returns the status of the voter that is best suited to take over. A voter that is
+// fit to lead and answers heartbeats comes first, then the one with the longest log, then the one
+// that was heard last. The result is zero if there is no other voter.
 func bestFollower(core *raft.Core) (best raft.FollowerStatus) {
 	willing := func(f raft.FollowerStatus) int64 {
 		return oneIf(!f.Unfit && f.QuietTicks <= responsiveTicks)
 	}
 	for _, f := range core.Status().Followers {
+		// The first comparison that is not a tie decides.
 		better := cmp.Or(
 			cmp.Compare(willing(f), willing(best)),
 			cmp.Compare(f.Match, best.Match),

@@ -12,6 +12,10 @@ import (
 // immediately. The phases up to startReadRounds feed the cores. collect takes their output, and the
 // later phases act on it. No phase waits for the network, the disk or a machine. The order of the
 // phases matters; DESIGN.md explains it.
+//
+// A turn works on two lists of groups. w.ticking has those that are awake and get ticks. w.active
+// has those that have had input in this turn, and may have output. A group whose core is nil is out
+// of service, and is skipped.
 func (w *worker) turn() (again bool) {
 	started := w.e.cfg.Now()
 	w.drainInbox()
@@ -38,7 +42,8 @@ func (w *worker) turn() (again bool) {
 func (w *worker) drainInbox() {
 	// awaited is how many log batches must come back before the worker is below its limit again.
 	awaited := w.outstanding - maxOutstandingBatches + 1
-	if w.e.halted.Load() || w.e.full.Load() || w.stalled { // no batch comes back
+	// No batch will come back soon, so hold no proposal back.
+	if w.e.halted.Load() || w.e.full.Load() || w.stalled {
 		awaited = 0
 	}
 	w.inboxItems.reset()
@@ -56,6 +61,7 @@ func (w *worker) tick() {
 		return
 	}
 	w.watchDisk()
+	// An overloaded worker withholds some ticks, so that its groups' timeouts grow.
 	if w.overload.skips(&w.e.cfg, len(w.ticking)) {
 		w.tickLeaderlessMetadata()
 		return
@@ -70,11 +76,13 @@ func (w *worker) tick() {
 	}
 
 	w.ticking = slices.DeleteFunc(w.ticking, func(g *group) bool {
+		// finishSleep reports whether the group sleeps and needs no more ticks.
 		g.sleep.ticking = !g.finishSleep()
 		return !g.sleep.ticking
 	})
 }
 
+// tickGroup does everything that is timed for one group, including the tick of its core.
 func (w *worker) tickGroup(g *group) {
 	defer w.quarantineOnPanic(g)
 	g.tickRequiredIndex()
@@ -85,9 +93,11 @@ func (w *worker) tickGroup(g *group) {
 	g.core.Tick()
 	g.campaignEarly(g.core)
 	if g.pending.len() > 0 && g.view.Load().role != raft.Leader {
+		// This node has lost the leadership with proposals pending. They time out after a while.
 		g.tickDeposed()
 	}
 	if g.noSpace.Load() {
+		// The machine had no disk space for a batch. Have an applier try it again.
 		w.e.appliers.put(g, nil)
 	}
 
@@ -96,6 +106,7 @@ func (w *worker) tickGroup(g *group) {
 	if len(g.transfer) > 0 {
 		g.ageTransfers()
 	}
+	// Reads wait two election timeouts for an answer or a leader, which is longer than an election.
 	if g.reads.tick(g, 2*w.e.cfg.electionTicks()) {
 		w.activate(g)
 	}
@@ -116,6 +127,7 @@ func (w *worker) step() {
 	}
 
 	for _, notice := range w.inboxItems.durable {
+		// The update did not come from a core, but from work such as the creation of a replica.
 		if notice.done != nil {
 			notice.done()
 			continue
@@ -172,12 +184,14 @@ func (w *worker) stepMessage(in *inboundMessage) {
 		delete(g.refused, in.m.From)
 		g.publishRefusing()
 	}
+	// Tell a node that campaigns although it is no member that it was removed.
 	if w.isVoteFromNonMember(g, &in.m) {
 		w.out.add(refusal(&in.m, wire.RefuseRemoved))
 		return
 	}
-	// Drop entries while too much waits for the disk, unless the disk is full and the group may use
-	// its reserve.
+	// Drop entries while too many bytes wait to be written (log.full). The exception is a disk
+	// without space (e.full), if this group may use the log's reserve: its entries bypass
+	// the queue.
 	if len(in.m.Entries) > 0 && w.e.log.full() && !(w.e.full.Load() && w.e.log.mayUseReserve(g.id)) {
 		w.e.stats.dropped.Add(1) // the leader probes until the disk has caught up
 		return
@@ -229,6 +243,7 @@ func (w *worker) propose() {
 func (w *worker) proposeGroup(g *group) {
 	defer w.quarantineOnPanic(g)
 	g.keepAwake()
+	// The proposals stay in g.incoming, and each tick tries them again.
 	if g.core.HandingOver() {
 		return
 	}
@@ -270,6 +285,7 @@ func (w *worker) proposeEntry(g *group, props []*proposal) {
 		}
 		return
 	}
+	// This node leads, so restart the time for which a former leader keeps its proposals.
 	g.deposedTicks = 0
 	g.pending.add(pendingEntry{index: index, term: term, props: props})
 }
@@ -305,8 +321,9 @@ func (w *worker) collect() {
 	}
 }
 
-// readiesPerTurn is 2 because the loop may propose in response to the first Ready. A new leader's
-// empty entry and its epoch bump then share one batch.
+// readiesPerTurn is how many times a turn takes a Ready from one core. It is 2 because the loop may
+// propose in response to the first Ready. A new leader of group 0 does that (Config.EpochBump), and
+// its empty entry and that command then share one write.
 const readiesPerTurn = 2
 
 // collectGroup takes the Ready of g's core, and sorts its parts into the lists that the later
@@ -332,6 +349,7 @@ func (w *worker) collectGroup(g *group) {
 			// Core.Spare reports whether the message is a redundant heartbeat.
 			w.out.put(&rd.Messages[i], g.core.Spare(&rd.Messages[i]))
 		}
+		// A token means that the Ready has an update for the log.
 		if rd.Token != 0 {
 			g.trackWritten(rd.Update.Entries)
 			w.batch.add(g, rd)
@@ -345,6 +363,8 @@ func (w *worker) collectGroup(g *group) {
 			w.readResults = append(w.readResults, readIndexResult{g: g, read: r})
 		}
 
+		// Pick one learner to promote: placement must want it as a voter, and it must not
+		// be behind.
 		for _, node := range rd.Promotable {
 			if (w.e.cfg.Promote == nil || w.e.cfg.Promote(g.id, node)) && !slices.Contains(g.membersBehind(), node) {
 				g.learner = node
@@ -362,6 +382,7 @@ func (w *worker) annotateMessage(g *group, m *wire.Message) {
 	case carriesRequiredIndex(m):
 		g.attachRequiredIndex(m)
 	case m.IsAck():
+		// Tell the leader that it may send empty appends that need no acknowledgement.
 		m.SetAcceptsCommitNotices()
 	}
 }

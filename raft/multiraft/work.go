@@ -22,6 +22,8 @@ type workTracker struct {
 // uses the counts to even out the load. The first count since TakeWork also lists the group.
 func (g *group) countWork(requests, bytes int) {
 	work := uint32(requests + bytes/bytesPerWork)
+	// Group 0 is not counted. If the sum differs from work, the count was not zero before, so the
+	// group is listed already.
 	if g.id == wire.MetadataGroup || g.work.Add(work) != work {
 		return
 	}

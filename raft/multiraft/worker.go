@@ -114,6 +114,7 @@ func (w *worker) loop(done <-chan struct{}) {
 // Callers that were just answered are expected back. A burst over many quiet groups comes
 // unannounced, so the worker also yields once for any request that may begin one.
 func (w *worker) yieldToCallers() {
+	// Wait briefly until the expected callers have sent their requests.
 	w.inbox.callers.Gather(w.inbox.requests)
 	if w.inbox.mayStartBurst() {
 		runtime.Gosched()
@@ -153,6 +154,7 @@ func (w *worker) removeGroup(g *group) {
 	w.e.beacons.setMembers(g, nil)
 	w.e.awake.Delete(g)
 	w.e.outOfSpaceGroups.Delete(g)
+	// If g is in the list, move the last group into its place.
 	if n := len(w.groups) - 1; g.position <= n && w.groups[g.position] == g {
 		last := w.groups[n]
 		w.groups[g.position], last.position = last, g.position
@@ -164,7 +166,9 @@ func (w *worker) removeGroup(g *group) {
 // evict ends a quarantined group's part in the loop.
 func (w *worker) evict(g *group) {
 	g.core = nil
-	g.sleep.slept = true // even if this replica missed the MsgSleep
+	// Setting slept makes deactivate send the other members a wake-up. They may be asleep even if
+	// this replica never was, because it may have missed the leader's MsgSleep.
+	g.sleep.slept = true
 	g.deactivate(g.fault.Load())
 }
 

@@ -12,9 +12,11 @@ import (
 // transfer can yield to it. Engine.Busy and Engine.Yielding read it.
 type foregroundLoad struct {
 	// seen says that a data group has had a command or a linearizable read during this tick.
-	seen        atomic.Bool
-	history     atomic.Uint32 // seen of the last 16 ticks, a bit each; written by the ticker
-	urgentUntil atomic.Int64  // the tick until which a transfer from or to this node is urgent
+	seen atomic.Bool
+	// history holds the value of seen for each of the last 16 ticks, one bit per tick. The ticker
+	// writes it.
+	history     atomic.Uint32
+	urgentUntil atomic.Int64 // the tick until which a transfer from or to this node is urgent
 	// usualCommit is the nanoseconds that a commit takes on this disk when nothing is in its way.
 	// The log writer writes it.
 	usualCommit atomic.Int64
@@ -42,10 +44,13 @@ func (load *foregroundLoad) committed(took time.Duration) {
 	case usual == 0:
 		usual = took
 	case took < usual:
+		// Move a quarter of the way down.
 		usual -= (usual - took) / 4
 	default:
+		// Move a 32nd of the way up. One very slow commit counts only as twice the usual time.
 		usual += min(took-usual, usual) / 32
 	}
+	// A lower estimate would make no difference to Busy, which waits minLateCommit at least.
 	load.usualCommit.Store(int64(max(usual, minLateCommit/lateFactor)))
 }
 
@@ -53,6 +58,7 @@ func (load *foregroundLoad) committed(took time.Duration) {
 // slow down then.
 func (e *Engine) Busy() bool {
 	since := e.log.since.Load()
+	// since is when the commit in progress began, or 0 if there is none.
 	if since == 0 {
 		return false
 	}
@@ -64,6 +70,7 @@ func (e *Engine) Busy() bool {
 // requests keep coming, unless a transfer from or to this node is urgent: it would be wasted if the
 // leader's log moved past the snapshot.
 func (e *Engine) Yielding() bool {
+	// Requests keep coming if more than one of the last 16 ticks had some.
 	busyTicks := bits.OnesCount32(e.foreground.history.Load())
 	return busyTicks > 1 && e.ticks.Load() >= e.foreground.urgentUntil.Load()
 }
@@ -73,9 +80,12 @@ func (e *Engine) markUrgent() {
 	e.foreground.urgentUntil.Store(e.ticks.Load() + int64(e.cfg.electionTicks()))
 }
 
-// urgentFrom returns the value of logSizes.total beyond which a transfer of the snapshot at index
-// to node to is urgent. That is when the log has used a share of the room that is kept for
-// followers. A transfer that takes the place of another has no more time than that one had.
+// urgentFrom decides when a transfer of the snapshot at index to node to becomes urgent. The result
+// is a value of the running count of log bytes, logSizes.total.
+//
+// The leader keeps only so much log for a follower. The transfer is urgent once the log has used
+// 1/urgentShare of the room that is left of that. A transfer that replaces another inherits
+// its value.
 func (w *worker) urgentFrom(s *snapshots, to wire.NodeID, index wire.Index) int64 {
 	for _, transfer := range s.sends {
 		if transfer.to == to {

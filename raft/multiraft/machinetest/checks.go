@@ -20,6 +20,7 @@ func checkSameLog(t *checkRun) {
 	cmds := t.next(historyCommands)
 	one, other := t.machine(nil), t.machine(nil)
 	want := t.apply(one, cmds)
+	// Batches of 7 commands are cut differently from the usual ones.
 	got, err := apply(other, cmds, 7)
 	t.must(cmp.Or(err, sameResults(want, got)), "the same log in other batches")
 	state := t.stateOf(one)
@@ -31,12 +32,16 @@ func checkSameLog(t *checkRun) {
 // a command's identity keeps only the first or the last. It does so on all replicas alike, so no
 // comparison of replicas shows it.
 func checkSharedIndex(t *checkRun) {
+	// Make two logs that agree only in the first command of each entry, or only in the last. A
+	// machine that keeps only that command cannot tell them apart.
 	for _, kept := range []int{0, perEntry - 1} {
 		one := t.next(probedEntries * perEntry)
 		other := t.next(probedEntries * perEntry)
 		for i := kept; i < len(one); i += perEntry {
 			other[i].Data = one[i].Data
 		}
+		// That is a fault only if the machine does tell them apart when each command has an entry
+		// of its own.
 		if !t.distinguishes(one, other, perEntry) && t.distinguishes(one, other, 1) {
 			t.Fatalf(
 				"of %d commands with the same Index, only number %d has an effect. A node packs concurrent commands into one entry, "+
@@ -48,12 +53,12 @@ func checkSharedIndex(t *checkRun) {
 	}
 }
 
-// distinguishes reports whether two lists of commands ever lead to different states, if each entry
-// holds packed of them.
-func (t *checkRun) distinguishes(one, other []multiraft.Command, packed int) bool {
+// distinguishes reports whether two lists of commands ever lead to different states. It numbers the
+// commands anew, so that each log entry holds the given number of them.
+func (t *checkRun) distinguishes(one, other []multiraft.Command, commandsPerEntry int) bool {
 	a, b := t.machine(nil), t.machine(nil)
 	for i := range one {
-		one[i].Index, one[i].Term = wire.Index(2+i/packed), 1
+		one[i].Index, one[i].Term = wire.Index(2+i/commandsPerEntry), 1
 		other[i].Index, other[i].Term = one[i].Index, 1
 	}
 	for i := 0; i < len(one); i += perEntry {
@@ -71,6 +76,7 @@ func (t *checkRun) distinguishes(one, other []multiraft.Command, packed int) boo
 // the state.
 func checkRestoreAtLaterIndex(t *checkRun) {
 	m := t.machine(t.next(followUpCommands))
+	// t.last is the last index of the log. Add two entries without commands.
 	t.last += 2
 	replica := t.restored(t.stateOf(m))
 	if t.Reopen != nil {
@@ -103,6 +109,8 @@ func checkComparable(t *checkRun) {
 	_, err := apply(other, slices.Concat(first, rest), 7)
 	t.must(err, "the same log in other batches")
 	later := t.next(followUpCommands)
+	// sample freezes m, applies the commands in meanwhile, and then returns the format and the
+	// bytes of the frozen state.
 	sample := func(m multiraft.Snapshotter, meanwhile []multiraft.Command) string {
 		frozen, format, err := m.(multiraft.Comparable).FreezeToCompare()
 		t.must(err, "FreezeToCompare")
@@ -152,13 +160,16 @@ func checkFrozenStays(t *checkRun) {
 		want := t.stateOf(m)
 		unused := t.freeze(m) // a second frozen state at the same time, which nobody writes
 		frozen := t.freeze(m)
-		t.apply(m, t.next(followUpCommands)) // before its first byte is written
+		// Apply commands before the first byte of the frozen state is written.
+		t.apply(m, t.next(followUpCommands))
 		var got bytes.Buffer
 		gate := &gate{Writer: &got, begun: make(chan struct{}), resume: make(chan struct{})}
 		written := make(chan error, 1)
 		go func() { written <- write(frozen, gate) }()
 		select {
-		case <-gate.begun: // after its first bytes
+		case <-gate.begun:
+			// The writer has reached the gate and waits there. Apply more commands in the middle of
+			// the write.
 		case err := <-written:
 			t.Fatalf("nothing was written: %v", err)
 		}
@@ -188,7 +199,7 @@ func applyMeanwhile(m multiraft.Snapshotter, t *checkRun, timeout time.Duration)
 	}
 }
 
-// gate is a writer whose first Write waits.
+// gate is a writer whose first Write closes begun, and then waits until resume is closed.
 type gate struct {
 	io.Writer
 	begun, resume chan struct{}
@@ -238,6 +249,7 @@ func checkRestoreIsAtomic(t *checkRun) {
 	before := t.stateOf(m)
 	t.apply(ahead, t.next(historyCommands))
 	state := t.stateOf(ahead)
+	// refused checks that Restore fails for the stream r, and leaves m as it was.
 	refused := func(what string, r io.Reader) {
 		if err := m.Restore(t.last, r); err == nil {
 			t.Fatalf(

@@ -10,6 +10,8 @@ import (
 // checkReopen checks that a reopened machine has the same state and index and continues from there,
 // also right after a Restore.
 func checkReopen(t *checkRun) {
+	// replica gets the same commands as m, and is never reopened. t.last is the index of the last
+	// command made so far.
 	m, replica := t.machine(nil), t.machine(nil)
 	m, at := t.Reopen(t.TB, m)
 	if at != 0 {
@@ -50,6 +52,8 @@ func checkCrashes(t *checkRun) {
 		t.apply(m, cmds)
 		t.apply(reference, cmds)
 		stateAt[t.last] = t.stateOf(reference)
+		// minIndex is the index that must survive the crash. Every other round makes the state
+		// durable first.
 		minIndex := wire.Index(0)
 		switch round % 4 {
 		case 1: // stateOf calls Freeze, so the state is durable from here on

@@ -126,6 +126,7 @@ func (t *checkRun) freeze(m multiraft.Snapshotter) multiraft.Frozen {
 func (t *checkRun) next(n int) []multiraft.Command {
 	batch := make([]multiraft.Command, n)
 	for i := range batch {
+		// Half of the commands begin a new entry. One new entry in three skips an index.
 		if i == 0 || t.rng.IntN(2) == 0 {
 			t.last += 1 + wire.Index(t.rng.IntN(3)/2)
 		}

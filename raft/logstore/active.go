@@ -20,12 +20,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// activeSegment is the segment that this process writes: a bbolt file with its journal.
+// activeSegment is the segment that this process writes: a bbolt file with its journal. The journal
+// is a second file, used as a ring, in which a write is durable after one sync.
 //
 // Each commit is one blob with a sequence number. As a rule, a blob is made durable in the journal,
-// which takes one sync, and then waits in memory, in the backlog. From time to time one transaction
-// flushes the whole backlog to bbolt. A large blob bypasses the journal, and is flushed together
-// with the backlog.
+// and then waits in memory, in the backlog. From time to time one transaction flushes the whole
+// backlog to bbolt. A large blob bypasses the journal, and is flushed together with the backlog.
 //
 //	sequence:  ... next-2  next-1 | next  next+1 ...
 //	                 in bbolt     | in the backlog and in the journal
@@ -96,18 +96,19 @@ func (a *activeSegment) close() error {
 // panic with its locks held, and every later call would hang. One page is enough, because a
 // transaction may be writing the other.
 func (a *activeSegment) checkMeta() (err error) {
-	var failed error
+	// readErr is an I/O error, as opposed to a page that was read and is invalid.
+	var readErr error
 	for page := range int64(2) {
 		_, err = boltfile.ReadMeta(a.boltFile, page*boltfile.PageSize)
 		if err == nil {
 			return nil
 		}
 		if !errors.Is(err, boltfile.ErrBadMeta) && !errors.Is(err, io.EOF) {
-			failed = err
+			readErr = err
 		}
 	}
-	if failed != nil {
-		return fmt.Errorf("read meta pages: %w", failed)
+	if readErr != nil {
+		return fmt.Errorf("read meta pages: %w", readErr)
 	}
 
 	return &CorruptionError{
@@ -144,10 +145,10 @@ func (a *activeSegment) begin(seq uint64, blob []byte, state func(*bolt.Tx) erro
 // If treeSuspect is set, a scrub may have found bbolt's tree damaged. A transaction could then halt
 // the store, so even a large blob goes to the journal if it fits.
 func (a *activeSegment) append(seq uint64, blob []byte, treeSuspect bool) error {
-	// A large blob goes straight to bbolt, unless the journal is still empty. The journal needs one
-	// real record: unlike the trace that bypassJournal leaves, a record is sure to survive a power
-	// cut. If the bbolt file goes missing, the record tells the next start that the file was in use
-	// (see checkOrphanJournal).
+	// A large blob goes straight to bbolt, unless the journal has never had a record (cursor.Seq is
+	// 0). The journal needs one synced record. If the bbolt file goes missing, that record tells
+	// the next start that the file was in use (see checkOrphanJournal). The trace that
+	// bypassJournal leaves would not do, because it is not synced.
 	if len(blob) >= directBytes && !treeSuspect && a.backlog().cursor.Seq != 0 {
 		// If bbolt lacks space, go on to the journal, which may still have some. A blob with the
 		// votes of many groups depends on that.
@@ -189,6 +190,7 @@ func (a *activeSegment) toJournal(seq uint64, blob []byte) error {
 	}
 	crashpoint.Here(crashpoint.JournalSynced)
 	a.stats.journalled.Add(1)
+	// The caller reuses its buffer.
 	blob = bytes.Clone(blob)
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -218,10 +220,12 @@ func (a *activeSegment) excludeTransactions() (release func()) {
 
 // flush writes the backlog and extras to bbolt in one transaction, together with a new end record.
 func (a *activeSegment) flush(extras txExtras) error {
-	defer a.excludeTransactions()()
+	release := a.excludeTransactions()
+	defer release()
 	pending := a.backlog()
 	blobs := pending.blobs
 	if extras.blob != nil {
+		// Clip makes append copy, so that it does not write into the backlog's array.
 		blobs = append(slices.Clip(blobs), extras.blob)
 	}
 
@@ -232,6 +236,8 @@ func (a *activeSegment) flush(extras txExtras) error {
 		return nil
 	}
 
+	// The end record says where the blobs in bbolt end, and where in the journal the later
+	// ones begin.
 	end := endRecord{next: pending.next + uint64(len(blobs)), cursor: pending.cursor, final: extras.final}
 	size, err := a.transact(func(tx *bolt.Tx) error {
 		if extras.state != nil {
@@ -265,7 +271,7 @@ func (a *activeSegment) flush(extras txExtras) error {
 }
 
 // transact runs fill in a write transaction and commits it. It returns how much of the file is then
-// in use.
+// in use. A panic or a memory fault in bbolt becomes an error (onPanic).
 //
 // A full disk gives wire.ErrNoSpace only if the meta page was not written. The old tree is then
 // untouched, and another try is safe.
@@ -361,7 +367,9 @@ func (a *activeSegment) view(key string, fn func(*bolt.Tx) error) (err error) {
 		return err
 	}
 	err = a.db.View(func(tx *bolt.Tx) error {
-		mapped = a.db.Info().Data // it stays mapped while a transaction is open
+		// Note where the file is mapped, for failedRead. The address is stable while a transaction
+		// is open.
+		mapped = a.db.Info().Data
 		return fn(tx)
 	})
 	if _, typed := errors.AsType[*CorruptionError](err); err != nil && !typed {

@@ -72,12 +72,15 @@ func headerSum(header, directory []byte) uint32 {
 
 // appendBlob appends the blob of recs to dst, which must be empty, and sets each record's offset.
 func appendBlob(dst []byte, seg uint32, seq uint64, recs []record) []byte {
-	body := blobHeaderBytes + len(recs)*dirEntryBytes
-	dst = slices.Grow(dst, body)[:body]
+	// Leave room for header and directory. Each record fills in its directory entry, and the header
+	// comes last.
+	recordsStart := blobHeaderBytes + len(recs)*dirEntryBytes
+	dst = slices.Grow(dst, recordsStart)[:recordsStart]
 	for i := range recs {
 		rec := &recs[i]
 		start := len(dst)
 		rec.off = uint32(start)
+		// Leave room for the record's length and checksum.
 		dst = append(dst, 0, 0, 0, 0, 0, 0, 0, 0)
 		dst = appendPayload(dst, rec)
 		payload := dst[start+recHeaderBytes:]
@@ -93,7 +96,7 @@ func appendBlob(dst []byte, seg uint32, seq uint64, recs []record) []byte {
 	binary.BigEndian.PutUint64(dst[8:], uint64(seg))
 	binary.BigEndian.PutUint64(dst[16:], seq)
 	binary.BigEndian.PutUint32(dst[24:], uint32(len(recs)))
-	binary.BigEndian.PutUint32(dst[28:], headerSum(dst, dst[blobHeaderBytes:body]))
+	binary.BigEndian.PutUint32(dst[28:], headerSum(dst, dst[blobHeaderBytes:recordsStart]))
 	return dst
 }
 
@@ -214,6 +217,8 @@ type blobDamage struct {
 func readBlob(b []byte, seg uint32, seq uint64, use func(record)) []blobDamage {
 	dir, bad := readDirectory(b, seg, seq)
 	if bad != nil {
+		// Header or directory is damaged. Unless the blob is of an unknown version, look for the
+		// records without them. findRecords returns all of them or none.
 		if bad.version == 0 {
 			for _, rec := range findRecords(b, seg, seq) {
 				bad.harmless, bad.whole = true, false
@@ -293,6 +298,7 @@ func readDirectory(b []byte, seg uint32, seq uint64) ([]byte, *blobDamage) {
 		return nil, &blobDamage{what: "blob of another edition or sequence", whole: true}
 	}
 
+	// The lengths in the directory must add up to the size of the blob.
 	total := uint64(blobHeaderBytes + len(dir))
 	for d := dir; len(d) > 0; d = d[dirEntryBytes:] {
 		total += recHeaderBytes + uint64(binary.BigEndian.Uint32(d[8:]))
@@ -307,6 +313,7 @@ func readDirectory(b []byte, seg uint32, seq uint64) ([]byte, *blobDamage) {
 // until that many valid records fill the rest of the blob exactly. If none does, it returns nil.
 func findRecords(b []byte, seg uint32, seq uint64) []record {
 	for off := blobHeaderBytes + dirEntryBytes; off < len(b); off += dirEntryBytes {
+		// If the records begin at off, the directory before them has one entry for each.
 		if countRecords(b[off:]) != (off-blobHeaderBytes)/dirEntryBytes {
 			continue
 		}
@@ -321,8 +328,10 @@ func findRecords(b []byte, seg uint32, seq uint64) []record {
 // damaged.
 func intactRecords(b []byte, off int, seg uint32, seq uint64) (recs []record) {
 	for off < len(b) {
-		payload := b[off+recHeaderBytes:][:binary.BigEndian.Uint32(b[off:])]
-		if recordSum(seg, seq, uint32(off), payload) != binary.BigEndian.Uint32(b[off+4:]) {
+		length := binary.BigEndian.Uint32(b[off:])
+		storedSum := binary.BigEndian.Uint32(b[off+4:])
+		payload := b[off+recHeaderBytes:][:length]
+		if recordSum(seg, seq, uint32(off), payload) != storedSum {
 			return nil
 		}
 		rec, err := decodePayload(payload, nil)
@@ -343,6 +352,7 @@ func countRecords(b []byte) (n int) {
 		if len(b) < recHeaderBytes || int64(binary.BigEndian.Uint32(b)) > int64(len(b)-recHeaderBytes) {
 			return -1
 		}
+		// Skip the record's header, and the payload whose length it begins with.
 		b = b[recHeaderBytes:][binary.BigEndian.Uint32(b):]
 	}
 	return n

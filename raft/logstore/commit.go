@@ -13,9 +13,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Commit makes batch durable atomically, and then visible. That takes one write and one fdatasync,
-// or two syncs for a large batch. It keeps the batch's slices, so entry data and member lists must
-// not change afterwards.
+// Commit makes batch durable atomically, and then visible. The batch is written as one blob to the
+// active segment, the newest file of the log. That takes one write and one fdatasync, or two syncs
+// for a large batch. Commit keeps the batch's slices, so entry data and member lists must not
+// change afterwards.
 //
 // After wire.ErrNoSpace or an *UpdateError, nothing was written and the store remains usable. After
 // wire.ErrFenced, the outcome is unknown and every later Commit fails; reads still work. A closed
@@ -39,6 +40,7 @@ func (s *Store) Commit(batch []wire.LogUpdate) error {
 		return err
 	}
 	size, reserve := s.spaceNeeded(batch)
+	// The blob may be written twice, to the journal and to bbolt.
 	space, err := s.checkSpace(reserve + copiesPerBlob*size)
 	if err == nil {
 		err = s.checkFlush(size)
@@ -48,6 +50,7 @@ func (s *Store) Commit(batch []wire.LogUpdate) error {
 	}
 
 	// Tell the operator when refusals for lack of space begin, and when ordinary entries fit again.
+	// Ordinary entries are those that must leave the whole reserve free.
 	w := &s.writer
 	switch {
 	case !w.lowSpace && errors.Is(err, wire.ErrNoSpace):
@@ -90,6 +93,8 @@ func (s *Store) check(batch []wire.LogUpdate) error {
 
 	for i := range batch {
 		u := &batch[i]
+		// A shape is the group's bounds and hard state. w.shapes has it as earlier updates of this
+		// batch have left it. For a group's first update it comes from the index.
 		shape, known := w.shapes[u.Group]
 		if g := s.mu.groups[u.Group]; !known && g != nil {
 			if g.err != nil && !u.Drop {
@@ -116,19 +121,20 @@ func (s *Store) check(batch []wire.LogUpdate) error {
 //   - All other entries must leave the whole reserve.
 func (s *Store) spaceNeeded(batch []wire.LogUpdate) (size, reserve int64) {
 	hasData := func(e wire.Entry) bool { return len(e.Data) > 0 }
-	all := s.opts.ReserveBytes
-	reserve = all / 4
+	fullReserve := s.opts.ReserveBytes
+	reserve = fullReserve / 4
 	for i := range batch {
 		u := &batch[i]
 		size += int64(sizeOf(u.Entries))
 		switch {
 		case len(u.Entries) == 0:
+			// A quarter is enough.
 		case u.Group == wire.MetadataGroup:
-			reserve = max(reserve, all/8*3)
+			reserve = max(reserve, fullReserve/8*3)
 		case u.Closing, !slices.ContainsFunc(u.Entries, hasData):
-			reserve = max(reserve, all/2)
+			reserve = max(reserve, fullReserve/2)
 		default:
-			reserve = all
+			reserve = fullReserve
 		}
 	}
 	return size, reserve
@@ -156,6 +162,8 @@ func (s *Store) checkFlush(size int64) (err error) {
 		return nil
 	}
 	a := s.writer.segment.source.active
+	// b.err is the outcome of the last flush. After a permanent failure, flush just returns that
+	// error again.
 	if b := a.backlog(); b.broken() || b.err != nil && size > 0 {
 		err = a.flush(txExtras{})
 	}
@@ -170,11 +178,14 @@ func (s *Store) checkFlush(size int64) (err error) {
 // removes segments that have no live entry.
 func (s *Store) commit(batch []wire.LogUpdate) error {
 	w := &s.writer
+	// next is the new segment if a rotation is due, and otherwise nil.
 	next, err := s.housekeeper.rotationTarget(s)
 	if err != nil {
 		return err
 	}
 
+	// The blob's records are the entries that are copied out of the oldest segment, and then
+	// the batch.
 	clear(w.recs)
 	w.recs = s.appendDrained(w.recs[:0])
 	for i := range batch {
@@ -200,8 +211,10 @@ func (s *Store) commit(batch []wire.LogUpdate) error {
 	s.apply(w.segment)
 	s.flushIfDue()
 	if slices.ContainsFunc(batch, func(u wire.LogUpdate) bool { return u.Drop }) {
+		// The dropped group may have been the last quarantined one, for which files were kept.
 		s.removeDamagedLinks()
 	}
+	// Whenever the set of segments has changed, decide again whether to drain the oldest.
 	if unlinked := s.unlinkUnneeded(); unlinked > 0 || next != nil {
 		s.chooseDrain()
 	}
@@ -226,8 +239,11 @@ func (s *Store) write(seg *segment) (err error) {
 		return &UpdateError{What: fmt.Sprintf("batch of more than %d bytes", maxBlobBytes)}
 	}
 	if seg == w.segment {
+		// An early rotation may have been requested because bbolt's tree is damaged. append then
+		// avoids bbolt.
 		err = a.append(w.next, w.buf, s.housekeeper.rotateEarly)
 	} else {
+		// The first blob of a new segment is written together with the state of all groups.
 		err = a.begin(w.next, w.buf, func(tx *bolt.Tx) error { return s.writeState(tx, seg) })
 	}
 	if err != nil && !errors.Is(err, wire.ErrNoSpace) {
@@ -248,6 +264,7 @@ func (s *Store) flushIfDue() {
 	if !active.queued.CompareAndSwap(false, true) {
 		return
 	}
+	// Keep the file open until the flush has ended.
 	src.acquire()
 	s.housekeeper.work.Go(func() {
 		defer src.release()
@@ -260,6 +277,7 @@ func (s *Store) flushIfDue() {
 // segment's first blob, and the marker that lists the groups.
 func (s *Store) writeState(tx *bolt.Tx, seg *segment) error {
 	bucket := tx.Bucket(bucketState)
+	// The bucket is written only once, so its pages can be filled completely.
 	bucket.FillPercent = 1
 	ids := slices.Sorted(maps.Keys(s.mu.groups))
 	seg.base = s.writer.next
@@ -316,6 +334,7 @@ func (s *Store) applyRecord(rec *record, seg *segment) {
 	g := s.mu.groups[u.Group]
 	switch {
 	case rec.moved:
+		// The entries were copied from an old segment. Only their place changes.
 		g.relocate(rec.span(seg.num, w.next), w.counts)
 		return
 	case u.Drop:

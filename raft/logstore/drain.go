@@ -7,9 +7,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Draining copies the live entries of the oldest segment into the next commits, so that its file
-// can be removed. An entry is live until it is compacted, superseded or dropped with its group.
-// Files are removed oldest first, so without draining one idle group would keep every later file.
+// The log is a series of files, the segments. Draining copies the live entries of the oldest
+// segment into the next commits, so that its file can be removed. An entry is live until it is
+// compacted, superseded or dropped with its group. Files are removed oldest first, so without
+// draining one idle group would keep every later file.
+//
+// The index knows the live entries as spans. A span is a run of one group's entries that lie
+// together in one segment.
 
 // drainState is a drain in progress.
 type drainState struct {
@@ -28,6 +32,8 @@ func (s *Store) chooseDrain() {
 	}
 	oldest := w.oldestFirst[0]
 	live, inOldest, total, groups := s.measureUsage()
+	// Nearly empty means that the live entries take at most a sixteenth of a full file, or a
+	// quarter of what was written to this one.
 	nearlyEmpty := inOldest <= s.opts.RotateBytes/16 || inOldest <= oldest.blobBytes/4
 	logTooLarge := total > 2*live+3*s.opts.RotateBytes
 	if !w.reclaiming && !nearlyEmpty && !logTooLarge {
@@ -67,6 +73,7 @@ func (s *Store) measureUsage() (live, inOldest, total int64, groups []wire.Group
 // out of the segment being drained.
 func (s *Store) appendDrained(recs []record) []record {
 	drain := s.writer.drain
+	// Copies take space at first, so they pause on a full disk, unless Reclaim has asked for them.
 	if drain == nil || s.writer.lowSpace && !s.writer.reclaiming {
 		return recs
 	}
@@ -139,6 +146,7 @@ func appendMoved(recs []record, id wire.GroupID, entries []wire.Entry) []record 
 // spanEntries reads the entries of one span.
 func (s *Store) spanEntries(id wire.GroupID, sp span) ([]wire.Entry, error) {
 	s.mu.RLock()
+	// locate keeps the segment's file open until it is released.
 	located := &s.locate([]span{sp})[0]
 	s.mu.RUnlock()
 	defer located.segment.source.release()

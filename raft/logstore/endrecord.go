@@ -32,6 +32,7 @@ func appendEndRecord(seg uint32, tx uint64, e endRecord) []byte {
 	if e.final {
 		final = 1
 	}
+	// The first four bytes are left for the checksum.
 	dst := make([]byte, 4, 32)
 	for _, n := range [...]uint64{e.next, e.cursor.Seq, uint64(e.cursor.End), final} {
 		dst = wire.AppendUint(dst, n)
@@ -65,15 +66,18 @@ func decodeEndRecord(value []byte, seg *segment, tx uint64) (endRecord, error) {
 	return e, nil
 }
 
-// endRecord reads the end record of seg, whose marker is m.
+// endRecord reads the end record of seg. m is the segment's marker, the record that gives its
+// format, its first blob (m.base), and the transaction that wrote that blob (m.tx).
 func (s *sealed) endRecord(seg *segment, m *marker) (endRecord, error) {
-	// that format has no end record, and one blob per transaction
+	// The old format has no end record. It wrote one blob per transaction, so the number of
+	// transactions gives the number of blobs.
 	if m.version == formatWithoutJournal {
 		return endRecord{next: m.base + s.LastTx() - m.tx + 1, final: true}, nil
 	}
 	var value []byte
 	root, ok, err := s.Bucket(bucketEnd)
 	if ok {
+		// The bucket has a single value, so a walk over it collects the end record.
 		w := boltfile.Walker{
 			Bad: func(d *boltfile.Damage) error { return d },
 			Use: func(_, v []byte, _ boltfile.Place) error {

@@ -9,8 +9,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// span locates count consecutive entries of a group, beginning with the index first. They all lie
-// in one record of the blob with sequence seq in the given segment.
+// span locates count consecutive entries of a group, beginning with the index first. The log is a
+// series of files, the segments. Each commit writes one blob to a segment, with one record for each
+// update. The entries of a span all lie in one record of the blob with sequence seq.
 type span struct {
 	first   wire.Index
 	seq     uint64
@@ -138,8 +139,9 @@ func (g *group) append(entries []wire.Entry, at span, counts spanCounts) {
 		g.id, g.first, g.last, at.first)
 	g.truncate(at.first, counts)
 	for i := range entries {
+		// Begin a new run at each change of term.
 		if len(g.runs) == 0 || g.runs[len(g.runs)-1].term != entries[i].Term {
-			g.runs = append(g.runs, termRun{entries[i].Index, entries[i].Term})
+			g.runs = append(g.runs, termRun{first: entries[i].Index, term: entries[i].Term})
 		}
 	}
 	g.spans = append(g.spans, at)
@@ -238,6 +240,7 @@ func (g *group) cutSpans(lo, hi wire.Index, counts spanCounts) int {
 		counts[s.segment]++
 	}
 
+	// The kept parts were counted as new spans above, so release all the old ones.
 	for _, s := range g.spans[from:to] {
 		release(counts, s.segment)
 	}
@@ -285,9 +288,12 @@ func (g *group) hole() (wire.Index, bool) {
 // certain to have maxBytes, even if each has only the minimum size.
 func (g *group) spansIn(dst []span, lo, hi wire.Index, maxBytes int) []span {
 	k := sort.Search(len(g.spans), func(k int) bool { return g.spans[k].end() > lo })
+	// minBytes is a lower bound on the size of the entries so far. The first span is taken in
+	// any case.
 	for minBytes := 0; k < len(g.spans) && g.spans[k].first < hi && (len(dst) == 0 || minBytes < maxBytes); k++ {
 		s := g.spans[k]
-		if s.first >= lo { // a span that begins before lo is not counted
+		// A span that begins before lo is not counted, because only some of its entries are wanted.
+		if s.first >= lo {
 			minBytes += entryOverhead * int(s.count)
 		}
 		dst = append(dst, s)

@@ -6,7 +6,9 @@ import (
 	"flotilla/raft/logstore/boltfile"
 )
 
-// Every bound of this package, each with its reason.
+// Every bound of this package, each with its reason. A blob is the data of one commit. A segment is
+// one file of the log, a bbolt file, with its journal. A blob goes to the journal first, and waits
+// in memory, in the backlog, until it is flushed to bbolt.
 const (
 	// defaultRotateBytes: a segment is scanned whole at start, and 256 MiB take about a third of
 	// a second.

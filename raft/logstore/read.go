@@ -68,6 +68,7 @@ func (s *Store) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, ma
 		return dst, err
 	}
 	c := collector{id: id, lo: lo, hi: hi, maxBytes: maxBytes, entries: dst}
+	// Go on to the end even after an error, because every file must be released.
 	for i := range plan {
 		if err == nil && !c.full() {
 			err = c.read(&plan[i])
@@ -155,7 +156,8 @@ func (c *collector) read(part *segmentSpans) error {
 }
 
 // collectSpan decodes payload, the record that sp points to, and collects the wanted entries from
-// it. It returns false if the record lacks the entries of sp.
+// it. The record may hold more entries than the span, if some were compacted or replaced since.
+// collectSpan returns false if the record lacks the entries of sp.
 func (c *collector) collectSpan(sp *span, payload []byte) bool {
 	rec, err := decodePayload(payload, nil)
 	entries := rec.update.Entries

@@ -22,6 +22,7 @@ type Reader struct {
 func OpenReader(dir string, found func(Corrupted)) (*Reader, error) {
 	r := &Reader{}
 	r.store.opts = Options{Dir: dir}.withDefaults()
+	// Take a shared lock if there is a lock file. A reader must not create one.
 	if _, err := os.Stat(filepath.Join(dir, lockName)); err == nil {
 		r.store.lock, err = lockDir(dir, syscall.LOCK_SH, os.O_RDONLY, lockPoll)
 		if err != nil {
@@ -43,6 +44,7 @@ func (r *Reader) load(found func(Corrupted)) error {
 	}
 
 	replayed.finish()
+	// replayed.next is the sequence number of the next commit, or 0 for an empty log.
 	s.commits.Store(max(replayed.next, 1) - 1)
 	s.mu.groups, s.mu.segments = replayed.groups, map[uint32]*segment{}
 	for _, seg := range replayed.segments {

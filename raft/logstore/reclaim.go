@@ -14,9 +14,9 @@ const reclaimShare = 32
 // It is for a caller whose disk is short of space, and reports whether another step should follow.
 // Without Reclaim, old files are removed only as later commits fill new ones.
 //
-// Reclaiming begins when enough of the log is dead and the disk has space to copy the live entries
-// of the oldest file. Reclaim may be called at any time. A step delays a Commit no longer than
-// another Commit would.
+// Reclaiming begins when at least a third of the log is dead, and the disk has space to copy the
+// live entries of the oldest file. Reclaim may be called at any time. A step delays a Commit no
+// longer than another Commit would.
 func (s *Store) Reclaim() (more bool) { return s.reclaim(2) }
 
 // Shrink is like Reclaim, for a disk that has space. It begins only when most of the log is dead,
@@ -35,13 +35,16 @@ func (s *Store) reclaim(livePerDead int64) (more bool) {
 	if s.Fenced() != nil || s.isClosed() || len(w.oldestFirst) == 0 || w.hasDamagedLinks {
 		return false
 	}
+	// No file is being emptied at present, so decide whether to begin with the oldest.
 	if !w.reclaiming || w.drain == nil {
 		w.reclaiming = s.worthReclaiming(livePerDead)
 		if !w.reclaiming {
 			return false
 		}
 		s.chooseDrain()
-		if w.drain == nil { // the oldest file is the active one, so rotate first
+		// The oldest file is the active one, which cannot be drained. Prepare the next file and
+		// wait for it, so that the commit below rotates to it.
+		if w.drain == nil {
 			s.housekeeper.prepare(s)
 			s.housekeeper.rotateEarly = true
 			if s.housekeeper.collect(s) != nil {
@@ -51,6 +54,7 @@ func (s *Store) reclaim(livePerDead int64) (more bool) {
 		}
 	}
 
+	// This work frees space, so it may use half of the disk's reserve.
 	_, err := s.checkSpace(s.opts.ReserveBytes/2 + copiesPerBlob*moveBytesPerCommit)
 	if err == nil {
 		err = s.checkFlush(moveBytesPerCommit)
@@ -62,7 +66,8 @@ func (s *Store) reclaim(livePerDead int64) (more bool) {
 	}
 	// The step has made progress if it copied entries, removed the oldest file, or rotated.
 	more = err == nil && (len(w.recs) > 0 || w.oldestFirst[0] != oldest || w.segment != active)
-	w.reclaiming = more && w.oldestFirst[0] == oldest // the next file is evaluated separately
+	// Once the oldest file is gone, the next step decides anew whether the next one is worth it.
+	w.reclaiming = more && w.oldestFirst[0] == oldest
 	return more
 }
 
@@ -74,6 +79,7 @@ func (s *Store) worthReclaiming(livePerDead int64) bool {
 	if total-live < max(s.opts.RotateBytes/reclaimShare, live/livePerDead) {
 		return false
 	}
+	// The copies and the journal of a new file must fit, and leave half of the reserve.
 	_, err := s.checkSpace(s.opts.ReserveBytes/2 + s.opts.journalBytes() + inOldest)
 	return !errors.Is(err, wire.ErrNoSpace)
 }

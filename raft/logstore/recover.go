@@ -26,6 +26,7 @@ func (r *replay) replayDir(dir string) (last uint32, err error) {
 		return 0, fmt.Errorf("list log directory: %w", err)
 	}
 
+	// Sort the names into bbolt files and journals, both by segment number, and temporary files.
 	var nums, journals []uint32
 	for _, name := range names {
 		stem, isJournal := strings.CutSuffix(name, journalSuffix)
@@ -49,6 +50,8 @@ func (r *replay) replayDir(dir string) (last uint32, err error) {
 		}
 	}
 
+	// Check the journals whose bbolt file is missing, or was found empty and is listed as a
+	// leftover.
 	for _, num := range journals {
 		path := filepath.Join(dir, segmentName(num))
 		if !slices.Contains(nums, num) || slices.Contains(r.leftovers, path) {
@@ -61,9 +64,9 @@ func (r *replay) replayDir(dir string) (last uint32, err error) {
 }
 
 // checkOrphanJournal checks a journal whose bbolt file, at path, is missing or empty. If the
-// journal has the newest records of the log, the bbolt file was in use and is lost, so all groups
-// become suspect. Otherwise a crash interrupted the preparation or removal of the segment, and the
-// journal is a leftover.
+// journal has the newest records of the log, the bbolt file was in use and is lost. All groups then
+// become suspect, which means that any of them may have lost data. Otherwise a crash interrupted
+// the preparation or removal of the segment, and the journal is a leftover, to be removed.
 func (r *replay) checkOrphanJournal(num uint32, path string) error {
 	f, err := r.fs.open(journalPath(path), os.O_RDONLY)
 	if err != nil {
@@ -95,6 +98,7 @@ func readJournal(f *os.File, num uint32) (journal.Image, error) {
 // journal replays the blobs in seg's journal that never reached bbolt. end is the end record of the
 // bbolt file, which says where those blobs begin.
 func (r *replay) journal(seg *segment, file *sealed, end endRecord) error {
+	// end.final says that all blobs have reached bbolt, so that the journal is not needed.
 	path := journalPath(seg.path)
 	switch {
 	case end.final && file.journal != nil:
@@ -123,6 +127,8 @@ func (r *replay) journal(seg *segment, file *sealed, end endRecord) error {
 	for _, rec := range file.journalled {
 		blob, err := rec.Read(content, 0, int64(rec.Len))
 		if err == nil {
+			// r.blob takes the sequence at which the blobs end, and the key that the blob would
+			// have in bbolt.
 			err = r.blob(part, rec.Seq+1, sequenceKey(rec.Seq), blob)
 		}
 		if err != nil {

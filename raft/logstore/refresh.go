@@ -22,6 +22,9 @@ func (f *frozenLog) refresh(found []Corrupted, wait func(bytes int) error) (path
 
 	for i := range f.segments {
 		seg := &f.segments[i]
+		// A sealed segment that a crash has left with its journal is compared whole. Of any other
+		// segment, only the used part of the bbolt file is compared. If bbolt still writes the
+		// file, exclude keeps its transactions out meanwhile.
 		files := []string{seg.path, journalPath(seg.path)}
 		size := int64(math.MaxInt64)
 		var exclude func() (release func())

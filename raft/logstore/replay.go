@@ -13,12 +13,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// replay builds the index by reading the segments, oldest first. A start, a scrub and the offline
-// Reader all use it.
+// replay builds the index by reading the segments, the files of the log, oldest first. A start, a
+// scrub and the offline Reader all use it.
 //
-// A segment begins with state records, which hold the state of every group at that point. Blobs
-// follow, one for each commit. The replay compares the state records with its result so far, which
-// detects a blob that vanished with its page.
+// A segment begins with state records, which hold the state of every group at that point, and a
+// marker, which lists the groups. Blobs follow, one for each commit, with a record for each update.
+// The replay compares the state records with its result so far, which detects a blob that vanished
+// with its page.
 //
 // Damage does not end a replay:
 //
@@ -75,6 +76,7 @@ func (r *replay) replayFile(num uint32, path string) error {
 	if err != nil {
 		return err
 	}
+	// The file was prepared and never got a commit. With an invalid meta page that is not certain.
 	if file.LastTx() <= preparedTx && !file.LostMeta() {
 		r.leftovers = append(r.leftovers, path)
 		return file.Close()
@@ -104,6 +106,8 @@ func (r *replay) replaySegment(seg *segment, file *sealed) (hasMarker bool, err 
 // replayBlobs replays the blobs of seg: first those in bbolt, then those in the journal.
 func (r *replay) replayBlobs(seg *segment, file *sealed, m *marker) error {
 	file.base = m.base
+	// The end record says at which sequence the blobs in bbolt end. If it is unreadable, take all
+	// blobs that are there, and report the damage afterwards.
 	end, endErr := file.endRecord(seg, m)
 	if endErr != nil {
 		end.next = math.MaxUint64
@@ -189,12 +193,15 @@ func (r *replay) readStateRecords(seg *segment, file *sealed) (stateValues, erro
 	if err != nil || !ok {
 		return records, err
 	}
-	w := boltfile.Walker{Own: blobKey, Use: func(k, v []byte, _ boltfile.Place) error {
-		return records.put(k, v)
-	}, Bad: func(d *boltfile.Damage) error { // align finds out which records are missing
-		r.report(Corrupted{Err: &CorruptionError{File: seg.path, Key: d.Key, Detail: d.Detail}})
-		return nil
-	}}
+	w := boltfile.Walker{
+		Own: blobKey,
+		Use: func(k, v []byte, _ boltfile.Place) error { return records.put(k, v) },
+		// Only report a damaged page. align finds out which records are missing.
+		Bad: func(d *boltfile.Damage) error {
+			r.report(Corrupted{Err: &CorruptionError{File: seg.path, Key: d.Key, Detail: d.Detail}})
+			return nil
+		},
+	}
 	return records, w.Walk(root)
 }
 
@@ -221,8 +228,9 @@ func (r *replay) begin(seg *segment, records stateValues) (*marker, error) {
 	}
 
 	if r.next != 0 && r.next != m.base && r.allSuspect == nil {
-		// Either a crash undid the removal of an old file, or the previous file lost its end. The
-		// state records resolve both.
+		// The blobs do not continue where the previous file ended. Either a crash undid the removal
+		// of an old file, or the previous file lost its end. The state records resolve both, so the
+		// suspicion is not reported. It only keeps align from comparing the groups with them.
 		r.allSuspect = &CorruptionError{
 			File:   seg.path,
 			Key:    blobName(r.next),
@@ -241,7 +249,7 @@ func (r *replay) begin(seg *segment, records stateValues) (*marker, error) {
 // That clears the suspicion on every group whose record is intact. It reports a group that differs
 // from its record although no damage was seen.
 func (r *replay) align(seg *segment, m *marker, records stateValues) {
-	oldest := r.next == 0 && len(r.segments) == 0
+	isFirstSegment := r.next == 0 && len(r.segments) == 0
 	for _, id := range m.groups {
 		g := r.groups[id]
 		rec, bad := decodeGroupRecord(records[string(groupKey(id))], seg.num, id)
@@ -258,6 +266,8 @@ func (r *replay) align(seg *segment, m *marker, records stateValues) {
 				r.suspect(id, damage)
 			} else {
 				damage.Groups = []wire.GroupID{id}
+				// The earlier segments have given this group's state, so the record is not needed
+				// if they were intact.
 				r.report(Corrupted{Err: damage, Harmless: r.trusted(id)})
 			}
 			continue
@@ -266,7 +276,7 @@ func (r *replay) align(seg *segment, m *marker, records stateValues) {
 		if g == nil {
 			g = newGroup(id, wire.Membership{})
 			r.groups[id] = g
-		} else if !oldest && r.trusted(id) && !agrees(g, &rec) {
+		} else if !isFirstSegment && r.trusted(id) && !agrees(g, &rec) {
 			r.suspect(id, &CorruptionError{
 				File: seg.path, Key: fmt.Sprintf("s/%d", id),
 				Detail: "the state differs from the result of the earlier segments",
@@ -310,6 +320,7 @@ func agrees(g *group, rec *groupRecord) bool {
 // those two identify an entry (log matching, thesis section 3.5).
 func (g *group) reconcile(rec *groupRecord, counts spanCounts) {
 	s := &rec.state
+	// Forget the places of the entries outside the record's log, and of those whose term differs.
 	g.cutSpans(0, s.First, counts)
 	g.cutSpans(s.Last+1, math.MaxUint64, counts)
 	if !slices.Equal(g.runs, rec.runs) {
@@ -384,6 +395,8 @@ func (r *replay) blob(seg *segment, end uint64, key, value []byte) error {
 		case d.whole:
 			r.suspectAll(damage)
 		default:
+			// One record is damaged. Make sure that its group exists, so that it ends up
+			// quarantined.
 			damage.Key += fmt.Sprintf(" group %d", d.group)
 			r.suspect(d.group, damage)
 			if r.groups[d.group] == nil {
@@ -399,6 +412,7 @@ func (r *replay) blob(seg *segment, end uint64, key, value []byte) error {
 func (r *replay) record(seg *segment, seq uint64, rec *record) {
 	u := &rec.update
 	g := r.groups[u.Group]
+	// A moved record holds copies of entries from an older segment. Only their place changes.
 	if rec.moved {
 		if g != nil && g.err == nil {
 			g.relocate(rec.span(seg.num, seq), r.counts)
@@ -427,6 +441,7 @@ func (r *replay) record(seg *segment, seq uint64, rec *record) {
 		shape = ShapeOf(g.state())
 	}
 	if err := shape.Apply(u); err != nil {
+		// Do not report this for a group with known damage, whose later records need not fit.
 		if g == nil || r.trusted(u.Group) && g.err == nil {
 			r.suspect(u.Group, &CorruptionError{
 				File:   seg.path,
@@ -477,6 +492,8 @@ func (r *replay) whyUntrusted(g *group) error {
 		return nil
 	}
 
+	// Explain the hole by the damage that was seen earlier, if there was any. "j" is the bucket of
+	// the blobs.
 	damage := &CorruptionError{Key: "j", Groups: []wire.GroupID{g.id}}
 	if len(r.segments) > 0 {
 		damage.File = r.segments[0].path

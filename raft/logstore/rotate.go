@@ -49,7 +49,7 @@ func (h *housekeeper) prepare(s *Store) {
 	num := s.writer.last
 	h.work.Go(func() {
 		next, err := prepareSegment(&s.opts, &s.stats, num)
-		h.ready <- prepareResult{next, err}
+		h.ready <- prepareResult{next: next, err: err}
 	})
 }
 
@@ -69,15 +69,16 @@ func prepareSegment(opts *Options, stats *counters, num uint32) (_ *segment, err
 		return nil, err
 	}
 
-	a.journalWriter, err = journal.Create(journalFile{a.file, opts.files, stats}, num, opts.journalBytes())
+	file := journalFile{File: a.file, files: opts.files, stats: stats}
+	a.journalWriter, err = journal.Create(file, num, opts.journalBytes())
 	if err == nil {
 		boltOpts := boltOptions(opts.files, opts.RotateBytes, opts.LockTimeout)
 		// This syncs the directory, and so the journal's name too.
 		a.db, err = createSegment(opts.files, opts.Dir, path, boltOpts)
 	}
 	if err == nil {
-		// Extend the file sparsely to its full size. Otherwise bbolt would grow it in steps, each
-		// with an extra sync.
+		// Extend the file sparsely to its full size, with half as much again to spare. Otherwise
+		// bbolt would grow it in steps, each with an extra sync.
 		err = resize(opts.files, path, opts.RotateBytes+opts.RotateBytes/2)
 		if err == nil {
 			a.boltFile, err = opts.files.open(path, os.O_RDONLY)
@@ -130,16 +131,17 @@ func (h *housekeeper) rotationTarget(s *Store) (*segment, error) {
 		return h.first(s)
 	}
 
-	rotate := s.opts.RotateBytes
+	rotateBytes := s.opts.RotateBytes
 	size := w.segment.source.active.size()
-	due := size >= rotate || h.rotateEarly
-	if !due && size < rotate/2 {
+	due := size >= rotateBytes || h.rotateEarly
+	// The preparation of the next file begins when the active one is half full.
+	if !due && size < rotateBytes/2 {
 		return nil, nil
 	}
 
 	// Take the result of the preparation if it is ready. At twice the intended size, wait for it:
 	// the active file must not outgrow bbolt's memory map.
-	if due && (len(h.ready) > 0 || size >= 2*rotate) {
+	if due && (len(h.ready) > 0 || size >= 2*rotateBytes) {
 		_ = h.collect(s) // on failure keep the active file; collect has emitted an event
 	}
 
@@ -175,7 +177,8 @@ func (h *housekeeper) stop(s *Store) error {
 		return nil
 	}
 	err := h.prepared.source.active.close()
-	if s.Fenced() == nil { // otherwise it may hold the commit that failed
+	// After a halt the file stays, because it may hold the commit that failed.
+	if s.Fenced() == nil {
 		err = errors.Join(
 			err,
 			removeIfExists(s.opts.files, h.prepared.path),
@@ -225,6 +228,7 @@ func (s *Store) seal(seg *segment, a *activeSegment) {
 		return
 	}
 	if err == nil {
+		// Build the table of where each blob is in the file.
 		err = file.locate(seg.base)
 		if err != nil {
 			err = errors.Join(err, file.Close())
@@ -235,12 +239,13 @@ func (s *Store) seal(seg *segment, a *activeSegment) {
 		return
 	}
 
+	// Let new readers use the sealed file, and close the old source once its readers are done.
 	next := newSource(nil, file)
 	s.mu.Lock()
 	old := seg.source
 	if s.mu.segments[seg.num] == seg {
 		seg.source = next
-	} else { // unlinked meanwhile
+	} else { // The segment was unlinked meanwhile, so close the new source instead.
 		old = next
 	}
 
@@ -264,6 +269,8 @@ func cutToLength(path string, size int64) error {
 func (s *Store) unlinkUnneeded() int {
 	w := &s.writer
 	n := 0
+	// counts has the number of index spans that point into each segment. The newest segment
+	// always stays.
 	for n < len(w.oldestFirst)-1 && w.counts[w.oldestFirst[n].num] == 0 {
 		n++
 	}

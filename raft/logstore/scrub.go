@@ -68,8 +68,8 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 	return out, nil
 }
 
-// inspect replays a frozen view of the log. It returns the groups that have lost entries, whether
-// to rotate to a new file early, and all damage found.
+// inspect replays the log as it was when the scrub began, with the same code as a start. It returns
+// the groups that have lost entries, whether to rotate to a new file early, and all damage found.
 func (s *Store) inspect(
 	out *Scrubbed,
 	pace func(n int) error,
@@ -157,21 +157,24 @@ func (f *frozenLog) release() {
 	}
 }
 
-// replay replays segment i.
+// replay replays segment i. A sealed segment is read from its files, as at a start. One that bbolt
+// still has open is read through bbolt.
 func (f *frozenLog) replay(r *replay, i int) error {
 	seg := &f.segments[i]
 	replayed := &segment{num: seg.num, path: seg.path, bytes: seg.bytes}
 	if seg.source.active == nil {
 		err := r.replayFile(seg.num, seg.path) // opened again: its meta pages are checked then
 		if errors.Is(err, os.ErrNotExist) {    // unlinked meanwhile
-			// Read from the files that are still open. Use a new sealed, because the replay fills
-			// its table of blobs, and readers are using the source's table.
+			// Read from the files that are still open. Wrap them in a new value of type sealed,
+			// because the replay fills in that value's table of blobs, and readers are using the
+			// existing table.
 			_, err = r.replaySegment(replayed, &sealed{File: seg.source.file.File, journal: seg.source.file.journal})
 		}
 		return err
 	}
 	end := f.next
-	if i+1 < len(f.segments) { // an older file that is not sealed
+	// This is an older file that is not sealed yet. Its blobs end where the next file's begin.
+	if i+1 < len(f.segments) {
 		end = f.segments[i+1].base
 	}
 	return f.active(r, replayed, seg.source.active, seg.base, end)
@@ -181,6 +184,8 @@ func (f *frozenLog) replay(r *replay, i int) error {
 // in a transaction of its own, because a long transaction would keep bbolt from reusing pages.
 func (f *frozenLog) active(r *replay, seg *segment, a *activeSegment, base, end uint64) error {
 	records := stateValues{}
+	// Read the state records, with which the segment begins. tolerateDamage notes damage in the
+	// replay, and returns only other errors.
 	err := r.tolerateDamage(a.view("s", func(tx *bolt.Tx) error {
 		return tx.Bucket(bucketState).ForEach(records.put)
 	}))
@@ -219,14 +224,16 @@ func (f *frozenLog) active(r *replay, seg *segment, a *activeSegment, base, end 
 		_ = a.flush(txExtras{})
 	}
 
+	// Last, verify the end record, which says where the file's blobs end.
 	return r.tolerateDamage(a.view("e", func(tx *bolt.Tx) error {
 		_, err := decodeEndRecord(tx.Bucket(bucketEnd).Get(endRecordKey), seg, uint64(tx.ID()))
 		return err
 	}))
 }
 
-// findLosses returns the groups that have lost entries. It aligns the replay with the frozen state,
-// as if a new segment began here with that state in its records. A group whose log then has a hole
+// findLosses returns the groups that have lost entries. A replay learns which entries a log must
+// hold from the state records that begin the next segment. So findLosses makes up such a segment
+// from the frozen state, and has the replay align itself with it. A group whose log then has a hole
 // has lost entries.
 //
 // rotateEarly is true if the end of the log has damage that the state records of a real new segment
@@ -245,6 +252,7 @@ func (f *frozenLog) findLosses(r *replay) (lost []loss, rotateEarly bool) {
 	r.align(virtual, &m, records)
 	for id, g := range r.groups {
 		at, hasHole := g.hole()
+		// A record with a reason is that of a group that is quarantined already.
 		if live := f.groups[id]; hasHole && live != nil && f.records[id].reason == "" {
 			lost = append(lost, loss{group: live, at: at, err: r.whyUntrusted(g)})
 		}
@@ -270,6 +278,7 @@ func (s *Store) quarantineLost(lost []loss) map[wire.GroupID]error {
 	s.writing.Lock() // guards changes to the index
 	defer s.writing.Unlock()
 	if !s.isClosed() {
+		// Keep hard links to the files, for a manual recovery.
 		s.linkDamagedFiles(s.writer.oldestFirst)
 	}
 
@@ -280,7 +289,8 @@ func (s *Store) quarantineLost(lost []loss) map[wire.GroupID]error {
 			continue
 		}
 		g.damage, out[g.id] = l.err, l.err
-		// release the spans, which would keep useless files from being removed
+		// Forget where the group's entries are, so that they do not keep useless files from being
+		// removed.
 		for i := range g.spans {
 			release(s.writer.counts, g.spans[i].segment)
 		}

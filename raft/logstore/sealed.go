@@ -75,6 +75,7 @@ func (s *sealed) damage(key, detail string) *CorruptionError {
 // recordBlob records where the blob under key is. If corruption has made two keys equal, the first
 // counts, as in a replay.
 func (s *sealed) recordBlob(key []byte, at boltfile.Place) {
+	// A valid key is a sequence number of eight bytes.
 	if len(key) != 8 {
 		return
 	}
@@ -85,6 +86,7 @@ func (s *sealed) recordBlob(key []byte, at boltfile.Place) {
 		for uint64(len(s.blobs)) <= i {
 			s.blobs = append(s.blobs, boltfile.Place{})
 		}
+		// N is the blob's length, and zero if none was recorded yet.
 		if s.blobs[i].N == 0 {
 			s.blobs[i] = at
 		}

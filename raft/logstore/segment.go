@@ -80,6 +80,8 @@ func (s *source) withRecords(minSeq uint64, use func(recordReader) error) error 
 	if s.active == nil {
 		return use(s.file.record)
 	}
+	// get returns a whole blob, which is valid only during this call. So the record's payload
+	// is copied.
 	return s.active.withBlobs(minSeq, func(get func(uint64) ([]byte, error)) error {
 		return use(func(seg *segment, seq uint64, off uint32) ([]byte, error) {
 			blob, err := get(seq)
@@ -94,8 +96,11 @@ func (s *source) withRecords(minSeq uint64, use func(recordReader) error) error 
 	})
 }
 
-// onPanic turns memory faults of the calling goroutine into panics. Defer its result, which
-// recovers and calls report.
+// onPanic turns memory faults of the calling goroutine into panics. bbolt reads through a memory
+// map, where a damaged file causes such faults. Defer the returned function, which recovers and
+// calls report:
+//
+//	defer onPanic(func(v any) { ... })()
 func onPanic(report func(any)) func() {
 	was := debug.SetPanicOnFault(true)
 	return func() {
@@ -140,6 +145,7 @@ func verifiedRecord(
 		return nil, err
 	}
 
+	// A record's header is the length of its payload and the checksum, four bytes each.
 	n := int64(binary.BigEndian.Uint32(header))
 	want := binary.BigEndian.Uint32(header[4:])
 	if at+recHeaderBytes+n > blobLen {
@@ -161,6 +167,7 @@ func verifiedRecord(
 // write bbolt would then scan the file in a goroutine of its own, where a memory fault ends the
 // process.
 func boltOptions(fs fileSystem, rotateBytes int64, lockTimeout time.Duration) *bolt.Options {
+	// A file may reach about twice rotateBytes before it is rotated. Map twice that.
 	mapped := max(minMmapBytes, 4*rotateBytes)
 	if strconv.IntSize == 32 { // address space is scarce
 		mapped = 0

@@ -6,10 +6,11 @@ import (
 	"path/filepath"
 )
 
-// A quarantined group, whose log is damaged, does not keep its files from being removed. But it may
-// have lost just one entry, and this may be its last replica (ADR 0007). So each file is set aside
-// for manual recovery, as a hard link with the suffix ".bad". The links are removed when every
-// quarantined group has been dropped, which never happens to a last replica.
+// A group whose log is damaged is quarantined, and the store then removes old files without regard
+// to its entries. But the group may have lost just one entry, and this may be its last replica (ADR
+// 0007). So each file is set aside for manual recovery, as a hard link with the suffix ".bad". The
+// links are removed when every quarantined group has been dropped, which never happens to a last
+// replica.
 
 // linkDamagedFiles links the files of segments. An unreadable file is not among segments and stays
 // where it is.

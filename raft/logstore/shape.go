@@ -57,11 +57,11 @@ func (s *Shape) apply(u *wire.LogUpdate) string {
 		return "membership is not well formed"
 	}
 
-	known := max(s.Hard.Commit, s.First-1)
+	settled := max(s.Hard.Commit, s.First-1)
 	if violation := s.hardState(u); violation != "" {
 		return violation
 	}
-	if violation := s.reset(u, known); violation != "" {
+	if violation := s.reset(u, settled); violation != "" {
 		return violation
 	}
 	if violation := s.entries(u); violation != "" {
@@ -111,9 +111,10 @@ func (s *Shape) hardState(u *wire.LogUpdate) string {
 	return ""
 }
 
-// reset checks that a reset goes forward and comes with a matching hard state and membership. known
-// is the highest index that was committed or compacted before u.
-func (s *Shape) reset(u *wire.LogUpdate, known wire.Index) string {
+// reset checks a reset, which empties the log after a snapshot was installed. It must go forward,
+// and come with a matching hard state and membership. settled is the highest index that was
+// committed or compacted before u.
+func (s *Shape) reset(u *wire.LogUpdate, settled wire.Index) string {
 	switch {
 	case u.ResetTo == 0:
 		return ""
@@ -121,8 +122,8 @@ func (s *Shape) reset(u *wire.LogUpdate, known wire.Index) string {
 		return "index over the limit"
 	case !u.SetHardState || !u.Create && !u.SetMembership:
 		return "reset without hard state or membership"
-	case u.ResetTo <= known:
-		return fmt.Sprintf("reset to %d, and %d is committed", u.ResetTo, known)
+	case u.ResetTo <= settled:
+		return fmt.Sprintf("reset to %d, and %d is committed", u.ResetTo, settled)
 	case u.ResetTerm == 0 || u.ResetTerm > s.Hard.Term:
 		return fmt.Sprintf("reset to an entry of term %d in term %d", u.ResetTerm, s.Hard.Term)
 	case s.Hard.Commit < u.ResetTo:

@@ -105,6 +105,7 @@ func verifyChecksum(value []byte, seg uint32, key []byte) ([]byte, *blobDamage) 
 }
 
 func appendMarker(m *marker) []byte {
+	// The first four bytes are left for the checksum. An id takes nine bytes at most.
 	dst := make([]byte, 4, 64+9*len(m.groups))
 	dst = wire.AppendUint(dst, m.version)
 	dst = wire.AppendUint(dst, uint64(m.segment))
@@ -126,7 +127,7 @@ func decodeMarker(value []byte, seg uint32) (marker, *blobDamage) {
 	r := wire.NewReader(payload)
 	m := marker{version: r.Uint()}
 	if r.Err() == nil && !m.known() {
-		return m, nil // the caller looks at the version first
+		return m, nil // The rest has an unknown format. The caller sees the version and reports it.
 	}
 
 	m.segment = uint32(r.UintMax(1<<32 - 1))
@@ -146,6 +147,7 @@ func decodeMarker(value []byte, seg uint32) (marker, *blobDamage) {
 
 func appendGroupRecord(seg uint32, rec *groupRecord) []byte {
 	s := &rec.state
+	// The first four bytes are left for the checksum.
 	dst := make([]byte, 4, 128)
 	dst = wire.AppendUint(dst, stateVersion)
 	dst = wire.AppendUint(dst, uint64(s.Group))
@@ -154,6 +156,7 @@ func appendGroupRecord(seg uint32, rec *groupRecord) []byte {
 	dst = wire.AppendUint(dst, uint64(s.First))
 	dst = wire.AppendUint(dst, uint64(s.Last))
 	dst = wire.AppendUint(dst, uint64(s.PrevTerm))
+	// The runs are one flat array, with two numbers for each.
 	dst = wire.AppendArray(dst, 2*len(rec.runs))
 	for _, run := range rec.runs {
 		dst = wire.AppendUint(dst, uint64(run.first))
@@ -189,8 +192,9 @@ func decodeGroupRecord(value []byte, seg uint32, group wire.GroupID) (groupRecor
 	}
 
 	for range n / 2 {
-		run := termRun{wire.Index(r.UintMax(wire.MaxNumber)), wire.Term(r.UintMax(wire.MaxNumber))}
-		rec.runs = append(rec.runs, run)
+		first := wire.Index(r.UintMax(wire.MaxNumber))
+		term := wire.Term(r.UintMax(wire.MaxNumber))
+		rec.runs = append(rec.runs, termRun{first: first, term: term})
 	}
 
 	rec.reason = r.String(maxReasonBytes)

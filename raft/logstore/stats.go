@@ -41,6 +41,7 @@ const syncsPerTransaction = 2
 func (c *counters) transacted(tx *bolt.TxStats) {
 	c.transactions.Add(1)
 	c.pageWrites.Add(uint64(tx.GetWrite()))
+	// bbolt's figure lacks the meta page.
 	c.pageBytes.Add(uint64(tx.GetPageAlloc()) + boltfile.PageSize)
 }
 

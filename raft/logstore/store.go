@@ -81,10 +81,11 @@ func (o *Options) journalBytes() int64 {
 // Store is the log of all groups of a node. Commit belongs to one goroutine, everything else is
 // safe for concurrent use.
 //
-// The syncs of a commit must not grow with the groups that it serves, and readers must not wait for
-// them. So Commit appends one blob to the active segment, as a rule to its journal, and then
-// updates an index in memory that says where each entry is. Readers look an entry up under the
-// index's lock and read the file without it.
+// The log is a series of segments. Each is a bbolt file, with a journal file that takes the writes
+// first. The syncs of a commit must not grow with the groups that it serves, and readers must not
+// wait for them. So Commit appends all updates as one blob to the active segment, as a rule to its
+// journal. It then updates an index in memory that says where each entry is. Readers look an entry
+// up under the index's lock and read the file without it.
 //
 // Invariants:
 //
@@ -126,7 +127,8 @@ type writer struct {
 	segment *segment // the active one; nil before the first commit
 	next    uint64   // the sequence of the next blob
 	last    uint32   // highest segment number given out
-	// counts are the spans in each segment; oldestFirst has the segments from oldest to active.
+	// counts says how many spans, which are runs of live entries, lie in each segment. oldestFirst
+	// has the segments from oldest to active.
 	counts          spanCounts
 	oldestFirst     []*segment
 	drain           *drainState
@@ -187,6 +189,8 @@ func (s *Store) load() error {
 	case err != nil:
 		return err
 	case r.broken != nil:
+		// The newest file is unreadable. Like damage that may concern any group, below, that fails
+		// the start.
 		return r.broken
 	case r.allSuspect != nil:
 		return r.allSuspect
@@ -195,6 +199,7 @@ func (s *Store) load() error {
 	if err := s.resync(r.segments); err != nil {
 		return err
 	}
+	// Quarantine the groups that have lost data.
 	r.finish()
 	if err := s.removeAll(r.leftovers); err != nil {
 		return err
@@ -237,6 +242,8 @@ func (s *Store) resync(segments []*segment) (err error) {
 	for i, seg := range segments {
 		file := seg.source.file
 		newest := i == len(segments)-1
+		// The last process may have been writing the newest file, and any file that still has its
+		// journal.
 		if newest || file.journal != nil {
 			err = s.opts.files.resync(seg.path, file.MetaAt(), boltfile.PageSize)
 		}
@@ -298,10 +305,10 @@ func (s *Store) Close() error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	s.mu.Lock()
-	was := s.mu.closed
+	wasClosed := s.mu.closed
 	s.mu.closed = true
 	s.mu.Unlock()
-	if was {
+	if wasClosed {
 		return nil
 	}
 	return errors.Join(s.housekeeper.stop(s), s.finishActive(), s.closeSources(), s.lock.Close())

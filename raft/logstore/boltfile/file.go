@@ -99,7 +99,8 @@ func loaded(f *File) (*File, error) {
 // checksum.
 func (f *File) LastTx() uint64 { return f.meta.Tx }
 
-// MetaAt returns the file offset of the meta page of LastTx.
+// MetaAt returns the file offset of the meta page of LastTx. Transactions write the two meta pages
+// in turn.
 func (f *File) MetaAt() int64 { return int64(f.meta.Tx%2) * f.pageSize }
 
 // Bytes is how much of the file is in use.
@@ -132,6 +133,7 @@ func (f *File) load() (err error) {
 	}
 
 	f.meta, f.lostMeta = metas[newest], !valid[1-newest]
+	// The bound on the number of pages rejects a count for which need may have overflowed.
 	if need := int64(f.meta.Pages) * f.pageSize; f.meta.Pages > 1<<40 || f.size < need {
 		return f.corrupt("meta", fmt.Sprintf("file has %d bytes, its meta pages need %d", f.size, need))
 	}

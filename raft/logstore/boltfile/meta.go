@@ -33,6 +33,7 @@ func ReadMeta(r io.ReaderAt, off int64) (Meta, error) {
 	}
 	order := binary.NativeEndian
 	fields := page[pageHeader:]
+	// The checksum covers the 56 bytes before it.
 	sum := fnv.New64a()
 	sum.Write(fields[:56])
 	if order.Uint32(fields) != magic || order.Uint64(fields[56:]) != sum.Sum64() {

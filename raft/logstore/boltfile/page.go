@@ -29,6 +29,7 @@ type Page struct {
 
 // page reads the first part of page id and checks its header. buf is used if it is large enough.
 func (f *File) page(id uint64, buf []byte) (Page, error) {
+	// Pages 0 and 1 are the meta pages.
 	if id < 2 || id >= f.meta.Pages {
 		return Page{}, f.corrupt(pageKey(id), "page number out of bounds")
 	}
@@ -43,6 +44,7 @@ func (f *File) page(id uint64, buf []byte) (Page, error) {
 	}
 
 	order := binary.NativeEndian
+	// overflow is the number of further pages that belong to this one.
 	overflow := uint64(order.Uint32(pg.buf[12:]))
 	if order.Uint64(pg.buf) != id || id+overflow >= f.meta.Pages {
 		return Page{}, f.corrupt(pageKey(id), "page header is wrong")
@@ -228,8 +230,9 @@ func (pg *Page) bucketRoot(e element) (Page, error) {
 	return inline, inline.header()
 }
 
-// blob locates the value of element e of pg. If e is a bucket, the value is under the key own in
-// that bucket.
+// blob locates the value of element e of pg, and returns the page and element that hold it. A large
+// value may be stored in a nested bucket of its own. If e is a bucket, the value is therefore the
+// one under the key own in that bucket.
 func (pg Page) blob(e element, own []byte) (Page, element, error) {
 	if !e.bucket {
 		return pg, e, nil

@@ -34,6 +34,8 @@ func (w *Walker) Walk(root Page) error {
 }
 
 func (w *Walker) walk(pg Page, depth int) error {
+	// A damaged pointer could form a cycle. An inline page has no id of its own, and is not
+	// tracked.
 	if !pg.inline {
 		if _, again := w.seen[pg.id]; again || depth > maxDepth {
 			return w.Bad(pg.p.corrupt(pageKey(pg.id), "page is reached twice"))
@@ -87,12 +89,13 @@ func (w *Walker) visit(pg Page, i int) error {
 		return err
 	}
 
+	// The value is in this leaf, or in the leaf of a nested bucket.
 	leaf, blob, err := pg.blob(e, w.Own)
 	if err != nil {
 		return err
 	}
 
-	at := Place{leaf.start + blob.off, blob.n}
+	at := Place{Off: leaf.start + blob.off, N: blob.n}
 	if w.Use == nil {
 		w.Note(e.key, at)
 		return nil

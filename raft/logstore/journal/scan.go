@@ -15,6 +15,8 @@ type Record struct {
 
 // Read returns n bytes of the record's data from byte from on, in memory of their own.
 func (r Record) Read(f io.ReaderAt, from, n int64) ([]byte, error) {
+	// Each sector holds dataBytes of data and then a trailer. Read the sectors [first, end) of
+	// the record.
 	first := from / dataBytes
 	end := (from + n + dataBytes - 1) / dataBytes
 	b := make([]byte, (end-first)*SectorBytes)
@@ -28,14 +30,16 @@ func (r Record) Read(f io.ReaderAt, from, n int64) ([]byte, error) {
 	return b[from%dataBytes:][:n], nil
 }
 
-// Newest returns the highest sequence in the trailer of any sector, or 0.
+// Newest returns the highest sequence in the trailer of any sector, or 0. The trailer is the end of
+// a sector, and names the record that the sector belongs to.
 func (m Image) Newest() uint64 {
 	seq, _ := m.newest()
 	return seq
 }
 
-// newest returns the highest sequence in any trailer, and the highest in a trailer of a real
-// record, which leaves out those of Writer.Trace.
+// newest returns two sequences. seq is the highest in any trailer. record is the highest in a
+// trailer of a real record. It leaves out the marks that Writer.Trace writes for records that
+// bypass the journal.
 func (m Image) newest() (seq, record uint64) {
 	for off := int64(0); off < int64(len(m.Bytes)); off += SectorBytes {
 		if s, ok := m.trailer(off); ok {
@@ -57,11 +61,11 @@ func (m Image) newest() (seq, record uint64) {
 func (m Image) Scan(after Cursor, next uint64) ([]Record, error) {
 	var records []Record
 	for end := after.End; ; next++ {
-		r, whole, err := m.find(next, end)
+		r, complete, err := m.find(next, end)
 		if err != nil {
 			return records, err
 		}
-		if !whole {
+		if !complete {
 			break
 		}
 		records = append(records, r)
@@ -80,10 +84,13 @@ func (m Image) Scan(after Cursor, next uint64) ([]Record, error) {
 }
 
 // find looks for record seq at the two offsets where it can begin: the start of the file, and end,
-// where the previous record ends. whole is false if the record is absent or torn. It is an error if
-// the record is absent and one of the two blocks has no intact trailer.
-func (m Image) find(seq uint64, end int64) (_ Record, whole bool, err error) {
+// where the previous record ends. complete is false if the record is absent or torn. It is an error
+// if the record is absent and one of the two blocks has no intact trailer, because that block may
+// have held it.
+func (m Image) find(seq uint64, end int64) (_ Record, complete bool, err error) {
 	for _, off := range [...]int64{0, end} {
+		// Any sector of the block can identify the record, because a torn write may have kept
+		// only some.
 		readable := false
 		for i := int64(0); i < BlockBytes; i += SectorBytes {
 			s, ok := m.trailer(off + i)
@@ -104,7 +111,7 @@ var errTruncated = errors.New("the journal is truncated")
 // check reports whether the record at off, whose sectors should all have the trailer want, was
 // written to its end. Only an intact trailer of another record proves that it was not. A damaged
 // trailer is corruption, which the caller's own checksums deal with.
-func (m Image) check(off int64, want trailer) (_ Record, whole bool, err error) {
+func (m Image) check(off int64, want trailer) (_ Record, complete bool, err error) {
 	size := int64(len(m.Bytes))
 	if int64(want.length) > size {
 		return Record{}, false, errTruncated

@@ -26,6 +26,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Room returns how many bytes of the file a record of n bytes takes.
 func Room(n int) int64 {
+	// A record takes whole blocks, and at least one. perBlock is the data that fits into a block.
 	const perBlock = BlockBytes / SectorBytes * dataBytes
 	return max(1, (int64(n)+perBlock-1)/perBlock) * BlockBytes
 }
@@ -43,7 +44,7 @@ func trailerSum(id uint32, off int64, fields []byte) uint32 {
 
 // encode fills dst, which will be written at off, with the sectors of a record.
 func encode(dst []byte, id uint32, off int64, seq uint64, data []byte) {
-	s := trailer{seq, uint32(len(data))}
+	s := trailer{seq: seq, length: uint32(len(data))}
 	for ; len(dst) > 0; dst, off = dst[SectorBytes:], off+SectorBytes {
 		n := copy(dst[:dataBytes], data)
 		clear(dst[n:dataBytes])
@@ -73,6 +74,6 @@ func (m Image) trailer(off int64) (trailer, bool) {
 		return trailer{}, false
 	}
 	b := m.Bytes[off+dataBytes:]
-	s := trailer{binary.BigEndian.Uint64(b), binary.BigEndian.Uint32(b[8:])}
+	s := trailer{seq: binary.BigEndian.Uint64(b), length: binary.BigEndian.Uint32(b[8:])}
 	return s, binary.BigEndian.Uint32(b[12:]) == trailerSum(m.ID, off, b[:12])
 }

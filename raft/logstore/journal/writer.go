@@ -34,9 +34,13 @@ type Cursor struct {
 	End int64
 }
 
-// Writer appends records to a journal, whose file it uses as a ring. A record is live, and is not
-// overwritten, until the caller releases it. A record is never split: if it does not fit before the
-// end of the file, it begins at offset 0. A Writer is not safe for concurrent use.
+// Writer appends records to a journal, whose file it uses as a ring. A record takes whole blocks,
+// and each of its sectors ends in a trailer with the record's sequence number and length. After a
+// crash, Scan finds the records by their trailers.
+//
+// A record is live, and is not overwritten, until the caller releases it. A record is never split:
+// if it does not fit before the end of the file, it begins at offset 0. A Writer is not safe for
+// concurrent use.
 type Writer struct {
 	file File
 	id   uint32
@@ -101,12 +105,13 @@ func (w *Writer) Trace(seq uint64) {
 		return
 	}
 	w.Release(seq + 1)
+	// The next record can begin at offset 0 or at the cursor. Choose a block that is neither.
 	off := int64(BlockBytes)
 	if off == w.cursor.End {
 		off += BlockBytes
 	}
 	sector := make([]byte, SectorBytes)
-	trailer{seq + 1, traceLength}.put(sector, w.id, off)
+	trailer{seq: seq + 1, length: traceLength}.put(sector, w.id, off)
 	_, _ = w.file.WriteAt(sector, off)
 }
 
@@ -138,6 +143,8 @@ func (w *Writer) allocate(n int64) (int64, error) {
 		}
 	}
 
+	// The file must hold the record and one unused block after it. If it has to grow, it grows by
+	// its own size more than that, up to maxStepBytes. On a full disk, try to wrap around instead.
 	need := head + n + BlockBytes
 	if need > w.size && need <= w.limit {
 		err := w.grow(min(w.limit, need+min(w.size, maxStepBytes)))

@@ -75,6 +75,7 @@ func (m *Memory) Commit(batch []wire.LogUpdate) error {
 		return m.fail(f, batch)
 	}
 
+	// While syncs are held, disk is not nil and stays behind.
 	m.mu.visible.apply(batch)
 	if m.mu.disk != nil {
 		m.mu.unsynced++
@@ -148,6 +149,7 @@ func (l *memLog) with(u *wire.LogUpdate) *memLog {
 		keep := next.entries[:u.Entries[0].Index-state.First]
 		// Older copies of the log share this memory, so superseding entries must not write to it.
 		if len(keep) < len(next.entries) {
+			// Limiting the capacity makes the append below copy.
 			keep = keep[:len(keep):len(keep)]
 		}
 		next.entries = append(keep, u.Entries...)
@@ -255,7 +257,7 @@ func (m *Memory) Close() error {
 func (m *Memory) FailNext(err error, fate Fate) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.mu.failure = &failure{err, fate}
+	m.mu.failure = &failure{err: err, fate: fate}
 }
 
 // HoldSyncs simulates a disk that ignores syncs. Commits succeed and are visible, but until Sync a

@@ -98,7 +98,8 @@ func (m *Model) Batch(groups int) []wire.LogUpdate {
 	return batch
 }
 
-// update draws a legal update of group id, without applying it.
+// update draws a legal update of group id, without applying it. Each part of an update has a
+// probability of its own; IntN(n) == 0 stands for one time in n.
 func (m *Model) update(id wire.GroupID) wire.LogUpdate {
 	u := wire.LogUpdate{Group: id}
 	g := m.groups[id]
@@ -155,6 +156,7 @@ func (m *Model) reset(u *wire.LogUpdate, g *modelGroup) {
 // committed.
 func (m *Model) entries(u *wire.LogUpdate, g *modelGroup) {
 	from := g.last + 1
+	// lo is the first entry that is not committed. Replacing entries takes a new term.
 	if lo := max(g.first, g.hard.Commit+1); lo <= g.last && m.rng.IntN(4) == 0 {
 		from = lo + wire.Index(m.rng.IntN(int(g.last-lo)+1))
 		m.term++
@@ -191,6 +193,8 @@ func (m *Model) entries(u *wire.LogUpdate, g *modelGroup) {
 func (m *Model) membership(index wire.Index) wire.Membership {
 	var ms wire.Membership
 	ms.Index = index
+	// Each node draws one of the first kinds cases below. Case 2 leaves it out, and cases 3 to 5
+	// make it an outgoing voter.
 	kinds := 3
 	ms.Voters = []wire.NodeID{1}
 	if m.rng.IntN(2) == 0 {

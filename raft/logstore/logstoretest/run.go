@@ -40,7 +40,7 @@ func Run(t *testing.T, fresh func(t *testing.T) *Harness) {
 	run := func(name string, test func(*testing.T, *storeUnderTest)) {
 		t.Run(name, func(t *testing.T) {
 			h := fresh(t)
-			s := &storeUnderTest{h.Open(t), t, h}
+			s := &storeUnderTest{Store: h.Open(t), t: t, h: h}
 			test(t, s)
 			must(t, s.Close())
 			h.Check(t)
@@ -139,8 +139,9 @@ var threeVoters = wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
 
 var create = wire.LogUpdate{Group: 1, Create: true, Membership: threeVoters}
 
-// entries returns consecutive entries of one term from index first on, one for each of the
-// data sizes.
+// entries returns consecutive entries of one term from index first on, one for each of the data
+// sizes. For example, entries(4, 2, 10, 20) is entry 4 with 10 bytes and entry 5 with 20 bytes,
+// both of term 2.
 func entries(first wire.Index, term wire.Term, sizes ...int) []wire.Entry {
 	var es []wire.Entry
 	for i, n := range sizes {
@@ -178,6 +179,7 @@ func testRules(t *testing.T, s *storeUnderTest) {
 			HardState:    wire.HardState{Term: 2, Vote: 3, Commit: 2},
 		},
 	)
+	// The log now holds the entries 2 and 3, of term 2. Each update below breaks one rule.
 	before := s.Groups()
 	hard := wire.HardState{Term: 2, Vote: 3}
 	for name, u := range map[string]wire.LogUpdate{
@@ -254,6 +256,7 @@ func testRules(t *testing.T, s *storeUnderTest) {
 			Membership:    wire.Membership{Voters: []wire.NodeID{1}, Learners: []wire.NodeID{1}},
 		},
 	} {
+		// A legal update goes first in the batch, and must not take effect either.
 		good := wire.LogUpdate{Group: 9, Create: true, Membership: threeVoters}
 		s.refuses(name, good, u)
 	}
@@ -302,6 +305,8 @@ func testReads(t *testing.T, s *storeUnderTest) {
 	readTable(t, s, es)
 }
 
+// readTable checks reads of a log that holds the entries 2 to 5 of es, with entry 1 compacted. In
+// each row, bytes is the limit of the read, and want the number of entries that it returns.
 func readTable(t *testing.T, s Store, es []wire.Entry) {
 	t.Helper()
 	for _, c := range []struct {
@@ -320,6 +325,7 @@ func readTable(t *testing.T, s Store, es []wire.Entry) {
 		{3, 3, 1 << 20, 0, nil},
 		{6, 6, 1 << 20, 0, nil},
 	} {
+		// dst has one element already, to check that Entries appends.
 		dst := make([]wire.Entry, 1, 10)
 		got, err := s.Entries(1, dst, c.lo, c.hi, c.bytes)
 		if !errors.Is(err, c.err) || len(got) != c.want+1 {
@@ -512,6 +518,8 @@ func testResetRules(t *testing.T, s *storeUnderTest) {
 		},
 		"beyond what is counted": resetUpdate(wire.MaxNumber, 3),
 	} {
+		// resetUpdate raises the hard state's term to that of the snapshot. Undo that for the case
+		// "term above".
 		if u.ResetTerm == 6 {
 			u.HardState.Term = 5
 		}
@@ -630,6 +638,7 @@ func testConcurrentReaders(t *testing.T, s *storeUnderTest) {
 	rng := rand.New(rand.NewPCG(5, 5))
 	for range 300 {
 		from := last + 1
+		// Now and then, replace the last three entries in a new term.
 		if first, _ := s.Bounds(1); last > first+5 && rng.IntN(5) == 0 {
 			from, term = last-2, term+1
 		}

@@ -35,7 +35,7 @@ func (f *File) WriteAt(b []byte, off int64) (int, error) {
 		}
 		f.durable = append(f.durable, make([]byte, more)...)
 	}
-	f.unsynced = append(f.unsynced, write{int(off), len(b)})
+	f.unsynced = append(f.unsynced, write{off: int(off), n: len(b)})
 	f.data = append(f.data, b...)
 	return len(b), nil
 }
@@ -48,7 +48,8 @@ func (f *File) Sync() error {
 	}
 	data := f.data
 	for _, w := range f.unsynced {
-		data = data[copy(f.durable[w.off:], data[:w.n]):]
+		copied := copy(f.durable[w.off:], data[:w.n])
+		data = data[copied:]
 	}
 	f.unsynced, f.data = f.unsynced[:0], f.data[:0]
 	return nil

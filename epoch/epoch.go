@@ -32,9 +32,11 @@ type Epoch uint64
 const MaxJump = 1 << 20
 
 // maxLead is how far the observed epoch may rise above the applied one. A node repeats its observed
-// epoch in every stamp, so the limit is well below MaxJump: otherwise a claim accepted here would
-// be implausible to a node one epoch behind, and honest nodes would disconnect. A node that lags by
-// more than maxLead is no longer heard (docs/internals/model/fence.pml, LIMIT_LAG).
+// epoch in every stamp, so the limit is well below MaxJump. Otherwise a claim that is accepted here
+// would be implausible to a node one epoch behind, and honest nodes would disconnect.
+//
+// The price is that a node which lags by more than maxLead cannot observe the current epoch, so its
+// frames are refused as stale (docs/internals/model/fence.pml, LIMIT_LAG).
 const maxLead = MaxJump / 2
 
 // ErrImplausible says that an epoch lies more than MaxJump above the one this node has applied.
@@ -112,8 +114,9 @@ func (h *Holder) Apply(e Epoch) {
 // rose. It rises to at most MaxJump/2 above the applied one. An implausible epoch changes nothing
 // and returns ErrImplausible.
 //
-// A member that lies can block administration this way, but not data groups. Honest nodes repeat
-// the claim, so it lasts until that epoch is applied or all nodes have been down at once
+// A member that claims a false epoch can block administration, which waits until the observed epoch
+// is applied (Administrable). It cannot block data groups. Honest nodes repeat the claim, so it
+// lasts until that epoch is applied or all nodes have been down at the same time
 // (docs/internals/model/fence.pml, LIAR).
 func (h *Holder) Observe(e Epoch) (rose bool, err error) {
 	applied := h.Applied()

@@ -8,8 +8,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// applyTracker tracks committed entries on their way to the state machine. Indexes are in this
-// order (I7):
+// applyTracker tracks committed entries on their way to the state machine. The core hands them out
+// in Ready.Committed to its host, the program that drives it. Indexes are in this order (invariant
+// I7 in doc.go):
 //
 //	applied <= handedOut <= min(commit, durable)
 type applyTracker struct {
@@ -20,8 +21,9 @@ type applyTracker struct {
 	// Config.MaxCommittedBytes bounds it, so a slow state machine cannot fill the memory.
 	batches []applyBatch
 	bytes   int
-	// lastAtStart is the last index at start. Membership changes up to there are discovered only as
-	// entries are handed out.
+	// lastAtStart is the log's last index when the core was created. The core has not seen the
+	// entries up to there, so it discovers the membership changes among them only as it hands
+	// them out.
 	lastAtStart wire.Index
 	// changes are the indexes of the known membership changes that have not taken effect, rising.
 	changes []wire.Index

@@ -22,7 +22,7 @@ func (c *Core) Matches() iter.Seq2[wire.NodeID, wire.Index] {
 	}
 }
 
-// SetRecent tells a leader which index was the last committed a moment ago. A learner that holds it
-// may be promoted, however many entries have come since. Without that, one whose syncs are slower
+// SetRecent tells a leader what its commit index was a moment ago. A learner that holds that index
+// may be promoted, however many entries have come since. Otherwise a learner whose syncs are slower
 // than the voters' would stay a learner while the group is busy.
 func (c *Core) SetRecent(i wire.Index) { c.lead.recentCommit = i }

@@ -20,9 +20,9 @@ const (
 const transferContext = 1
 
 // electable reports whether this node may campaign. It must be a voter, with a working disk and no
-// install in progress. It must have applied the change that added it and every change that it knows
-// to be committed: with an outdated membership it could win a majority that does not overlap the
-// one that elected another leader (I13).
+// snapshot install in progress. It must have applied the change that added it (Config.Since), and
+// every change that it knows to be committed. With an outdated membership it could win a majority
+// that does not overlap the one that elected another leader (I13).
 func (c *Core) electable() bool {
 	if c.membership.Index < c.cfg.Since {
 		return false
@@ -51,6 +51,7 @@ func (c *Core) LeaderGone(peer wire.NodeID) {
 		return
 	}
 	c.becomeFollower(c.term, wire.NoNode)
+	// Keep only the random part of the timeout, and one tick at least.
 	c.electionTimeout = 1 + c.electionTimeout - c.cfg.ElectionTicks
 }
 
@@ -68,6 +69,7 @@ func (c *Core) campaign(why campaignReason) {
 	for _, n := range c.membership.AllVoters() {
 		if n != c.self {
 			m.To = n
+			// A pre-vote promises nothing, so it need not wait for the disk.
 			c.sendAfter(m, 0)
 		}
 	}
@@ -79,6 +81,7 @@ func (c *Core) campaign(why campaignReason) {
 func (c *Core) becomeCandidate(why campaignReason) {
 	c.setTermAndVote(c.term+1, c.self)
 	c.setRole(Candidate, wire.NoNode)
+	// The next write to the disk stores term and vote. Persisted counts the vote then.
 	c.votes.ownVoteToken = c.persist.issued + 1
 	m := c.voteRequest(wire.MsgVote)
 	if why == byTransfer {
@@ -93,6 +96,7 @@ func (c *Core) becomeCandidate(why campaignReason) {
 	}
 }
 
+// voteRequest returns a request for a vote or pre-vote, with our last entry and our commit index.
 func (c *Core) voteRequest(t wire.MessageType) wire.Message {
 	m := wire.Message{Type: t, Index: c.log.last(), LogTerm: c.log.lastTerm()}
 	c.attachCommit(&m)
@@ -118,6 +122,7 @@ func (c *Core) decideElection() {
 	if c.votes.ownVoteToken != 0 {
 		return // our own vote is not on disk, so no request has left and no answer can be real
 	}
+	// A rescue, which follows the permanent loss of a majority, has its own quorum (rescue.go).
 	if c.rescue != nil {
 		c.decideRescue()
 		return

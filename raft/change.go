@@ -93,6 +93,8 @@ func (c *Core) whyChangeMustWait() string {
 	case c.commit < c.lead.termStart:
 		return "no entry of this term is committed yet: try again"
 	case len(c.apply.changes) > 0 || c.apply.handedOut < c.apply.lastAtStart:
+		// Entries that were in the log at the start may hold a change that the core has not seen
+		// yet.
 		return "an earlier change of the membership has not taken effect yet: try again"
 	}
 	return ""
@@ -101,7 +103,9 @@ func (c *Core) whyChangeMustWait() string {
 // checkAvailability refuses a legal change that could stop the group.
 func (c *Core) checkAvailability(next *wire.Membership) error {
 	stays := false // whether this node is among the future voters
-	withLog := 0   // future voters that hold the log
+	// withLog counts the future voters that hold the log: this node, the present voters, and
+	// learners that have caught up.
+	withLog := 0
 	for _, n := range next.Voters {
 		f := c.lead.follower(n)
 		switch {
@@ -109,6 +113,7 @@ func (c *Core) checkAvailability(next *wire.Membership) error {
 			stays = true
 			withLog++
 		case f == nil:
+			// n is no member yet, so its log is empty.
 			continue
 		case f.Kind() == learner && !c.caughtUp(f):
 			return c.deny(wire.CodeOverloaded, "the learner has not caught up: try again")
@@ -138,6 +143,7 @@ func (c *Core) shouldLeaveJoint() bool {
 // leaveJoint proposes to leave the joint configuration, even if an earlier leader entered it.
 func (c *Core) leaveJoint() {
 	if c.shouldLeaveJoint() {
+		// An empty set of changes means "leave the joint configuration".
 		c.appendChange(&wire.ChangeSet{})
 	}
 }
@@ -219,7 +225,8 @@ func (c *Core) setMembership(m wire.Membership) {
 // has changed.
 func (c *Core) reevaluateRole() {
 	switch {
-	case c.role == Leader && c.rescue != nil: // it leads even if it is no voter yet
+	case c.role == Leader && c.rescue != nil:
+		// The leader of a rescue (rescue.go) leads even if it is no voter yet.
 		c.syncFollowers()
 	case c.role == Leader && !c.membership.IsVoter(c.self):
 		// We are removed or demoted. The others should know that it is committed before we stop
@@ -232,12 +239,14 @@ func (c *Core) reevaluateRole() {
 		c.syncFollowers()
 		c.advanceCommit()
 		c.confirmReads()
+		// Give up a leadership transfer to a node that has ceased to be a voter.
 		if to := c.lead.transfer.to; to != wire.NoNode && !c.membership.IsVoter(to) {
 			c.lead.transfer = transfer{}
 		}
 	case c.role != Follower && !c.membership.IsVoter(c.self):
 		c.setRole(Follower, wire.NoNode)
 	case c.role != Follower:
+		// A candidate's votes so far may be a majority of the new voters.
 		c.decideElection()
 	}
 }

@@ -22,9 +22,11 @@ import (
 // nodes only learn the result: in handleAppend, handleHeartbeat, commitReadIndex, learnCommit, or
 // from a snapshot.
 func (c *Core) advanceCommit() {
+	// termStart is the index of the first entry of the leader's term.
 	match := func(f *progress.Follower) uint64 { return uint64(f.Match()) }
 	if i := wire.Index(c.quorumValue(uint64(c.log.durable), match)); i > c.commit && i >= c.lead.termStart {
 		c.setCommit(i)
+		// The next Ready tells the followers of the new commit index.
 		c.lead.dirty = true
 	}
 }
@@ -33,9 +35,11 @@ func (c *Core) advanceCommit() {
 // configuration needs a majority of each half. A value is a number such as a log index or a read
 // round: own is the leader's, and valueOf returns a follower's.
 func (c *Core) quorumValue(own uint64, valueOf func(*progress.Follower) uint64) uint64 {
+	// In a rescue, after the permanent loss of a majority, the quorum is all survivors.
 	if c.rescue != nil {
 		return c.survivorsValue(own, valueOf)
 	}
+	// Collect the values of the voters, followed by those of the outgoing voters.
 	values := c.lead.quorumScratch[:0]
 	for _, half := range [...][]wire.NodeID{c.membership.Voters, c.membership.Outgoing} {
 		for _, n := range half {
@@ -73,6 +77,7 @@ func (c *Core) attachCommit(m *wire.Message) {
 	if err != nil {
 		return // the message is valid without them
 	}
+	// In election messages, HintTerm is the term of the entry at Commit.
 	m.Commit, m.HintTerm = c.commit, term
 }
 

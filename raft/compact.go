@@ -31,11 +31,12 @@ func (c *Core) SnapshotAt(i wire.Index) (wire.Snapshot, error) {
 	return wire.Snapshot{Index: i, Term: term, Membership: c.membership}, nil
 }
 
-// Compact discards log entries up to at most i with the next update, and returns the last index
-// discarded. The host must hold a snapshot that covers i. A leader keeps the entries that a
-// responsive follower has not acknowledged, except those up to floor: for a follower that far
-// behind a snapshot is cheaper. The host chooses floor because it knows the sizes; the core does
-// the rest because it knows the match indexes.
+// Compact has the next log update discard the entries up to at most i, and returns the last index
+// discarded. The host, the program that drives the core, must hold a snapshot that covers i.
+//
+// A leader keeps the entries that a responsive follower has not acknowledged. It discards those up
+// to floor regardless, because a snapshot is cheaper for a follower that is that far behind. The
+// host chooses floor, since only it knows the sizes.
 func (c *Core) Compact(i, floor wire.Index) wire.Index {
 	assert.That(i <= c.apply.applied, "I7: compaction of what is not applied")
 	compacted := c.log.first() - 1
@@ -50,6 +51,7 @@ func (c *Core) Compact(i, floor wire.Index) wire.Index {
 		}
 	}
 
+	// No follower holds back the entries up to floor.
 	upTo = max(upTo, min(i, floor))
 	if upTo <= compacted {
 		return compacted

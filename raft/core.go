@@ -27,7 +27,7 @@ type Core struct {
 	vote wire.NodeID
 	log  raftLog
 
-	// Time, in ticks. The flags share a word with the next two fields.
+	// Time, in ticks. The small fields stand together, so that the struct has no padding.
 	ticks           uint64 // since New
 	elapsed         int    // since a leader was heard or the last election began
 	electionTimeout int    // drawn again at each change of role
@@ -46,8 +46,9 @@ type Core struct {
 	// replica a member (rebuilt.go).
 	leaderKnowsSince bool
 	leader           wire.NodeID
-	// incarnation is this replica's incarnation in the group, as the last leader counts it
-	// (progress.Follower.Life).
+	// incarnation is how often the last leader has removed this node from the group in its term
+	// (progress.Follower.Life). Replies to appends repeat the number, so that the leader can ignore
+	// those of an earlier replica.
 	incarnation uint64
 	membership  wire.Membership
 	commit      wire.Index
@@ -103,6 +104,8 @@ func New(cfg Config) (*Core, error) {
 		vote:       cfg.HardState.Vote,
 		membership: cfg.Membership,
 	}
+	// The odd constant spreads the group ids, so that each pair of group and node gets its own
+	// sequence.
 	c.rng.Seed(cfg.Seed, uint64(cfg.Group)*0x9e3779b97f4a7c15+uint64(cfg.Self))
 	if err := c.restore(cfg.HardState.Commit); err != nil {
 		return nil, fmt.Errorf("restore group %d on node %d: %w", cfg.Group, cfg.Self, err)
@@ -176,7 +179,9 @@ func (c *Core) Tick() {
 	}
 
 	c.tickExpedited()
+	// An election that the leader ordered counts as in progress for one election timeout at most.
 	c.transferElection = c.transferElection && c.elapsed < c.cfg.ElectionTicks
+	// A replica that is unfit to lead delays its campaign, to let the others go first.
 	if c.elapsed >= c.electionTimeout+c.campaignDelay() && c.electable() {
 		c.campaign(byTimeout)
 	}
@@ -233,8 +238,8 @@ func (c *Core) send(m wire.Message) {
 	c.sendAfter(m, c.persist.hardStateToken())
 }
 
-// sendAfter queues m, to leave once the write with token need is durable. With need 0 it leaves
-// immediately. From and Group are filled in.
+// sendAfter queues m, to leave once the write with token need is durable. Tokens number the writes
+// to the disk in order. With need 0 the message leaves immediately. From and Group are filled in.
 func (c *Core) sendAfter(m wire.Message, need Token) {
 	assert.That(m.To != c.self && m.To != wire.NoNode, "I17: message to nobody or to itself")
 	m.Group, m.From = c.group, c.self

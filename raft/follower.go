@@ -26,9 +26,14 @@ func (c *Core) handleAppend(m wire.Message) error {
 		return err
 	}
 	if !c.mayFollow(&m) {
-		return nil // the leader tries again after every answer to a heartbeat
+		// This replica was rebuilt, and the leader may take it for the former member with its id
+		// (rebuilt.go). Ignore the append. The leader tries again after every answer to a
+		// heartbeat.
+		return nil
 	}
 
+	// The replies repeat this number, so that the leader can ignore those of an earlier replica on
+	// this node.
 	c.incarnation = m.Context
 	if err := c.skipCommitted(&m); err != nil {
 		return err
@@ -49,6 +54,7 @@ func (c *Core) handleAppend(m wire.Message) error {
 		return nil
 	}
 
+	// Our log is known to equal the leader's up to the last entry of this append.
 	verified := m.Index + wire.Index(len(m.Entries))
 	c.verified = max(c.verified, verified)
 	c.setCommit(max(c.commit, min(m.Commit, verified)))
@@ -62,9 +68,9 @@ func (c *Core) handleAppend(m wire.Message) error {
 	return nil
 }
 
-// skipCommitted cuts off the part of m that is committed here. The leader of a later term holds the
-// same entries (thesis section 3.6.3), unless a disk has lost data. Comparing the last entry of
-// that part detects such a loss.
+// skipCommitted cuts off the part of m that is committed here, so that m begins at our commit
+// index. The leader of a later term holds the same entries (thesis section 3.6.3), unless a disk
+// has lost data. Comparing the last entry of that part detects such a loss.
 func (c *Core) skipCommitted(m *wire.Message) error {
 	if m.Index > c.commit {
 		return nil
@@ -76,7 +82,9 @@ func (c *Core) skipCommitted(m *wire.Message) error {
 		theirTerm = m.Entries[skip-1].Term
 	}
 	if c.contradicts(at, theirTerm) {
-		if m.Commit < at { // a deposed leader may still send entries that were replaced
+		// A deposed leader may still send entries that were replaced. Only if the sender claims
+		// that its entry is committed too have the replicas diverged.
+		if m.Commit < at {
 			return refuse(m, ErrMalformed, differsFromCommitted)
 		}
 		return diverged(m, ErrMalformed, differsFromCommitted)
@@ -140,6 +148,8 @@ func (c *Core) truncate(i wire.Index) error {
 // acknowledge tells the leader that our log equals its own up to i, as soon as that is
 // durable (I8).
 func (c *Core) acknowledge(leader wire.NodeID, i wire.Index) {
+	// Tokens number the writes to the disk. Wait for the one that stores our term, and for the one
+	// that stores entry i. That is the next write, issued+1, if no write has the entry yet.
 	need := max(c.persist.hardStateToken(), c.log.tokenFor(i, c.persist.issued+1))
 	m := newMessage(leader, wire.MsgAppendReply)
 	m.Term, m.Index, m.Context = c.term, i, c.incarnation
@@ -175,7 +185,9 @@ func (c *Core) handleHeartbeat(m wire.Message) error {
 	reply.Index = c.commit
 	reply.SetDeclinesLeadership(c.unfit)
 	if c.mayFollow(&m) {
-		reply.Context = m.Context // otherwise the reply confirms no read round
+		// Repeating the number of the leader's read round confirms that round. A rebuilt replica
+		// that may not help this leader yet leaves it out (rebuilt.go).
+		reply.Context = m.Context
 	}
 	c.send(reply)
 	return nil
@@ -191,6 +203,9 @@ func (c *Core) handleVote(m wire.Message) error {
 	c.learnCommit(&m)
 	canVote := c.vote == m.From || (c.vote == wire.NoNode && c.leader == wire.NoNode)
 	reply := newMessage(m.From, wire.MsgVoteReply)
+	// Besides Raft's rules, two more can refuse the vote. A rebuilt replica votes only for a
+	// candidate that knows of its return (mayVoteFor). And a replica that is installing a snapshot
+	// refuses a candidate that lacks the snapshot's entries (installsBeyond).
 	reply.SetRefused(!canVote || !c.mayVoteFor(&m) || !c.log.upToDate(m.Index, m.LogTerm) || c.installsBeyond(&m))
 	if reply.Refused() {
 		c.attachCommit(&reply)
@@ -219,6 +234,8 @@ func (c *Core) stepPreVote(m wire.Message) error {
 		}
 		c.learnCommit(&m)
 	}
+	// After the loss of a leader, several nodes ask at the same time. The one that ranks higher
+	// does not answer the others (succession.go).
 	if c.outranks(&m) {
 		return nil
 	}

@@ -52,6 +52,8 @@ func (c *Core) handleSnapshot(m wire.Message) error {
 	if err := c.recordLeader(&m); err != nil {
 		return err
 	}
+	// The reply repeats this number, so that the leader can ignore those of an earlier replica on
+	// this node.
 	c.incarnation = m.Context
 	if m.Index <= c.commit {
 		if c.contradicts(m.Index, m.LogTerm) {
@@ -74,12 +76,14 @@ func (c *Core) handleSnapshot(m wire.Message) error {
 }
 
 // AnnounceCommitted takes the place of Step for a MsgSnapshot whose sender need not lead. A
-// snapshot holds only committed entries, so a replica that has no leader can catch up with any
-// other. The sender does not become its leader, and gets no reply.
+// snapshot holds only committed entries, so a replica that has no leader can catch up from any
+// other replica. The sender does not become its leader, and gets no reply.
 //
-// m.Term must be the sender's current term, which the replica adopts if it is higher. The leader of
-// an earlier term may lack the snapshot's entries, and would take their acknowledgement for one of
-// its own. Errors are those of Step.
+// m.Term must be the sender's current term, which the replica adopts if it is higher. Otherwise the
+// replica could go on following the leader of an earlier term. That leader may lack the snapshot's
+// entries, and would misread their acknowledgement as one of its own entries.
+//
+// Errors are those of Step.
 func (c *Core) AnnounceCommitted(m wire.Message) error {
 	if c.err != nil {
 		return c.err
@@ -87,6 +91,7 @@ func (c *Core) AnnounceCommitted(m wire.Message) error {
 	if m.Type != wire.MsgSnapshot {
 		return refuse(&m, ErrMalformed, "announces no snapshot")
 	}
+	// A valid message is ignored if this replica has a leader, or has committed that far already.
 	if err := c.validateMessage(&m); err != nil || c.leader != wire.NoNode || m.Index <= c.commit {
 		return err
 	}
@@ -172,6 +177,7 @@ func (c *Core) AbandonInstall() { c.install.active, c.install.snap = false, nil 
 func (c *Core) Installed() {
 	assert.That(c.install.active, "I18: a snapshot is installed that was never begun")
 	s := *c.install.snap
+	// This only clears the record of the install in progress.
 	c.AbandonInstall()
 	if c.err != nil {
 		return
@@ -206,6 +212,7 @@ func (c *Core) Installed() {
 // entries.
 func (c *Core) resetLog(s *wire.Snapshot) {
 	c.persist.drop((*wire.Message).IsAck)
+	// Forget all membership changes of the discarded log.
 	c.apply.forgetFrom(1)
 	c.log.reset(s.Index, s.Term)
 	c.setCommit(s.Index)

@@ -23,7 +23,9 @@ type leadership struct {
 	termStart wire.Index
 	// followers are all other members, by rising node id.
 	followers []progress.Follower
-	// removed lists the followers removed in this term, once per removal.
+	// removed lists the followers removed in this term, once per removal. The count is a node's
+	// incarnation. Appends and their replies carry it, so that a late reply of a removed replica is
+	// not credited to a new one on the same node.
 	removed []wire.NodeID
 	// uncommitted is the sum of sizes of the entries from termStart on that are not committed.
 	uncommitted int
@@ -81,7 +83,9 @@ func (c *Core) becomeLeader() {
 	c.setRole(Leader, c.self)
 	c.lead.termStart = c.log.last() + 1
 	c.syncFollowers()
-	if c.rescue != nil { // nothing may be committed without this entry
+	// The leader of a rescue (rescue.go) first appends the entry that its caller gave. Nothing may
+	// be committed without that entry.
+	if c.rescue != nil {
 		c.appendAsLeader(wire.EntryData, c.rescue.first)
 	}
 	c.appendAsLeader(wire.EntryEmpty, nil)
@@ -204,6 +208,7 @@ func (c *Core) tickLeader() {
 	c.tickTransfer()
 	if c.elapsed >= c.cfg.ElectionTicks {
 		c.elapsed = 0
+		// Once per election timeout, remind the host of the followers that need a snapshot.
 		c.repeatSnapshotNeeds()
 	}
 
@@ -215,12 +220,15 @@ func (c *Core) tickLeader() {
 
 // quorumActive reports whether a majority of voters was heard within an election timeout.
 func (c *Core) quorumActive() bool {
-	return c.quorumValue(1, func(f *progress.Follower) uint64 {
+	// quorumValue returns the highest value that a majority has reached. Give an active node, such
+	// as this one, the value 1, and a silent node 0.
+	active := func(f *progress.Follower) uint64 {
 		if !c.isInactive(f) {
 			return 1
 		}
 		return 0
-	}) == 1
+	}
+	return c.quorumValue(1, active) == 1
 }
 
 // sendHeartbeats sends each follower the latest read round and the commit index, capped at what it
@@ -237,7 +245,8 @@ func (c *Core) sendHeartbeats() {
 }
 
 // handleHeartbeatReply handles a heartbeat reply, which may confirm reads, reveal lost appends or
-// show a lagging commit index.
+// show a lagging commit index. m.Index is the follower's commit index. m.Context is the read round
+// that it answers: the leader numbers its heartbeats to confirm linearizable reads (read.go).
 func (c *Core) handleHeartbeatReply(m wire.Message) error {
 	f := c.lead.follower(m.From)
 	if f == nil {
@@ -258,13 +267,18 @@ func (c *Core) handleHeartbeatReply(m wire.Message) error {
 	c.confirmReads()
 	f.Unfit = m.DeclinesLeadership()
 	if f.Unfit && c.lead.transfer.to == m.From && !c.unfit {
-		c.lead.transfer = transfer{} // it will not campaign
+		// The target of the leadership transfer has declined and will not campaign. Give the
+		// transfer up.
+		c.lead.transfer = transfer{}
 	}
+	// The follower's commit index may show that its snapshot has arrived.
 	if f.State() == progress.Snapshot && m.Index <= c.commit {
 		c.leaveSnapshot(f, m.Index)
 		return nil
 	}
 
+	// Alive records the reply. It reports whether appends are in flight and none was acknowledged
+	// since the last reply, so that they may be lost.
 	stalled := f.Alive()
 	// The follower lags in its commit index if that is below the last one sent to it (Told).
 	behind := f.State() == progress.Replicate && m.Index < min(f.Told(), f.Match())

@@ -15,11 +15,14 @@ import (
 //	tailOffset <= durable <= submitted <= last
 //
 // Entries after tailOffset are in memory. Entries up to durable are on disk. Entries up to
-// submitted are on disk or being written, in batches named by tokens. As an exception, durable is 0
-// until the move to an installed snapshot is on disk.
+// submitted are on disk or being written. Each write is a batch, named by a Token; tokens rise, and
+// batches become durable in that order. As an exception, durable is 0 until the move to an
+// installed snapshot is on disk.
 //
 // No element of the tail's array is written twice, so messages and updates share slices of it
 // without copying. After a truncation, or to reclaim space, the tail moves to a new array.
+//
+// The numbers in assertions, such as I4, are those of the invariants in doc.go.
 type raftLog struct {
 	reader LogReader
 	// tail[i] is the entry at index tailOffset+1+i. tailOffsetTerm is the term of the entry at
@@ -118,6 +121,7 @@ func (l *raftLog) upToDate(i wire.Index, t wire.Term) bool {
 // step: a follower far off costs a few reads, not one per entry.
 func (l *raftLog) lastNotAfter(lo, hi wire.Index, t wire.Term) (wire.Index, wire.Term, error) {
 	var failed error
+	// n is the number of entries after lo whose term is at most t.
 	n := sort.Search(int(hi-lo), func(k int) bool {
 		got, err := l.term(lo + 1 + wire.Index(k))
 		if err != nil && failed == nil {
@@ -211,6 +215,7 @@ func (l *raftLog) shrink() {
 func (l *raftLog) truncate(i wire.Index) error {
 	assert.That(i > 0 && i <= l.last(), "I4: truncation outside the log")
 	keep := i - 1
+	// If the cut lies in the part on disk, the whole tail goes.
 	if keep < l.tailOffset {
 		term, err := l.reader.Term(keep)
 		if err != nil {

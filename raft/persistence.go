@@ -53,6 +53,7 @@ func (p *persistence) hardStateToken() Token {
 // hold keeps m until need is durable. Beyond maxHeld it drops m.
 func (p *persistence) hold(m wire.Message, need Token) {
 	assert.That(need > p.done && need <= p.issued+1, "I2: message held for a token that will not come")
+	// Merge consecutive acknowledgements that wait for the same write.
 	if n := len(p.held); n > 0 && p.held[n-1].need == need && extendsAck(&p.held[n-1].m, &m) {
 		p.held[n-1].m.Index = max(p.held[n-1].m.Index, m.Index)
 		return
@@ -84,9 +85,12 @@ func (c *Core) setTermAndVote(term wire.Term, vote wire.NodeID) {
 	if term > c.term {
 		c.persist.drop(func(m *wire.Message) bool { return m.Term < term })
 	}
-	// Only a rescue raises the term this far (rescue.go).
+	// Only a rescue, which follows the permanent loss of a majority, raises the term this far
+	// (rescue.go). Half of its leap is enough to tell it from any ordinary election.
 	if term-c.term > rescueTermLeap/2 {
-		c.install.announced = 0 // that snapshot may have entries which the rescue gives up
+		// Forget a snapshot that was announced earlier. It may have entries that the rescue
+		// gives up.
+		c.install.announced = 0
 	}
 	c.term, c.vote = term, vote
 	c.persist.dirty = true
@@ -126,6 +130,7 @@ func (c *Core) takeUpdate(rd *Ready) {
 		Entries:      entries,
 	}
 	if c.log.resetPending {
+		// A snapshot was installed, and the stored log is to begin after it.
 		rd.Update.ResetTo = c.log.snapshotIndex
 		rd.Update.ResetTerm = c.log.tailOffsetTerm
 	}
@@ -185,8 +190,9 @@ func (c *Core) releaseHeld() {
 	c.persist.held = kept
 }
 
-// trimLog drops handed-out entries from memory, and all durable ones if the tail exceeds
-// maxTailBytes. A leader keeps uncommitted entries, because releaseUncommitted needs their sizes.
+// trimLog drops entries from the log's tail in memory; they stay on disk. It normally drops those
+// that were handed out to be applied. If the tail exceeds maxTailBytes, it drops all durable ones.
+// A leader still keeps its uncommitted entries, because releaseUncommitted needs their sizes.
 func (c *Core) trimLog() {
 	upTo := c.apply.handedOut
 	if c.log.bytes > maxTailBytes {

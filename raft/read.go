@@ -18,10 +18,10 @@ import (
 // only reads that arrived before it began. Later heartbeats repeat the latest number, so a lost
 // message costs one heartbeat interval.
 //
-// An answer to a round shows that its sender was still in the leader's term after the read began. A
-// follower's request shows the same for its own read, and for no other. So the asker counts as
-// having answered, and if it and the leader are a quorum, as two of three voters are, the read
-// needs no round (docs/internals/adr/0049).
+// An answer to a round shows that its sender was still in the leader's term after the read began.
+// When a follower asks for a read index, its request shows the same, though only for that read. So
+// that follower, the asker, counts as having answered. If it and the leader are a quorum, as two of
+// three voters are, the read needs no round (docs/internals/adr/0049).
 type reads struct {
 	round   uint64 // the latest round
 	waiting []readRequest
@@ -71,6 +71,8 @@ func (c *Core) ReadIndex(context uint64) {
 		c.reads.forwarded = append(c.reads.forwarded, req)
 		m := newMessage(c.leader, wire.MsgReadIndex)
 		m.Context = req.round
+		// A rebuilt replica must not count towards the quorum until the leader knows of its return
+		// (rebuilt.go).
 		m.SetSenderCounts(c.mayHelpLeader())
 		c.send(m)
 	}
@@ -134,6 +136,8 @@ func (c *Core) startReadRound() {
 		return
 	}
 	r := &c.reads
+	// Try each read against the next round, which nobody has answered yet. It is confirmed
+	// immediately only if the leader and the asker are a quorum.
 	earlier := len(r.started)
 	for _, req := range r.waiting {
 		req.round, req.index = r.round+1, c.commit
@@ -157,6 +161,7 @@ func (c *Core) confirmReads() {
 // whether it did. That holds for this node, for the asker, and for the followers that have answered
 // req's round.
 func (c *Core) confirmRead(req readRequest) bool {
+	// confirmed is the highest round that a majority has answered.
 	confirmed := c.quorumValue(req.round, func(f *progress.Follower) uint64 {
 		if req.counts && f.Node() == req.from {
 			return req.round
@@ -172,9 +177,12 @@ func (c *Core) confirmRead(req readRequest) bool {
 }
 
 // Spare reports whether m, a message of the last Ready, is a redundant heartbeat: one that asks for
-// a read round which will probably be confirmed without its receiver. A host may delay such a
-// heartbeat, and drop it in favour of the next. If a quicker follower stalls, the answer to the
-// delayed heartbeat comes first, and the stalled follower counts as the late one from then on.
+// a read round which will probably be confirmed without its receiver. That is assumed if the
+// receiver answered its last round only after a majority had (Follower.Late).
+//
+// A host may delay such a heartbeat, and drop it in favour of the next. If a quicker follower
+// stalls, the answer to the delayed heartbeat comes first, and the stalled follower counts as the
+// late one from then on.
 func (c *Core) Spare(m *wire.Message) bool {
 	if m.Type != wire.MsgHeartbeat {
 		return false
@@ -226,6 +234,7 @@ func (c *Core) expireReads() {
 	}
 	for _, list := range [...]*[]readRequest{&r.started, &r.waiting, &r.forwarded} {
 		n := 0
+		// Each list is in the order of arrival, so the expired reads are at its front.
 		for n < len(*list) && c.ticks-(*list)[n].since >= uint64(c.cfg.ElectionTicks) {
 			c.finishRead((*list)[n], 0, c.deny(wire.CodeNoLeader, "no answer within an election timeout"))
 			n++

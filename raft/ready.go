@@ -130,6 +130,7 @@ func (c *Core) soft() softState { return softState{role: c.role, term: c.term, l
 func (c *Core) takeFollowerNeeds(rd *Ready) {
 	rd.NeedSnapshot = append(rd.NeedSnapshot, c.lead.snapshots...)
 	c.lead.snapshots = c.lead.snapshots[:0]
+	// Name no learner while a change of the membership would be refused.
 	if len(c.membership.Learners) == 0 || c.membership.Joint() || c.whyChangeMustWait() != "" {
 		return
 	}

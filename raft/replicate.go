@@ -27,7 +27,9 @@ func (c *Core) replicate() {
 func (c *Core) replicateTo(f *progress.Follower) {
 	switch {
 	case f.Probing() && f.Again():
-		c.sendEmpty(f) // a repeated probe: the first one's entries may still wait for a slow disk
+		// The first probe got no answer. Repeat it without entries, because the first one's entries
+		// may still be waiting for a slow disk.
+		c.sendEmpty(f)
 		return
 	case f.Probing():
 		c.sendAppend(f, f.Room()) // Room is the free space in the window, in bytes
@@ -44,6 +46,8 @@ func (c *Core) replicateTo(f *progress.Follower) {
 	// last commit index that it was sent (Told).
 	if f.State() == progress.Replicate && f.Told() < min(c.commit, f.Next()-1) {
 		notice := newMessage(f.Node(), wire.MsgAppend)
+		// A commit notice is an empty append that needs no reply. Only a follower that has said
+		// that it understands them (QuietNotices) gets the flag.
 		notice.SetCommitNotice(f.QuietNotices)
 		c.sendEmptyAs(f, notice)
 	}
@@ -79,7 +83,8 @@ func (c *Core) sendAppend(f *progress.Follower, maxBytes int) bool {
 
 	last := prev + wire.Index(len(entries))
 	m := newMessage(f.Node(), wire.MsgAppend)
-	// Life is the follower's incarnation in the group. Its reply repeats the number.
+	// Life is the follower's incarnation: how often its node was removed from the group in this
+	// term. Its reply repeats the number.
 	m.Context = f.Life()
 	m.Index, m.LogTerm = prev, term
 	m.Entries = entries
@@ -128,9 +133,10 @@ func (c *Core) handleAppendReply(m wire.Message) error {
 		return nil // a removed replica's reply says nothing about its replacement
 	}
 	if !m.Refused() && m.Index > c.log.last() {
-		// A follower acknowledges all that it knows to be committed, and a pre-vote can tell it of
-		// commits by a later leader without raising its term. We may lack those entries, unless we
-		// have committed in our own term.
+		// The follower acknowledges entries that we lack. That can be innocent: a follower
+		// acknowledges all that it knows to be committed, and a pre-vote can tell it of a later
+		// leader's commits without raising its term. It counts as proof of divergence only once we
+		// have committed an entry of our own term.
 		const what = "acknowledges what was never sent"
 		if c.commit < c.lead.termStart {
 			return refuse(&m, ErrMalformed, what)
@@ -149,6 +155,7 @@ func (c *Core) handleAppendReply(m wire.Message) error {
 		c.leaveSnapshot(f, m.Index)
 	}
 	if f.Acked(m.Index) {
+		// In a rescue (rescue.go), learners count towards the quorum too.
 		if f.Kind() == voter || c.rescue != nil {
 			c.advanceCommit()
 		}
@@ -163,6 +170,7 @@ func (c *Core) nextProbe(f *progress.Follower, m *wire.Message) error {
 	if m.Index == 0 {
 		return refuse(m, ErrMalformed, "refuses the beginning of the log")
 	}
+	// The logs agree up to lo, or our log begins there. They cannot agree beyond hi.
 	lo := max(f.Match(), c.log.first()-1)
 	hi := min(m.Hint, m.Index-1, c.log.last())
 	candidate := lo

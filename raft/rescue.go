@@ -11,7 +11,7 @@ import (
 // A rescue gives a leader to a group that has permanently lost its majority. For one term, one
 // replica uses another quorum: all survivors, voters and learners alike. They elect it, it commits
 // ordinary changes of the membership that remove the other voters, and then it goes back to
-// majorities. The other replicas follow the usual rules, and no disk knows of the rescue.
+// majorities. The other replicas follow the usual rules, and nothing about the rescue is stored.
 //
 // That quorum overlaps every majority that has a survivor in it. So all invariants hold among the
 // survivors: the winner has every entry that one of them has applied, and of two rescues only one
@@ -42,14 +42,17 @@ func (c *Core) Rescue(survivors []wire.NodeID, first []byte) {
 	case c.role != Leader && c.leaderAlive(), !c.mayRescue():
 		// Not now. The caller tries again.
 	default:
+		// Leap far ahead, because the lost nodes may have used the next terms.
 		c.setTermAndVote(c.term+rescueTermLeap, c.self)
 		c.setRole(Candidate, wire.NoNode)
-		c.rescue = &rescue{survivors, first}
+		c.rescue = &rescue{survivors: survivors, first: first}
+		// Our own vote counts once the next write has stored it.
 		c.votes.ownVoteToken = c.persist.issued + 1
 		m := c.voteRequest(wire.MsgVote)
 		m.Context = transferContext // so that even a survivor that hears a leader votes
-		for _, m.To = range survivors {
-			if m.To != c.self {
+		for _, n := range survivors {
+			if n != c.self {
+				m.To = n
 				c.send(m)
 			}
 		}
@@ -77,6 +80,7 @@ func (c *Core) decideRescue() {
 		// The verdict among a single voter is that voter's answer.
 		switch c.votes.tally.Verdict(c.rescue.survivors[i:i+1], nil) {
 		case quorum.Won:
+			// This survivor has granted its vote.
 		case quorum.Lost:
 			c.setRole(Follower, wire.NoNode)
 			return
@@ -109,15 +113,18 @@ const duringRescue = "the group is being recovered: try again"
 func (c *Core) tickRescue() {
 	switch {
 	case c.rescue == nil:
+		// No rescue is in progress.
 	case c.role != Leader:
 		if c.elapsed >= c.electionTimeout {
 			c.setRole(Follower, wire.NoNode)
 		}
-	case c.membership.Joint(), c.whyChangeMustWait() != "": // the last step is in progress
+	case c.membership.Joint(), c.whyChangeMustWait() != "":
+		// The previous change of the membership has not taken effect yet.
 	default:
 		if set := c.rescueChanges(); len(set.Changes) > 0 {
 			c.appendChange(&set)
 		} else {
+			// Only survivors vote, so ordinary majorities work again.
 			c.rescue = nil
 		}
 	}

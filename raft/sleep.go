@@ -6,14 +6,17 @@ import (
 )
 
 // An idle group can sleep: its replicas neither tick nor send. Instead of election timeouts, the
-// host watches whole nodes and calls PeerLost. This file has the rules of one replica;
-// multiraft/sleep.go has the host's part and describes the whole mechanism.
+// host, which is the program that drives the core, watches whole nodes and calls PeerLost. This
+// file has the rules of one replica; multiraft/sleep.go has the host's part and describes the whole
+// mechanism.
 //
 // The leader may sleep once every member, learners included, has the whole log on disk and has
 // reported it as committed in this term. It sends MsgSleep and sleeps. A follower with the same
-// term and commit index sleeps silently, even if its log goes on with entries of a dead term; any
-// other follower replies. A message, proposal, read or change wakes the replica that gets it. A
-// follower woken by a third node tells the leader, which avoids an election.
+// term and commit index sleeps without a reply, even if its log goes on with uncommitted entries of
+// an earlier term. Any other follower replies, which wakes the leader.
+//
+// A message, proposal, read or change wakes the replica that gets it. A follower that is woken by a
+// third node tells the leader, which avoids an election.
 //
 // Safety does not depend on all replicas sleeping. If MsgSleep is lost, that follower's pre-vote
 // wakes the others. If it arrives late, the next heartbeat wakes the follower again.
@@ -118,6 +121,8 @@ func (c *Core) SleepAmong(presence func(n wire.NodeID, quiet int) Presence) bool
 		}
 		m := newMessage(f.Node(), wire.MsgSleep)
 		m.Commit = c.commit
+		// Tell the follower whether we think that it declines the leadership, so that it can
+		// correct us before we sleep.
 		m.SetReceiverDeclined(f.Unfit)
 		c.send(m)
 	}
@@ -161,6 +166,7 @@ func (c *Core) Rouse() {
 // MissesLeader reports whether this follower has missed several heartbeats, while there is still
 // time to avoid an election.
 func (c *Core) MissesLeader() bool {
+	// A third of the election timeout, and two heartbeats at least.
 	overdue := max(c.cfg.ElectionTicks/3, 2*c.cfg.HeartbeatTicks)
 	return c.role == Follower &&
 		c.leader != wire.NoNode &&
@@ -215,8 +221,8 @@ func (c *Core) wakingReply() wire.Message {
 // next tick.
 func (c *Core) PeerLost(n wire.NodeID) {
 	if c.expedite(n) {
-		// One timeout has passed already, so the next try should follow soon after the expedited
-		// election.
+		// The leader has been silent for a whole timeout already. If the immediate election fails,
+		// the next one should follow soon.
 		c.electionTimeout /= 2
 	}
 	if f := c.lead.follower(n); f != nil && c.asleep && c.err == nil {
@@ -234,7 +240,9 @@ func (c *Core) handleSleep(m wire.Message) error {
 		return err
 	}
 	p := &c.persist
+	// verified is the index up to which our log is known to equal the leader's.
 	caughtUp := m.Commit == c.commit && c.verified >= c.commit
+	// A write to the disk, a read or a snapshot install is unfinished.
 	pending := p.done != p.issued || p.dirty || len(c.reads.forwarded) > 0 || c.install.active
 	misjudged := m.ReceiverDeclined() && !c.unfit
 	if caughtUp && !pending && !misjudged {

@@ -77,6 +77,7 @@ func (c *Core) SendSnapshot(n wire.NodeID, s wire.Snapshot) (wire.Message, error
 	return m, nil
 }
 
+// sendable returns why s cannot be sent to n now, or nil.
 func (c *Core) sendable(n wire.NodeID, s *wire.Snapshot) error {
 	f := c.lead.follower(n)
 	switch {
@@ -143,9 +144,9 @@ func (c *Core) repeatSnapshotNeeds() {
 	}
 }
 
-// isSendingSnapshot reports whether a transfer to f is in progress. After snapshotTimeout without a
-// report it is false, so that a new transfer may start. The old one is awaited until then, because
-// the follower may just be slow.
+// isSendingSnapshot reports whether a transfer to f is in progress. After snapshotTimeout election
+// timeouts without a report it is false, so that a new transfer may start. The old transfer is
+// still awaited until a new one replaces it, because the follower may just be slow.
 func (c *Core) isSendingSnapshot(f *progress.Follower) bool {
 	return f.Sending() != 0 && f.Silent() < snapshotTimeout*c.cfg.ElectionTicks
 }

@@ -134,6 +134,7 @@ func (c *Core) stepHigherTerm(m wire.Message) error {
 		c.becomeFollower(m.Term, m.From)
 		return handlers[Follower][m.Type](c, m)
 	case wire.MsgVote:
+		// transferContext marks an election that the leader itself has ordered, to hand over.
 		if c.leaderAlive() && m.Context != transferContext {
 			// A node that hears a leader does not help to depose it (thesis section 4.2.3).
 			return nil
@@ -144,8 +145,9 @@ func (c *Core) stepHigherTerm(m wire.Message) error {
 	case wire.MsgPreVoteReply, wire.MsgVoteReply, wire.MsgAppendReply, wire.MsgHeartbeatReply, wire.MsgReadIndexReply:
 		// Only members were asked, and a removed node must not raise our term.
 		if c.membership.Contains(m.From) {
-			// If our leader was alive, assume that it has ordered an election. Hardly anything else
-			// deposes a live leader, and the vote request may arrive after this reply.
+			// If our leader was alive, assume that it has ordered an election to hand over. Hardly
+			// anything else deposes a live leader, and the vote request may arrive after this
+			// reply. During such an election, the host holds proposals instead of refusing them.
 			ordered := c.leaderAlive()
 			c.becomeFollower(m.Term, wire.NoNode)
 			c.transferElection = ordered

@@ -32,8 +32,11 @@ import (
 func (c *Core) LeaderDied(peer wire.NodeID) { c.expedite(peer) }
 
 // expedite begins an expedited election if peer is the leader, and reports whether it has restarted
-// the election timer. A replica whose own timeout came first has forgotten its leader. It takes
-// part after the loss of any voter, because it may be the only one that can win.
+// the election timer.
+//
+// A replica whose own timeout came first is campaigning already, and has forgotten who led. It
+// takes part in the expedited election after the loss of any voter, because it may be the only one
+// that can win.
 func (c *Core) expedite(peer wire.NodeID) (restarted bool) {
 	switch {
 	case c.err != nil, c.role == Leader, c.rescue != nil, peer == wire.NoNode:
@@ -44,12 +47,14 @@ func (c *Core) expedite(peer wire.NodeID) (restarted bool) {
 	case c.role == Follower, !c.membership.IsVoter(peer):
 		return false
 	}
+	// A replica that may not or should not lead only forgets its leader, so that it grants votes.
 	if !c.electable() || c.unfit {
 		return restarted
 	}
 
 	c.expediteTicks = uint8(min(c.cfg.ElectionTicks/2, maxExpediteTicks))
-	if c.role == Candidate { // its votes may be on their way
+	// A candidate does not start again, because its votes may be on their way.
+	if c.role == Candidate {
 		return false
 	}
 	c.campaign(byTimeout)
@@ -64,6 +69,7 @@ func (c *Core) tickExpedited() {
 		return
 	}
 	c.expediteTicks--
+	// A follower has given way. A candidate whose own vote is not on disk yet has sent no requests.
 	if c.role == Follower || c.votes.ownVoteToken != 0 {
 		return
 	}
@@ -85,6 +91,7 @@ func (c *Core) voteIsSplit() bool {
 	if c.role != Candidate || c.rescue != nil {
 		return false
 	}
+	// Count the voters by their answer: Won is granted, Lost is refused, Open is none yet.
 	var answers [quorum.Lost + 1]int
 	voters := c.membership.AllVoters()
 	for i := range voters {
@@ -114,6 +121,7 @@ func (c *Core) outranks(m *wire.Message) (first bool) {
 	if c.expediteTicks == 0 || c.role != PreCandidate || m.Term != c.term+1 || !c.membership.IsVoter(m.From) {
 		return false
 	}
+	// The first comparison that is not a tie decides.
 	order := cmp.Or(
 		cmp.Compare(c.log.lastTerm(), m.LogTerm),
 		cmp.Compare(c.log.last(), m.Index),

@@ -55,6 +55,8 @@ func (c *Core) continueTransfer(f *progress.Follower) {
 	t.timeoutNowSent = true
 	timeoutNow := newMessage(t.to, wire.MsgTimeoutNow)
 	if c.unfit {
+		// A voter that is unfit to lead (unfit.go) normally declines. This mark makes it accept,
+		// because the leader is unfit too.
 		timeoutNow.Context = byUnfitLeader
 	}
 	c.send(timeoutNow)

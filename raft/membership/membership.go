@@ -42,6 +42,7 @@ func Validate(m *wire.Membership) error {
 	for _, list := range [...][]wire.NodeID{m.Voters, m.Learners, m.Outgoing, m.Demoted} {
 		last := wire.NoNode
 		for _, n := range list {
+			// Each list must be sorted, without duplicates, and hold only valid ids.
 			if n <= last || n > wire.MaxNodeID {
 				fault("node %d after %d", n, last)
 			}
@@ -55,6 +56,8 @@ func Validate(m *wire.Membership) error {
 		}
 	}
 
+	// In a joint configuration, Voters are the new voters and Outgoing the old ones. Demoted are
+	// those old voters that become learners when it is left.
 	for _, n := range m.Demoted {
 		if slices.Contains(m.Voters, n) || !slices.Contains(m.Outgoing, n) {
 			fault("node %d is demoted and no outgoing voter", n)
@@ -92,6 +95,7 @@ func Next(m wire.Membership, index wire.Index, set *wire.ChangeSet) (wire.Member
 		err := check(&m, ch)
 		sameNode := func(c wire.Change) bool { return c.Node == ch.Node }
 		if err == nil && slices.ContainsFunc(set.Changes[:i], sameNode) {
+			// A set may name each node only once.
 			err = ErrMalformed
 		}
 		if err != nil {
@@ -152,6 +156,7 @@ func Moved(a, b []wire.NodeID) int {
 			common++
 		}
 	}
+	// A common node is counted in both lengths.
 	return len(a) + len(b) - 2*common
 }
 

@@ -38,7 +38,8 @@ type Follower struct {
 	node  wire.NodeID
 	kind  Kind
 	state State
-	// Late says that the follower answered its last read round after a majority had.
+	// Late says that the follower answered its last read round only after a majority had. A read
+	// round is a round of heartbeats by which the leader confirms linearizable reads.
 	Late bool
 	// Unfit says that the follower's last heartbeat reply declined the leadership.
 	Unfit bool
@@ -160,6 +161,7 @@ func (f *Follower) Again() bool { return f.probeRetried }
 func (f *Follower) Room() int {
 	switch {
 	case f.state == Probe && !f.probeSent:
+		// A probe may always be sent.
 		return max(f.window.maxBytes, 1)
 	case f.state == Replicate:
 		return f.window.Room()
@@ -178,6 +180,7 @@ func (f *Follower) Sent(last wire.Index, bytes int, sentCommit wire.Index) {
 		assert.That(!f.probeSent, "I10: two probes at once")
 		f.probeSent = true
 	case last >= f.next:
+		// The append carries entries. An empty one takes no room in the window.
 		f.window.add(last, bytes)
 		f.next = last + 1
 	}
@@ -214,6 +217,8 @@ func (f *Follower) Refused(prev, candidate wire.Index) bool {
 		return false // the answer to an earlier probe
 	}
 	f.become(Probe)
+	// Move back to just after candidate, and by one entry at least, but never into the part that is
+	// known to match.
 	f.next = max(min(candidate+1, prev), f.match+1)
 	return true
 }
@@ -229,6 +234,7 @@ func (f *Follower) Lost() {
 		f.next = f.match + 1
 	}
 	f.become(Probe)
+	// Pretend that a probe is out, so that none is sent before Alive is called.
 	f.probeSent = true
 }
 

@@ -67,6 +67,7 @@ func (w *Window) free(i wire.Index) {
 // reset empties the window and keeps its memory.
 func (w *Window) reset() { w.head, w.count, w.bytes = 0, 0, 0 }
 
+// at returns the append at position i, counted from the oldest. The mask wraps around the ring.
 func (w *Window) at(i int) *inflight { return &w.ring[(w.head+i)&(len(w.ring)-1)] }
 
 func (w *Window) grow() {

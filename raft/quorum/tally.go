@@ -58,6 +58,7 @@ func (t *Tally) Verdict(voters, outgoing []wire.NodeID) Verdict {
 	if len(outgoing) == 0 || v == Lost {
 		return v
 	}
+	// v is Won or Open here. The result is the worse of the two halves.
 	if o := t.halfResult(outgoing); o != Won {
 		return o
 	}

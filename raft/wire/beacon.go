@@ -1,7 +1,7 @@
 package wire
 
-// Beacon is what the loop of one node tells another's at each tick, in place of the heartbeats of
-// their sleeping groups.
+// Beacon is the message that one node sends to another at each tick. Idle groups sleep and send no
+// heartbeats, and one beacon stands in for those of all of them.
 //
 // It travels as a MsgGroupRefused without a reason, for group MaxNumber. A node that does not know
 // beacons drops that silently, whereas it would close the connection over a new message type.

@@ -101,6 +101,7 @@ func readEntries(r *Reader, m *Message, limit int) []Entry {
 	if n == 0 {
 		return nil
 	}
+	// Refuse a count that the remaining bytes cannot hold, before allocating for it.
 	if n > r.Len()/minEntryBytes {
 		r.failAt(off, "entries", ErrShort)
 		return nil

@@ -116,8 +116,9 @@ func (e *Error) Error() string {
 	return s
 }
 
-// Unwrap returns the local cause. If the request got no answer, an outcome sentinel (NewVerdict) in
-// the cause is about some other request, and is hidden.
+// Unwrap returns the local cause. If the request got no answer, the cause is that of its context,
+// and may be the refusal of some other request. A sentinel in it that states an outcome
+// (NewVerdict) is then hidden, so that the caller does not take it for the outcome of this request.
 func (e *Error) Unwrap() error {
 	if e.Code == CodeUnknownOutcome || e.Code == CodeTimeout {
 		return WithoutVerdicts(e.Cause)
@@ -141,8 +142,8 @@ func (e *Error) Retryable() bool {
 	return false
 }
 
-// Ambiguous reports whether the request may have been applied. Only a session makes a retry
-// safe then.
+// Ambiguous reports whether the request may have been applied. A retry may then apply it twice,
+// unless the client uses a session, which detects duplicates.
 func (e *Error) Ambiguous() bool { return e.Code == CodeUnknownOutcome }
 
 // CodeOf returns the Code of err's chain, or 0 when it holds no *Error.

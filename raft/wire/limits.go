@@ -10,13 +10,13 @@ const (
 	// MaxEntryData is the hard limit for the data of one entry. Commands have lower limits (1 MiB
 	// a value).
 	MaxEntryData = 8 << 20
-	// MaxBatchMessages bounds the messages of one batch: a decoded message is some 10 times its
-	// smallest encoding, and all of a batch's together stay within 10 MiB. 10,000 groups to one
-	// peer fit six times.
+	// MaxBatchMessages bounds the messages of one batch. A decoded message takes some 10 times the
+	// bytes of its smallest encoding, and the limit keeps a decoded batch within 10 MiB. It still
+	// has room for six messages from each of 10,000 groups.
 	MaxBatchMessages = 1 << 16
-	// MaxBatchEntries bounds the entries of all messages of one batch, for the same reason: 6 MiB
-	// decoded. As every entry counts entryOverhead bytes at least, 4 MiB of appends by Entry.Size
-	// never reach it.
+	// MaxBatchEntries bounds the entries of all messages of one batch, which keeps them within 6
+	// MiB when decoded. A sender that puts at most 4 MiB of entries into a batch, by Entry.Size,
+	// stays within it, because every entry counts entryOverhead bytes at least.
 	MaxBatchEntries = 1 << 17
 	// MaxMembers bounds the members of one group, counting both halves of a joint configuration.
 	// Tests go up to 64 nodes.

@@ -149,6 +149,8 @@ func (r *Reader) wideUint() uint64 {
 		return 0
 	}
 
+	// A signed integer must not be negative. The codes of the signed widths 8, 16, 32 and 64 are
+	// consecutive.
 	if c >= codeInt8 {
 		if bits := 8 << (c - codeInt8); v>>(bits-1) != 0 { // the sign bit of that width
 			r.failAt(off, "uint", ErrInvalid)
@@ -174,7 +176,8 @@ func (r *Reader) Bytes() []byte {
 	if r.Nil() {
 		return nil
 	}
-	n := r.length("bytes", 1, 0, codeBin8, codeBin16, codeBin32) // binary has no short form
+	// Binary has no form with the length inside the code, so pass the empty range from 1 to 0.
+	n := r.length("bytes", 1, 0, codeBin8, codeBin16, codeBin32)
 	return r.take("bytes", n)
 }
 

@@ -11,16 +11,18 @@ type Registration struct {
 	Peer Generation
 }
 
-// Overrules reports whether a node must accept the sender of r, although its catalog has another
-// generation for the sender. applied and own are the receiving node's catalog index and generation.
+// Overrules reports whether a node must accept the sender of r, although the node's catalog has
+// another generation for the sender. applied and own are the receiving node's catalog index and
+// generation.
 //
 // Example: B is down while A gets a new disk, so B's catalog still has A's old generation. If A now
 // leads group 0, only A can tell B of the new one. B therefore accepts A if A's catalog is further
 // ahead. That catalog must also register B's own generation (r.Peer), which shows that both
 // catalogs have the same history.
 //
-// A's replaced directory can never overrule the new one in this way. Its catalog stops registering
-// it at the very entry that admits the new one, and r.Peer is then 0.
+// A process that runs from A's old directory can never get accepted in this way. To be further
+// ahead, its catalog would have to include the entry that registers the new directory. From that
+// entry on, the old directory is not the registered one, so it sends 0 in r.Peer.
 func (r Registration) Overrules(applied Index, own Generation) bool {
 	return r.Peer == own && r.Applied > applied
 }

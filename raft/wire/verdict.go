@@ -42,7 +42,7 @@ func (f *filtered) Is(target error) bool {
 	return errors.Is(f.cause, target)
 }
 
-// As implements errors.As.
+// As implements errors.As. It hides an *Error in the cause, unless that error's outcome is unknown.
 func (f *filtered) As(target any) bool {
 	if _, ok := target.(**Error); ok && CodeOf(f.cause) != CodeUnknownOutcome {
 		return false

@@ -194,7 +194,7 @@ func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []w
 		}
 		if g.Name != "" && r.Level < keyspaceLevel {
 			return refusal("a keyspace is recovered in place only once every node runs flotilla %s: upgrade them and repeat the command, or %s",
-				keyspaceLevel.Release(), advice)
+				level.Top.Release(), advice)
 		}
 	}
 

@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
 	"flotilla/raft/wire"
 )
@@ -143,12 +145,9 @@ func (gs Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan
 	gone := union(q.Gone, removedNodes(v))
 	nodes := remainingNodes(v, gone)
 	for i, answers := range askReplicas(ctx, gs.At, nodes, replicasRequest{q.Groups, true}) {
-		commonLevel := keyspaceLevel
 		var unanswered []wire.NodeID
 		for _, n := range nodes {
-			a, answered := answers[n]
-			commonLevel = min(commonLevel, a.Top)
-			if !answered {
+			if _, answered := answers[n]; !answered {
 				unanswered = append(unanswered, n)
 			}
 		}
@@ -157,6 +156,7 @@ func (gs Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan
 		}
 
 		// Change the reports to what they will be after the removal and the upgrade.
+		commonLevel := reachableLevel(answers)
 		for n, a := range answers {
 			a.Report.Level = max(a.Report.Level, commonLevel)
 			a.Report.Removed = gone
@@ -222,6 +222,21 @@ func planGroup(
 		Applied:  source.Applied,
 	}
 	return p
+}
+
+// reachableLevel returns the upgrade level, up to keyspaceLevel, to which a recovery can take the
+// nodes that gave these answers. keyspaceLevel is reached by finalizing the upgrade, which the
+// cluster refuses while its nodes run different versions.
+func reachableLevel(answers map[wire.NodeID]ReplicaReport) level.Level {
+	lowest, highest := level.Level(math.MaxUint8), level.Level(0)
+	for _, a := range answers {
+		lowest = min(lowest, a.Top)
+		highest = max(highest, a.Top)
+	}
+	if lowest < highest {
+		return min(lowest, keyspaceLevel-1)
+	}
+	return min(lowest, keyspaceLevel)
 }
 
 // lastCommand returns an index after which none of the survivors has a command, or 0 if one of them

@@ -235,3 +235,18 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 		})
 	}
 }
+
+// A plan must not count on finalizing an upgrade that the cluster would refuse.
+func TestOnlyEqualVersionsCanBeFinalized(t *testing.T) {
+	for _, c := range []struct{ first, second, want level.Level }{
+		{level.Version06, level.Version06, keyspaceLevel},
+		{level.Version05, level.Version05, keyspaceLevel},
+		{level.Version05, level.Version06, level.Numbered},
+		{0, level.Version06, 0}, // version 0.4 reports no level
+	} {
+		answers := map[wire.NodeID]ReplicaReport{1: {Top: c.first}, 2: {Top: c.second}}
+		if got := reachableLevel(answers); got != c.want {
+			t.Errorf("nodes with the levels %d and %d reach %d, want %d", c.first, c.second, got, c.want)
+		}
+	}
+}

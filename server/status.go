@@ -14,6 +14,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/status/causes"
 	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -92,7 +93,9 @@ func (s *Server) report() *protocol.Status {
 		st.KeyspaceTotals = survey.Totals(st.Keyspaces)
 	}
 	if s.cfg.Findings != nil {
-		st.Findings = append(st.Findings, s.cfg.Findings()...)
+		given := slices.Clone(s.cfg.Findings())
+		emit.DropStaleFacts(given)
+		st.Findings = append(st.Findings, given...)
 	}
 
 	st.Findings = slices.Concat(st.Findings, s.accessFindings(st.Node), s.auditFindings(st.Node))

@@ -183,6 +183,11 @@ func sharesStep(a, b protocol.Finding) bool {
 	}
 	a.Facts.Target = strings.Map(dropDigit, a.Facts.Target)
 	b.Facts.Target = strings.Map(dropDigit, b.Facts.Target)
+
+	// Findings without facts are compared by the words of their steps, which differ in the id of
+	// the node.
+	a.Next = strings.Map(dropDigit, a.Next)
+	b.Next = strings.Map(dropDigit, b.Next)
 	return emit.SameStep(a, b)
 }
 

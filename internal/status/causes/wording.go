@@ -8,6 +8,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 )
@@ -52,13 +53,9 @@ func (f *folder) describe(d *draft) {
 }
 
 // detail returns the reason that the first finding gives, if any. A long chain of errors loses its
-// outer parts, because the innermost says most. A finding without facts is returned whole, because
-// nothing says which part of its text is the reason.
+// outer parts, because the innermost says most.
 func (d *draft) detail() string {
-	if !d.first.Facts.Known() {
-		return d.first.Text
-	}
-	quoted := d.first.Facts.Detail
+	quoted := emit.Detail(d.first)
 	for len(quoted) > maxErrorBytes && strings.Contains(quoted, ": ") {
 		_, quoted, _ = strings.Cut(quoted, ": ")
 	}

@@ -25,6 +25,9 @@ type Facts struct {
 	Short string `cut:"text"`
 	// Detail is the part of the text that gives the reason, usually an error. It may be "".
 	Detail string `cut:"text"`
+	// Wording is a checksum of the text and the next step for which these facts were made. It
+	// shows whether an embedder has edited the finding since.
+	Wording uint32
 }
 
 // Known reports whether the finding has facts.

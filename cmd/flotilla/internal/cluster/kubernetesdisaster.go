@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"time"
 
@@ -129,6 +130,10 @@ func kubernetesRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 	})
 }
 
+// releasedRecoverCommand matches the command in the advice of the releases up to 0.5, which send
+// no facts beside it.
+var releasedRecoverCommand = regexp.MustCompile("`flotilla cluster recover --gone [^`]+`")
+
 // adviseChart rewrites the advice for a lost quorum if the command runs in a pod of the Helm chart.
 // The chart's recovery job must be used there, because it also gives the pods their new ids.
 func adviseChart(release shell.Release, found []protocol.Finding) {
@@ -136,13 +141,25 @@ func adviseChart(release shell.Release, found []protocol.Finding) {
 		return
 	}
 	command := release.RecoverCommand()
+	recovery := command + " once their pods run on empty volumes"
 	for i := range found {
 		f := &found[i]
-		step, isRecovery := findings.RecoveryStep(f.Facts.Step, command+" once their pods run on empty volumes")
-		if isRecovery {
+		step, isRecovery := findings.RecoveryStep(f.Facts.Step, recovery)
+		switch {
+		case isRecovery:
 			emit.SetNext(f, step)
-		} else if f.Code == findings.GroupLeaderless.Code {
+		case hasReleasedRecoveryStep(f):
+			f.Next = releasedRecoverCommand.ReplaceAllLiteralString(f.Next, recovery)
+		case f.Code == findings.GroupLeaderless.Code:
 			f.Next += "; if most of their volumes were lost, run " + command
 		}
 	}
+}
+
+// hasReleasedRecoveryStep reports whether an older node advises a recovery in f. The step for a
+// backup that was left behind does not count, because it repeats a recovery and needs no new ids.
+func hasReleasedRecoveryStep(f *protocol.Finding) bool {
+	return !f.Facts.Known() &&
+		f.Code != findings.BackupLeftBehind.Code &&
+		releasedRecoverCommand.MatchString(f.Next)
 }

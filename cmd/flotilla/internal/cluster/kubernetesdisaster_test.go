@@ -20,13 +20,14 @@ func TestInAPodALostQuorumLeadsToTheChartsStep(t *testing.T) {
 		emit.Finding(findings.MajorityRemoved, lost, phrase.Next(findings.RecoverRemoved, "any other words")),
 		// An older node does not name its step.
 		{Code: findings.CatalogWithoutMajority.Code, Next: byHand},
+		{Code: findings.BackupLeftBehind.Code, Next: byHand},
 	}
 	adviseChart("", found)
 	if found[0].Next != byHand {
 		t.Errorf("outside a pod: %s", found[0].Next)
 	}
 	adviseChart("db/main", found)
-	for i, want := range []string{step, step, byHand, step, byHand} {
+	for i, want := range []string{step, step, byHand, step, step, byHand} {
 		if !strings.Contains(found[i].Next, want) {
 			t.Errorf("%s: %s", found[i].Code, found[i].Next)
 		}

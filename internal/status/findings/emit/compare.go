@@ -2,6 +2,7 @@ package emit
 
 import (
 	"fmt"
+	"strings"
 
 	"flotilla/client/protocol"
 	"flotilla/raft/wire"
@@ -37,6 +38,16 @@ func Subject(f protocol.Finding) wire.NodeID {
 		return f.Facts.Subject
 	}
 	return releasedSubject(f.Text)
+}
+
+// Detail returns the reason that f gives, or "". The releases up to 0.5 send it only as the part of
+// the text that follows the first colon.
+func Detail(f protocol.Finding) string {
+	if f.Facts.Known() {
+		return f.Facts.Detail
+	}
+	_, reason, _ := strings.Cut(f.Text, ": ")
+	return reason
 }
 
 // releasedSubject returns the node with which a text of the releases up to 0.5 begins. They send

@@ -5,6 +5,7 @@ package emit
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"hash/crc32"
 
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
@@ -46,4 +47,19 @@ func SetNext(f *protocol.Finding, next phrase.Step) {
 	f.Next = next.String()
 	f.Facts.Step = next.Name
 	f.Facts.Target = next.Target
+	f.Facts.Wording = wordingOf(f)
+}
+
+// DropStaleFacts takes the facts from each finding whose text or next step has been edited. An
+// embedder may have hidden something there that the facts would still show.
+func DropStaleFacts(found []protocol.Finding) {
+	for i := range found {
+		if f := &found[i]; f.Facts.Wording != wordingOf(f) {
+			f.Facts = findings.Facts{}
+		}
+	}
+}
+
+func wordingOf(f *protocol.Finding) uint32 {
+	return crc32.ChecksumIEEE([]byte(f.Text + "\x00" + f.Next))
 }

@@ -205,9 +205,9 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 		return nil, err
 	case facts.foreign:
 		return c.cachedKeyspace(chosen.name, chosen.id)
+	case conn.lostIssuer(view):
 		// The certificate is from another cluster, which the keyspace has stopped accepting as
 		// an issuer.
-	case conn.lostIssuer(view):
 		return nil, errNotTrusted
 	case conn.credential.issuer.CA != "":
 		// Use the very keyspace that accepts the issuer, not a later one of the same name.

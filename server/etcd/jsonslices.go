@@ -109,9 +109,9 @@ func (o *jsonObject) field(rest *encoded) {
 		if o.err == nil {
 			o.err = writeJSONOf(o.w, o.kindOf(f), content)
 		}
+	case f.Kind() == protoreflect.BytesKind && (value > 0 || f.IsList()):
 		// Keys and values can be large, so they are streamed. An empty one that is not in a list
 		// goes to scalar, which leaves it out as protojson does.
-	case f.Kind() == protoreflect.BytesKind && (value > 0 || f.IsList()):
 		o.begin(f)
 		o.base64(content)
 	default:

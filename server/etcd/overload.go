@@ -82,14 +82,14 @@ func (m *method) forClient(err error, needsLeader bool) error {
 	switch {
 	case isOverload(err):
 		return overloadError{code: codes.Unavailable, text: text}
-		// The remaining rules are only for logins and watches.
 	case m.name != pb.Auth_Authenticate_FullMethodName && m.name != pb.Watch_Watch_FullMethodName:
+		// The remaining rules are only for logins and watches.
 		return err
-		// The failure is not transient, or the client has asked to hear of it.
 	case s.Code() != codes.Unavailable, needsLeader && errors.Is(err, rpctypes.ErrGRPCNoLeader):
+		// The failure is not transient, or the client has asked to hear of it.
 		return err
-		// On a watch stream, only the text "no leader" does harm.
 	case m.stream != nil && !errors.Is(err, rpctypes.ErrGRPCNoLeader):
+		// On a watch stream, only the text "no leader" does harm.
 		return err
 	}
 	// A login or a watch stream has failed with a text that would make the client close its

@@ -230,8 +230,8 @@ func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 	switch {
 	case k.tokens.isLive(d):
 		return true, nil
-		// These are the two cases of doubt that are listed above.
 	case !complete, len(lookup.finished) == 0 && !slices.Equal(g.Voters, []flotilla.NodeID{s.host.NodeID()}):
+		// These are the two cases of doubt that are listed above.
 		return false, errTokenUnknown
 	}
 	return false, nil

@@ -154,8 +154,8 @@ func (u *tokensInUse) set(d tokenDigest, times tokenTimes) bool {
 		if !u.quotaFor(times).take(1) {
 			return false
 		}
-		// A learned token has been verified here, so move it to the other quota.
 	case last.unverified && !times.unverified:
+		// A learned token has been verified here, so move it to the other quota.
 		if u.verifiedQuota.take(1) {
 			u.learnedQuota.add(-1)
 		} else {

@@ -53,8 +53,8 @@ func (c *call) mayWrite(command []byte) error {
 	switch {
 	case c.readOnly && !(c.conn.isStandby() && standbyMayWrite(command)):
 		return rpctypes.ErrGRPCPermissionDenied
-		// The first byte of a command is its operation, and no part of the client's request.
 	case len(command)-1 > c.server.cfg.Limits.RequestBytes:
+		// The first byte of a command is its operation, and no part of the client's request.
 		return rpctypes.ErrGRPCRequestTooLarge
 	}
 	return nil

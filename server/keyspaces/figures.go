@@ -70,9 +70,9 @@ func (n *Node) addFigures(status *protocol.KeyspaceStatus) {
 		// Report no state. Failing back to a site sets its fenced keyspace aside and suspends it.
 	case machine.Fenced():
 		status.State = protocol.GroupFenced
+	case machine.Corrupt(), summary.NoSpace && status.Alarm == "":
 		// The keyspace has the alarm CORRUPT, or the alarm NOSPACE although it is not near
 		// its quota.
-	case machine.Corrupt(), summary.NoSpace && status.Alarm == "":
 		status.State = protocol.GroupAlarmed
 	}
 }

@@ -92,9 +92,9 @@ func (t *lockWriteTracker) recordBatch(m machine, batch []flotilla.Command, resu
 			if !l.cancel(tag.Request) {
 				l.reject(tag.Request)
 			}
+		} else if answer, err := mvccwire.ReadAnswer(result); err == nil || err == mvccwire.ErrAnswerDropped {
 			// A write counts if it has succeeded, even if its response was dropped for lack
 			// of memory.
-		} else if answer, err := mvccwire.ReadAnswer(result); err == nil || err == mvccwire.ErrAnswerDropped {
 			l.add(m.Machine, lockWrite{
 				request:  tag.Request,
 				key:      bytes.Clone(tag.Key),

@@ -56,7 +56,8 @@ func TestOneCommandRecoversAllOnFakeTime(t *testing.T) {
 			o := startOutage(t)
 			o.checkExports()
 			for _, id := range o.survivors {
-				must(t, o.Node(id).Host.Close(t.Context())) // hands over its leaderships, as at SIGTERM
+				// hands over its leaderships, as at SIGTERM
+				must(t, o.Node(id).Host.Close(t.Context()))
 				o.restart(id)
 			}
 			o.restart(o.survivors...)

@@ -29,8 +29,8 @@ var (
 	// phrase matches two words, or a word beside a part that varies (see stringOf). A single word
 	// before a space, such as "Bearer ", is usually part of a protocol.
 	phrase = regexp.MustCompile(`[a-z]{2}[:,;]? [a-z]{2}|\b[a-z]{2,} \x00|\x00[:,;]? [a-z]{2}`)
-	// sentence matches four words. Shorter strings that are compared whole are usually names, such as
-	// "etcd lease grant".
+	// sentence matches four words. Shorter strings that are compared whole are usually names, such
+	// as "etcd lease grant".
 	sentence = regexp.MustCompile(`([a-z]+[:,;]? ){3}[a-z]`)
 )
 
@@ -306,8 +306,9 @@ func (s textScope) isText(e ast.Expr) bool {
 	})
 }
 
-// isTextField reports whether a field of this name holds a text. The nearest packages that have such
-// a field decide whether it is a string: that of the file, or else those that the file imports.
+// isTextField reports whether a field of this name holds a text. The nearest packages that have
+// such a field decide whether it is a string: that of the file, or else those that the file
+// imports.
 func (s textScope) isTextField(name string) bool {
 	if isString, declared := s.stringFields[s.file.pkg()+"."+name]; declared {
 		return isString && (textName.MatchString(name) || name == "text" || name == "next")

@@ -31,6 +31,7 @@
 //	login.go        the token of a connection
 //	session.go      one attempt at one member: timeouts, streams, the cluster id
 //	errors.go       Error, and the classification of failures
+//	wording.go      the phrases in which errors for a link and for a direct client differ
 //	limits.go       timeouts and sizes
 //	identify.go     which kind of server the source is
 //	probe.go        Prober: what one node sees of each member, shared among its links

@@ -101,7 +101,12 @@ func TestWordingChangesNoCause(t *testing.T) {
 // The findings have the words of release 0.5, which sends no facts.
 func TestFindingsOfOlderNodesAreShownWhole(t *testing.T) {
 	old := func(kind *findings.Kind, node wire.NodeID, text string) protocol.Finding {
-		return protocol.Finding{Level: kind.Level, Code: kind.Code, Text: text, Next: fmt.Sprint("check node ", node), Node: node}
+		return protocol.Finding{Level: kind.Level, Code: kind.Code, Text: text, Next: "act", Node: node}
+	}
+	behind := func(node wire.NodeID, keyspace string) protocol.Finding {
+		f := old(findings.BackupBehind, node, "the backup is behind in keyspace "+keyspace)
+		f.Next = fmt.Sprintf("check the connection from node %d to the bucket", node)
+		return f
 	}
 	st := &protocol.Status{Findings: []protocol.Finding{
 		old(findings.NodeSilent, 0, "node 3 did not report in time"),
@@ -109,8 +114,8 @@ func TestFindingsOfOlderNodesAreShownWhole(t *testing.T) {
 		old(findings.Disk, 1, "node 1: write: no space left"),
 		emit.OnNode(2, findings.Disk, phrase.Of("node 2: %s", phrase.Detail("no space left")), act),
 		old(findings.KeyspaceFull, 0, "puts are refused in keyspaces a, b, c, d, e"),
-		old(findings.BackupBehind, 1, "the backup is behind in keyspace a"),
-		old(findings.BackupBehind, 2, "the backup is behind in keyspace b"),
+		behind(1, "a"),
+		behind(2, "b"),
 	}}
 	checkCauses(t, st,
 		"2 Node 3 does not answer ()",

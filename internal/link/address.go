@@ -29,15 +29,18 @@ func (m *Manager) correctAddress(
 ) (_ flotilla.Imported, handled bool, _ error) {
 	var none flotilla.Imported
 	id, exists := m.host.View().Keyspace(name)
-	down := slices.Contains(
+	sourceDown := slices.Contains(
 		[]source.Kind{source.Unreachable, source.NoLeader, source.Suspended},
 		source.KindOf(identifyErr),
 	)
-	if !exists || o.Anew || identifyErr != nil && !down {
+	// Leave to Follow a new keyspace, a new copy, and any error other than a source that is down.
+	if !exists || o.Anew || identifyErr != nil && !sourceDown {
 		return none, false, nil
 	}
 
 	l, revision, err := m.node.ReadLink(ctx, id)
+	// A keyspace that has switched forwards nothing, so a different Forward is no change of
+	// its link.
 	if !l.Follows() {
 		settings.Forward = l.Forward
 	}
@@ -49,16 +52,20 @@ func (m *Manager) correctAddress(
 		return none, false, nil
 	}
 
+	// The new URLs may lead to the same cluster, or to one that was restored from it for the
+	// same tenant.
 	sameSource := info.ClusterID == l.ClusterID || sameTenant(info.Tenant, leaderStateOf(l).Tenant, l.ClusterID)
 	switchedFromIt := !l.Follows() && sameSource
-	if !down && !switchedFromIt {
+	if !sourceDown && !switchedFromIt {
 		return none, false, nil
 	}
 
 	note := "only the link's options were set"
-	if down {
+	if sourceDown {
 		// The new settings do not work. Accept them only if the old ones do not work either, so
-		// that a typing error cannot stop a healthy link.
+		// that a typing error cannot stop a healthy link. The survey asks the keyspace's voters
+		// whether the old URLs lead to the source (Served), or to a cluster that was restored from
+		// it (Successor).
 		reply, err := surveyService.call(ctx, m, id, peerrpc.None{})
 		if err != nil || reply.Served || reply.Successor {
 			return none, false, nil

@@ -39,6 +39,8 @@ func (a Admin) Collect(ch chan<- prometheus.Metric) {
 	collect(ch, a.led())
 }
 
+// collect sends the metrics of the links that this node leads: their counts by state and by
+// problem, and the lags of those that are most behind.
 func collect(ch chan<- prometheus.Metric, led []protocol.KeyspaceStatus) {
 	if len(led) == 0 {
 		return

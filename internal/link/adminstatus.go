@@ -82,6 +82,8 @@ func (a Admin) Figures() []protocol.KeyspaceStatus {
 	for i := range list {
 		k := &list[i]
 		k.Link = led[k.Group]
+		// Another node leads the keyspace, or none does. Measured means that this node has figures
+		// from its own replica, which also has the stored link.
 		if k.Link == nil && k.Measured {
 			if l, _ := a.Keyspaces.LocalLink(k.Group); l.State != linkwire.None {
 				k.Link = storedStatus(l)
@@ -113,12 +115,13 @@ func measuredStatus(r Report) *protocol.KeyspaceLink {
 	l.CopiedBytes = r.CopiedBytes
 	l.LagMS = max(r.Lag.Milliseconds(), 0)
 	l.LagConfirmed = r.Confirmed
+	// add lists a problem in l, unless l has one with that code already.
 	add := func(code, text string) {
 		if !isKnownProblem(code) {
 			code = string(Stalled)
 		}
-		// Redact the text, because status is shown to people who may not read keys. The texts of
-		// these kinds never quote a key.
+		// Redact the text, because status is shown to people who may not read keys. The kinds
+		// listed here are exempt, because their texts never quote a key.
 		if !slices.Contains(
 			[]Kind{Unreachable, Credentials, Suspended, Replaced, VoterCutOff, MembersMissed},
 			Kind(code),
@@ -136,6 +139,7 @@ func measuredStatus(r Report) *protocol.KeyspaceLink {
 	for _, problem := range r.Troubles {
 		add(string(problem.Kind), problem.Detail)
 	}
+	// Report a lag only if no other problem explains it.
 	if len(l.Problems) == 0 && r.Lag > behindAfter && r.Link.State != linkwire.Copying {
 		add(behind, fmt.Sprintf("it is %v behind its source", r.Lag.Round(time.Second)))
 	}
@@ -165,8 +169,9 @@ func (a Admin) Findings() []protocol.Finding {
 
 	declared := a.Keyspaces.Host().View().Standby()
 	for _, k := range led {
-		// The standby reports a deleted source as standby_orphan, and the advice to correct the
-		// URLs would mislead.
+		// If this cluster is the declared standby of another, and the source keyspace was deleted
+		// there, drop the problem Replaced. The standby reports that case as standby_orphan, and
+		// the advice to correct the URLs would mislead.
 		l, _ := a.Keyspaces.LocalLink(k.Group)
 		if SourceDeleted(l) &&
 			declared.Covers(k.Name) &&
@@ -201,7 +206,8 @@ func findingsOf(self flotilla.NodeID, led []protocol.KeyspaceStatus, declared ..
 				continue
 			}
 			ports, keyspace := source.CutKeyspace(k.Link.Source)
-			if Kind(p.Code) != Unreachable || keyspace == "" || !slices.Equal(ports, declared) {
+			siteDown := Kind(p.Code) == Unreachable && keyspace != "" && slices.Equal(ports, declared)
+			if !siteDown {
 				names = append(names, k.Name)
 				texts = append(texts, text)
 			} else if site := SiteUnreachable(declared); !slices.Contains(list, site) {
@@ -212,6 +218,7 @@ func findingsOf(self flotilla.NodeID, led []protocol.KeyspaceStatus, declared ..
 		if len(names) == 0 {
 			continue
 		}
+		// Describe the first keyspace's problem in full, and only name the other keyspaces.
 		text := phrase.Of("keyspace %s, led by node %d: %s", names[0], self, texts[0])
 		if len(names) > 1 {
 			format := "%s; likewise %s"

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// maxPause is how long an attempt may take before it is aborted. Forwarded writes wait
-	// meanwhile, so it is below their timeout.
+	// maxPause is how long an attempt may take before it is aborted. Forwarded writes wait during
+	// the attempt, so maxPause is below their timeout.
 	maxPause = 3 * time.Second
 	// abortTimeout is how long an attempt tries to commit its abort, and abortRetry the wait
 	// between two tries.
@@ -121,6 +121,8 @@ func (a *attempt) prepare(ctx context.Context) (deadline time.Time, err error) {
 		return deadline, fmt.Errorf("renew the source's leases: %w", err)
 	}
 
+	// The limit counts from the start of the renewals. It allows maxPause from now, but no more
+	// than half of the shortest TTL.
 	limit := time.Since(began) + maxPause
 	for _, ttl := range ttls {
 		if ttl > 0 {
@@ -166,6 +168,7 @@ func (a *attempt) begin(ctx context.Context) error {
 
 func (a *attempt) raiseAlarm(ctx context.Context) error {
 	err := a.source.Fence(ctx, a.id)
+	// A request that has failed may still take effect, so the alarm counts as sent in any case.
 	a.alarmSent, a.alarmConfirmed = true, err == nil
 	return err
 }
@@ -251,6 +254,8 @@ func (a *attempt) undo(ctx context.Context, cause error) error {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
 	var err error
+	// Lift the alarm. Either the abort is committed or the commit was never proposed, so invariant
+	// 3 allows it.
 	if a.alarmSent && abortErr == nil {
 		err = a.awaitLift(ctx, a.id)
 	} else if a.alarmSent {
@@ -264,7 +269,8 @@ func (a *attempt) undo(ctx context.Context, cause error) error {
 
 	crashpoint.Here(crashpoint.SwitchLifted)
 	if mayComeLate := a.alarmSent && !a.alarmConfirmed; abortErr == nil && !mayComeLate {
-		// Record that the alarm is gone. Without this record, watchFence keeps looking for it.
+		// Record that the alarm is gone. Without this record, watchFence keeps looking for it. That
+		// is wanted for an unconfirmed alarm, which may still arrive at the source.
 		_, _ = a.change(ctx, linkwire.Change{Step: linkwire.Lifted, Attempt: a.id})
 	}
 	return conflictf("the switch was aborted, and has left no fence at the source: %v", cause)
@@ -278,6 +284,8 @@ func (a *attempt) abort(ctx context.Context) (switched bool, _ error) {
 	defer cancel()
 	for {
 		_, _, err := a.m.node.ChangeLink(ctx, a.runner.id, 0, linkwire.Change{Step: linkwire.Abort, Attempt: a.id})
+		// The link's state does not allow the abort. Read the link to see whether the commit
+		// has won.
 		if errors.Is(err, mvccwire.ErrLinkChanged) {
 			l, _, readErr := a.m.node.ReadLink(ctx, a.runner.id)
 			return readErr == nil && l.State == linkwire.Switched && l.Attempt == a.id, err

@@ -50,21 +50,24 @@ func sampleOfWatch(events []*mvccpb.Event) (s sample) {
 	return s
 }
 
-// watchCost estimates what etcd spends on sending a backlog of revisions through a watch, as the
-// size of a snapshot that costs as much. The backlog is known to have at least minBytes.
-func watchCost(backlog int64, like sample, minBytes int64) float64 {
-	scale := float64(backlog) / float64(max(like.revisions, 1))
-	events := scale * float64(max(like.events, 1))
-	bytes := max(scale*float64(like.bytes), float64(minBytes))
+// watchCost estimates what etcd spends on sending a backlog of revisions through a watch. The unit
+// is bytes of a snapshot, so the result can be compared with the size of etcd's database. The
+// backlog is assumed to look like the sampled revisions, and is known to have at least minBytes.
+func watchCost(backlog int64, sampled sample, minBytes int64) float64 {
+	scale := float64(backlog) / float64(max(sampled.revisions, 1))
+	events := scale * float64(max(sampled.events, 1))
+	bytes := max(scale*float64(sampled.bytes), float64(minBytes))
 	// The first revisions are read once, and the last ones once for every batch. Take the average.
 	passes := (float64(backlog)/watchBatch + 1) / 2
+	// In one pass, an event costs as much as eventCost bytes of a snapshot, and each of its bytes
+	// half a byte. Sending the events counts as sendPasses further passes.
 	return (events*eventCost + bytes/2) * (passes + sendPasses)
 }
 
 // checkBacklog returns errLongBacklog if a snapshot would cost the source less than sending backlog
 // revisions through a watch. That never applies to a flotilla source, which reads only the
 // revisions that it sends.
-func (s *session) checkBacklog(ctx context.Context, backlog int64, like sample) error {
+func (s *session) checkBacklog(ctx context.Context, backlog int64, sampled sample) error {
 	if backlog <= watchBatch || leaderStateOf(s.r.link()).Flotilla {
 		return nil
 	}
@@ -72,9 +75,11 @@ func (s *session) checkBacklog(ctx context.Context, backlog int64, like sample) 
 	if err != nil {
 		return err
 	}
-	// etcd's pages are at least half full. So whatever its database holds beyond twice the copy's
-	// size belongs to the backlog.
-	if watchCost(backlog, like, inUse-2*s.r.machine.Summary().Size) > float64(max(size, minSnapshotCost)) {
+	// etcd's pages are at least half full, so the data that the copy has takes at most twice its
+	// size there. The rest of the bytes in use belongs to the backlog.
+	minBacklogBytes := inUse - 2*s.r.machine.Summary().Size
+	snapshotCost := float64(max(size, minSnapshotCost))
+	if watchCost(backlog, sampled, minBacklogBytes) > snapshotCost {
 		return errLongBacklog
 	}
 	return nil
@@ -89,6 +94,8 @@ func (s *session) checkLiveBacklog(ctx context.Context, events []*mvccpb.Event, 
 		defer cancel()
 		_, _ = s.r.probe(limited, s.member) // probeLoop deals with a member that fails
 	}
+	// The backlog reaches from the last revision that the watch has delivered to the source's
+	// highest known revision.
 	_, revision, _ := s.r.lag.read(time.Now(), s.r.revision())
 	err := s.checkBacklog(ctx, revision-s.through.Load(), sampleOfWatch(events))
 	if errors.Is(err, errLongBacklog) {
@@ -131,8 +138,9 @@ func (r *runner) replayBacklog(ctx context.Context) error {
 // The middle part proves that the source continues the copy's history.
 type backlogReplay struct {
 	r *runner
-	// copied is the revision of the copy at the start. Records before revision from are skipped,
-	// and through is the last one taken.
+	// copied is the revision of the copy at the start. Records before revision from are skipped;
+	// from is 0 until begin has run. through is the last revision that was buffered for replay, or
+	// copied if there is none yet.
 	copied, from, through int64
 	// compacted is the source's compact revision.
 	compacted int64
@@ -183,6 +191,8 @@ func (b *backlogReplay) add(ctx context.Context, head state.Head, record state.R
 
 	switch {
 	case len(b.known) > 0 && sameEvent(b.known[0], e):
+		// The snapshot must first repeat the known events exactly, and then go on without a gap.
+		// Anything else means that the source has another history than the copy.
 		b.known = b.known[1:]
 		return nil
 	case len(b.known) > 0:

@@ -58,6 +58,8 @@ func (f *Forwarder) askBarrier(ctx context.Context) (int64, error) {
 		err = reply.Blocked
 	}
 
+	// The call has failed. If the link does not forward at all, as after a switch, return that
+	// reason instead.
 	if refusal := f.refusal(ctx); refusal != nil && ctx.Err() == nil {
 		return 0, refusal
 	}
@@ -103,6 +105,8 @@ func newSharedBarrier() *sharedBarrier { return &sharedBarrier{inFlight: semapho
 
 // do returns the result of a call of ask that began after this call did.
 func (b *sharedBarrier) do(ctx context.Context, ask func(context.Context) (int64, error)) (int64, error) {
+	// Requests are numbered from 1. Those up to tooOld began before this call, so it cannot use
+	// their answers.
 	tooOld := b.begun.Load()
 	if err := b.inFlight.Acquire(ctx, 1); err != nil {
 		return 0, &flotilla.Error{Code: flotilla.CodeTimeout, Cause: err}

@@ -72,6 +72,8 @@ func (m *Manager) follow(
 		}
 	}
 
+	// Ask the source who it is. A failure is returned only if no other node reaches the source, and
+	// the command is not a mere correction of a link's address.
 	info, err := m.identify(ctx, settings)
 	if err != nil && mayPassOn {
 		if node := m.findNodeFor(ctx, settings, err); node != 0 {
@@ -107,7 +109,8 @@ func (m *Manager) follow(
 	imported, err := m.awaitCopy(ctx, name, empty.Group)
 	problem, ok := errors.AsType[*Problem](err)
 	if ok && (problem.Kind == QuotaFull || problem.Kind == Credentials) {
-		if m.host.Admin().DeleteGroup(ctx, empty.Group) == nil { // waiting would not solve these
+		// delete the keyspace, since waiting solves neither
+		if m.host.Admin().DeleteGroup(ctx, empty.Group) == nil {
 			return none, conflictf("no keyspace was created: %v", problem)
 		}
 	}
@@ -148,6 +151,7 @@ func (o Options) settings() (s linkwire.Source, _ error) {
 	s.Credentials, s.Forward = o.Credentials, o.Forward
 	// The settings must still fit when leaders add the largest possible leaderState to them.
 	withState := s
+	// The values mean nothing. They are only chosen to have long encodings.
 	withState.Options = leaderStateCodec.Marshal(&leaderState{
 		Restored: string(make([]byte, maxReasonBytes)),
 		Discard:  1 << 32,
@@ -182,9 +186,9 @@ func (m *Manager) identify(ctx context.Context, s linkwire.Source) (source.Info,
 	return info, err
 }
 
-// fittingQuota returns a quota that the copy does not reach before the source reaches its own. The
-// source's quota is not always known, so the result is also at least twice the size of its
-// database, rounded up to whole GiB.
+// fittingQuota returns a quota for the copy that is no lower than the source's. The source's quota
+// is not always known, so the result is also at least twice the size of its database, rounded up to
+// whole GiB.
 func fittingQuota(info source.Info) int64 {
 	const gib = 1 << 30
 	return max(mvccwire.DefaultQuota, info.Quota, (2*info.Size+gib-1)/gib*gib)
@@ -224,6 +228,9 @@ func (m *Manager) followAgain(
 ) (none flotilla.Imported, _ error) {
 	l, revision, err := m.node.ReadLink(ctx, id)
 	tenant := leaderStateOf(l).Tenant
+	// sameSource says that the URLs lead to the very cluster that the link follows. Without Anew,
+	// the only other cluster allowed is a successor: one that was restored from the source for the
+	// same tenant, and whose revision has not gone back.
 	sameSource := Pins(l, info.ClusterID, info.Tenant)
 	switch {
 	case err != nil:
@@ -304,6 +311,7 @@ func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (pe
 	err := r.configure(ctx, func(s *linkwire.Source, state *leaderState) {
 		*s = wanted
 		if r.link().State == linkwire.Diverged {
+			// Allow the runner to replace this diverged group by a new copy.
 			state.Discard, state.Restored = r.id, ""
 		}
 	})
@@ -335,12 +343,15 @@ func (m *Manager) awaitCopy(
 		})
 		switch {
 		case id != old && err == nil:
+			// The name has passed to the group with the complete copy.
 			return flotilla.Imported{Group: id, Revision: report.Revision}, nil
 		case errors.Is(err, ErrNoLink):
 			return none, err
 		case len(report.Troubles) > 0:
 			problem := report.Troubles[0]
-			problemSince = cmp.Or(problemSince, time.Now())
+			if problemSince.IsZero() {
+				problemSince = time.Now()
+			}
 			// Keep waiting for a while if the leader is about to hand over to a better voter.
 			if time.Since(problemSince) < maxSuccessorBackoff && m.handsOver(ctx, id, problem) {
 				continue

@@ -39,14 +39,14 @@ type Comparison struct {
 	Took   time.Duration
 	// Notes tell the operator what was left out or corrected.
 	Notes []string
-	// Difference is the first one, or nil if both sides are equal.
+	// Difference is the first difference found, or nil if both sides are equal.
 	Difference *Difference `record:"-"`
 }
 
 // Difference is something in which a keyspace differs from its source.
 type Difference struct {
-	// Kind is missing, extra, value, revisions or lease for a key, and otherwise leases, users,
-	// roles, hash or diverged.
+	// Kind says what differs. For a key it is "missing", "extra", "value", "revisions" or "lease".
+	// Otherwise it is "leases", "users", "roles", "hash" or "diverged".
 	Kind string
 	Key  []byte
 	// Detail is a sentence. It may name a key, but never shows a value.
@@ -172,6 +172,7 @@ func (c *comparer) compareFollowing(ctx context.Context, o CompareOptions) (err 
 func (c *comparer) recordDifference(ctx context.Context, d *Difference) error {
 	c.result.Difference = d
 	reason := d.Detail
+	// The detail of a difference in the hash names no key, and can be stored as it is.
 	if d.Kind != "hash" {
 		reason = fmt.Sprintf("a comparison at revision %d found a difference (%s)", c.result.Revision, d.Kind)
 	}
@@ -197,6 +198,8 @@ func (c *comparer) compareStopped(ctx context.Context, o CompareOptions, l linkw
 
 	switch {
 	case l.State == linkwire.Diverged && d == nil && (err == nil || isCompacted(err)):
+		// A diverged link never compares as equal. If no difference was found, report the
+		// recorded one.
 		d = &Difference{Kind: "diverged", Detail: "the keyspace has diverged from its source: " + l.Reason}
 		err = nil
 	case isCompacted(err):
@@ -219,6 +222,7 @@ func (d *Difference) sameAs(other *Difference) bool { return d.Detail == other.D
 // confirmed runs step, and returns a difference only if a second run in the same session finds
 // it too.
 func (c *comparer) confirmed(ctx context.Context, step compareStep) (*Difference, error) {
+	// s is the current session, or nil if there is none whose history has been verified.
 	s := c.r.verified.Load()
 	first, err := step(ctx)
 	if first == nil || err != nil {

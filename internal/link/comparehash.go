@@ -21,6 +21,8 @@ func (c *comparer) compareHashes(ctx context.Context) (*Difference, error) {
 				return nil, err
 			}
 		}
+		// No history is left up to revision, so move on to the latest revision that both
+		// sides have.
 		if revision <= c.r.machine.Summary().Compacted {
 			revision, err = c.catchUp(ctx)
 			if err != nil {
@@ -82,6 +84,7 @@ func (c *comparer) compareWithSnapshot(ctx context.Context, revision int64) (sam
 	}
 	defer c.r.m.snapshots.Release(1)
 
+	// The comparison covers the revisions from after+1 to revision.
 	var after int64
 	err := c.withSource(ctx, func(ctx context.Context, member *source.Client) error {
 		snapshot, err := member.Snapshot(ctx)
@@ -105,6 +108,7 @@ func (c *comparer) compareWithSnapshot(ctx context.Context, revision int64) (sam
 // whyNotComparable returns why equal histories could have different hashes at revision, or "".
 // compacted is the copy's compact revision.
 func (c *comparer) whyNotComparable(ctx context.Context, revision, compacted int64) (string, error) {
+	// Read the copy's first key, only to learn whether it has any key at revision.
 	var first pb.RangeResponse
 	request := &pb.RangeRequest{
 		Key:      []byte{0},

@@ -50,10 +50,12 @@ func (c *comparer) compareKeys(ctx context.Context) (*Difference, error) {
 		case d != nil || err != nil:
 			return d, err
 		default:
+			// The page is equal on both sides. Count it, and go on to the next.
 			c.result.Keys = c.r.comparing.keys.Add(page.keys)
 			c.result.Bytes += page.bytes
 			page.from, races = page.next, 0
 		}
+		// As long as no key has been compared, a change of the revision needs no note.
 		if c.result.Keys == 0 {
 			firstRevision = c.result.Revision
 		}
@@ -107,7 +109,9 @@ func (c *comparer) comparePage(ctx context.Context, page *keyPage) (*Difference,
 		return nil, err
 	}
 
-	reservation.Count(2 * int64(proto.Size(theirs))) // encoded and decoded
+	// the response is held both encoded and decoded
+	reservation.Count(2 * int64(proto.Size(theirs)))
+	// Compare the pages, and give their memory back before throttleSource sleeps.
 	d := firstDifference(ours.Kvs, theirs.Kvs)
 	reservation.Close()
 	if d != nil {

@@ -32,6 +32,7 @@ func (c *comparer) compareLeases(ctx context.Context) (*Difference, error) {
 // walkLeases goes through the copy's leases in pages. It corrects the TTLs of the leases that the
 // source has too, and passes each of the others to findOrphan.
 func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Difference, error) {
+	// ids is sorted. listed is a revision that the source had reached before it made the list.
 	ids, listed, err := member.Leases(ctx)
 	if err != nil {
 		return nil, err
@@ -39,6 +40,7 @@ func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Diff
 
 	reservation := c.r.tenant.Memory.Reservation()
 	defer reservation.Close()
+	// Charge the list to the tenant's memory, at 8 bytes for each id.
 	reservation.Count(8 * int64(cap(ids)))
 	c.result.Leases = 0
 	for from, more := int64(math.MinInt64), true; more; {
@@ -65,7 +67,8 @@ func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Diff
 			return nil, err
 		}
 		c.result.Leases += len(common)
-		more = len(page) == leaseBatch && from != math.MinInt64 // from wraps after the highest id
+		// from overflows after the highest possible id
+		more = len(page) == leaseBatch && from != math.MinInt64
 	}
 	return nil, nil
 }

@@ -55,6 +55,8 @@ func (c *comparer) compareAccess(ctx context.Context, member *source.Client) (*D
 	if d, err := c.r.accessDifference(ctx, auth, theirs); err != nil || d == nil && sameRevision {
 		return nil, err
 	}
+	// Copy the users, and compare again. A difference that remains is real only if the source's
+	// Auth revision proves that the source has not changed meanwhile.
 	if err := c.r.copyUsers(ctx, member, auth); err != nil {
 		return nil, err
 	}
@@ -87,6 +89,8 @@ func (r *runner) accessDifference(ctx context.Context, auth source.Auth, theirs 
 	if auth.Enabled != r.machine.Summary().AuthEnabled {
 		return &Difference{Kind: "users", Detail: "Auth is enabled on only one side"}, nil
 	}
+	// Read the copy with the same code that reads the source, by turning its calls of etcd's
+	// methods into local queries.
 	ours, err := source.ReadAccess(ctx, func(ctx context.Context, method string, request, into proto.Message) error {
 		message, err := proto.Marshal(request)
 		if err != nil {

@@ -81,10 +81,12 @@ func (c coverage) at(endpoints []string) coverage {
 	return c
 }
 
-// complete reports whether the URLs lead to all members, or to enough of a large source.
+// complete reports whether the URLs lead to all members, or to at least enoughMembers of them.
 func (c coverage) complete() bool { return c.Named >= min(c.Members, enoughMembers) }
 
 // meetsEveryQuorum reports whether the source cannot take writes without one of the named members.
+// That is so if at least half of the members are named, since the others are then no majority. As
+// in complete, enoughMembers named members always suffice.
 func (c coverage) meetsEveryQuorum() bool { return c.Named >= min((c.Members+1)/2, enoughMembers) }
 
 func (c coverage) String() string {

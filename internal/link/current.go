@@ -47,8 +47,9 @@ type sourceWatch struct {
 // watchSource runs the checks of this file periodically, until the runner ends.
 func (r *runner) watchSource(ctx context.Context) {
 	w := sourceWatch{
-		runner:          r,
-		membersChecked:  time.Now(),
+		runner:         r,
+		membersChecked: time.Now(),
+		// Backdated, so that the first step checks the standing.
 		standingChecked: time.Now().Add(-mirrorInterval),
 	}
 	for syncutil.Sleep(ctx, untilNext(idleProbeInterval)) == nil {
@@ -61,6 +62,8 @@ func (r *runner) watchSource(ctx context.Context) {
 func (w *sourceWatch) step(ctx context.Context) {
 	switch l, s := w.link(), w.verified.Load(); {
 	case l.State == linkwire.Switched:
+		// After a switch, the clients are meant to have left the source, so clear the results of
+		// both checks.
 		w.recordMoved(checkingStanding, "", time.Time{})
 		w.recordMoved(checkingMembers, "", time.Time{})
 		if len(w.currentProblems()) > 0 {
@@ -76,13 +79,15 @@ func (w *sourceWatch) step(ctx context.Context) {
 // checkCurrent runs the checks that are due. A check that gets no answer keeps its last result.
 func (w *sourceWatch) checkCurrent(ctx context.Context, s *session) {
 	now := time.Now()
+	// This function runs once per idleProbeInterval. Half of that is allowed as slack, so that a
+	// check which is almost due does not slip by a whole round.
 	if now.Sub(w.standingChecked) > mirrorInterval-idleProbeInterval/2 {
 		before := w.link()
 		standing, err := s.member.Standing(ctx)
 		if err != nil {
 			return
 		}
-		_ = w.learnTenant(ctx, standing) // the next check tries again
+		_ = w.learnTenant(ctx, standing) // after a failure, the next check tries again
 		w.recordMoved(checkingStanding, whyNoWrites(standing, before, w.link()), w.standingChecked)
 		w.standingChecked = now
 		if standing.Retired {
@@ -125,6 +130,8 @@ func (w *sourceWatch) whyMembersDiffer(ctx context.Context, followed *source.Cli
 		limited, cancel := context.WithTimeout(ctx, probeTimeout)
 		revision, err := member.Revision(limited)
 		cancel()
+		// This URL answers with another cluster id. Ask it again without insisting on the source's
+		// id, to see whether that cluster serves reads.
 		if source.KindOf(err) == source.Replaced {
 			if a := w.askUnpinned(ctx, w.dialed.Endpoints[i]); a.serves() {
 				return fmt.Sprintf("the keyspace follows %v, but another cluster takes writes at %v",

@@ -21,8 +21,8 @@ import (
 //
 // These are the problems that a fence can have.
 var (
-	// Disarmed means that the fence was lifted after the switch, and either cannot be raised again
-	// or has just been.
+	// Disarmed means that the fence was lifted after the switch. Either it cannot be raised again,
+	// or it was raised again only recently.
 	Disarmed = Kind(findings.SourceDisarmed.Code)
 	// Written means that the source has changes that the switched keyspace lacks.
 	Written = Kind(findings.SourceWritten.Code)
@@ -49,8 +49,8 @@ const (
 )
 
 // raisingAgain is the activity whose problem reports a fence that was lifted and raised again.
-// Problems are listed by the name of their activity, and this one sorts after "fence", so a fence
-// that is down now comes first.
+// Problems are listed in the order of their activities' names. This name sorts after "fence", so
+// the problem of a fence that is down right now is listed first.
 const raisingAgain = "raising the fence again"
 
 // watchFence calls reconcileFence whenever the link changes, and every fenceInterval while the link
@@ -106,6 +106,7 @@ func (r *runner) reconcileFence(ctx context.Context) (err error) {
 // verifyFence keeps the source of a switched keyspace fenced. It records a breach in the link, so
 // that the breach is still reported after the source has been shut down.
 func (r *runner) verifyFence(ctx context.Context, l linkwire.Link) error {
+	// A link without an attempt was inherited from a restored cluster, and must not fence.
 	if l.Attempt == 0 {
 		return &Problem{
 			Unfenced,
@@ -122,6 +123,7 @@ func (r *runner) verifyFence(ctx context.Context, l linkwire.Link) error {
 		}
 	}
 
+	// Check the source, and store the result in the link if it differs from the stored one.
 	breach, err := r.findBreach(ctx, l)
 	if err != nil {
 		// The source cannot be checked, so report the breach that was recorded last, if any.
@@ -259,6 +261,8 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 		revision, err = r.source.Revision(ctx)
 	}
 	if err == nil {
+		// A restore of the source raises its revision without any write, which is no breach.
+		// lastWritten returns l.Final in that case.
 		revision, err = r.lastWritten(ctx, l, revision)
 	}
 	if err != nil {
@@ -267,6 +271,7 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 
 	switch {
 	case revision > l.Final:
+		// l.Final is the last revision that the keyspace took from the source.
 		return Problem{Written, fmt.Sprintf("the source has the revisions %d to %d, which the keyspace lacks: "+
 			"`etcdctl watch --prefix '' --rev %[1]d` there lists them", l.Final+1, revision)}, nil
 	case revision < l.Final:
@@ -285,9 +290,9 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 	return Problem{}, err
 }
 
-// reportRaisedAgain keeps a fence that was lifted and raised again in the status for a while.
-// Whatever has lifted it will do so again, also after the link has ended, when nothing raises it.
-// The caller holds r.fencing.
+// reportRaisedAgain keeps a fence that was lifted and raised again in the status for a while. The
+// operator must learn of it: the cause may lift the fence again, and once the link has ended,
+// nothing raises it. The caller holds r.fencing.
 func (r *runner) reportRaisedAgain() {
 	var problem error
 	if time.Since(r.raisedAgain) < raisedAgainFor {

@@ -61,7 +61,7 @@ func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finish
 		if lifted := r.problemSet.all()[raisingAgain]; lifted.Kind != "" {
 			reply.Notes = append(reply.Notes, lifted.Detail+"; from now on, nothing will fence it again")
 		}
-	case !errors.As(err, &breach): // an operator may well shut the source down first
+	case !errors.As(err, &breach): // no breach, only no answer: the source may be shut down
 		reply.Notes = []string{
 			fmt.Sprintf("the source was fenced when it last answered, but cannot be checked now: %v", err),
 		}
@@ -94,6 +94,8 @@ func (m *Manager) Settle(ctx context.Context, id flotilla.GroupID) error {
 			l = latest
 		}
 	}
+	// Only a follower can have left an unwanted fence: by an attempt under way, or by an aborted
+	// one whose alarm is not known to be lifted.
 	if !l.Follows() || l.State != linkwire.Switching && len(l.Unlifted) == 0 {
 		return nil
 	}

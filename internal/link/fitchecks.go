@@ -111,6 +111,8 @@ func (p *preflight) sourceLimits(ctx context.Context, floor int64) (bytes, ops i
 	if err != nil {
 		return 0, 0, err
 	}
+	// TxnOps finds the limit by sending transactions. Do not send any to an old etcd that may be
+	// full, where they would raise the alarm NOSPACE.
 	if p.oldEtcd {
 		if space, err := p.source.Space(ctx); err != nil {
 			return bytes, 0, err
@@ -134,6 +136,7 @@ func (p *preflight) checkQuota(ctx context.Context) Check {
 	defer cancel()
 	quota := p.machine.Summary().Quota
 	ours := textutil.FormatSize(quota)
+	// raise is the start of a command. The messages below add the size and the closing backquote.
 	raise := "`flotilla keyspace quota " + p.name()
 	switch theirs, err := p.source.Space(ctx); {
 	case err != nil:

@@ -76,6 +76,8 @@ func (f *follower) step(ctx context.Context) {
 		err = f.runSession(ctx, f.timeout)
 		f.lag.disconnect()
 	}
+	// err is nil only if no session was run, because the link wants a copy. The three errors say
+	// that a watch cannot catch up, or only at too high a cost. All four cases call for a snapshot.
 	if err == nil ||
 		errors.Is(err, errNeedsSnapshot) ||
 		errors.Is(err, errLongBacklog) ||
@@ -86,6 +88,7 @@ func (f *follower) step(ctx context.Context) {
 		return
 	}
 
+	// Back off exponentially, but start over if this try has lasted long.
 	if time.Since(began) > unreachableAfter {
 		f.reconnect = 0
 	}
@@ -94,6 +97,7 @@ func (f *follower) step(ctx context.Context) {
 	case source.KindOf(err) == source.Compacted:
 		// This is no problem yet. The next session finds out whether the copy needs a snapshot.
 	case errors.Is(err, errSilentWatch):
+		// The watch may only be slow, so give the next one more time.
 		f.setProblem(replaying, err)
 		f.timeout = min(2*f.timeout, maxWatchIdleTimeout)
 	case problem.Kind == Restored:
@@ -105,6 +109,7 @@ func (f *follower) step(ctx context.Context) {
 		f.setProblem(replaying, err)
 		f.awaitSpace(ctx, maxRecopy)
 	case problem.Kind == Stalled && source.KindOf(err) == "":
+		// The error does not come from the source, so it is the replay here that has failed.
 		f.setProblem(replaying, err)
 	default:
 		f.setProblem(connecting, err)

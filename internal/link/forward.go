@@ -55,7 +55,8 @@ type forwardRequest struct {
 
 // forwardReply is one of three outcomes. An unknown outcome is an error of the call.
 type forwardReply struct {
-	// The source has carried out the request. Response lacks its header, which had Revision.
+	// The source has carried out the request. Response is its answer without the header, and
+	// Revision is the revision from that header.
 	Revision int64
 	Response []byte
 	// The source has rejected the request with this gRPC status.
@@ -89,6 +90,7 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 	if err := memory.TryTake(forwardMemory + 2*q.Size); err != nil {
 		return forwardReply{}, &flotilla.Error{Code: flotilla.CodeOverloaded, Detail: err.Error()}
 	}
+	// The request was too large to travel in the call, so fetch it from the client's node.
 	if q.Node != 0 {
 		q.Message, err = largeRequestService.Call(ctx, r.m.host, q.Node, q.Ticket)
 		if err != nil {
@@ -100,6 +102,7 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 	case blocked != "":
 		return forwardReply{Blocked: blocked}, nil
 	case op.repeatable:
+		// The repeatable operations are the lease requests that write nothing.
 		return r.forwardLeaseRequest(ctx, q)
 	}
 	if blocked := r.awaitStream(ctx); blocked != "" {
@@ -113,8 +116,9 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 
 	memory.Count(int64(len(reply.Response)))
 	if op.changesKeys && reply.Revision > 0 {
-		// This wait only saves the calling node from polling, so the reply stands even if it times
-		// out. A timeout makes awaitStream block later writes until the copy has caught up.
+		// This wait only saves the calling node from polling, so the reply stands even if the wait
+		// times out. In that case the revision is stored in r.overdue, and awaitStream blocks later
+		// writes until the copy has reached it.
 		limited, cancel := context.WithTimeout(ctx, tryTimeout)
 		defer cancel()
 		if r.awaitRevision(limited, reply.Revision) != nil && ctx.Err() == nil {
@@ -124,9 +128,10 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 	return reply, err
 }
 
-// copyGrant gives the copy a lease that the source has just granted. If the source were lost before
-// the next poll, the lease would be missing, or have the TTL of a placeholder and expire between
-// two keep-alives. After a failure here, that poll copies it.
+// copyGrant gives the copy a lease that the source has just granted, without waiting for the next
+// poll of the leases. If the source were lost before that poll, the copy would lack the lease, or
+// know it only with a placeholder's TTL, which may expire between two keep-alives. If copyGrant
+// fails, the poll copies the lease.
 func (r *runner) copyGrant(ctx context.Context, response []byte) {
 	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
 	defer cancel()
@@ -166,6 +171,7 @@ func (r *runner) awaitStream(ctx context.Context) blockedError {
 // answer even if the client has left, because an unrecorded write would be mistaken for that of a
 // direct writer.
 func (r *runner) sendWrite(ctx context.Context, q forwardRequest) (forwardReply, error) {
+	// Tell the writerLog that a write is in flight, until its outcome has been recorded below.
 	recorded := r.writers.sending()
 	defer recorded()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeTimeout)
@@ -250,8 +256,9 @@ func (r *runner) replyOf(result source.Result) forwardReply {
 	return forwardReply{Blocked: r.blockedBy(result.Err)}
 }
 
-// blockedBy translates an error of the source or of the watch into the reason that a client
-// is given.
+// blockedBy translates an error of the source or of the watch into the reason that a client is
+// given. Without a live session, the source gets the blame, unless the keyspace's own quota
+// is full.
 func (r *runner) blockedBy(err error) blockedError {
 	s := r.verified.Load()
 	switch kind := problemFromError(err).Kind; {

@@ -125,6 +125,8 @@ func (f *Forwarder) Send(ctx context.Context, command []byte) ([]byte, error) {
 
 	// rejection is nil if the source has carried out the request.
 	rejection := status.Error(codes.Code(reply.Code), reply.Text)
+	// The source is compacted at the requested revision, by this request or an earlier one. Compact
+	// the copy too before the client hears of it.
 	if q.op == mvccwire.OpCompact && (rejection == nil || errors.Is(rejection, rpctypes.ErrGRPCCompacted)) {
 		if retryUntilDone(ctx, func() error { return f.compactCopy(ctx, q) }) != nil {
 			return nil, rpctypes.ErrGRPCTimeout
@@ -215,7 +217,8 @@ func (f *Forwarder) askLeader(ctx context.Context, q clientRequest) (forwardRepl
 	reply, err := forwardService.call(ctx, f.m, f.group.ID(), request)
 	switch {
 	case errors.Is(err, ErrNoLink):
-		return reply, errBlockedBySwitch // the next check finds out
+		// the retry reads the link, and learns what has become of it
+		return reply, errBlockedBySwitch
 	case reply.Blocked != "":
 		return reply, reply.Blocked
 	case q.repeatable:
@@ -246,24 +249,27 @@ func (f *Forwarder) confirm(ctx context.Context, q clientRequest, reply *forward
 	if err != nil {
 		return err
 	}
-	if !q.changesKeys { // answer with the copy's revision: leases must not wait for the source's
+	if !q.changesKeys { // a lease request reports the copy's revision, and waits for no other
 		reply.Revision = revision
 	}
 
 	switch {
 	case l.Follows() && revision < reply.Revision:
 		return errBlockedByLag
-	case l.Follows(): // a later switch gives every lease its full time
+	case l.Follows(): // the copy has the revision; and a later switch renews every lease
 		return nil
-	case q.repeatable:
+	case q.repeatable: // the keyspace has switched, so the request is to run there again
 		return ErrSwitched
 	case l.State == linkwire.Switched && q.changesKeys && reply.Revision <= l.Final:
+		// The keyspace has switched since the request was sent. It has the write if the write is
+		// among the revisions that it took from the source, up to l.Final.
 		return nil
 	case l.State == linkwire.Switched && !q.changesKeys && !l.Promoted:
 		// The source took the lease request before the fence, and the switch copied the leases
 		// after the fence.
 		return nil
 	}
+	// The keyspace may lack the request's effect, so the client must treat the outcome as unknown.
 	return rpctypes.ErrGRPCTimeout
 }
 
@@ -306,7 +312,8 @@ func repeatWhile(ctx context.Context, retryable func(error) bool, try func() err
 		err := try()
 		waited := time.Since(began)
 		delay := min(max(waited/8, minRetryDelay), maxRetryDelay)
-		if !retryable(err) || waited+delay > deadline.Sub(began)/10*9 || syncutil.Sleep(ctx, delay) != nil {
+		maxWait := deadline.Sub(began) / 10 * 9
+		if !retryable(err) || waited+delay > maxWait || syncutil.Sleep(ctx, delay) != nil {
 			return err
 		}
 	}

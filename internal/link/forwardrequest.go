@@ -88,6 +88,7 @@ func readClientRequest(command []byte) (q clientRequest, err error) {
 	q.op = mvccwire.Op(command[0])
 	q.forwardedOp = forwardedOps[q.op]
 	caller, message, hasCaller := mvccwire.CutCaller(command[1:])
+	// Decode into a new message of the operation's request type.
 	decoded := q.request.ProtoReflect().New().Interface()
 	if (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(message, decoded) != nil {
 		return q, mvccwire.ErrMalformed
@@ -102,6 +103,7 @@ func readClientRequest(command []byte) (q clientRequest, err error) {
 	} else {
 		q.command = mvccwire.Request(q.op, message)
 	}
+	// The command ends with the message, so the two can share their memory.
 	q.message = q.command[len(q.command)-len(message):]
 	q.hasUser = caller.User != ""
 	return q, nil
@@ -116,7 +118,8 @@ func withoutHeader(response []byte) []byte {
 	return response
 }
 
-// machineAnswer returns a response as a keyspace's machine would give it.
+// machineAnswer returns a response as a keyspace's machine would give it: a zero byte for success,
+// the revision in 8 bytes, and the response.
 func machineAnswer(revision int64, response []byte) []byte {
 	head := make([]byte, 1, mvccwire.AnswerHead+len(response))
 	return append(binary.BigEndian.AppendUint64(head, uint64(revision)), response...)
@@ -142,6 +145,8 @@ func madeRevision(op mvccwire.Op, response []byte) bool {
 		return numberIn(response, etcdfield.DeleteRangeResponseDeleted) > 0
 	case mvccwire.OpTxn:
 		for f := (mvccwire.Fields{Rest: response}); f.Next(); {
+			// Each of a transaction's responses is a ResponseOp. Its only field holds the response
+			// to one operation, and the number of that field says which.
 			part := mvccwire.Fields{Rest: f.Bytes}
 			if f.Number == etcdfield.TxnResponseResponses &&
 				part.Next() &&

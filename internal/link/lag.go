@@ -51,7 +51,7 @@ func (m *lagMeter) observe(sentAt time.Time, revision, applied int64) {
 		seen.at = m.latest.at
 	}
 	if n := len(m.pending); n == maxObservations {
-		m.pending[n-1].revision = revision // this overstates the lag
+		m.pending[n-1].revision = revision // the list is full; merging only overstates the lag
 	} else if n == 0 || revision > m.pending[n-1].revision {
 		m.pending = append(m.pending, seen)
 	}
@@ -60,8 +60,9 @@ func (m *lagMeter) observe(sentAt time.Time, revision, applied int64) {
 	m.dropApplied(applied)
 }
 
-// probesMissing reports whether the source may have taken writes that the probes should have shown
-// by now.
+// probesMissing reports whether there is a gap in the probes, in which the source may have taken
+// writes unnoticed. That is so after a failed connection, or if the next probe is more than a
+// second overdue.
 func (m *lagMeter) probesMissing(now time.Time) bool {
 	return !m.connected || now.Sub(m.latest.at) > idleProbeInterval+time.Second
 }

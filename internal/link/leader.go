@@ -106,6 +106,8 @@ func (s leaderService[Q, R]) callOnce(
 		if reply.Interrupted {
 			return none, errInterrupted
 		}
+		// Return if a handler has run, or may have. Only CodeUnreachable proves that a failed call
+		// has not arrived.
 		if reply.Served || err != nil && flotilla.CodeOf(err) != flotilla.CodeUnreachable {
 			return reply.Reply, err
 		}
@@ -114,6 +116,7 @@ func (s leaderService[Q, R]) callOnce(
 			return none, &flotilla.Error{Code: flotilla.CodeConflict, Group: id, Cause: ErrNoLink}
 		}
 
+		// A group has a FormerName once another group has taken over its name.
 		if g, _ := m.host.View().FindGroup(id); g.FormerName != "" {
 			return none, conflictf("a newer copy has replaced the keyspace: try again")
 		} else if m.host.View().PausesLink(id) {

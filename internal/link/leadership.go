@@ -26,17 +26,18 @@ func (r *runner) suspectAccess() { syncutil.Notify(r.suspicion) }
 func (r *runner) watchAccess(ctx context.Context) {
 	timer := time.NewTimer(idleProbeInterval)
 	defer timer.Stop()
+	// due is the earliest time for the next try to hand over. The zero time means now.
 	var due time.Time
 	var backoff time.Duration
 	for ctx.Err() == nil {
 		changed := r.linkChanged()
-		fenced := r.link().Follows() && len(r.link().Unlifted) > 0
+		mayBeFenced := r.link().Follows() && len(r.link().Unlifted) > 0
 		switch {
-		case !fenced && !r.inTrouble():
+		case !mayBeFenced && !r.inTrouble():
 			due, backoff = time.Time{}, 0
 		case time.Now().Before(due):
 			// The backoff has not passed yet.
-		case fenced: // urgent, because neither side may be taking writes
+		case mayBeFenced: // urgent, because neither side may be taking writes
 			r.handOver(ctx, fencedProbeTimeout)
 			due = time.Now().Add(fenceInterval)
 		default:
@@ -57,8 +58,8 @@ func (r *runner) watchAccess(ctx context.Context) {
 	}
 }
 
-// inTrouble reports whether some work has failed, or a probe is overdue. A call that hangs takes
-// much longer to fail.
+// inTrouble reports whether some work has failed, or a probe is overdue. The second test notices a
+// hung source early, since a call that hangs takes much longer to fail.
 func (r *runner) inTrouble() bool {
 	if r.problemSet.any() {
 		return true
@@ -74,6 +75,7 @@ func (r *runner) handOver(ctx context.Context, timeout time.Duration) {
 	candidates := slices.DeleteFunc(slices.Clone(r.voters()), func(n flotilla.NodeID) bool {
 		return !r.maySucceed(n)
 	})
+	// Do nothing if this node has handed the keyspace over within the last handOverInterval.
 	if _, lately := r.m.handedOver.Load(r.id); lately || len(candidates) == 0 {
 		return
 	}
@@ -86,8 +88,9 @@ func (r *runner) handOver(ctx context.Context, timeout time.Duration) {
 	q := successorQuestion
 	q.Timeout = timeout
 	s := r.survey(ctx, candidates, q)
-	// Check this node's access again. The source may have just come back for all nodes, as after an
-	// election there.
+	// Stay unless a candidate has better access than this node; a higher value is better. Measure
+	// this node's access a second time, because the source may have just come back for all nodes,
+	// as after an election there.
 	if best := s.best(); best <= own || best <= r.ownAccess(ctx, timeout) || ctx.Err() != nil {
 		return
 	}
@@ -107,6 +110,7 @@ func (r *runner) handOver(ctx context.Context, timeout time.Duration) {
 func (r *runner) ownAccess(ctx context.Context, timeout time.Duration) access {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	// The first client, r.source, goes to the member in use. Each of the others goes to one member.
 	members := append([]*source.Client{r.source}, r.source.Members()...)
 	got := make([]access, len(members))
 	var asking sync.WaitGroup

@@ -89,7 +89,8 @@ func (r *runner) serveDeleted(ctx context.Context, q deletedRequest) (peerrpc.No
 // recordRestored stores why the source counts as restored. An empty reason clears that mark. A
 // stored reason is not replaced by a later one.
 func (r *runner) recordRestored(ctx context.Context, reason string) error {
-	if (leaderStateOf(r.link()).Restored == "") == (reason == "") {
+	isMarked, wantMarked := leaderStateOf(r.link()).Restored != "", reason != ""
+	if isMarked == wantMarked {
 		return nil
 	}
 	return r.configure(ctx, func(_ *linkwire.Source, state *leaderState) { state.Restored = reason })

@@ -34,6 +34,7 @@ type leaseMirror struct {
 	used map[int64]bool
 }
 
+// recordUses adds to m.used the leases of the keys that events create. A key is new at version 1.
 func (m *leaseMirror) recordUses(events []*mvccpb.Event) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -73,7 +74,8 @@ func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error 
 
 	reservation := r.tenant.Memory.Reservation()
 	defer reservation.Close()
-	// Count each id, and its entry in the list of uncertain leases.
+	// Charge the tenant's memory 24 bytes for each lease: 8 for its id, and 16 for its entry in the
+	// list of uncertain leases.
 	reservation.Count(24 * int64(len(ids)))
 	// Wait until the copy is as new as the list. By then, a lease that is gone has lost its keys
 	// here too, and can be dropped.
@@ -102,6 +104,7 @@ func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error 
 // in the copy, or 0 if the copy lacks it.
 func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int64, _ error) {
 	used := r.leases.takeUsed()
+	// r.leases.realTTLs is rebuilt on the way, which drops the leases that are gone.
 	var realTTLs []int64
 	for from, more := int64(math.MinInt64), r.machine.Summary().Leases > 0; more; {
 		page, err := r.machine.LeasesFrom(from, leaseBatch)
@@ -120,6 +123,8 @@ func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int
 				continue
 			}
 			ids = ids[1:]
+			// Both sides have this lease. Its TTL is uncertain if it has a new key, or may be a
+			// placeholder's.
 			_, known := slices.BinarySearch(r.leases.realTTLs, ours.ID)
 			isPlaceholder := ours.TTL == linkwire.PlaceholderTTL && !known
 			if used[ours.ID] || isPlaceholder {
@@ -128,7 +133,8 @@ func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int
 				realTTLs = append(realTTLs, ours.ID)
 			}
 		}
-		more = len(page) == leaseBatch && from != math.MinInt64 // from wraps after the highest id
+		// from overflows after the highest possible id
+		more = len(page) == leaseBatch && from != math.MinInt64
 	}
 
 	for _, id := range ids {

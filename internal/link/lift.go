@@ -58,6 +58,8 @@ func (r *runner) liftAndRecord(ctx context.Context, aborted uint64) error {
 func (r *runner) awaitLift(ctx context.Context, aborted uint64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	// Race this node's own call against the link's record. Whichever succeeds first cancels
+	// the other.
 	own := make(chan error, 1)
 	go func() {
 		err := guard.Catch(func() error { return r.source.Lift(ctx, aborted) })

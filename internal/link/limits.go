@@ -68,16 +68,17 @@ const (
 	// watchBatch is the number of revisions that etcd sends to a watch that is behind, each time it
 	// has read the whole backlog.
 	watchBatch = 1000
-	// Reading an event for a watch counts as eventCost bytes of a snapshot, plus half the event's
-	// own size, and sending it counts as sendPasses readings. That is several times the CPU time
-	// measured at etcd, because the size of a backlog is only estimated.
+	// These estimate the cost of a watch at etcd, in bytes of a snapshot. Reading one event costs
+	// eventCost, plus half the event's size. Sending it costs as much as sendPasses readings. The
+	// figures are several times the CPU time measured at etcd, because the size of a backlog is
+	// only estimated.
 	eventCost  = 1500
 	sendPasses = 2
-	// minSnapshotCost is what a snapshot counts at least, in bytes, so that a short burst at a
-	// small source does not end the watch.
+	// minSnapshotCost is the least size, in bytes, that is assumed for a snapshot when its cost is
+	// compared with a watch's. So a short burst at a small source does not end the watch.
 	minSnapshotCost = 16 << 20
-	// watchStall is the time between two responses of a watch after which the last probe may be out
-	// of date.
+	// If two responses of a watch are handled more than watchStall apart, the last probe of the
+	// source's revision may be out of date.
 	watchStall = idleProbeInterval + time.Second
 
 	// A new watch repeats up to overlapRevisions of the copy's last revisions, as long as those fit
@@ -87,9 +88,10 @@ const (
 	// lineagePage is the number of keys in one read of the source. It is small enough not to delay
 	// the source's writes.
 	lineagePage = 500
-	// If minBump compacted revisions have left no trace in the source's keys, a restore is taken to
-	// have skipped them. minLossyBump is the lower threshold that applies if the newest key of the
-	// copy is gone as well.
+	// A restore can bump the revision, which skips revisions without writing anything. If minBump
+	// compacted revisions have left no trace in the source's keys, they are taken for such a bump.
+	// minLossyBump is the lower threshold that applies if the source also lacks the copy's
+	// newest key.
 	minBump      = 500_000
 	minLossyBump = 100
 
@@ -110,9 +112,10 @@ const (
 	// such surveys at most, so with many links each is made less often.
 	surveyInterval   = 5 * time.Second
 	surveysPerSecond = 10
-	// A voter repeats a read that was served after servedMemory, and one that keeps failing after
-	// failureMemory. It may need a login, which costs the source a bcrypt hash. In between, the
-	// voter only checks its files and connects.
+	// In a survey, a voter remembers its last read of the source. It repeats a successful read only
+	// after servedMemory, and a failing one after failureMemory, because a read may need a login,
+	// which costs the source a bcrypt hash. In between, the voter only checks its files and
+	// connects.
 	servedMemory  = 10 * time.Minute
 	failureMemory = 2 * time.Minute
 	// surveySlack is how much longer than its question allows a voter may take to answer.

@@ -41,7 +41,9 @@ func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters C
 
 	began := time.Now()
 	s := r.survey(ctx, r.voters(), lostQuestion)
+	// A Quiet of 0 is the operator's --ignore-writers.
 	lost = s.judgeLoss(r.knownCoverage(s), o.Quiet == 0)
+	// The runner's own connection may have heard from the source during the survey.
 	if lost.Verdict != Failed && r.lag.sinceContact(time.Now()) < time.Since(began) {
 		lost = failed("the source answers again: %s", sourceAnswers)
 	}
@@ -61,6 +63,7 @@ func (s surveyResult) judgeLoss(c coverage, ignoreWriters bool) Check {
 	if !slices.ContainsFunc(s.views, func(v voterView) bool { return len(v.Answers) > 0 }) {
 		return failed("no voter has asked the source: try again")
 	}
+	// The kind "" finds a read that the source has served.
 	if i, _, node := s.findAnywhere(""); node != 0 {
 		return failed("the source answers node %d at %s: %s", node, s.endpoints[i], sourceAnswers)
 	}
@@ -88,6 +91,7 @@ func (s surveyResult) judgeLoss(c coverage, ignoreWriters bool) Check {
 
 	detail := fmt.Sprintf("no member of the source has served any voter for %v: %s",
 		sourceTimeout, s.answersAt(0)[0].Detail)
+	// Members is 0 if the source's list of members was never learned.
 	if c.Members == 0 {
 		return warned("%s; its members are not known, so see that the URLs name most of them", detail)
 	}

@@ -105,7 +105,8 @@ func (m *Manager) lead(ctx context.Context, id flotilla.GroupID, term flotilla.T
 	}
 	defer r.source.Close()
 	defer r.cancel()
-	defer context.AfterFunc(m.ctx, r.cancel)()
+	stop := context.AfterFunc(m.ctx, r.cancel) // Close ends the runner too
+	defer stop()
 	if m.add(r) {
 		// Lift the limit on leaders only after remove, because a call that r still serves may
 		// set one.

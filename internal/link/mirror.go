@@ -16,8 +16,9 @@ import (
 // source for them until ctx ends. Each has its own goroutine, because users may need a snapshot. A
 // poll that finds no change writes nothing.
 func (s *session) mirrorLoop(ctx context.Context) error {
-	// These functions bound the backoff after a slow poll. A poll of leases or compactions may be
-	// slow only because it waited for the copy or the source, and must not back off for that.
+	// These functions give the longest backoff after a slow poll. A poll of compactions or leases
+	// may be slow only because it waited for the copy or the source. So the first never backs off,
+	// and the second only in proportion to the number of leases.
 	none := func() time.Duration { return 0 }
 	byLeases := func() time.Duration {
 		return time.Duration(s.r.machine.Summary().Leases) * backoffPerLease
@@ -44,6 +45,7 @@ func (s *session) poll(
 			continue
 		}
 		began := time.Now()
+		// The guard turns a panic into an error.
 		err := s.r.m.node.Guard().Persist(s.r.id, work, func() error {
 			return mirror(ctx, s.member)
 		})

@@ -110,6 +110,7 @@ func (r *runner) setProblem(work string, err error) {
 	}
 	switch old := r.problemSet.swap(work, p); {
 	case old.Kind == p.Kind || r.ctx.Err() != nil:
+		// Log nothing if the kind is unchanged, or if the runner is ending.
 	case err != nil:
 		r.log.Warn("a keyspace's link has a problem", "work", work, "problem", p.Kind, "detail", p.Detail)
 		r.suspectAccess()
@@ -125,8 +126,9 @@ func (r *runner) currentProblems() (list []Problem) {
 		list = append(list, Problem{Restored, reason})
 	}
 
-	// Whether the source is unreachable depends on time alone. One failed call is too little, and
-	// hung calls fail too late.
+	// The source is reported as unreachable only after a silence of unreachableAfter. Before that,
+	// hide a failed connection, since one failure is too little. After that, report the source even
+	// if no call has failed yet, since hung calls fail too late.
 	switch silence := r.lag.sinceContact(time.Now()); {
 	case silence < unreachableAfter && all[connecting].Kind == Unreachable:
 		delete(all, connecting)

@@ -40,7 +40,8 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 		return result, ctx.Err()
 	}
 	// The source's clients may have seen revisions that the copy lacks. Raise (bump) the keyspace's
-	// revision above any that the source can have made.
+	// revision above any that the source can have made, which revisions.Fresh derives from
+	// the clock.
 	highest := max(report.Revision, report.SourceRevision)
 	bump := max(revisions.Fresh(highest, time.Now())-report.Revision, o.Bump)
 	result.Notes = []string{
@@ -49,6 +50,7 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 		linkwire.LeaseWarning("a lease that the source granted in its last seconds"),
 		"a source that is only cut off takes writes until one of the keyspace's voters can reach and fence it: keep clients away from it",
 	}
+	// Warn if the new revision is so large that it may trouble some clients.
 	if revisions.Long(report.Revision + bump) {
 		result.Notes = append(result.Notes, revisions.Warning)
 	}

@@ -27,8 +27,9 @@ func newEventQueue(account *budget.Account) *eventQueue {
 	return &eventQueue{account, semaphore.NewWeighted(maxQueuedBytes), make(chan queuedEvents, maxQueuedResponses)}
 }
 
-// queueWeight is the space that a response of size bytes takes. Its lower bound keeps the channel
-// from filling.
+// queueWeight is the share of maxQueuedBytes that a response of size bytes takes. Its lower bound
+// admits at most maxQueuedResponses, so a send on the channel never blocks. Its upper bound lets an
+// oversized response in once the queue is empty.
 func queueWeight(size int64) int64 {
 	return min(max(size, maxQueuedBytes/maxQueuedResponses), maxQueuedBytes)
 }

@@ -36,7 +36,7 @@ type Report struct {
 	// Confirmed says that this leader has seen the copy catch up. Until then Lag is only a
 	// lower bound.
 	Confirmed bool
-	// Troubles has the most severe first.
+	// Troubles are the link's current problems, the most severe first.
 	Troubles []Problem
 	// Warnings are what the voters see of the source, and would matter after a failure. The link
 	// may work well despite them.

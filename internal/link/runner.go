@@ -47,7 +47,8 @@ type runner struct {
 	// raisedAgain is when the fence was last found lifted, and raised again. It belongs to the
 	// holder of fencing.
 	raisedAgain time.Time
-	// examined caches the last result of lastWritten. It belongs to the holder of fencing.
+	// examined caches the last result of lastWritten: whether the fenced source, at this revision,
+	// had writes that the keyspace lacks. It belongs to the holder of fencing.
 	examined struct {
 		revision int64
 		written  bool

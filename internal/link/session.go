@@ -38,7 +38,8 @@ type session struct {
 
 	// responses counts the watch's responses, and through is the last revision that they had.
 	responses, through atomic.Int64
-	// listening says that the session waits for the watch, and not for this cluster.
+	// listening says that the session is blocked in reading the watch. Otherwise it is busy here,
+	// as with a full queue, and a lack of responses is not the source's fault.
 	listening atomic.Bool
 	// activity is notified at each response.
 	activity chan struct{}
@@ -115,7 +116,8 @@ func (s *session) publish(ctx context.Context) error {
 func (s *session) probeLoop(ctx context.Context, timeout time.Duration) error {
 	idle := time.NewTimer(idleProbeInterval)
 	defer idle.Stop()
-	// progressed is when the watch was last known not to be stuck, and responses its count then.
+	// progressed is when the watch was last known not to be stuck, and responses is the value that
+	// s.responses had then.
 	responses, progressed := int64(0), time.Now()
 	for {
 		idle.Reset(untilNext(idleProbeInterval))
@@ -137,6 +139,8 @@ func (s *session) probeLoop(ctx context.Context, timeout time.Duration) error {
 		if err != nil && (after == before || source.KindOf(err) != source.Unreachable) {
 			return err
 		}
+		// The watch is not stuck if it has delivered something, is not being read, or has nothing
+		// to deliver.
 		if after != responses || !s.listening.Load() || revision <= s.through.Load() {
 			responses, progressed = after, time.Now()
 		} else if time.Since(progressed) > timeout {
@@ -185,6 +189,7 @@ func (r *runner) awaitSession(ctx context.Context) (*session, error) {
 // withMember calls do with the member of a verified session. If the member fails, it calls do again
 // in the next session.
 func (r *runner) withMember(ctx context.Context, do func(context.Context, *source.Client) error) (err error) {
+	// Allow one try for each member, and two to spare.
 	for range len(r.dialed.Endpoints) + 2 {
 		var s *session
 		s, err = r.awaitSession(ctx)
@@ -194,7 +199,7 @@ func (r *runner) withMember(ctx context.Context, do func(context.Context, *sourc
 		bound, cancel := mergeContexts(ctx, s.ctx)
 		err = do(bound, s.member)
 		if err != nil && problemFromError(err).Kind == Unreachable {
-			_ = syncutil.Sleep(bound, busyProbeInterval) // the session may be about to notice
+			_ = syncutil.Sleep(bound, busyProbeInterval) // give the session time to notice, and end
 		}
 		cancel()
 		if err == nil || ctx.Err() != nil {

@@ -33,6 +33,7 @@ func (s *session) receive(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// A source that was found restored probably still is. Try a cheap test before opening a watch.
 	if leaderStateOf(s.r.link()).Restored != "" {
 		if err := s.checkLastPut(ctx, known); err != nil {
 			return err
@@ -79,14 +80,18 @@ func (s *session) receive(ctx context.Context) error {
 // relay queues events, and then everything that the watch delivers, after checking that no revision
 // is missing. last is the revision before events.
 func (s *session) relay(ctx context.Context, watch *source.Watch, last int64, events []*mvccpb.Event) (err error) {
+	// wasBehind says that the previous response had several revisions, and is assumed at the start.
+	// pushed is when that response was queued.
 	wasBehind, pushed := true, time.Now()
 	for ; err == nil; events, err = s.next(watch) {
 		if len(events) == 0 {
 			continue
 		}
-		// Check for a compaction whenever the watch may have read etcd's history, because etcd 3.4
-		// silently leaves out the deletes at the compact revision there. Several revisions in one
-		// response show that: a watch that has caught up gets one revision in each.
+		// When etcd 3.4 serves a watch from its history, it silently leaves out the deletes at the
+		// compact revision. So check for a compaction whenever the watch may have been served that
+		// way. The sign is a response with several revisions, since a watch that has caught up gets
+		// one in each. Also check after a gap, which a compaction would explain better than a
+		// restore.
 		through, gap := consecutive(last, events)
 		behind := through > last+1
 		if gap != 0 || (behind || wasBehind) && !leaderStateOf(s.r.link()).Flotilla {
@@ -134,6 +139,8 @@ func consecutive(last int64, events []*mvccpb.Event) (through, gap int64) {
 		if revision := e.Kv.ModRevision; revision == last+1 {
 			last = revision
 		} else if revision != last || i == 0 {
+			// Further events of the same revision are fine. But a response holds whole revisions,
+			// so its first event must begin a new one.
 			return last, revision
 		}
 	}
@@ -173,6 +180,7 @@ func (s *session) replay(ctx context.Context) error {
 			return err
 		}
 		s.r.setProblem(replaying, nil)
+		// Pause to collect larger batches, unless forwarded writes or a switch wait for the replay.
 		if l := s.r.link(); !l.Forward && l.State == linkwire.Following {
 			_ = syncutil.Sleep(ctx, replayInterval-time.Since(began))
 		}

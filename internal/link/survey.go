@@ -31,7 +31,9 @@ type probeRequest struct {
 	Question source.Question
 }
 
-// The questions of the surveys. They differ in how old an answer a voter may give from memory.
+// The questions of the surveys. They differ in how old an answer a voter may give from memory:
+// ConnectedWithin for a connection, ServedWithin for a successful read, and FailedWithin for a
+// failed one. A field that is left out allows no remembered answer.
 var (
 	routineQuestion = source.Question{
 		Timeout:         sourceTimeout,
@@ -129,6 +131,8 @@ func (r *runner) survey(ctx context.Context, nodes []flotilla.NodeID, q source.Q
 	l := r.link()
 	s := surveyResult{endpoints: l.Endpoints}
 	for a := range probeService.Each(ctx, r.m.host, nodes, probeRequest{r.id, l.Append(nil), q}) {
+		// A valid reply has one answer for each endpoint, or none if the voter could not ask
+		// the source.
 		if n := len(a.Reply.Answers); a.Err != nil || n != 0 && n != len(l.Endpoints) {
 			s.silent = append(s.silent, a.Node)
 			continue
@@ -136,6 +140,7 @@ func (r *runner) survey(ctx context.Context, nodes []flotilla.NodeID, q source.Q
 		v := voterView{a.Node, a.Reply}
 		s.views = append(s.views, v)
 		if q.UntilServed && v.access() == served {
+			// Give the other voters stragglerWait more, and then cancel their calls.
 			defer time.AfterFunc(stragglerWait, cancel).Stop()
 		}
 	}

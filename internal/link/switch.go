@@ -97,6 +97,8 @@ func (m *Manager) Switch(ctx context.Context, id flotilla.GroupID, o SwitchOptio
 		}
 	}
 
+	// Convert Quiet to its meaning in a switchRequest: 0 becomes the default, and a negative value
+	// becomes 0.
 	o.Quiet = max(cmp.Or(o.Quiet, DefaultQuiet), 0)
 	result, err := switchService.call(ctx, m, id, switchRequest(o))
 	if o.DryRun || flotilla.CodeOf(err) != wire.CodeUnknownOutcome {

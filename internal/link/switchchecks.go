@@ -63,12 +63,13 @@ type preflight struct {
 	dryRun, failover, rehearsed bool
 
 	oldEtcd bool        // the source has a member of etcd 3.4 or 3.5
-	users   sourceUsers // as they were before the keyspace last copied them
+	users   sourceUsers // the source's users, read before checkUsers has copied them
 	leases  int
 }
 
 // run returns a result for every check, so that an operator sees all failures at once.
 func (p *preflight) run(ctx context.Context) (checks []Check) {
+	// blocker is the name of the required check that has failed, if any.
 	blocker := ""
 	for _, step := range []struct {
 		name     string

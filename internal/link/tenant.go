@@ -33,6 +33,8 @@ func IdentityOf(ctx context.Context, n *keyspaces.Node, id flotilla.GroupID) (li
 	}
 	view := n.Host().View()
 	g, _ := view.FindGroup(id)
+	// Retired says that a restore has replaced the keyspace, and that this node's catalog does not
+	// show that yet (Until is still 0).
 	i := linkwire.Identity{Tenant: view.TenantOf(id), Retired: g.Until == 0 && n.Retired(ctx, id)}
 	if l.Follows() {
 		i.Source = cmp.Or(leaderStateOf(l).Tenant, l.ClusterID)
@@ -44,9 +46,10 @@ func IdentityOf(ctx context.Context, n *keyspaces.Node, id flotilla.GroupID) (li
 	return i, nil
 }
 
-// sameTenant reports whether a keyspace with the tenant id got is the source with the ids tenant
-// and clusterID, or its successor after a restore. If the link knows no tenant id, the source may
-// have stored none either. Its successor then has the source's cluster id as its tenant id.
+// sameTenant reports whether a keyspace that reports the tenant id got belongs to the tenant of a
+// link's source, as the source itself or as its successor after a restore. tenant and clusterID are
+// the ids that the link has pinned. If tenant is 0, the source may have stored no tenant id either.
+// Its successor then has the source's cluster id as its tenant id.
 func sameTenant(got, tenant, clusterID uint64) bool {
 	return got != 0 && got == cmp.Or(tenant, clusterID)
 }
@@ -80,9 +83,10 @@ func (r *runner) learnTenant(ctx context.Context, s source.Standing) error {
 	return nil
 }
 
-// fenceTag returns the upper 32 bits of the ids of a tenant's attempts to switch. The attempt's id
-// is in the alarm that fences the source, so the fence shows which tenant has raised it, even after
-// the link has ended.
+// fenceTag returns the top 31 bits of a tenant id. They form the upper half of the id of each of
+// the tenant's attempts to switch, whose sign bit is thus clear. The attempt's id is in the alarm
+// that fences the source, so the fence shows which tenant has raised it, even after the link
+// has ended.
 func fenceTag(tenant uint64) uint64 { return tenant >> 33 }
 
 // newAttemptID returns a random id with this tenant's fenceTag. It is never 0, which stands for no

@@ -49,8 +49,8 @@ func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAg
 	defer u.gate.Release(1)
 
 	enabled := r.machine.Summary().AuthEnabled
-	listed := time.Since(u.listed) < listAge
-	if enabled && listed { // asking may take a failed login, which etcd logs
+	listedRecently := time.Since(u.listed) < listAge
+	if enabled && listedRecently { // skip asking: it may take a failed login, which etcd logs
 		return nil
 	}
 
@@ -62,7 +62,8 @@ func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAg
 		// Auth was turned on or off, or its revision has changed. etcd's revision begins at 1, and
 		// a keyspace's at 0.
 		return r.copyUsers(ctx, member, auth)
-	case auth.Known, listed:
+	case auth.Known, listedRecently:
+		// Either the Auth revision shows that nothing has changed, or the next list is not due yet.
 		return nil
 	}
 
@@ -76,10 +77,12 @@ func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAg
 		return err
 	}
 
+	// No list shows a changed password, so the users are stale once their last copy is copyAge old.
 	// The link's first snapshot counts as a copy too. Another node's clock may have noted its time,
 	// so the age can be negative.
 	age := time.Since(time.UnixMilli(max(u.copied.Load(), r.link().Since)))
 	stale := len(access.Users) > 0 && (age >= copyAge || age < 0)
+	// From here on, access is the list to remember in u.differing: empty if nothing differs.
 	if d == nil {
 		access = source.Access{}
 	}

@@ -30,8 +30,8 @@ var (
 	MembersMissed = Kind(findings.SourceMembers.Code)
 )
 
-// warning is a Problem that a survey has found. Status shows it once it has lasted for the duration
-// after. subject identifies it from one survey to the next.
+// warning is a Problem that a survey has found. The field subject identifies it from one survey to
+// the next, and the field after is how long it must last before status shows it.
 type warning struct {
 	Problem
 	subject string
@@ -82,6 +82,8 @@ func (r *runner) review(ctx context.Context, q source.Question) (surveyResult, [
 	r.limitLeaders(s)
 	warnings := s.voterWarnings()
 	if l := r.link(); l.Follows() {
+		// c counts how many of the source's members the link's URLs lead to, and unnamed has the
+		// other members. If this survey has counted none, fall back on what is known from earlier.
 		c, unnamed := r.surveys.count(members, s)
 		c = c.after(leaderStateOf(l).Coverage)
 		if c.Named > 0 {
@@ -165,6 +167,7 @@ func (r *runner) limitLeaders(s surveyResult) {
 	}
 
 	r.group.LimitLeaders(allowed)
+	// This leader is cut off itself, and another voter could lead, so have watchAccess hand over.
 	if slices.Contains(r.surveys.cutOff, self) && best > noAccess && len(allowed) > 1 {
 		r.suspectAccess()
 	}
@@ -211,6 +214,8 @@ func (s surveyResult) memberWarnings(c coverage, unnamed []source.Member) (list 
 	}
 
 	for i, url := range s.endpoints {
+		// Skip a URL that serves some voter (the kind ""), and all URLs if the whole source
+		// is down.
 		if _, node := s.find(i, ""); node != 0 || s.best() < served {
 			continue
 		}
@@ -220,6 +225,8 @@ func (s surveyResult) memberWarnings(c coverage, unnamed []source.Member) (list 
 			url,
 			surveyInterval,
 		}
+		// Wait longer before the warning if the URL is not needed, or has worked before. Its member
+		// may only be restarting.
 		if c.complete() || slices.ContainsFunc(answers, func(a source.Answer) bool { return a.Member != 0 }) {
 			w.after = deadAfter
 		}
@@ -270,7 +277,8 @@ func (s surveyResult) sentences(warnings []warning) (list []string) {
 	return list
 }
 
-// checkVoters is a check of a planned switch.
+// checkVoters is the check "voters" before a planned switch. It warns unless every voter reaches
+// the source.
 func (r *runner) checkVoters(ctx context.Context) Check {
 	s, warnings := r.review(ctx, operatorQuestion)
 	switch sentences := s.sentences(warnings); {

@@ -40,13 +40,15 @@ func (m *Manager) turnAround(
 		return none, err
 	}
 
+	// FollowInPlace, below, replaces the keyspace by an empty follower. It calls confirm to repeat
+	// the check, and expires to ask whether the old content may be deleted automatically.
 	confirm := func(ctx context.Context) error {
 		if _, err := m.checkTakenOver(ctx, name, id, info, o); err != nil {
 			return err
 		}
-		// Give the old content a random tenant id. The link that has fenced it may outlive this
-		// step, and must not take this keyspace for its source's successor, or it would fence it
-		// again after the next switch.
+		// Give the old content a random tenant id, which must not be 0. The other site's link,
+		// which has fenced the old content, may outlive this step. If it took this keyspace for its
+		// source's successor, it would fence it again after the next switch.
 		return m.host.Admin().SetTenant(ctx, id, rand.Uint64()|1)
 	}
 	// The old content expires automatically only if the new source has all its writes.
@@ -59,6 +61,7 @@ func (m *Manager) turnAround(
 		return true
 	}
 	s.Options = m.firstState(ctx, s, info)
+	// Unless the operator names a quota, take the larger of the keyspace's and the source's.
 	quota := cmp.Or(o.Quota, max(cmp.Or(head.Quota, mvccwire.DefaultQuota), info.Quota))
 	empty, err := m.node.FollowInPlace(
 		ctx, id, quota, linkwire.Link{Source: s, ClusterID: info.ClusterID}, confirm, expires,
@@ -93,6 +96,8 @@ func (m *Manager) checkTakenOver(
 			Detail: name + detail,
 		}
 	}
+	// A fence is the source's if it has the id of the source's current attempt, or if the upper
+	// half of its id carries the tag of the source's tenant.
 	raisedBySource := func(attempt uint64) bool {
 		return info.Tenant != 0 && (attempt == info.Attempt || attempt>>32 == fenceTag(info.Tenant))
 	}
@@ -125,6 +130,8 @@ func fencesOf(h state.Head) (attempts []uint64) {
 func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, successor linkwire.Identity) bool {
 	head, err := m.node.ReadHead(ctx, id)
 	if err != nil ||
+		// The successor must have raised the fence, and must have the keyspace's latest users. Auth
+		// revisions 0 and 1 count as equal.
 		!slices.Contains(fencesOf(head), successor.Attempt) ||
 		head.Auth.Revision > max(successor.AuthRevision, 1) {
 		return false
@@ -141,6 +148,7 @@ func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, su
 // compacted are the source's. Usually a higher revision proves a write. But a restore raises the
 // revision and compacts there without any write, and then the keys' mod revisions decide.
 func writtenAfter(ctx context.Context, read keyReader, final, revision, compacted int64) (bool, error) {
+	// Unless the numbers look like such a restore, the revision alone decides.
 	if revision <= final || compacted != revision || revision-final < minBump {
 		return revision > final, nil
 	}

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// maxUnmatched bounds each list of a writerLog. It exceeds the writes that can await their
-	// answers after their events have come.
+	// maxUnmatched bounds each list of a writerLog. A forwarded write stays in a list from its
+	// event until its answer, and the bound exceeds the number of such writes at any time.
 	maxUnmatched = 512
 	// maxUnmatchedKey is how much of a key an unmatchedWrite keeps.
 	maxUnmatchedKey = 512
@@ -110,15 +110,15 @@ func (w *writerLog) recordEvents(events []*mvccpb.Event, now time.Time) {
 	defer w.mu.Unlock()
 	for len(events) > 0 {
 		// Represent each revision by its first put, or else by its first event.
-		informative := events[0]
+		representative := events[0]
 		revision := events[0].Kv.ModRevision
 		for ; len(events) > 0 && events[0].Kv.ModRevision == revision; events = events[1:] {
-			if informative.Type != mvccpb.Event_PUT && events[0].Type == mvccpb.Event_PUT {
-				informative = events[0]
+			if representative.Type != mvccpb.Event_PUT && events[0].Type == mvccpb.Event_PUT {
+				representative = events[0]
 			}
 		}
 		if _, forwarded := w.early[revision]; !forwarded && revision > w.latest {
-			w.addLocked(informative, now)
+			w.addLocked(representative, now)
 		}
 		delete(w.early, revision)
 		w.latest = max(w.latest, revision)
@@ -176,6 +176,8 @@ func (w *writerLog) recordRenewal(lease, ttl int64, now time.Time) {
 	}
 	w.renewals[lease] = ownRenewal{now, ttl}
 	if len(w.renewals) >= w.sweepAt {
+		// Forget the leases that expired more than a minute ago. Sweep again when the map has
+		// doubled, which keeps the cost per renewal constant.
 		maps.DeleteFunc(w.renewals, func(_ int64, r ownRenewal) bool {
 			return now.Sub(r.at.Add(time.Minute)).Seconds() > float64(r.ttl)
 		})
@@ -204,11 +206,12 @@ func (w *writerLog) observed(from time.Time, through int64) unmatchedWrites {
 		return write.revision <= w.baseline || write.revision > through || write.at.Before(from)
 	}
 	o := unmatchedWrites{
-		w.since,
-		w.unknownAt,
-		slices.DeleteFunc(slices.Clone(w.puts), outside),
-		slices.DeleteFunc(slices.Clone(w.deletes), outside),
+		since:     w.since,
+		unknownAt: w.unknownAt,
+		puts:      slices.DeleteFunc(slices.Clone(w.puts), outside),
+		deletes:   slices.DeleteFunc(slices.Clone(w.deletes), outside),
 	}
+	// Newer puts may have pushed a direct write out of the list, so report the last one dropped.
 	if len(o.puts) == 0 && w.displaced.revision > w.baseline && !w.displaced.at.Before(from) {
 		o.puts = append(o.puts, w.displaced)
 	}

@@ -43,6 +43,7 @@ type writersFound struct {
 // acknowledged write is lost then, and a lock cannot have two holders: its lease starts again here
 // with its full TTL, after the last renewal that the source has confirmed.
 func (p *preflight) checkWriters(ctx context.Context) Check {
+	// A quiet period of 0 means that the operator has turned the check off.
 	if p.failover || p.quiet == 0 {
 		limited, cancel := context.WithTimeout(ctx, sourceTimeout)
 		defer cancel()
@@ -123,6 +124,8 @@ func (r *runner) directWriters(ctx context.Context, quiet time.Duration) (found 
 	}
 
 	found.Observed = max(now.Sub(seen.since), 0)
+	// Ignore renewals from before this leader began to watch. An earlier leader may have
+	// forwarded them.
 	if r.link().Forward && seen.since.After(from) {
 		from = seen.since
 	}
@@ -176,6 +179,7 @@ func (r *runner) mayBeExpiry(ctx context.Context, s unmatchedWrite, live []int64
 		err = mvccwire.Decode(answer.Message, nil, fields[:])
 	}
 
+	// pair is the encoded key-value pair, or nil if the copy did not have the key.
 	pair := fields[etcdfield.RangeResponseKvs]
 	if errors.Is(err, mvccwire.ErrCompacted) || err == nil && pair == nil {
 		return true, nil
@@ -202,6 +206,8 @@ func (r *runner) findRenewal(ctx context.Context, ids []int64, from time.Time) (
 
 		for _, l := range leases {
 			renewed := asked.Add(-time.Duration(max(l.Granted-l.Remaining, 0)) * time.Second)
+			// Another client has renewed the lease if that happened clearly after this leader's own
+			// last renewal.
 			alive := l.Granted > 0 && l.Remaining > 0
 			if alive && !renewed.Before(from) && renewed.After(r.writers.renewedAt(l.ID).Add(renewalSlack)) {
 				return fmt.Sprintf("lease %x was granted or renewed at the source %v ago, by a request that was not forwarded or by an election there",

@@ -69,10 +69,11 @@ type Options struct {
 // the checks.
 func (s *Site) Switch(ctx context.Context, o Options) error {
 	pending, q := s.Filter((*Tenant).Pending), o.Request
+	// Unless the operator asks for a quiet period, clients may stay at the source until the switch.
 	q.Failover = q.QuietMS == 0
 	switch {
 	case !q.SourceLost:
-		s.call(ctx, step{"checked", ops.PlanSwitch, maxSwitches, 0}, q, pending)
+		s.call(ctx, step{done: "checked", op: ops.PlanSwitch, limit: maxSwitches}, q, pending)
 	case o.DryRun:
 		s.call(ctx, step{"checked", ops.PlanPromotion, maxPromotions, protocol.MaxTimeout}, q, pending)
 	default:
@@ -98,7 +99,7 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 
 	q.Rehearsed = true
 	for range switchRounds {
-		s.call(ctx, step{"switched", ops.Switch, maxSwitches, 0}, q, ready)
+		s.call(ctx, step{done: "switched", op: ops.Switch, limit: maxSwitches}, q, ready)
 		ready = slices.DeleteFunc(ready, func(t *Tenant) bool { return t.Switched })
 		if ctx.Err() != nil {
 			break
@@ -119,6 +120,8 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 func (o Options) decide(checked []*Tenant) (ready []*Tenant, _ error) {
 	lost := o.Request.SourceLost
 	sourceNotLost := func(c ops.Check) bool { return c.Name == "source" && c.Verdict == "failed" }
+	// answered counts the keyspaces whose dry run has given a result. served counts those whose
+	// check "source" has failed, which in a promotion means that the source seems to be alive.
 	answered, served := 0, 0
 	for _, t := range checked {
 		if t.Err == nil && !t.absent {
@@ -136,6 +139,7 @@ func (o Options) decide(checked []*Tenant) (ready []*Tenant, _ error) {
 
 	switch {
 	case o.Partial:
+		// With Partial, no keyspace holds back the others.
 	case lost && 2*served > answered:
 		return nil, fmt.Errorf("%w: the check of the source has failed for %d of %d", ErrNotLost, served, len(checked))
 	case !lost && len(ready) < len(checked):

@@ -31,8 +31,8 @@ var (
 
 const (
 	// settleTimeout is how long a planned failover waits for the standby to catch up with the
-	// source's catalog, which takes it three seconds and the time for any new copy. It asks every
-	// settleInterval.
+	// source's catalog. That takes the standby three seconds, plus the time for any new copy. The
+	// failover asks every settleInterval.
 	settleTimeout  = 15 * time.Second
 	settleInterval = time.Second
 	// findTimeout bounds Find. It allows for settleTimeout, for a last read of a source that hangs,
@@ -114,6 +114,9 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 		return nil, err
 	}
 
+	// The plan sorts the source's keyspaces by name: Current ones have an up-to-date copy here,
+	// Update ones have a copy whose settings are out of date, Copy ones have no complete copy yet,
+	// and Conflicts cannot get one. Orphans are copies whose original was deleted.
 	copies := slices.Concat(plan.Current, plan.Update)
 	for _, k := range keyspaces {
 		switch {
@@ -200,13 +203,14 @@ func (s *Site) applyPlan(plan ops.StandbyPlan, choice Choice) {
 		}
 	}
 
+	// fail makes each named keyspace a Tenant that cannot switch, for the reason why.
 	fail := func(names []string, why string) {
 		for _, name := range names {
 			if t := byName[name]; t == nil {
 				s.Tenants = append(s.Tenants, absentTenant(name, why))
 			} else if !choice.SourceLost || t.Skipped != "" {
-				// After a loss, a link that exists counts for more than the last plan, which may
-				// be older.
+				// Replace the Tenant that Find has made. After the loss of the source, a usable
+				// link is kept instead, because the last plan may be older than that link.
 				*t = *absentTenant(name, why)
 			}
 		}
@@ -251,6 +255,7 @@ func tenantOf(k protocol.KeyspaceStatus) *Tenant {
 		t.Final = k.Link.FinalRevision
 		t.Revision = k.Revision
 	} else if !k.Link.Measured {
+		// No leader has measured the lag, so sort the keyspace first.
 		t.lagMS = math.MaxInt64
 	}
 	return t

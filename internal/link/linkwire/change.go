@@ -75,6 +75,7 @@ func (c Change) Command() []byte {
 
 // ReadChange decodes the message of mvccwire.OpLink.
 func ReadChange(message []byte) (Change, error) {
+	// Decode puts each field at the index of its number: integers in n, and bytes in b.
 	var n [changeTime + 1]int64
 	var b [changeSource + 1][]byte
 	if mvccwire.Decode(message, n[:], b[:]) != nil || n[changeStep] < int64(Begin) || n[changeStep] > int64(Adopt) {
@@ -93,6 +94,8 @@ func ReadChange(message []byte) (Change, error) {
 		Reason:    string(b[changeReason]),
 		Source:    source,
 	}
+	// The steps up to Promote (Begin, Abort, Commit and Promote) need an attempt, and Configure
+	// needs a valid source.
 	if err != nil || c.Step <= Promote && c.Attempt == 0 || c.Step == Configure && source.Check() != nil {
 		return Change{}, mvccwire.ErrMalformed
 	}
@@ -109,6 +112,7 @@ func (l Link) After(c Change, revision int64) (Link, error) {
 	next, allowed := l, false
 	switch {
 	case l.State == None:
+		// Without a link, only a repetition of the Finish that has ended it succeeds.
 		allowed = c.Step == Finish
 	case c.Step == Begin:
 		allowed = next.begin(c.Attempt)
@@ -175,8 +179,12 @@ func (l *Link) commit(c Change, revision int64) bool {
 	return l.is(Switched, c.Attempt) && !l.Promoted && l.Final == c.Revision
 }
 
+// promote moves the link to Switched without the source's help. It aborts a planned switch that is
+// under way.
 func (l *Link) promote(attempt uint64, revision int64) bool {
 	if l.State == Switched {
+		// Only a repetition of the promotion succeeds. An inherited link has stored attempt 0;
+		// see below.
 		return l.Promoted && (l.Attempt == attempt || l.Attempt == 0)
 	}
 	l.endAttempt()
@@ -232,6 +240,8 @@ func (l *Link) applyMinorStep(c Change) bool {
 	case c.Step == Configure && l.State != Switching && l.Successor == 0:
 		l.Source = c.Source
 	case l.Successor != 0 && l.Successor != c.Successor:
+		// Only Seal and Unseal can succeed from here on. Both are refused while the link is sealed
+		// for another successor.
 		return false
 	case c.Step == Seal && l.Follows() && l.State != Switching:
 		l.Successor = c.Successor

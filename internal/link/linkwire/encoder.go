@@ -6,7 +6,8 @@ const (
 	// commandBytes is the size of one part of a large revision. A command that has reached this
 	// size also takes no further item, so no command is much more than twice as large.
 	commandBytes = 512 << 10
-	// entryBytes is about what a record or a lease takes in a file, besides keys and values.
+	// entryBytes is the approximate overhead of a record or a lease in the keyspace's file, not
+	// counting keys and values.
 	entryBytes = 64
 	// keyCopies is how often a delete writes its key: in the record, the index and the history.
 	keyCopies = 3
@@ -18,8 +19,9 @@ const (
 type Encoder struct {
 	done    [][]byte
 	command []byte // the one that is being filled
-	// chunk holds the events of the current revision that are in no command yet. Its Sum is the
-	// checksum of the previous part.
+	// chunk holds the events of the current revision that are in no command yet. Its Index is the
+	// number of parts that were cut off so far, and its Sum is the checksum of the last of them.
+	// Its Growth estimates by how many bytes the whole revision makes the keyspace's file grow.
 	chunk Chunk
 	pair  []byte // scratch
 }

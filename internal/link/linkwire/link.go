@@ -12,7 +12,7 @@ import (
 const (
 	MaxLink     = 3200
 	MaxSource   = 2 << 10 // bytes of an encoded Source
-	MaxUnlifted = 16      // from this many on, no switch begins
+	MaxUnlifted = 16      // no switch begins while Link.Unlifted has this many attempts
 	maxCause    = 32
 	maxReason   = 400
 )
@@ -223,7 +223,7 @@ const (
 	linkReason
 )
 
-// appendInts appends each number as the field of its index.
+// appendInts appends numbers[i] as the protobuf field number i, for each i. Zeros are left out.
 func appendInts(b []byte, numbers []int64) []byte {
 	for field, n := range numbers {
 		b = mvccwire.AppendInt(b, field, n)
@@ -257,6 +257,7 @@ func (l Link) Append(b []byte) []byte {
 
 // Read decodes what Link.Append wrote. The result shares no memory with message.
 func Read(message []byte) (Link, error) {
+	// Decode puts each field at the index of its number: integers in n, and bytes in b.
 	var n [linkFenced + 1]int64
 	var b [linkReason + 1][]byte
 	if len(message) == 0 {
@@ -287,6 +288,7 @@ func Read(message []byte) (Link, error) {
 		Successor:    uint64(n[linkSuccessor]),
 		Staged:       Staged{n[linkStagedParts], n[linkStagedBytes], uint64(n[linkStagedSum])},
 	}
+	// Decode keeps only one value of each field, so the repeated field needs a pass of its own.
 	for f := (mvccwire.Fields{Rest: message}); f.Next(); {
 		if f.Number == linkUnlifted {
 			l.Unlifted = append(l.Unlifted, uint64(f.Int))

@@ -50,7 +50,7 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 		linkwire.LeaseWarning("a lease that the source granted in its last seconds"),
 		"a source that is only cut off takes writes until one of the keyspace's voters can reach and fence it: keep clients away from it",
 	}
-	// Warn if the new revision is so large that it may trouble some clients.
+	// Warn if the new revision has more than 14 digits, which clients in Lua round.
 	if revisions.Long(report.Revision + bump) {
 		result.Notes = append(result.Notes, revisions.Warning)
 	}

@@ -20,6 +20,8 @@ var errNoCatalog = fmt.Errorf("%w: the catalog is missing; restore single keyspa
 
 // savedCatalog is the cluster's catalog (the state of group 0), as read from a snapshot in the
 // backup. It says which groups existed, and has their names, access rules and settings.
+//
+// In this file, a piece is one stored snapshot, and its field Last is when it was taken.
 type savedCatalog struct {
 	*catalog.View
 	state snapshotstream.State
@@ -32,6 +34,8 @@ type savedCatalog struct {
 // snapshot. The retention cannot decrypt snapshots, and uses the count to find the last catalog
 // that still has a deleted keyspace.
 func deletions(v *catalog.View) int64 {
+	// Begin by counting every id below v.Spent as deleted. Then add the deleted groups from v.Spent
+	// on, and take off the ids below it that are still in use, by a live group or by an import.
 	n := int64(v.Spent)
 	for i := range v.Groups {
 		if g := &v.Groups[i]; g.Deleted && g.ID >= v.Spent {
@@ -93,6 +97,8 @@ func (r *Reader) lastCatalog(ctx context.Context, snapshots []piece) (c savedCat
 	err = errNoCatalog
 	for _, p := range slices.Backward(snapshots) {
 		c, err = r.readCatalog(ctx, p)
+		// Stop at a success, or at an error that an older snapshot would not avoid, such as a
+		// wrong key.
 		if !isPieceError(err) || errors.Is(err, ErrKey) {
 			break
 		}
@@ -108,6 +114,8 @@ func (r *Reader) lastCatalog(ctx context.Context, snapshots []piece) (c savedCat
 // snapshot after the time is suitable unless it shows a new deletion. In that case the snapshot
 // before it was the newest at that time.
 func (r *Reader) catalogAt(ctx context.Context, snapshots []piece, at time.Time) (savedCatalog, []error, error) {
+	// snapshots[i], if it exists, is the first one after the time. lastCatalog may fall back to an
+	// earlier one, which then needs no further check.
 	i := savedBy(snapshots, at)
 	after, faults, err := r.lastCatalog(ctx, snapshots[:min(i+1, len(snapshots))])
 	if err != nil || i == 0 || after.saved <= at.UnixMilli() {
@@ -141,6 +149,7 @@ func (r *Reader) lostSuccessor(ctx context.Context, histories []*keyspaceHistory
 
 	for _, history := range slices.Backward(histories) {
 		if bases := history.ofKind(kindBase); len(bases) > 0 {
+			// Group ids rise, so a higher id means a newer group.
 			if holder, _ := c.Keyspace(bases[0].Name); holder > bases[0].Group {
 				return holder, nil
 			}

@@ -19,8 +19,8 @@ type change struct {
 }
 
 // leaderTime returns the time that the leader gave the command, or c.time if that is earlier.
-// encodeChanges may raise c.time to keep the times in order, and release 0.4 did so however far the
-// clock had fallen.
+// c.time can be later than the leader's time, because encodeChanges raises it over small falls to
+// keep the times in order. Release 0.4 raised it over falls of any size.
 func (c change) leaderTime() int64 {
 	if proposedAt, found := mvccwire.ReadTime(c.Data); found {
 		return min(c.time, proposedAt)
@@ -44,6 +44,8 @@ func encodeChanges(e *extent, commands []flotilla.Command, appliedPoints []appli
 	now, before := time.Now().UnixMilli(), change{}
 	for i, command := range commands {
 		c := change{command, timeOf(command, appliedPoints, now)}
+		// Smooth over a small fall. Do so for any fall if the previous command had no time from its
+		// leader, since its time is then only when a replica applied it.
 		if _, timed := mvccwire.ReadTime(before.Data); !timed || c.time >= before.time-ordinarySkew {
 			c.time = max(c.time, before.time)
 		}

@@ -46,6 +46,8 @@ type jumpWatch struct {
 func (w *jumpWatch) observe(wall time.Time, uptime time.Duration) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	// Work out when the process started according to this reading. The result stays the same unless
+	// the wall clock jumps. Round(0) strips Go's monotonic reading, which would hide a jump.
 	zero := wall.Round(0).Add(-uptime)
 	jump := zero.Sub(w.zero)
 	if !w.zero.IsZero() && jump.Abs() > maxClockError && uptime-w.trustedAt < jumpTrustedAfter {
@@ -74,6 +76,7 @@ func (s *Shipper) checkClock(ctx context.Context) error {
 
 	switch jump := s.observeClock(); {
 	case 2*differing > len(readings):
+		// Most of the nodes that have answered disagree with this clock.
 		return fmt.Errorf("old objects are kept, because this node's clock differs from those of %d other nodes by over %v: set the clocks",
 			differing, maxClockError)
 	case jump != 0 && len(readings) == 0:

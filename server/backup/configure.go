@@ -68,6 +68,7 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 			// The error does not quote the key, which might be a private one.
 			return nil, errors.New("an encryption key is not an age public key, which begins with age1")
 		}
+		// Try the keys now, so that a set which age refuses is reported before anything is shipped.
 		if _, err := age.Encrypt(io.Discard, t.recipients...); err != nil {
 			return nil, fmt.Errorf("the keys to encrypt to: %w", err)
 		}
@@ -99,6 +100,7 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 	was := s.host.View().Backup()
 	if b.IsZero() {
 		if was.IsZero() {
+			// There is no backup to end. Only record that having none is intended.
 			return s.host.Admin().SettleMissing(ctx, "", property.Backup)
 		}
 		soon, cancel := context.WithTimeout(ctx, shipNowTimeout)
@@ -110,6 +112,8 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 
 	b.KeepSeconds = cmp.Or(b.KeepSeconds, int64(DefaultKeep.Seconds()))
 	b.EverySeconds = cmp.Or(b.EverySeconds, int64(DefaultEvery.Seconds()))
+	// Life names the folder in the bucket, and is kept while the location stays the same. Series
+	// identifies a run of the backup with one location and one set of keys.
 	b.Life = was.Life
 	if backupLocationOf(b) != backupLocationOf(was) {
 		b.Life = ""
@@ -139,6 +143,7 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 			Detail: fmt.Sprintf("the backup settings were not changed: %v", err),
 		}
 	}
+	// The same backup goes on, so ask for an audit of its bucket once the settings are stored.
 	if b.Series == was.Series {
 		defer s.sendAuditResults(ctx, auditMessage{Series: b.Series, Wanted: true})
 	}
@@ -203,6 +208,8 @@ func (s *Shipper) probeNodes(ctx context.Context, t *target, was catalog.Backup)
 	if backupLocationOf(t.settings) != backupLocationOf(was) {
 		err = s.chooseFolder(ctx, t)
 	} else if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginLife() {
+		// Merging an empty state only reads this node's own. Fork says why the folder is known to
+		// hold another history, and then the cluster must be able to move to a new folder.
 		err = fmt.Errorf("it has another history of this cluster, because %s: %s", fork, newLifeAdvice)
 	}
 	if err == nil {
@@ -227,6 +234,8 @@ func (s *Shipper) serveProbe(ctx context.Context, _ flotilla.NodeID, p probe) (p
 	return peerrpc.None{}, nil
 }
 
+// probeLocally checks that this node can write, list and delete in the bucket, and that it sees the
+// object with the key written. The content of a probe object is its own key.
 func probeLocally(ctx context.Context, t *target, written string) error {
 	own := probeKey(t.cluster)
 	if err := t.bucket.Put(ctx, own, strings.NewReader(own)); err != nil {

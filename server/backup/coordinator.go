@@ -23,6 +23,7 @@ func (s *Shipper) isCoordinator() bool {
 		return true
 	}
 	reached := s.host.Reached()
+	// reached is sorted, and includes this node.
 	return len(reached) > 1 && reached[0] == s.host.NodeID() && !s.catalogHasLeader() && s.host.Serving()
 }
 
@@ -43,6 +44,8 @@ func (s *Shipper) mayApplyRetention() bool {
 func (s *Shipper) maySaveCatalog(view *catalog.View) bool {
 	meta, _ := s.host.Replica(wire.MetadataGroup)
 	at, _, _ := s.tracker.position(wire.MetadataGroup)
+	// In any case the local replica of group 0 must be healthy, and known to continue the history
+	// that the folder has.
 	return meta.Err == nil && !s.isUnverified(wire.MetadataGroup) && s.isReconciled(view) &&
 		(s.leads(wire.MetadataGroup) || meta.Applied > at.Index || s.audits.of(wire.MetadataGroup).Baseless)
 }

@@ -63,7 +63,9 @@ func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times
 		return nil
 	}
 
+	// Skip the sections that the replay has already applied.
 	rest[0].after = index
+	// first is the time of the first command after index.
 	var first int64
 	err := r.readPieces(ctx, rest, func(e extent, content io.Reader) error {
 		err := readChanges(content, func(c change) error {
@@ -117,6 +119,9 @@ func (r *Reader) choicesAt(
 	}
 	defer s.Close()
 
+	// Replay until a command is both dated after at (later) and past the fall (beyond). Record the
+	// state just before the first later command, just before the first command beyond, and at
+	// the end.
 	var passedTime, passedFall bool
 	err = r.advance(ctx, s, c.changes, func(next change) (bool, error) {
 		later := next.leaderTime() > at.UnixMilli()
@@ -135,6 +140,8 @@ func (r *Reader) choicesAt(
 	}
 
 	choices[s.index] = s.Revision
+	// The choices are complete if the replay began before the doubtful commands or at the oldest
+	// base, reached the fall, and was not cut short by a gap in the backup.
 	beganEarlyEnough := c.base.To <= max(f.since, bases[0].To)
 	sawEnough := passedTime && passedFall || c.afterGap == nil
 	return choices, s.index >= f.after && beganEarlyEnough && sawEnough
@@ -151,6 +158,9 @@ func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error 
 			continue
 		}
 
+		// The successor's beginning is dated too late if one of its later changes, or the present,
+		// has an earlier time. Describe that as a fall from high, the beginning, to low, the
+		// earliest such time.
 		began, now := bases[0], time.Now().UnixMilli()
 		f := fall{high: began.First, low: now, toNow: true}
 		for _, p := range changes {
@@ -158,6 +168,8 @@ func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error 
 				f.low, f.toNow = p.First, false
 			}
 		}
+		// The clock may have been wrong for up to noticedWithin times its error. But the successor
+		// cannot have begun before the old keyspace's last change.
 		doubtBegins := max(c.end.Last, f.low-noticedWithin*(f.high-f.low))
 		inDoubt := doubtBegins <= at.UnixMilli() && at.UnixMilli() <= now
 		if isFuture(f.high, f.low) && inDoubt {

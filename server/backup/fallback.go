@@ -19,7 +19,8 @@ import (
 type fallback struct {
 	target chain
 	moment Moment
-	// usable has the pieces that are not known to be bad.
+	// usable has the pieces that are not known to be bad. bad has the others, and faults the errors
+	// that reading them has given.
 	usable keyspaceHistory
 	bad    []piece
 	faults []error
@@ -39,6 +40,8 @@ func (r *Reader) replayWithFallback(
 	search := fallback{target: target, moment: m, usable: *history}
 	for c, found := target, true; found; c, found = search.next() {
 		times := newTimeline(history)
+		// stopped says that the replay has met the moment. Otherwise it has run to the end of the
+		// chain, which may be too early.
 		s, stopped, err := r.replay(ctx, c, m, target.base.To, times)
 		if f, ok := errors.AsType[*pieceError](err); ok {
 			search.avoid(f)
@@ -86,6 +89,8 @@ func (f *fallback) avoid(failure *pieceError) {
 func (f *fallback) next() (chain, bool) {
 	reachedIndex := f.reachedIndex()
 	for _, base := range slices.Backward(f.usable.ofKind(kindBase)) {
+		// A base qualifies by its index, if the keyspace had reached that by the moment. Or it
+		// qualifies by its own time or revision, if it lies within the target chain.
 		if base.To <= reachedIndex || base.To <= f.target.end.To && !f.moment.precedes(base) {
 			return f.usable.chainFrom(base), true
 		}

@@ -62,6 +62,8 @@ func (r *Reader) classify(ctx context.Context, p piece, err error) error {
 		// The error is already classified. It belongs to a base that was read meanwhile.
 		return err
 	case errors.Is(err, bucket.ErrMissing) || errors.Is(err, ErrMixed):
+		// These give a plain *ObjectError, so that the caller does not look for a way around
+		// the piece.
 		return failure.error
 	case errors.Is(err, ErrDamaged):
 		return r.confirmDamage(ctx, p, failure)
@@ -88,6 +90,7 @@ func (r *Reader) bucketResponds(ctx context.Context) bool {
 // confirmDamage fetches a piece that seems damaged again, and finds out which of its sections are
 // damaged. If none is, it returns errGarbled.
 func (r *Reader) confirmDamage(ctx context.Context, p piece, failure *pieceError) (err error) {
+	// Bypass the local cache of packs, whose copy may be the damaged one.
 	r.spool.forget(p.object.Key)
 	var sections, bad []locatedSection
 	if p.packed != nil {
@@ -105,6 +108,8 @@ func (r *Reader) confirmDamage(ctx context.Context, p piece, failure *pieceError
 	case err != nil:
 		return r.classify(ctx, p, err)
 	case len(bad) == 0 && errors.Is(failure, errHole):
+		// The checksums are right, but the piece lacks commands, which another download would
+		// not change.
 		return failure
 	case len(bad) == 0:
 		return fmt.Errorf("read %s: %w", p.object.Key, errGarbled)

@@ -48,6 +48,8 @@ func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 	}
 
 	peers := historyService.Gather(ctx, s.host, s.host.Reached(), historyState{})
+	// idInUse says that this cluster id has had a life in another folder than its own. own is the
+	// newest life with a series that some node remembers following.
 	idInUse := false
 	var own foundLife
 	for id, life := range lives {
@@ -104,6 +106,8 @@ func nextLifeID(earlier wire.ClusterID) wire.ClusterID {
 // earlierLives returns the lives in found from which the life of descends through recoveries,
 // newest first.
 func earlierLives(found map[wire.ClusterID]foundLife, of wire.ClusterID) (ids []wire.ClusterID) {
+	// distance is the number of recoveries from id to of. The int8 keeps it right when the
+	// counter wraps.
 	distance := func(id wire.ClusterID) int8 {
 		return int8(of[generationByte] - id[generationByte])
 	}
@@ -153,6 +157,7 @@ func (s *Shipper) registerFirst(ctx context.Context, t *target) (err error) {
 	if t.registered || t.settings.Life == "" {
 		return nil
 	}
+	// If anything has been shipped to this life, it was registered before that.
 	if _, shipped := s.tracker.all(); len(shipped) == 0 {
 		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
@@ -167,6 +172,8 @@ func (s *Shipper) registerFirst(ctx context.Context, t *target) (err error) {
 func (s *Shipper) beginLife(ctx context.Context, t target, next wire.ClusterID) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+	// Bring the local catalog up to date, and do nothing if the backup's settings have changed
+	// meanwhile.
 	if _, err := s.host.Admin().Settings(ctx); err != nil || !s.host.View().Backup().Equal(t.settings) {
 		return err
 	}
@@ -180,6 +187,8 @@ func (s *Shipper) beginLife(ctx context.Context, t target, next wire.ClusterID) 
 
 	s.log.Warn("the backup starts a new history, and keeps the earlier one", "life", t.settings.Life)
 	_, err := s.register(ctx, &t) // If this fails, registerFirst does it later.
+	// If group 0 was ever recovered, leave a marker in the old folder. It says that the cluster has
+	// left that folder in this epoch of recovery (see reconcile.go).
 	if r := s.host.View().Recovery(); err == nil && r.Epoch != 0 {
 		err = t.bucket.Put(
 			ctx,

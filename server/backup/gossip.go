@@ -93,8 +93,9 @@ func (s *Shipper) serveGossip(_ context.Context, _ flotilla.NodeID, g gossip) (g
 			reply.Positions = append(reply.Positions, p)
 		}
 		if m := s.node.Store().Lookup(id); m != nil && known {
-			// Commands that arrived in a Raft snapshot have not opened a backlog in the tracker, so
-			// open it here.
+			// Commands that arrived in a Raft snapshot were never reported to the tracker. If the
+			// replica is ahead of the position, tell the tracker now that the group may have
+			// something to ship.
 			if index, _ := m.Latest(); index > p.Index {
 				s.tracker.markOpen(id, time.Now().UnixMilli())
 			}
@@ -148,7 +149,7 @@ type positionsFileState struct {
 // storePositions writes positionsFile if it is outdated, and returns the file's new state. It
 // writes at most once in storeInterval, except on the last call and on the first call of a series.
 func (s *Shipper) storePositions(was positionsFileState, last bool) positionsFileState {
-	now := positionsFileState{s.series.Load(), s.tracker.version(), time.Now()}
+	now := positionsFileState{series: s.series.Load(), version: s.tracker.version(), at: time.Now()}
 	if now.version == was.version || !last && now.series == was.series && time.Since(was.at) < storeInterval {
 		return was
 	}
@@ -157,7 +158,12 @@ func (s *Shipper) storePositions(was positionsFileState, last bool) positionsFil
 		return was
 	}
 	body := codec.Marshal(&gossip{Series: series, Positions: positions})
-	b := codec.Marshal(&storedPositions{1, s.cluster(), body, crc32.ChecksumIEEE(body)})
+	b := codec.Marshal(&storedPositions{
+		Format:  1,
+		Cluster: s.cluster(),
+		Gossip:  body,
+		CRC:     crc32.ChecksumIEEE(body),
+	})
 	// The host reports a failing disk, so the error can be dropped here.
 	if fileutil.WriteAtomic(filepath.Join(s.dir, positionsFile), b) != nil {
 		return was

@@ -36,11 +36,15 @@ func (r *Reader) withoutMixed(
 // are not known to be complete up to the moment.
 func (p *plan) checkEnds() {
 	var uncertain []string
+	// at is zero for the latest state. earliest becomes the time up to which all keyspaces are
+	// complete.
 	at, earliest := p.moment.Time, p.moment.Time
 	for _, id := range slices.Sorted(maps.Keys(p.keyspaces)) {
 		c := p.keyspaces[id].chain
 		switch until, err := p.watermarks.completeUntil(c); {
 		case c.afterGap != nil || !at.IsZero() && !at.After(until):
+			// Nothing to add: either the chain ends at a gap and not at the keyspace's end, or it
+			// is known to be complete up to the moment.
 		case err != nil:
 			p.addFault(id, fmt.Errorf("keyspace %s ends early: %w", c.base.Name, err))
 		case !at.IsZero():

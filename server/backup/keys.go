@@ -88,6 +88,7 @@ func parseKey(life wire.ClusterID, key string) (e extent, ok bool) {
 	if len(folders) < 4 || len(fields) != 6 || at <= 0 {
 		return e, false
 	}
+	// A keyspace's key has five parts, with the name as the third. That of another group has four.
 	if len(folders) == 5 {
 		e.Name = folders[2]
 	}

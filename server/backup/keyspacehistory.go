@@ -13,8 +13,9 @@ import (
 )
 
 // piece is one stored part of a group's history. It is either a whole object in the group's folder,
-// or one section of a pack (an object with the recent data of many keyspaces). Its extent says
-// which log indexes, revision and times it covers.
+// or one section of a pack (an object with the recent data of many keyspaces). Its extent says what
+// it covers: the log indexes after From up to To, the Revision at To, and the times from First to
+// Last in Unix milliseconds. For a base, Last is the time of its state.
 type piece struct {
 	extent
 	object bucket.Object
@@ -69,6 +70,8 @@ func eachHistory(
 		if !ours {
 			continue
 		}
+		// The listing is sorted by key, so another group or name means that the history so far is
+		// complete.
 		if len(history.pieces) > 0 && (e.Group != history.pieces[0].Group || e.Name != history.pieces[0].Name) {
 			if err := visit(&keyspaceHistory{history.pieces}); err != nil {
 				return err
@@ -127,10 +130,10 @@ func (history *keyspaceHistory) chainFrom(base piece) chain {
 		c.end.Last = max(c.end.Last, p.Last)
 	}
 
-	lastBase := c.end.Last
+	lastBaseTime := c.end.Last
 	for _, p := range history.ofKind(kindBase) {
 		if p.To <= c.end.To {
-			lastBase = max(lastBase, p.Last)
+			lastBaseTime = max(lastBaseTime, p.Last)
 		} else if c.afterGap == nil || p.First < c.afterGap.First || p.To == c.afterGap.From {
 			// A base beyond the end also shows a gap. It takes precedence over the changes that
 			// follow it, although their times may be earlier.
@@ -141,7 +144,7 @@ func (history *keyspaceHistory) chainFrom(base piece) chain {
 	// A later base within the chain shows that the last state still held at the time of that base.
 	// Before a gap it proves nothing, because its replica may have been cut off.
 	if c.afterGap == nil {
-		c.end.Last = lastBase
+		c.end.Last = lastBaseTime
 	}
 	return c
 }
@@ -195,7 +198,7 @@ func (c *chain) gapError() error {
 // name, oldest first. It tries the newest history first, and in each history the newest base that
 // is not later than m.
 func chooseChain(histories []*keyspaceHistory, m Moment) (chain, error) {
-	for age, history := range slices.Backward(histories) {
+	for historyIndex, history := range slices.Backward(histories) {
 		bases := history.ofKind(kindBase)
 		if len(bases) == 0 && m == (Moment{}) && len(history.ofKind(kindChanges)) > 0 {
 			return chain{}, fmt.Errorf("%w: the base snapshot that %s follows is missing",
@@ -225,7 +228,9 @@ func chooseChain(histories []*keyspaceHistory, m Moment) (chain, error) {
 			break // An earlier history may have had the revision.
 		}
 
-		if history.lacksBaseFor(m) && !slices.ContainsFunc(histories[:age], m.isListedFor) {
+		// This history had the name at m, so an earlier one would be the wrong keyspace. The
+		// exception is a time that the user has copied from the listed spans of an earlier history.
+		if history.lacksBaseFor(m) && !slices.ContainsFunc(histories[:historyIndex], m.isListedFor) {
 			return chain{}, fmt.Errorf("%w: the base snapshot for that time has expired, is missing, "+
 				"or was not taken yet; it has %s", ErrNoMoment, describeSpans([]*keyspaceHistory{history}))
 		}
@@ -263,6 +268,7 @@ func (history *keyspaceHistory) lacksBaseFor(m Moment) bool {
 			return p.Kind == k && !m.precedes(p)
 		})
 	}
+	// The First of a keyspace's first base is when the keyspace began to wait for that base.
 	awaited := func(p piece) bool {
 		return p.Kind == kindBase && !m.Time.IsZero() && p.First <= m.Time.UnixMilli()
 	}
@@ -331,12 +337,12 @@ func describeSpans(histories []*keyspaceHistory) string {
 		return "nothing from which a keyspace of this name can be restored"
 	}
 	first, last := spans[0], spans[len(spans)-1]
-	whole := fmt.Sprintf("this keyspace from revision %d at %s to revision %d at %s",
+	text := fmt.Sprintf("this keyspace from revision %d at %s to revision %d at %s",
 		first.FromRevision, formatTime(first.From.UnixMilli()), last.ToRevision, formatTime(last.To.UnixMilli()))
 	if len(spans) > 1 {
-		whole += fmt.Sprintf(", in %d spans with gaps between them", len(spans))
+		text += fmt.Sprintf(", in %d spans with gaps between them", len(spans))
 	}
-	return whole
+	return text
 }
 
 // compareHistories orders histories by name and then by age. A higher group id means a

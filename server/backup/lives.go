@@ -105,12 +105,13 @@ func findLives(ctx context.Context, b bucket.Bucket) (map[wire.ClusterID]foundLi
 			} else if e, ok := parseSeriesEntry(o.Key); ok {
 				l := lives[e.life]
 				lives[e.life] = foundLife{
-					e.life,
-					e.cluster,
-					o,
-					l.hasMarker,
-					append(l.series, e.series),
-					min(cmp.Or(l.began, e.time), e.time),
+					id:         e.life,
+					cluster:    e.cluster,
+					nameObject: o,
+					hasMarker:  l.hasMarker,
+					series:     append(l.series, e.series),
+					// the time of the earliest entry
+					began: min(cmp.Or(l.began, e.time), e.time),
 				}
 			}
 		}
@@ -121,6 +122,7 @@ func findLives(ctx context.Context, b bucket.Bucket) (map[wire.ClusterID]foundLi
 // hasHistory reports whether anything was shipped to the folder of a life.
 func hasHistory(ctx context.Context, b bucket.Bucket, id wire.ClusterID) (bool, error) {
 	for _, folder := range []string{groupsFolder(id), packsFolder(id), keyspacesFolder(id, "")} {
+		// The first result of the listing decides.
 		for _, err := range b.List(ctx, folder) {
 			return err == nil, err
 		}
@@ -204,7 +206,7 @@ func chooseLife(ctx context.Context, b bucket.Bucket, s Source) (foundLife, erro
 	}
 
 	// A full id finds a life even if its marker and its entries are lost.
-	if id, whole := parseID(cmp.Or(s.Life, s.Cluster)); whole && all[id].id != id {
+	if id, isFullID := parseID(cmp.Or(s.Life, s.Cluster)); isFullID && all[id].id != id {
 		if has, err := hasHistory(ctx, b, id); err != nil {
 			return foundLife{}, fmt.Errorf("read %s: %w", s.URL, err)
 		} else if has {
@@ -222,6 +224,8 @@ func chooseLife(ctx context.Context, b bucket.Bucket, s Source) (foundLife, erro
 	fits := func(id wire.ClusterID, prefix string) bool {
 		return strings.HasPrefix(id.String(), strings.ToLower(prefix))
 	}
+	// Keep the lives that match both prefixes; an empty prefix matches all. s.Cluster may be a
+	// prefix of the cluster's id or of the life's.
 	fitting := maps.Clone(all)
 	maps.DeleteFunc(fitting, func(id wire.ClusterID, l foundLife) bool {
 		return !fits(l.cluster, s.Cluster) && !fits(id, s.Cluster) || s.Life != LatestLife && !fits(id, s.Life)
@@ -230,6 +234,7 @@ func chooseLife(ctx context.Context, b bucket.Bucket, s Source) (foundLife, erro
 		return slices.Collect(maps.Values(fitting))[0], nil
 	}
 
+	// No single life fits. Unless LatestLife settles it, list the candidates in the error.
 	offered := fitting
 	problem := "several clusters, or several histories of one"
 	if len(fitting) == 0 {
@@ -272,6 +277,8 @@ func latestOf(ctx context.Context, b bucket.Bucket, lives []Life) (id wire.Clust
 		if has, err := hasHistory(ctx, b, id); err != nil {
 			return id, false, fmt.Errorf("list life %s: %w", id, err)
 		} else if has {
+			// Accept this life unless an earlier one of another cluster was still written to after
+			// it began.
 			return id, !slices.ContainsFunc(lives[:i], func(l Life) bool {
 				return l.Cluster != last.Cluster && l.Last.After(last.Began)
 			}), nil

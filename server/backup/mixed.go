@@ -59,6 +59,8 @@ func (s *continuityCheck) skip(c change) {
 // check returns ErrMixed if the hashes differ. Call it after skip has seen all commands that the
 // replay has already applied.
 func (s *continuityCheck) check() error {
+	// A zero want is unknown, and so is a zero got unless the section overlaps. Unknown
+	// hashes pass.
 	if s.want != (parentHash{}) && s.got != s.want && (s.overlaps || s.got != parentHash{}) {
 		return fmt.Errorf("%w: this object continues another command at index %d than the one before it has",
 			ErrMixed, s.have)
@@ -88,6 +90,8 @@ func (r *Reader) checkRevisions(ctx context.Context, history *keyspaceHistory) e
 	for i, next := range pieces {
 		switch rise := next.Revision - prev.Revision; {
 		case i == 0:
+		// The revision seems to fall, but only lags behind the last jump. Accept next, and
+		// keep prev.
 		case -rise > minBump &&
 			next.Kind == kindChanges &&
 			next.Revision >= jumpedFrom &&
@@ -95,10 +99,14 @@ func (r *Reader) checkRevisions(ctx context.Context, history *keyspaceHistory) e
 			tooLow = next.Revision
 			continue
 		case rise < 0 && next.Kind == kindBase || -rise > minBump:
+			// A real fall. The revision of a base is exact, whereas that of changes may lag by up
+			// to minBump.
 			return mixedError(next, prev)
 		case rise/minBump <= int64(next.To-prev.To)>>10:
-			// The rise is no jump, given the number of entries in between.
+			// The rise is no jump: it has at most one multiple of minBump for each 1,024 log
+			// entries in between, besides a remainder below minBump.
 		case revisions.Bumped(prev.Revision, next.Revision) || r.mayHaveBumped(ctx, history, prev, next):
+			// A jump, which a recovery in place or a promotion explains.
 			jumpedFrom, jumpedTo = prev.Revision, next
 		default:
 			return mixedError(next, prev)
@@ -112,6 +120,8 @@ func (r *Reader) checkRevisions(ctx context.Context, history *keyspaceHistory) e
 // next. Such a high revision can also belong to a second history that version 0.3 has restored, so
 // only the commands can tell.
 func (r *Reader) mayHaveBumped(ctx context.Context, history *keyspaceHistory, prev, next piece) bool {
+	// Walk the changes backwards from next, looking for a command that bumps. reached is the index
+	// down to which they have been searched.
 	reached := next.To
 	for _, c := range slices.Backward(history.ofKind(kindChanges)) {
 		if c.From >= reached || c.To < reached {
@@ -136,8 +146,10 @@ func (r *Reader) mayHaveBumped(ctx context.Context, history *keyspaceHistory, pr
 			return false
 		}
 	}
-	// The command may be in a gap. But only a long revision is bumped to the time in microseconds,
-	// which is where version 0.3 restores to.
+	// The changes have run out, so the command may be in a gap. Assume so, unless the new revision
+	// looks like the work of a restore by version 0.3, which set it to the time in microseconds
+	// (nearClock; the division by 1000 gives milliseconds). A real bump gives such a revision only
+	// if the old one was long already, with more than 14 digits.
 	const decade = 3650 * dayMillis
 	nearClock := next.Last-decade < next.Revision/1000 && next.Revision/1000 < next.Last+dayMillis
 	return reached > prev.To && prev.Last <= next.Last && (revisions.Long(prev.Revision) || !nearClock)
@@ -165,6 +177,7 @@ func (r *Reader) unmixed(
 // are given oldest first. A continuityCheck is not enough. It sees only the pieces of one chain,
 // and would let a restore follow the longer history although the shorter one is more recent.
 func (r *Reader) checkUnmixed(ctx context.Context, histories ...*keyspaceHistory) error {
+	// before has the first piece of each earlier history.
 	var before []piece
 	for _, history := range histories {
 		pieces := history.history()
@@ -183,9 +196,9 @@ func (r *Reader) checkUnmixed(ctx context.Context, histories ...*keyspaceHistory
 		// to another history.
 		for _, p := range before {
 			const longestRestore = dayMillis
-			restored, last := p.Revision/1000, pieces[len(pieces)-1]
-			isRestoreTime := restored <= p.Last && p.Last < restored+longestRestore
-			if isRestoreTime && last.Last < restored && last.Revision < p.Revision {
+			restoredAt, last := p.Revision/1000, pieces[len(pieces)-1]
+			isRestoreTime := restoredAt <= p.Last && p.Last < restoredAt+longestRestore
+			if isRestoreTime && last.Last < restoredAt && last.Revision < p.Revision {
 				return mixedError(p, last)
 			}
 		}
@@ -197,6 +210,7 @@ func (r *Reader) checkUnmixed(ctx context.Context, histories ...*keyspaceHistory
 // checkOverlaps compares changes that overlap in the log but not in time. Clocks can cause that
 // too, so only their commands decide.
 func (r *Reader) checkOverlaps(ctx context.Context, history *keyspaceHistory) error {
+	// furthest is the piece so far that reaches the highest index.
 	var furthest piece
 	for _, p := range history.ofKind(kindChanges) {
 		if p.From < furthest.To && (p.First > furthest.Last || furthest.First > p.Last) {

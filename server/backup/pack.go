@@ -24,8 +24,8 @@ const (
 	// maxPackedBase is the size of the largest keyspace whose base goes into a pack.
 	maxPackedBase = 256 << 10
 	// A keyspace gets a new base when the commands since the last base are as large as the
-	// keyspace, and at least minRenewal. This bounds the time of a restore. It also gets one after
-	// a quarter of the retention period or after maxBaseAge, so that the old base can expire.
+	// keyspace, and at least minRenewal bytes. This bounds the time of a restore. It also gets one
+	// after a quarter of the retention period or after maxBaseAge, so that the old base can expire.
 	minRenewal = 4 << 20
 	maxBaseAge = 7 * 24 * time.Hour
 	// putTimeout bounds the upload of a pack.
@@ -123,17 +123,23 @@ func (s *Shipper) addGuarded(p *pack, t *target, due dueKeyspace) error {
 // findDue returns the keyspaces that this node should ship now, in random order. It marks those
 // with nothing to ship as idle in the tracker.
 func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (list []dueKeyspace) {
+	// unconfirmed has the groups whose position here may be outdated, and is asked of the peers.
 	var unconfirmed []flotilla.GroupID
 	consider := func(id flotilla.GroupID) {
 		defer s.guard.Recover(id, panicLabel, nil)
 		g, _ := view.FindGroup(id)
 		machine := s.node.Store().Lookup(id)
+		// at is how far the group has been shipped, if that is known. since is when this replica
+		// began to hold unshipped commands.
 		at, known, since := s.tracker.position(id)
 		beingCreated := machine == nil && g.Hosted(s.host.NodeID())
 		beingImported := g.Name == "" && machine != nil && !isDeleted(view, id)
 		if beingCreated || beingImported {
 			return // The replica is being created, or the keyspace is being imported.
 		}
+		// There is nothing to ship without a local replica, or for a group that is no keyspace. Nor
+		// is there for a keyspace that is set aside (Until is set), was never shipped, and only
+		// ever had a temporary name.
 		if machine == nil || g.Name == "" || !known && g.Until != 0 && !s.hadRealName(&g) {
 			s.tracker.markIdle(id, wire.MaxNumber)
 			return
@@ -143,6 +149,7 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		}
 
 		index, _ := machine.Latest()
+		// All commands are shipped, and neither a new name, new keys nor an audit calls for more.
 		if known && index <= at.Index && !renamed(&g, at) && !at.lacksBase() && !s.audits.of(id).asksForWork() {
 			s.tracker.markIdle(id, at.Index)
 			return
@@ -151,6 +158,9 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		r, _ := s.host.Replica(id)
 		leads := r.Leader == s.host.NodeID()
 		old := time.Since(time.UnixMilli(since)) > followerCheckAfter
+		// The leader ships. A follower does so if its commands are old and it knows no leader, or
+		// if the leader has asked it to. No replica ships while it has failed, while the group is
+		// still getting its replicas, or before its log has been checked against the backup.
 		ships := r.Err == nil &&
 			!g.Spreading &&
 			!s.isUnverified(id) &&
@@ -190,6 +200,7 @@ func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 		start := position{Group: due.group.ID, Name: cmp.Or(due.group.FormerName, due.group.Name)}
 		return s.addBase(p, t, due, start, true)
 	}
+	// There is no new command. Only a base may be due, after a change of the encryption keys.
 	if index <= at.Index && at.lacksBase() {
 		return s.addBase(p, t, due, at, false)
 	} else if index <= at.Index {
@@ -197,6 +208,8 @@ func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 	}
 
 	commands, last, err := s.host.Group(at.Group).Commands(at.Index, index, min(p.bytesLeft, maxShareBytes))
+	// The local log has lost the commands. Let a replica that still has them ship them, or else
+	// start again from a base, which leaves a gap. Each gap is logged once.
 	if errors.Is(err, flotilla.ErrCompacted) {
 		if s.findTakeOver(t, due, at) {
 			return nil
@@ -223,6 +236,8 @@ func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 		First:    now,
 		Last:     now,
 	}
+	// Only some of the commands fit. The exact revision at last is not known, so use the latest one
+	// that the tracker has recorded up to there.
 	if last < index {
 		p.more, e.Revision = true, at.Revision
 		for _, m := range appliedPoints {
@@ -290,6 +305,8 @@ func (s *Shipper) addBase(p *pack, t *target, due dueKeyspace, at position, rest
 // is stored.
 func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (extent, position) {
 	now := time.Now().UnixMilli()
+	// For a keyspace's first base, First is when the keyspace got its name, or else when it was
+	// found to lack a base. A restore can then tell that the keyspace existed before its base.
 	first := now
 	if _, known, since := s.tracker.position(at.Group); !known && since != 0 {
 		first = min(cmp.Or(s.namedAt(at.Group), since), now)

@@ -34,6 +34,8 @@ func parentHashOf(c flotilla.Command) parentHash {
 
 // parentHashAt returns the parent hash of an entry in the local log.
 func (s *Shipper) parentHashAt(g flotilla.GroupID, index flotilla.Index) parentHash {
+	// Read the one entry in (index-1, index]. After an error there is no command, and the hash
+	// is zero.
 	commands, _, _ := s.host.Group(g).Commands(max(index, 1)-1, index, 1)
 	if len(commands) == 0 {
 		return parentHash{}

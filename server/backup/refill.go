@@ -22,8 +22,8 @@ var takeOverService = peerrpc.NewService("backup.standin", peerrpc.Record[gossip
 // bucket has lost (see audit.go). A result that shows something missing is also a piece of work:
 // the group's leader ships the missing part again, in refill.
 type audits struct {
-	// wanted asks the leader of group 0 for an audit. losses counts the groups that its audits have
-	// newly found incomplete.
+	// wanted asks the leader of group 0 for an audit. losses counts how often an audit has found a
+	// group incomplete that was complete before.
 	wanted atomic.Bool
 	losses atomic.Int64
 	// damaged has the pieceID of each piece that sorting or the retention has found damaged.
@@ -53,6 +53,7 @@ func (t *target) reportDamage(id pieceID) {
 	}
 }
 
+// isDamaged reports whether p was found damaged, or is too short to hold anything but a trailer.
 func (a *audits) isDamaged(p piece) bool {
 	_, found := a.damaged.Load(p.id())
 	return found || p.object.Size <= int64(trailerBytes)
@@ -156,6 +157,9 @@ func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 	}
 	defer func() { s.audits.setResult(*result) }()
 
+	// A hole is a range of log indexes (From, To] that the bucket lacks. Fill the holes in order,
+	// until this keyspace has used its share of the pack, which is when p.bytesLeft has come down
+	// to floor.
 	for floor := max(p.bytesLeft-maxShareBytes, 0); len(result.Holes) > 0; {
 		if p.bytesLeft <= floor {
 			p.more = true
@@ -164,12 +168,14 @@ func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 
 		h := &result.Holes[0]
 		commands, last, err := s.host.Group(at.Group).Commands(h.From, h.To, p.bytesLeft-floor)
+		// The log cannot fill this hole. If the newest state needs it, ship a base instead.
 		if err != nil || last == h.From || !allTimed(commands) {
 			result.Baseless = result.Baseless || h.Needed
 			result.Holes = result.Holes[1:]
 			continue
 		}
 
+		// h.Before and h.After are the revisions at the two ends of the hole.
 		e := extent{
 			Kind:     kindChanges,
 			Group:    at.Group,
@@ -193,6 +199,7 @@ func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 		p.positions = append(p.positions, at)
 	}
 
+	// No base is needed if one was shipped after the audit.
 	result.Baseless = result.Baseless && at.BaseAt <= result.BaseAt
 	if result.Baseless {
 		return s.addBase(p, t, due, at, false)
@@ -225,6 +232,7 @@ func (s *Shipper) serveTakeOver(_ context.Context, _ flotilla.NodeID, g gossip) 
 
 	s.tracker.merge(g.Series, g.Positions)
 	at, _, _ := s.tracker.position(g.Positions[0].Group)
+	// The leader's position is outdated, and those commands are shipped already.
 	if at.Index > g.Positions[0].Index {
 		return none, nil
 	}
@@ -235,6 +243,7 @@ func (s *Shipper) serveTakeOver(_ context.Context, _ flotilla.NodeID, g gossip) 
 	}
 
 	latest, _ := m.Latest()
+	// Read a little, to see whether the log here continues from the position.
 	if _, last, err := s.host.Group(at.Group).Commands(at.Index, latest, 1); err != nil || last == at.Index {
 		return none, refusal
 	}

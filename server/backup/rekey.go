@@ -26,6 +26,7 @@ func (t *tracker) rekey(series uint64) {
 	for g, p := range t.positions {
 		p.BaseAt = 0
 		t.positions[g] = p
+		// A group without a name is no keyspace.
 		if p.Name == "" {
 			delete(t.positions, g)
 		}

@@ -26,9 +26,12 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	}
 
 	group, _ := s.host.View().FindGroup(g)
+	// p is how far the keyspace has been shipped, if that is known. since is when this replica
+	// began to hold something unshipped, or 0.
 	p, known, since := s.tracker.position(g)
 	r, here := s.host.Replica(g)
 	reports := r.Leader == s.host.NodeID() || here && known && r.Leader == wire.NoNode
+	// Until is set for a keyspace that has been replaced, and is only kept for a while.
 	if !reports || group.Until != 0 {
 		return nil
 	}
@@ -37,6 +40,7 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	if known {
 		f.Shipped = time.UnixMilli(p.Shipped).UTC()
 	}
+	// Seen is when an audit last found every object that the newest state needs.
 	if seen := s.audits.of(g).Seen; seen != 0 {
 		f.Whole = timeAt(seen)
 	}
@@ -47,6 +51,7 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 
 	if m := s.node.Store().Lookup(g); m != nil && since != 0 {
 		if index, _ := m.Latest(); !known || index > p.Index || p.lacksBase() {
+			// Report at least a millisecond, because 0 means that the backup is up to date.
 			f.BehindSeconds = max(time.Since(time.UnixMilli(since)).Seconds(), 0.001)
 			f.Error = s.workErrors.first(workShipping, workBases)
 		}
@@ -118,6 +123,7 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 	if text, next, found := s.leftBehind.describe(s.host.View()); found {
 		warn(findings.BackupLeftBehind, text, next)
 	}
+	// Merging an empty state only reads this node's own.
 	if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginLife() {
 		reason := phrase.Of("nothing is uploaded, because the backup has another history of this cluster: %s", fork)
 		warn(findings.BackupFailing, phrase.Of("node %d: %s", self, phrase.Detail(reason)),

@@ -20,8 +20,8 @@ import (
 const (
 	// scratchReserve is the space that package mvcc leaves free on any disk.
 	scratchReserve = 48 << 20
-	// recordBytes is what a record takes in a keyspace's file beside its key and value, with its
-	// entry in the index.
+	// recordBytes is the overhead of one record in a keyspace's file, including its entry in the
+	// index, but not its key and value.
 	recordBytes = 128
 	// The backup knows only compressed sizes. Data is assumed to fit, without measuring, if there
 	// is space for usualRatio times its compressed size, plus extremeRatio times that size up to
@@ -75,14 +75,15 @@ func (r *Reader) checkSpace(ctx context.Context, chains []chain, m Moment, archi
 
 	archiveFree, err := r.free(archiveDir)
 	// An error is ignored here, because creating the archive reports a wrong directory.
-	tight := archiveDir != "" && err == nil && archiveFree < ample(stored)
+	archiveTight := archiveDir != "" && err == nil && archiveFree < ample(stored)
+	// Cache the packs that measuring downloads, until this function returns.
 	defer r.beginSpool(chains, 0)()
 
 	var all footprint
 	for _, c := range chains {
 		pieces := c.until(m)
 		need := footprint{scratch: scratchReserve + usualRatio*storedBytes(pieces)}
-		if tight || free < ample(storedBytes(pieces)) {
+		if archiveTight || free < ample(storedBytes(pieces)) {
 			need, err = r.measure(ctx, c, m)
 			if err != nil {
 				return 0, err
@@ -92,14 +93,17 @@ func (r *Reader) checkSpace(ctx context.Context, chains []chain, m Moment, archi
 			return 0, fmt.Errorf("%w: keyspace %s needs %d MiB in %s, which has %d MiB free",
 				ErrScratch, c.base.Name, need.scratch>>20+1, r.scratchDir(), free>>20)
 		}
-		all = footprint{max(all.scratch, need.scratch), all.archive + need.archive}
+		// The keyspaces use the scratch space one after another, but all end up in the archive.
+		all.scratch = max(all.scratch, need.scratch)
+		all.archive += need.archive
 	}
 
-	if tight && sameVolume(archiveDir, r.scratchDir()) {
+	// On one volume, the archive and the scratch space compete, so each needs room for both.
+	if archiveTight && sameVolume(archiveDir, r.scratchDir()) {
 		all.archive += all.scratch
 		all.scratch = all.archive
 	}
-	if tight && all.archive > archiveFree {
+	if archiveTight && all.archive > archiveFree {
 		return 0, &fileutil.LowSpaceError{Dir: archiveDir, Free: archiveFree, Need: all.archive}
 	}
 	return all.scratch, nil
@@ -134,7 +138,7 @@ func storedBytes(pieces []piece) (n int64) {
 // measure computes the footprint of a chain by reading its base and changes without storing them.
 // It stops at an unusable piece, and leaves that problem to the replay.
 func (r *Reader) measure(ctx context.Context, c chain, m Moment) (footprint, error) {
-	f, base := footprint{scratch: scratchReserve}, int64(0)
+	f, baseBytes := footprint{scratch: scratchReserve}, int64(0)
 	add := func(data []byte) {
 		f.scratch = f.scratch + int64(len(data)) + recordBytes
 		f.archive = f.archive + int64(len(data))
@@ -151,7 +155,7 @@ func (r *Reader) measure(ctx context.Context, c chain, m Moment) (footprint, err
 					return nil
 				})
 			}
-			base = f.archive
+			baseBytes = f.archive
 			return err
 		}
 
@@ -159,7 +163,7 @@ func (r *Reader) measure(ctx context.Context, c chain, m Moment) (footprint, err
 			add(c.Data)
 			// A compaction may discard all changes so far, so the archive may shrink to the base.
 			if len(c.Data) > 0 && mvccwire.Op(c.Data[0]) == mvccwire.OpCompact || linkwire.Compacts(c.Data) {
-				f.archive = base
+				f.archive = baseBytes
 			}
 			return nil
 		})

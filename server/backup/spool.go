@@ -24,7 +24,8 @@ type spool struct {
 	packs map[string]*spooled
 }
 
-// spooled is a pack's position in the file.
+// spooled is a pack's position in the file. once guards its download, and whole says that the
+// download has succeeded.
 type spooled struct {
 	offset int64
 	once   sync.Once
@@ -56,7 +57,7 @@ func (r *Reader) beginSpool(chains []chain, reserved int64) (end func()) {
 }
 
 // section returns the stored bytes of a section of the pack o, or nil.
-func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, at *locatedSection) []byte {
+func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, section *locatedSection) []byte {
 	p := s.reserve(o)
 	if p == nil {
 		return nil
@@ -75,8 +76,8 @@ func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, a
 		return nil
 	}
 
-	stored := make([]byte, at.Length)
-	if _, err := s.file.ReadAt(stored, p.offset+at.offset); err != nil {
+	stored := make([]byte, section.Length)
+	if _, err := s.file.ReadAt(stored, p.offset+section.offset); err != nil {
 		return nil
 	}
 	return stored

@@ -111,6 +111,8 @@ func (s *Shipper) checkClaims(ctx context.Context, claims []*claim) error {
 			for flotilla.CodeOf(err) == wire.CodeStaleEpoch && syncutil.Sleep(ctx, pollInterval) == nil {
 				reply, err = entriesService.Call(ctx, s.host, node, logEntries{some})
 			}
+			// A node may be unable to describe its log, as before version 0.5. If keptUpTo is set,
+			// assume that its log is committed up to that index.
 			if c := byGroup[some[0].Group]; err != nil && c.keptUpTo != 0 {
 				reply.Of = []logEntry{{Group: c.group, Commit: c.keptUpTo, Last: c.keptUpTo, LastTerm: wire.MaxNumber}}
 			} else if err != nil {
@@ -154,6 +156,8 @@ func (c *claim) isHeldBy(ctx context.Context, log logEntry) bool {
 
 	switch {
 	case log.Commit >= c.last.To:
+		// The survivor has committed the backup's last index, and committed entries are the same
+		// everywhere.
 		return true
 	case log.Hash == parentHash{}:
 		return false
@@ -175,6 +179,7 @@ func (c *claim) isHeldBy(ctx context.Context, log logEntry) bool {
 func (r *Reader) peek(ctx context.Context, p piece, use func(io.Reader)) error {
 	err := r.readPieces(ctx, []piece{p}, func(_ extent, content io.Reader) error {
 		use(content)
+		// Stop the download. This error is filtered out below.
 		return context.Canceled
 	})
 	if errors.Is(err, context.Canceled) {
@@ -187,6 +192,7 @@ func (r *Reader) peek(ctx context.Context, p piece, use func(io.Reader)) error {
 func (r *Reader) hashAtEnd(ctx context.Context, p piece) (hash parentHash) {
 	switch {
 	case p.packed != nil && p.packed.Encrypted:
+		// A node has no private key, so the hash stays zero.
 	case p.Kind == kindBase:
 		// After an error the hash stays zero.
 		_ = r.peek(ctx, p, func(content io.Reader) { hash = parentHashIn(content) })

@@ -75,6 +75,7 @@ func newTimeline(history *keyspaceHistory) *timeline {
 // add records the time of what follows the index t.reached.
 func (t *timeline) add(at int64) {
 	n := len(t.stretches)
+	// Extend the last stretch if at is within ordinarySkew of its end, in either direction.
 	if n > 0 && max(at-t.stretches[n-1].last, t.stretches[n-1].last-at) <= ordinarySkew {
 		t.stretches[n-1].last = max(at, t.stretches[n-1].last)
 	} else {
@@ -114,6 +115,7 @@ func (t *timeline) pass(index wire.Index, read bool) {
 			t.reached = max(t.reached, p.To)
 			t.addBound(p.Last)
 		case read || p.To <= t.reached:
+			// The times of these changes are recorded already.
 		case p.Revision == t.revision:
 			// The piece may have no command, and then has the time at which it was shipped.
 			t.addBound(p.Last)
@@ -125,10 +127,14 @@ func (t *timeline) pass(index wire.Index, read bool) {
 	}
 }
 
+// addChanges records the first and last time of a piece of changes whose commands are not read.
 func (t *timeline) addChanges(e extent) {
+	// If the piece overlaps what is recorded, its first time is out of place, and is left out.
 	if e.From >= t.reached || len(t.stretches) == 0 {
 		t.add(e.First)
 	}
+	// If the times rise, extend the stretch over the piece. Otherwise they may fall somewhere
+	// within the piece, and the fall is placed before its last command.
 	if s := &t.stretches[len(t.stretches)-1]; e.Last > s.last {
 		s.last, s.unread = e.Last, true
 	} else {
@@ -174,7 +180,9 @@ func fallBetween(before, after []stretch) fall {
 	high, low := before[len(before)-1].last, after[0].first
 	size := high - low
 	f := fall{after: after[0].after, high: high, low: low, from: low, until: high}
-	// Look back for the place where a clock may have jumped ahead.
+	// Look back for the place where a clock may have jumped ahead. That is a pause of at least size
+	// between two stretches, or anywhere within an unread stretch that is long enough to hide one.
+	// The search ends noticedWithin*size before the fall.
 	for i, s := range slices.Backward(before) {
 		if s.unread && s.last-s.first >= size && high-s.last <= noticedWithin*size {
 			f.from = min(f.from, max(s.first, low-noticedWithin*size))
@@ -188,7 +196,7 @@ func fallBetween(before, after []stretch) fall {
 		}
 	}
 
-	// Look forward for the place where a clock may have caught up.
+	// Look forward in the same way for the place where a clock may have caught up.
 	for i, s := range after {
 		if s.unread && s.last-s.first >= size && s.first-low <= noticedWithin*size {
 			f.until = max(f.until, min(s.last, high+noticedWithin*size))
@@ -230,8 +238,8 @@ func (f fall) String() string {
 		formatTime(f.high), formatTime(f.low))
 }
 
-// describe says in a sentence which moments the times cannot place. It is empty if they are
-// in order.
+// describe says in a sentence which moments are in doubt because of the falls between the log
+// indexes first and last. It returns "" if there is no such fall.
 func (t *timeline) describe(first, last wire.Index) string {
 	falls := slices.DeleteFunc(t.falls(), func(f fall) bool {
 		return f.after < first || f.after > last

@@ -132,7 +132,8 @@ func (t *tracker) applied(g flotilla.GroupID, index flotilla.Index, revision, no
 		b.since, b.caughtUp = now, false
 	}
 
-	// After a restart the replica applies commands again that are already recorded.
+	// Ignore commands that are already recorded, which the replica applies again after a restart.
+	// Extend the last point if it is recent, and otherwise begin a new one.
 	if n := len(b.appliedPoints); n > 0 && index <= b.appliedPoints[n-1].index {
 		return
 	} else if n > 0 && now-b.appliedPoints[n-1].first < appliedPointMillis {
@@ -150,6 +151,9 @@ func (t *tracker) applied(g flotilla.GroupID, index flotilla.Index, revision, no
 // thinned joins neighbouring applied points until about half are left. No joined point is much
 // longer than the others.
 func thinned(appliedPoints []appliedPoint) []appliedPoint {
+	// longest is the longest time that a joined point may cover. Any two neighbours that are kept
+	// cover more than that together, so a quarter of the limit here leaves at most about half of
+	// the points.
 	longest := (appliedPoints[len(appliedPoints)-1].last - appliedPoints[0].first) / (maxAppliedPoints / 4)
 	kept := appliedPoints[:1]
 	for _, point := range appliedPoints[1:] {
@@ -188,6 +192,8 @@ func (t *tracker) merge(series uint64, positions []position) {
 	}
 
 	for _, p := range positions {
+		// A position has two parts that advance independently: how far the changes are shipped
+		// (Index), and the newest base (BaseAt). Keep the newer of each.
 		old, known := t.positions[p.Group]
 		if known && p.Index <= old.Index && p.BaseAt <= old.BaseAt {
 			continue
@@ -206,6 +212,7 @@ func (t *tracker) merge(series uint64, positions []position) {
 		t.positions[p.Group] = p
 		t.changes++
 		if b := t.open[p.Group]; b != nil {
+			// Drop what is shipped from the backlog.
 			b.appliedPoints = slices.DeleteFunc(b.appliedPoints, func(point appliedPoint) bool {
 				return point.index <= p.Index
 			})
@@ -276,7 +283,8 @@ func (t *tracker) setPendingBase(g flotilla.GroupID, index flotilla.Index, on bo
 	}
 }
 
-// neededAfter returns the index after which the log of a group is yet to be shipped.
+// neededAfter returns the index after which the log of a group is yet to be shipped. It reports
+// false if the position is not known, or if the group is no keyspace, whose log is never shipped.
 func (t *tracker) neededAfter(g flotilla.GroupID) (flotilla.Index, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -47,20 +47,28 @@ func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unve
 		}
 
 		at, known, _ := s.tracker.position(last.Group)
+		// A case that continues leaves the piece for a later try. The cases that neither continue
+		// nor return accept the piece, and it is dropped below.
 		switch r, here := s.host.Replica(last.Group); {
 		case known && at.Index >= last.To || isDeleted(s.host.View(), last.Group):
 			// A node remembers shipping the piece, or the group is gone.
 		case !here || r.Err != nil:
 			continue
 		case s.isBefore(last):
+			// A replica that is behind may only be lagging. It proves a fork only if it leads and
+			// has all that was committed. That check takes time, so the other two are repeated
+			// after it.
 			if s.leads(last.Group) && s.hasAllCommitted(ctx, last) && s.leads(last.Group) && s.isBefore(last) {
 				return fmt.Sprintf("its %s was further at %s than it is now", last.subject(), formatTime(last.Last))
 			}
 			continue
 		case last.Name == "":
+			// The group is no keyspace, so the backup has no commands of it to compare.
 		case s.wasOverwritten(pending) || known && s.hasFewerCommands(last, at):
 			return fmt.Sprintf("its %s had other commands at %s", last.subject(), formatTime(last.Last))
 		case (!known || s.hasCompacted(at)) && t.settings.Series == s.firstSeries:
+			// The piece matches, but the position is lost or too old to continue from. Continue
+			// from the piece, unless the series has changed since this node started.
 			s.resume(t, last)
 		}
 		s.forkDetector.mu.Lock()
@@ -128,9 +136,9 @@ func (w *firstWrite) Write([]byte) (int, error) {
 	return 0, io.ErrClosedPipe
 }
 
-// wasOverwritten reports whether the log has other commands than a piece: the piece was shipped
-// before the node started, but the log's last command up to the piece's end was proposed
-// afterwards.
+// wasOverwritten reports whether the log has other commands than a piece. That is so if the piece
+// was shipped before the node started, but the log's last command up to the piece's end was
+// proposed after that start, or more than maxClockSkew after the piece.
 func (s *Shipper) wasOverwritten(pending unverifiedPiece) bool {
 	const lookBack = 16 // The last entries may be the empty ones of elections.
 	for index := pending.Last.To; index > 0 && index+lookBack > pending.Last.To; index-- {

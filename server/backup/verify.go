@@ -76,10 +76,11 @@ type verification struct {
 }
 
 func (x *verification) run(ctx context.Context) error {
-	var others []Verdict
+	// otherVerdicts are those that come from no replay of a keyspace. They are reported last.
+	var otherVerdicts []Verdict
 	// The catalog is read first, so that the listing has the keyspaces that it names.
 	err := reread(ctx, func() (err error) {
-		others, err = x.verifyGroups(ctx)
+		otherVerdicts, err = x.verifyGroups(ctx)
 		return err
 	})
 	if err != nil {
@@ -96,11 +97,12 @@ func (x *verification) run(ctx context.Context) error {
 		return err
 	}
 
-	others = slices.Concat(x.mixedOrTruncated(ctx, histories, watermarks), x.missing(histories), others)
+	otherVerdicts = slices.Concat(x.mixedOrTruncated(ctx, histories, watermarks), x.missing(histories), otherVerdicts)
 	if x.latest {
 		histories = x.current(histories)
 	}
 
+	// Check that the replays fit on the disk, and cache the packs in the space that remains.
 	var chains []chain
 	for _, history := range histories {
 		chains = append(chains, x.wanted(history).stages()...)
@@ -121,7 +123,7 @@ func (x *verification) run(ctx context.Context) error {
 		}
 	}
 
-	for _, v := range others {
+	for _, v := range otherVerdicts {
 		x.report(v)
 	}
 	return nil
@@ -214,6 +216,8 @@ func (x *verification) missing(histories []*keyspaceHistory) (results []Verdict)
 
 	for g := range x.catalog.Live() {
 		s := (Span{Name: g.Name, Group: g.ID})
+		// Expect data for each keyspace that has not been replaced (Until is 0), and that was
+		// asked for.
 		if g.Name != "" && g.Until == 0 && cmp.Or(x.name, g.Name) == g.Name && !shipped[s] {
 			results = append(results, Verdict{
 				Span: s,
@@ -242,6 +246,7 @@ func (x *verification) current(histories []*keyspaceHistory) (current []*keyspac
 // affect the other keyspaces too.
 func (x *verification) reportHistory(ctx context.Context, history *keyspaceHistory) error {
 	var results []Verdict
+	// reread tries again after a transient error, as when sorting has just moved an object.
 	err := reread(ctx, func() error {
 		results = x.verifyHistory(ctx, x.wanted(history), x.live)
 		for _, v := range results {
@@ -259,6 +264,8 @@ func (x *verification) reportHistory(ctx context.Context, history *keyspaceHisto
 
 	for i, v := range results {
 		c, _ := history.newestChain()
+		// If the newest span has a damaged object, tell the operator whether a restore can
+		// avoid it.
 		if i+1 == len(results) && errors.Is(v.Err, ErrDamaged) && c.afterGap == nil && x.isRestorable(ctx, history, c) {
 			v.Err = fmt.Errorf("%w; the latest state can be restored without it", v.Err)
 		}
@@ -267,7 +274,8 @@ func (x *verification) reportHistory(ctx context.Context, history *keyspaceHisto
 	return nil
 }
 
-// wanted returns the part of a history that is to be verified.
+// wanted returns the part of a history that is to be verified. For VerifyLatest it drops all bases
+// but that of the newest chain.
 func (x *verification) wanted(history *keyspaceHistory) *keyspaceHistory {
 	c, found := history.newestChain()
 	if !x.latest || !found {
@@ -302,6 +310,8 @@ func (r *Reader) relist(ctx context.Context, history *keyspaceHistory) error {
 	return err
 }
 
+// verifyHistory returns a verdict for each chain of a history. Changes without any base give one
+// failed verdict.
 func (r *Reader) verifyHistory(
 	ctx context.Context,
 	history *keyspaceHistory,
@@ -348,6 +358,8 @@ func (r *Reader) verifyChain(
 		}
 	}
 
+	// Also compare with the running keyspace if its index is within the chain. If it is beyond the
+	// end of the last chain, try that too, since the state may not have changed.
 	running, known := live[c.base.Group]
 	if known && c.base.To <= running.Index && (running.Index <= c.end.To || c.afterGap == nil) {
 		points = append(points, checkpoint{index: running.Index})
@@ -362,6 +374,8 @@ func (r *Reader) verifyChain(
 	}
 	defer s.Close()
 
+	// compareBefore compares the state with all checkpoints below index, and removes them
+	// from points.
 	compareBefore := func(index flotilla.Index) error {
 		for ; len(points) > 0 && points[0].index < index; points = points[1:] {
 			if err := r.compare(ctx, s, points[0], running.Sum, c.end.To, v); err != nil {
@@ -406,6 +420,8 @@ func (r *Reader) compare(
 		return nil
 	}
 
+	// Load the base in place of the replayed state. That gives its hash, and the replay goes on
+	// from it.
 	if err := r.rebase(ctx, s, *p.base); err != nil {
 		return err
 	}
@@ -444,6 +460,7 @@ func (history *keyspaceHistory) stages() (stages []chain) {
 	for i, base := range bases {
 		c, reached := chain{base: base}, base.To
 		for _, p := range changes {
+			// Stop at a gap, or once the next base is reached.
 			if p.From > reached || i+1 < len(bases) && reached >= bases[i+1].To {
 				break
 			} else if p.To > reached {

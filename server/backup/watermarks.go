@@ -109,7 +109,7 @@ func readWatermarks(
 
 // putWatermarks stores watermarks under a name like a pack's.
 func (s *Shipper) putWatermarks(ctx context.Context, t *target, marks watermarks) error {
-	body := codec.Marshal(&storedWatermarks{1, t.cluster, slices.Collect(maps.Values(marks))})
+	body := codec.Marshal(&storedWatermarks{Format: 1, Life: t.cluster, Reaches: slices.Collect(maps.Values(marks))})
 	sum := sha256.Sum256(body)
 	name := path.Base(packKey(t.cluster, s.host.NodeID(), time.Now()))
 	return t.bucket.Put(ctx, watermarksFolder(t.cluster)+name, bytes.NewReader(append(body, sum[:]...)))

@@ -98,6 +98,8 @@ func (p Chunk) SumAfter(previous uint64) uint64 {
 	return crc64.Update(previous, crc64.MakeTable(crc64.ECMA), p.Body)
 }
 
+// appendAs appends p to b as the field item, which is ItemWhole or ItemPart. It encodes the small
+// fields first, so that the length is known and Body is copied only once.
 func (p Chunk) appendAs(b []byte, item int) []byte {
 	var buffer [64]byte
 	head := appendInts(buffer[:0], []int64{
@@ -142,7 +144,8 @@ func Leases(grant []Lease, drop []int64) [][]byte {
 // Compact returns the command that compacts at a revision, unless the keyspace is compacted
 // that far.
 func Compact(revision int64) []byte {
-	// Encode the revision by hand, so that 0 is not left out. A compaction at 0 shows in HashKV.
+	// Encode the revision by hand, because AppendInt would leave out a 0, and a compaction at 0
+	// shows in HashKV. ItemCompact << 3 is the protobuf tag of that field as a varint.
 	return binary.AppendUvarint([]byte{byte(mvccwire.OpReplay), ItemCompact << 3}, uint64(revision))
 }
 
@@ -225,10 +228,13 @@ func MayBump(command []byte) bool {
 // had any.
 func TruncateAfter(command []byte, last int64) (_ []byte, shortened bool) {
 	f := items(command)
+	// rest is the end of the command, from the current item on.
 	for rest := f.Rest; f.Next(); rest = f.Rest {
 		if p, _ := ReadChunk(f.Bytes); f.Number == ItemWhole && p.Revision > last {
+			// Cut the command before this item. InTerm has put the term at the very end, so read it
+			// from the part that is cut off, and append it again.
 			var n [ItemTerm + 1]int64
-			_ = mvccwire.Decode(rest, n[:], nil) // the leader has checked it
+			_ = mvccwire.Decode(rest, n[:], nil) // the leader has checked the encoding
 			return InTerm(command[:len(command)-len(rest)], uint64(n[ItemTerm])), true
 		}
 	}

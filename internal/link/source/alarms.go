@@ -59,7 +59,10 @@ func (c *Client) Lift(ctx context.Context, attempt uint64) error {
 
 // MayFence returns nil if the credentials allow Fence. It lifts an alarm that nobody has raised,
 // which needs the same rights. It uses an even id, because the ids of real attempts are odd.
-func (c *Client) MayFence(ctx context.Context) error { return c.Lift(ctx, rand.Uint64()<<2|2) }
+func (c *Client) MayFence(ctx context.Context) error {
+	unusedID := rand.Uint64()<<2 | 2 // even, and never 0
+	return c.Lift(ctx, unusedID)
+}
 
 // RefusesWrites tries a write at every member of an etcd, and reports whether all that answer
 // refuse it because of the fence. After the first refusal it waits no longer than grace for the
@@ -89,12 +92,14 @@ func (c *Client) RefusesWrites(ctx context.Context, grace time.Duration) (bool, 
 	for range c.members {
 		switch err := <-answers; {
 		case err == nil, errors.Is(err, rpctypes.ErrGRPCLeaseNotFound):
+			// This member has carried out the write, so the fence does not hold.
 			return false, nil
 		case KindOf(err) != Corrupt:
 			if failure == nil || severity(err) > severity(failure) {
 				failure = err
 			}
 		case !refused:
+			// This is the first refusal. Cancel the remaining calls after grace.
 			refused = true
 			defer time.AfterFunc(grace, cancel).Stop()
 		}

@@ -44,6 +44,8 @@ func (r *authReader) auth(ctx context.Context) (a Auth, _ error) {
 		return a, err
 	}
 
+	// At 3.5, rely on having seen Auth on within authStaysOn. Otherwise find out with
+	// harmless calls.
 	safe := minor > 5 || minor == 5 && time.Since(r.conn.authCache.enabled) < authStaysOn
 	if !safe {
 		a.Enabled, err = r.isEnabled(ctx)
@@ -91,6 +93,7 @@ func (r *authReader) isEnabled(ctx context.Context) (bool, error) {
 			&pb.AuthenticateResponse{},
 		)
 	}
+	// A refusal of the caller shows that Auth is on, and ErrGRPCAuthNotEnabled that it is off.
 	if KindOf(err) == Credentials || errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled) {
 		return KindOf(err) == Credentials, nil
 	}

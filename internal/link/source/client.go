@@ -44,9 +44,10 @@ type Client struct {
 type cluster struct {
 	cfg         Config
 	credentials credentialDir
-	id, tenant  atomic.Uint64
-	members     []*member
-	preferred   atomic.Int32 // the index of the member that is tried first
+	// id and tenant are the ids that the source must have, as in Config. Accept replaces them.
+	id, tenant atomic.Uint64
+	members    []*member
+	preferred  atomic.Int32 // the index of the member that is tried first
 }
 
 // New returns a client, which connects when it is first used.
@@ -61,6 +62,7 @@ func New(cfg Config) (*Client, error) {
 		}
 	}
 	if cfg.Account == nil {
+		// A budget of 1 TiB stands for no limit.
 		cfg.Account = budget.New(1 << 40).Account()
 	}
 
@@ -136,6 +138,8 @@ func (c *Client) do(ctx context.Context, work func(*session) error) error {
 
 		began := time.Now()
 		err := s.run(ctx, work)
+		// Let later calls begin at the next member, unless this one has only failed because the
+		// caller left it too little time.
 		if isMemberFault(err) && (!ended(ctx) || time.Since(began) >= suspectAfter) {
 			s.markSuspect()
 		}
@@ -187,6 +191,7 @@ func inParallel(ctx context.Context, n int, work func(ctx context.Context, i int
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	var next atomic.Int64
+	// Each worker takes the next number until none is left. next counts from 1, and work from 0.
 	worker := func() (err error) {
 		for i := int(next.Add(1)); i <= n && err == nil; i = int(next.Add(1)) {
 			err = work(ctx, i-1)

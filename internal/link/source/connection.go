@@ -104,6 +104,7 @@ var errNoGRPC = errors.New("the server does not speak gRPC")
 func (c *connection) awaitReady(ctx context.Context, sock *socket) error {
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
+	// Stop waiting as soon as a read of the socket fails.
 	defer context.AfterFunc(sock.reading, cancel)()
 	c.grpc.Connect()
 	for state := c.grpc.GetState(); state != connectivity.Ready; state = c.grpc.GetState() {
@@ -119,6 +120,7 @@ func (m *member) handshakeError(err error, s *secrets) error {
 	_, wrongName := errors.AsType[x509.HostnameError](err)
 	_, unverified := errors.AsType[*tls.CertificateVerificationError](err)
 	op, _ := errors.AsType[*net.OpError](err)
+	// crypto/tls reports a TLS alert from the server as a net.OpError with this Op.
 	alerted := op != nil && op.Op == "remote error"
 	switch {
 	case wrongName:

@@ -61,6 +61,7 @@ func (c *Client) Forward(ctx context.Context, method string, request []byte) Res
 	})
 	switch {
 	case r.Err == nil:
+		// If no case applies, the outcome stays Unknown.
 		r.Outcome = Done
 	case !sent:
 		r.Outcome = NotSent

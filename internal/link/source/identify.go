@@ -44,6 +44,7 @@ func (c *Client) Identify(ctx context.Context) (Info, error) {
 		return Info{}, err
 	}
 
+	// Try every member, so that a wrong URL or certificate shows now.
 	others, cancel := context.WithTimeout(ctx, failoverTimeout)
 	defer cancel()
 	return info, inParallel(others, len(c.members), func(ctx context.Context, i int) error {
@@ -112,6 +113,7 @@ func (s *session) identifyServer(ctx context.Context) error {
 
 	switch {
 	case list.Header.GetClusterId() != 0:
+		// A real etcd or flotilla. The other cases explain a missing cluster id.
 	case slices.ContainsFunc(list.Members, func(m *pb.Member) bool { return m.Name == "kine" }):
 		return s.member.errorf(Unsupported, "it is kine, which has no snapshots, no list of leases and no alarm to fence it with")
 	case list.Header == nil:
@@ -129,6 +131,7 @@ func (s *session) identifyServer(ctx context.Context) error {
 		return err
 	}
 	s.conn.identified = true
+	// Only flotilla's members have peer URLs with the scheme quic.
 	s.conn.isFlotilla = slices.ContainsFunc(list.Members, func(m *pb.Member) bool {
 		return len(m.PeerURLs) > 0 && strings.HasPrefix(m.PeerURLs[0], "quic://")
 	})

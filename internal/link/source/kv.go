@@ -54,6 +54,7 @@ func (s *session) compactRevision(ctx context.Context) (int64, error) {
 		defer st.close()
 	}
 
+	// Read until the member cancels the watch. That error has the compact revision.
 	for err == nil {
 		err = st.expectWatching()
 	}

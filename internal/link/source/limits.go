@@ -10,11 +10,11 @@ const (
 	// to try, and lastTimeout if none is.
 	failoverTimeout = 2 * time.Second
 	lastTimeout     = 5 * time.Second
-	// suspectAfter is how long a caller must have waited for a member, before its own deadline
-	// counts against that member.
+	// If the caller's own deadline ends a call, the member gets the blame only if the call has
+	// waited for at least suspectAfter.
 	suspectAfter = 500 * time.Millisecond
-	// confirmAfter is how long a connection may have been silent before a write. After that a read
-	// goes first, because a read that meets a hung member can be repeated elsewhere.
+	// If a connection has been silent for longer than confirmAfter, a write is preceded by a read.
+	// A read that meets a hung member can be repeated elsewhere, which a write cannot.
 	confirmAfter = 3 * time.Second
 	// writeTimeout is above the 7 s after which etcd gives up a request by default.
 	writeTimeout = 15 * time.Second

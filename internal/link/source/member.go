@@ -50,10 +50,12 @@ func (m *member) connect(ctx context.Context) (*connection, error) {
 		if err != nil {
 			return nil, err
 		}
+		// Count the use as the current connection. That fails if the member was closed meanwhile.
 		if !m.retain(m.current) {
 			m.current.close()
 		}
 	}
+	// Count the caller's use.
 	if !m.retain(m.current) {
 		return nil, m.errorf(Unreachable, "%w", net.ErrClosed)
 	}

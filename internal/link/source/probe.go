@@ -42,7 +42,7 @@ type Question struct {
 type View struct {
 	// Credentials says why the node cannot read the credentials, or is empty.
 	Credentials string
-	// Answers has one for each endpoint, or none if the node has asked no member.
+	// Answers has one answer for each endpoint, or none if the node has asked no member.
 	Answers []Answer
 	// Members are the voting members, as the source has last listed them to this node.
 	Members []Member
@@ -115,8 +115,9 @@ type probedAddress struct {
 	at   time.Time
 	// failure is nil if a server has answered, even with a refusal of the certificate.
 	failure error
-	// onlyFor is set if failure is a connection that was closed for this one source. That may be
-	// due to a limit of its tenant, so other sources must dial for themselves.
+	// onlyFor is set if the failure may concern only this one source. A server can close a
+	// connection because of a limit of that source's tenant, so other sources must dial for
+	// themselves.
 	onlyFor *probedSource
 }
 
@@ -241,6 +242,7 @@ type probe struct {
 // ends. An answer that the end of ctx has cut short does not replace an earlier one.
 func (p probe) askUntilSure(ctx context.Context, m *member) Answer {
 	last := p.ask(ctx, m)
+	// A served read (the kind ""), refused credentials and a suspension are conclusive.
 	for p.Insist &&
 		!slices.Contains([]Kind{"", Credentials, Suspended}, last.Kind) &&
 		syncutil.Sleep(ctx, probeRetry) == nil {
@@ -262,15 +264,16 @@ func (p probe) ask(ctx context.Context, m *member) Answer {
 		return answerOf(err)
 	}
 
-	// Reuse the last read if it is recent enough.
+	// Reuse the last read if it is recent enough. A failure is reused for as long as reads had been
+	// failing, which makes a backoff that doubles.
 	var last probedRead
 	guard.Locked(&p.mu, func() { last = *read })
-	valid := p.ServedWithin
+	reuseFor := p.ServedWithin
 	if last.Kind != "" {
-		valid = min(p.FailedWithin, last.at.Sub(last.since))
+		reuseFor = min(p.FailedWithin, last.at.Sub(last.since))
 	}
 	sameSecrets := last.secrets != nil && last.secrets.digest == p.secrets.digest
-	if sameSecrets && !p.anonymous && time.Since(last.at) < valid {
+	if sameSecrets && !p.anonymous && time.Since(last.at) < reuseFor {
 		return last.Answer
 	}
 
@@ -289,6 +292,7 @@ func (p probe) ask(ctx context.Context, m *member) Answer {
 		// Without credentials, this node cannot tell what the server is.
 		return answerOf(m.errorf(Credentials, "a server answers there, and this node has no credentials for it"))
 	case p.anonymous, errors.Is(ctx.Err(), context.Canceled) && err != nil:
+		// Do not remember an answer without credentials, or one that was cut short.
 		return answer
 	}
 
@@ -338,6 +342,7 @@ func (p probe) connect(ctx context.Context, m *member) error {
 		failedBefore := address.failure != nil
 		switch {
 		case KindOf(err) != Unreachable:
+			// A server has answered, even if only to refuse the certificate.
 			address.failure, address.onlyFor = nil, nil
 		case ended(dialing) && time.Since(began) < failoverTimeout:
 			// This try had too little time for its failure to count for other links.
@@ -385,6 +390,7 @@ func (s *session) listMembers(ctx context.Context) (self uint64, members []Membe
 	}
 	for _, m := range list.Members {
 		if !m.IsLearner {
+			// Take the first URL, or "" if there is none.
 			url, _, _ := strings.Cut(strings.Join(m.ClientURLs, ","), ",")
 			members = append(members, Member{m.ID, fmt.Sprintf("%.*s", maxQuotedBytes, url)})
 		}

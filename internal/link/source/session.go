@@ -106,6 +106,7 @@ func (s *session) call(ctx context.Context, method string, request proto.Message
 	ctx, cancel := context.WithTimeout(s.outgoing(ctx), s.timeout)
 	defer cancel()
 	err := s.conn.grpc.Invoke(ctx, method, request, into)
+	// An election at the source has interrupted the request, which is no fault of this member.
 	if errors.Is(err, rpctypes.ErrGRPCLeaderChanged) {
 		err = s.conn.grpc.Invoke(ctx, method, request, into)
 	}
@@ -119,6 +120,7 @@ func (s *session) call(ctx context.Context, method string, request proto.Message
 // etcd 3.4 have none.
 func (s *session) checkCluster(id uint64) error {
 	pinned := &s.member.cluster.id
+	// If no id is pinned yet, this answer pins its own.
 	if id != 0 && !pinned.CompareAndSwap(0, id) && pinned.Load() != id {
 		return s.member.errorf(Replaced, "its cluster id is %x instead of %x", id, pinned.Load())
 	}
@@ -166,6 +168,7 @@ func (s *session) open(
 		st.cancel(nil)
 		s.member.release(s.conn)
 	})
+	// Bound the time for opening and sending, but not the life of the stream.
 	defer st.limit(s.timeout).Stop()
 
 	st.grpc, err = s.conn.grpc.NewStream(st.ctx, &kind, method)
@@ -211,6 +214,8 @@ func (st *stream) expect(into response, timeout time.Duration) error {
 // fail closes a stream that has outlived its attempt, and returns the error for its reader.
 func (st *stream) fail(err error) error {
 	defer st.close()
+	// The caller has ended the stream. limit cancels it too, but with DeadlineExceeded as
+	// the cause.
 	if errors.Is(st.ctx.Err(), context.Canceled) && !errors.Is(context.Cause(st.ctx), context.DeadlineExceeded) {
 		return context.Canceled
 	}

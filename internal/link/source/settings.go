@@ -73,6 +73,7 @@ func (c *Client) RequestBytes(ctx context.Context) (int64, error) {
 		}
 
 		err := conn.grpc.Invoke(ctx, pb.KV_Range_FullMethodName, oversizedRange(), new(pb.RangeResponse))
+		// The member has got as far as the missing key, so it has accepted the size.
 		if err == nil || errors.Is(err, rpctypes.ErrGRPCEmptyKey) {
 			return MaxRequestBytes + 1, nil
 		}
@@ -94,11 +95,14 @@ func (c *Client) RequestBytes(ctx context.Context) (int64, error) {
 // its quota, so the caller must rule that out.
 func (c *Client) TxnOps(ctx context.Context, floor int64) (int64, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (int64, error) {
+		// allowed is the highest count that is known or assumed to pass, and refused the lowest
+		// that is known to fail. refused begins at MaxTxnOps+2, so that the search can end at
+		// MaxTxnOps+1. After the first try, n doubles until one fails, and then bisects.
 		allowed := min(floor, MaxTxnOps)
 		refused := int64(MaxTxnOps + 2)
 		for n := allowed + 1; n > allowed; n = min(2*allowed, (allowed+refused)/2) {
-			// Search for the limit with transactions of n empty comparisons. The member counts them
-			// before it refuses their empty keys.
+			// Send a transaction of n empty comparisons. The member counts them before it refuses
+			// their empty keys.
 			request := &pb.TxnRequest{Compare: slices.Repeat([]*pb.Compare{{}}, int(n))}
 			switch err := s.call(ctx, pb.KV_Txn_FullMethodName, request, new(pb.TxnResponse)); {
 			case errors.Is(err, rpctypes.ErrGRPCTooManyOps):
@@ -140,6 +144,7 @@ func quotaIn(metrics []byte) int64 {
 	for line := range bytes.Lines(metrics) {
 		if value, found := bytes.CutPrefix(line, []byte(quotaMetric)); found {
 			quota, _ := strconv.ParseFloat(strings.TrimSpace(string(value)), 64)
+			// The cap keeps the conversion from overflowing.
 			return int64(min(quota, 1<<62))
 		}
 	}
@@ -215,7 +220,7 @@ func (s *session) fetch(ctx context.Context, path string) (code int, page []byte
 
 	page, err = io.ReadAll(response.Body)
 	if limited.N == 0 {
-		err = nil // the beginning has to do
+		err = nil // the page was cut at maxPageBytes, so use its beginning
 	}
 	return response.StatusCode, page, err
 }

@@ -26,6 +26,8 @@ func (c *Client) Snapshot(ctx context.Context) (io.ReadCloser, error) {
 			return nil, err
 		}
 
+		// flotilla builds the whole file before it sends the first chunk, and needs more time
+		// for that.
 		timeout := transferTimeout
 		if s.conn.isFlotilla {
 			timeout = scanTimeout

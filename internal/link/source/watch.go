@@ -86,6 +86,8 @@ func (st *stream) cancellation(r *pb.WatchResponse) error {
 	if !r.Canceled {
 		return nil
 	}
+	// The reason may be a printed gRPC status, "rpc error: code = ... desc = TEXT". Take its text,
+	// so that it is classified like any other error.
 	_, reason, isStatus := strings.Cut(r.CancelReason, " desc = ")
 	if !isStatus {
 		reason = "it has cancelled the watch: " + r.CancelReason
@@ -112,11 +114,13 @@ func (w *Watch) Next() ([]*mvccpb.Event, error) {
 // one, and flow control holds back the source.
 func (w *Watch) gather() (events []*mvccpb.Event, _ error) {
 	w.reservation.Shrink(0)
+	// The previous events are released. Wait until the account has some room again.
 	if err := w.reservation.TakeOrOverdraw(w.stream.ctx, nextResponseBytes); err != nil {
 		return nil, w.stream.session.member.errorf(Failed, "%w", err)
 	}
 
 	for {
+		// Until the first event comes, nothing is held, so an idle watch is charged no memory.
 		if len(events) == 0 {
 			w.reservation.Shrink(0)
 		}
@@ -138,6 +142,7 @@ func (w *Watch) receive() (*pb.WatchResponse, error) {
 		return nil, s.wrapError(w.stream.ctx, err)
 	}
 
+	// Estimate the memory of the decoded response before decoding it.
 	size := messageCopies * int64(len(encoded))
 	for f := (mvccwire.Fields{Rest: encoded}); f.Next(); {
 		if f.Number == etcdfield.WatchResponseEvents {

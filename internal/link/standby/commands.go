@@ -104,6 +104,7 @@ func normalize(d catalog.Standby) (catalog.Standby, error) {
 		err = errors.New("a URL names one keyspace: give only https://HOST:PORT, and choose with `keyspaces`")
 	}
 	if err == nil {
+		// The options must fit into the link of a keyspace with any name, so try the longest.
 		const longestName = 63
 		err = cmp.Or(d.Check(), optionsOf(d, strings.Repeat("x", longestName)).Check())
 	}
@@ -159,6 +160,8 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 		return p, err
 	}
 	c := r.compare(d)
+	// A pair is one name's keyspaces here and at the source. Plan for the existing copies, and for
+	// those that are yet to be made.
 	pairs := slices.Clone(c.copies)
 	for _, name := range c.incomplete {
 		if !c.isCopy(name) {
@@ -171,6 +174,8 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 	if err != nil {
 		return p, err
 	}
+	// These copies keep their policy for now, because the source was restored or rebuilt and has
+	// other access rules.
 	if held := c.heldBack(); len(held) > 0 {
 		c.problems.add(heldBack, held...)
 	}

@@ -11,7 +11,9 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// side is a keyspace at one of the two clusters.
+// side is a keyspace at one of the two clusters. Of the embedded fields, Known says that a replica
+// has answered, Fenced that another keyspace has taken over from this one, and Empty that it has
+// no data.
 type side struct {
 	*ops.DescribedKeyspace
 	ops.Tenant
@@ -104,6 +106,7 @@ func compare(d catalog.Standby, here, there *ops.Site, hadName func(string) bool
 	for _, name := range slices.Compact(names) {
 		switch p := (pair{name, c.local[name], c.remote[name]}); {
 		case !d.Covers(name):
+			// The declaration leaves this name alone.
 		case p.there != nil && (!p.there.Known || p.here != nil && !p.here.Known):
 			c.compareUnanswered(p)
 		case p.here == nil:
@@ -167,10 +170,14 @@ func (c *comparison) compareFollower(p pair) {
 		// declaration may not.
 		asDeclared := slices.Equal(l.Endpoints, source.OfKeyspace(c.declared.Of, p.name)) &&
 			l.Credentials == c.declared.Credentials
+			// Follow again to correct the addresses, or to adopt a link that came with a restored
+			// cluster.
 		if (!asDeclared || l.Cause == linkwire.CauseInherited) && !l.Forward && l.State != linkwire.Switching {
 			c.follow = append(c.follow, p.name)
 		}
 	case !c.namesSource(p):
+		// The link leads to another source. In the later cases it leads to the declared one, but
+		// the original is no longer there.
 		if p.there != nil && !p.there.link.Follows() {
 			c.problems.add(followsAnother, p.name)
 		}
@@ -216,6 +223,7 @@ func (c *comparison) compareWritable(p pair) {
 	c.primary = append(c.primary, p.name)
 	switch {
 	case p.there == nil, p.there.link.Follows(), p.there.Fenced:
+		// The source has no keyspace of this name that takes writes.
 	case p.here.link.State == linkwire.Switched && (p.here.isLinkedTo(p.there) || c.namesSource(p)):
 		// The link fences the source's keyspace, or reports why it cannot.
 	case p.there.isLinkedTo(p.here):

@@ -47,6 +47,7 @@ func (q *copyQueue) want(ctx context.Context, names []string) {
 	q.waiting = slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		return q.running[name] || time.Now().Before(q.failures[name].retryAt)
 	})
+	// Start a worker for each keyspace that is running or waiting, up to maxCopies.
 	for ; q.started < min(maxCopies, len(q.running)+len(q.waiting)); q.started++ {
 		q.workers.Go(func() {
 			for name := q.next(ctx); name != ""; name = q.next(ctx) {

@@ -106,6 +106,8 @@ func withoutLife(d catalog.Standby) catalog.Standby {
 	return d
 }
 
+// startKeeping runs the loop for d and the survey of the voters whenever this node leads group 0.
+// stop ends both, and waits for them.
 func (k *Keeper) startKeeping(ctx context.Context, d catalog.Standby) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var working sync.WaitGroup

@@ -52,6 +52,7 @@ func (k *Keeper) watchVoters(ctx context.Context) {
 		interval := surveyInterval
 		switch {
 		case len(able) == 0 || len(unable) == 0:
+			// All voters are alike, so any may lead.
 			failures = 0
 			group.LimitLeaders(nil)
 		case slices.Contains(able, self):

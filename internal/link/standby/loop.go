@@ -29,7 +29,8 @@ type loop struct {
 	queue    *copyQueue
 	// fresh has the keyspaces that this leader has had to copy, until they have their policy.
 	fresh map[string]bool
-	// settled is when a pass last found nothing to do. It is zero if the last pass had work.
+	// settled is when a pass last found nothing to do. It is zero if the last pass had work. While
+	// it is set, passes skip the comparison unless a cluster's description has changed.
 	settled time.Time
 	// answered is when the source last answered, or else when the loop began.
 	answered time.Time
@@ -116,6 +117,8 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 		return false
 	}
 
+	// Start the missing links, and copy the policies. The resulting plan is kept in l.last for a
+	// failover, which cannot read a lost source.
 	for _, name := range c.incomplete {
 		l.fresh[name] = true
 	}
@@ -130,11 +133,11 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 	}
 
 	l.digest.Store(new(l.there.Digest))
-	unstored := l.storeOrphans(ctx, c)
+	orphansErr := l.storeOrphans(ctx, c)
 	l.addIncomplete(c)
 	l.publishUnlessEnded(ctx, c.problems.findings()...)
 	l.settled = time.Time{}
-	if err == nil && unstored == nil && len(changed) == 0 && len(c.follow) == 0 {
+	if err == nil && orphansErr == nil && len(changed) == 0 && len(c.follow) == 0 {
 		l.settled = time.Now()
 	}
 	return err == nil && len(changed) > 0 || l.queue.busy()
@@ -147,6 +150,8 @@ func (l *loop) withoutSource(ctx context.Context, cause error) {
 	l.settled = time.Time{}
 	l.queue.want(ctx, nil)
 	kind := source.KindOf(cause)
+	// Report a silent or leaderless source only after unreadableAfter, and any other failure
+	// immediately.
 	if time.Since(l.answered) >= unreadableAfter || kind != source.Unreachable && kind != source.NoLeader {
 		l.publishUnlessEnded(ctx, unreadable(l.declared, cause))
 	}
@@ -179,10 +184,14 @@ func (l *loop) forgetFresh(c *comparison) {
 func (l *loop) copyPolicies(ctx context.Context, c *comparison, copies []pair) (changed []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, policyTimeout)
 	defer cancel()
+	// The source was restored or rebuilt, and may have lost access rules that these copies still
+	// have. Copy only the revocations until an operator has confirmed the declaration.
 	if held := c.heldBack(); len(held) > 0 {
 		c.problems.add(heldBack, held...)
 		return nil, l.local.Mirror(ctx, c.mirror(nil))
 	}
+	// The source has a new history, and nothing is held back. Accept it once all originals could be
+	// compared.
 	if c.there.Life != c.declared.Life && c.seesAllOriginals() {
 		if err := l.acceptLife(ctx, c); err != nil {
 			return nil, err

@@ -40,6 +40,7 @@ func (c *comparison) mirror(pairs []pair) certauth.Mirror {
 		Self:        c.here.Life,
 		Revocations: c.there.AllRevocations(),
 	}
+	// A name counts as a copy if it is one, or is free here and is going to become one.
 	m.Copies = func(name string) bool {
 		return c.isCopy(name) || c.local[name] == nil && c.declared.Covers(name)
 	}
@@ -59,6 +60,8 @@ func (c *comparison) mirror(pairs []pair) certauth.Mirror {
 		return m
 	}
 
+	// Go through all keyspaces of the source. If one shares clients with a copy but is not copied
+	// itself, reserve its name here, so that its clients do not land in the copy.
 	for _, name := range slices.Sorted(maps.Keys(c.remote)) {
 		for _, ca := range parsed.of(c.remote[name]) {
 			// A copy accepts the clients of this CA too, because it trusts the CA or its issuer.

@@ -36,6 +36,7 @@ var errSelf = errors.New("the addresses of the source lead to this cluster itsel
 func (r *reader) readSource(ctx context.Context) (changed bool, _ error) {
 	return refresh(ctx, &r.there, func(ctx context.Context, known []byte) (*ops.Site, error) {
 		site, err := r.source.Site(ctx, known)
+		// Life identifies a cluster's history, so an equal one means the same cluster.
 		if err == nil && site.Life == r.host.View().Life() {
 			return nil, errSelf
 		}

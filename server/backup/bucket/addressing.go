@@ -53,6 +53,8 @@ func (a *addressing) do(call func() error) error {
 	settled := a.style != minio.BucketLookupAuto || a.demanded.Load()
 	err := call()
 	r := minio.ToErrorResponse(err)
+	// Only an error document from the server counts as a demand, and such a document has an
+	// XML name.
 	if settled || r.XMLName.Local == "" || !demandsHost.MatchString(r.Code+" "+r.Message) {
 		return err
 	}

@@ -38,7 +38,7 @@ func trustedCAs(system *x509.CertPool) (pool *x509.CertPool, err error) {
 		return nil, fmt.Errorf("read %s: %w", caBundleEnv, err)
 	}
 
-	// a mount that is optional leaves an empty file
+	// Accept an empty file, which is what an optional mount leaves.
 	if text != "" && !pool.AppendCertsFromPEM([]byte(text)) {
 		return nil, fmt.Errorf("%s names %s, which has no certificate in PEM", caBundleEnv, path)
 	}

@@ -23,20 +23,23 @@ const (
 	idName, secretName, tokenName = "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"
 )
 
-// assignment matches a line that sets a part of a key, also as sh, cmd and PowerShell do. If the
+// assignment matches a line that sets a part of a key, also as sh, cmd and PowerShell do. Its first
+// group is the variable's name, and its second the value, without straight or curly quotes. If the
 // value has no quotes, a comment may follow it after a space.
 var assignment = regexp.MustCompile(
 	`(?i)^(?:export\s+|set\s+"?|\$env:)?(` + idName + `|` + secretName + `|` + tokenName + `)` +
 		`[\s\pZ]*=[\s\pZ]*["'“”‘’]?([^\s\pZ"'“”‘’#;][^\s\pZ"'“”‘’]*)`,
 )
 
+// credentialsOf returns the S3 credentials that source names: Metadata for the machine's metadata
+// service, the path of a file, or "" for the environment variables.
 func credentialsOf(source string) (*credentials.Credentials, error) {
 	switch id, secret := getenv(idName), getenv(secretName); {
 	case source == Metadata:
 		return credentials.NewIAM(""), nil
 	case source != "":
 		key, err := readKey(source)
-		// a pipe can be read only once
+		// A pipe can be read only once, so its key is kept and never read again.
 		if info, failure := os.Stat(source); failure == nil && !info.Mode().IsRegular() {
 			return credentials.New(&credentials.Static{Value: key}), err
 		}
@@ -95,6 +98,7 @@ func readKey(path string) (credentials.Value, error) {
 		}
 	}
 
+	// Take the profile "default", or the only profile whatever its name.
 	chosen := profiles["default"]
 	for _, only := range profiles {
 		if len(profiles) == 1 {

@@ -44,6 +44,8 @@ func (t *transport) renew() error {
 	next.Proxy = proxyFor
 	dial := next.DialContext
 	next.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		// Resolve the host through the cache of names. The first function dials one address, and
+		// the second closes a surplus connection.
 		return dnscache.Dial(ctx, t.names, nil, addr,
 			func(ctx context.Context, to *net.UDPAddr) (net.Conn, error) {
 				return dial(ctx, network, to.String())

@@ -189,10 +189,10 @@ func (b *backlogReplay) add(ctx context.Context, head state.Head, record state.R
 		e.Kv.ModRevision = record.Revision
 	}
 
+	// The snapshot must first repeat the known events exactly, and then go on without a gap.
+	// Anything else means that the source has another history than the copy.
 	switch {
 	case len(b.known) > 0 && sameEvent(b.known[0], e):
-		// The snapshot must first repeat the known events exactly, and then go on without a gap.
-		// Anything else means that the source has another history than the copy.
 		b.known = b.known[1:]
 		return nil
 	case len(b.known) > 0:

@@ -269,9 +269,9 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 		return Problem{}, err
 	}
 
+	// l.Final is the last revision that the keyspace took from the source.
 	switch {
 	case revision > l.Final:
-		// l.Final is the last revision that the keyspace took from the source.
 		return Problem{Written, fmt.Sprintf("the source has the revisions %d to %d, which the keyspace lacks: "+
 			"`etcdctl watch --prefix '' --rev %[1]d` there lists them", l.Final+1, revision)}, nil
 	case revision < l.Final:

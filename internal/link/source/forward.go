@@ -59,9 +59,9 @@ func (c *Client) Forward(ctx context.Context, method string, request []byte) Res
 		sent = s.sent
 		return err
 	})
+	// If no case applies, the outcome stays Unknown.
 	switch {
 	case r.Err == nil:
-		// If no case applies, the outcome stays Unknown.
 		r.Outcome = Done
 	case !sent:
 		r.Outcome = NotSent

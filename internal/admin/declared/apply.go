@@ -24,8 +24,8 @@ const (
 	// maxConcurrentKeyspaces bounds the keyspaces that are changed at a time. Concurrent changes
 	// share the commits of group 0.
 	maxConcurrentKeyspaces = 32
-	// maxFailures ends a run, because then the cluster is at fault, and each further step would
-	// wait for its timeout.
+	// maxFailures is the number of failed steps after which a run ends. So many failures mean that
+	// the cluster is at fault, and each further step would wait for its timeout.
 	maxFailures = maxConcurrentKeyspaces
 	// defaultTimeout outlasts several elections.
 	defaultTimeout = 30 * time.Second
@@ -38,8 +38,8 @@ const (
 type phase int
 
 const (
-	// protecting closes and suspends existing keyspaces. It also sets their own values of settings,
-	// so that the next phase does not affect them.
+	// protecting closes and suspends existing keyspaces. It also gives them their own values of
+	// settings, so that a change of the cluster's defaults in the next phase does not affect them.
 	protecting phase = iota
 	// defaulting changes the settings of the cluster, one at a time.
 	defaulting
@@ -54,11 +54,12 @@ const (
 	// resizing changes existing quotas. It comes last, because only it needs the quorum of a
 	// keyspace.
 	resizing
+	// phases is the number of phases.
 	phases
 )
 
-// Target is the cluster on which a plan is carried out. A *client.Client is one, and the methods
-// are as that has them. They are called concurrently.
+// Target is the cluster on which a plan is carried out. *client.Client implements it, and documents
+// the methods. They are called concurrently.
 type Target interface {
 	ops.Sender
 	CreateKeyspace(ctx context.Context, name string) (wire.GroupID, error)
@@ -103,14 +104,16 @@ type run struct {
 // all errors joined. A new plan will contain the changes that are left.
 func (p *Plan) Apply(ctx context.Context, c Target, o Options) error {
 	r := run{Options: o, client: c}
-	for when := range phases {
-		steps := p.steps[when]
-		if when != defaulting && when != bindingCAs {
+	for current := range phases {
+		steps := p.steps[current]
+		// In most phases the keyspaces are independent. The two others run one step at a time, and
+		// a failure there ends the run.
+		if current != defaulting && current != bindingCAs {
 			r.concurrently(ctx, steps)
 			continue
 		}
 		// A keyspace whose own settings could not be set must not get the cluster's new ones.
-		if when == defaulting && len(steps) > 0 && len(r.failed) > 0 {
+		if current == defaulting && len(steps) > 0 && len(r.failed) > 0 {
 			break
 		}
 		if !r.inOrder(ctx, steps) {
@@ -173,6 +176,8 @@ func (r *run) carryOut(ctx context.Context, s step) error {
 func (r *run) skips(ctx context.Context, s step) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	// Skip after too many failures, after a failure once ctx has ended, and after a failure of the
+	// same keyspace.
 	return len(r.failed) >= maxFailures ||
 		len(r.failed) > 0 && ctx.Err() != nil ||
 		slices.Contains(r.failed, s.Keyspace)
@@ -198,6 +203,7 @@ func create(ctx context.Context, c Target, name string) error {
 		if !uncertain && !errors.Is(err, client.ErrPrecondition) {
 			return err
 		}
+		// See whether the keyspace exists. If it does not, try again only after an unknown outcome.
 		state, readErr := Read(ctx, c, name)
 		switch {
 		case readErr == nil && len(state.Keyspaces) > 0:
@@ -214,9 +220,12 @@ func setUnknownQuota(c Target, ctx context.Context, name string, quota int64) er
 	for {
 		state, err := Read(ctx, c, name)
 		if err == nil {
-			if current, exists := state.Keyspaces[name]; current.Quota == quota {
+			current, exists := state.Keyspaces[name]
+			if current.Quota == quota {
 				return nil
-			} else if current.Quota > 0 || !exists {
+			}
+			// The quota is 0 until a replica answers. For a missing keyspace, let the request fail.
+			if reported := current.Quota > 0; reported || !exists {
 				return c.SetKeyspaceQuota(ctx, name, quota)
 			}
 			err = syncutil.Sleep(ctx, quotaPoll)

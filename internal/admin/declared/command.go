@@ -61,8 +61,9 @@ func review(ctx context.Context, c ops.Sender, f *File) (*Plan, error) {
 	return &p.plan, nil
 }
 
-// concerns reports whether f can change a keyspace that exists, or one that does not. If it cannot,
-// the cluster will refuse the command, so there is nothing to warn of.
+// concerns reports whether f applies to a keyspace, given whether that keyspace exists. A file
+// applies to any keyspace, a change only to an existing one, and a creation only to a missing one.
+// In the other cases the cluster will refuse the command, so there is nothing to warn of.
 func (f *File) concerns(exists bool) bool {
 	return f.origin == fromFile || exists == (f.origin == fromChange)
 }
@@ -79,12 +80,14 @@ func (p *Plan) Spelling(keyspace, name, written string) string {
 	return settingForNodes(name, written)
 }
 
-// acceptedSettings returns the settings of f as the cluster would show them, if it has
-// refused none.
+// acceptedSettings returns the value that each setting of the planner's file will have, in the
+// cluster's own spelling. It returns nil if the cluster has refused any.
 func (p *planner) acceptedSettings() map[fieldRef]string {
 	if len(p.mistakes) > 0 {
 		return nil
 	}
+	// A key is {keyspace, setting}, with "" for the cluster. Begin with the values that need no
+	// change, and then overwrite them with those of the plan's changes.
 	values := map[fieldRef]string{}
 	for name := range p.file.Cluster.Settings {
 		values[fieldRef{"", name}] = p.cluster[name]

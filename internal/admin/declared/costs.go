@@ -17,7 +17,8 @@ type warningSet struct {
 	// keyspaces that it applies to.
 	texts     []string
 	keyspaces map[string][]string
-	cluster   []string
+	// cluster has the warnings about the whole cluster.
+	cluster []string
 }
 
 // add adds a warning about a keyspace, or about the cluster if keyspace is empty. It ignores an
@@ -46,6 +47,8 @@ func (w *warningSet) sentences() []string {
 	return all
 }
 
+// toggleEffects has the warning for each change of "open" and "suspended". A key is the field and
+// its new value. Auth is etcd's own authentication with users and passwords.
 var toggleEffects = map[string]string{
 	"open true":       "while Auth is off, callers without a certificate may read and change all keys, and lock others out by switching Auth on",
 	"open false":      "while Auth is off, callers without a certificate are locked out, even with a password",
@@ -137,6 +140,7 @@ func mayCost(settings map[string]string) bool {
 	return false
 }
 
+// faultTolerance says how many failures a group with this many voters does not survive.
 func faultTolerance(voters int) string {
 	switch voters {
 	case 1:

@@ -25,8 +25,9 @@ func (s *State) File() File {
 		delete(f.Cluster.Settings, "maintenance")
 	}
 
-	// A CA's home is the keyspace that gets its clients if they name none. The file states the home
-	// only for CAs that another keyspace trusts too.
+	// A CA's home is the keyspace that gets the CA's clients if they name no keyspace. The file
+	// states the home only for a CA that another keyspace trusts too. elsewhere has those CAs, and
+	// a.home[i] says whether a is the home of a.Trust[i].
 	elsewhere := map[certauth.ID]bool{}
 	for _, a := range s.Keyspaces {
 		for i, ca := range a.Trust {
@@ -62,6 +63,7 @@ func (s *State) File() File {
 // Declare returns the entry of a file for one keyspace. The entry sets Home for none of its CAs.
 func (a Actual) Declare(name string) Keyspace {
 	k := Keyspace{Name: name, Settings: a.Settings, Trust: CAsOf(a.Trust), Open: &a.Open}
+	// The quota is 0 if no replica has reported it.
 	if a.Quota > 0 {
 		k.Quota = textutil.FormatBinarySize(a.Quota)
 	}

@@ -127,7 +127,9 @@ func (k Keyspace) WithDefaults() Keyspace {
 	return k
 }
 
+// defaultSettings returns the settings of a new keyspace.
 func defaultSettings() map[string]string {
+	// Any id but 0 will do. Group 0 would yield the settings of the cluster.
 	return steward.SettingsOf(new(catalog.View), &catalog.Group{ID: 1})
 }
 
@@ -166,6 +168,7 @@ type checker struct {
 	mistakes mistakes
 }
 
+// refuse records a mistake in the field at, with its file and line if they are known.
 func (c *checker) refuse(at fieldRef, format string, args ...any) {
 	text := subject(at.keyspace) + ": " + fmt.Sprintf(format, args...)
 	if where, found := c.file.places[at]; found {
@@ -218,6 +221,8 @@ func (f *File) declaration() (ops.Declaration, error) {
 	return q, c.mistakes.orNil()
 }
 
+// settings checks the sizes of the settings of a keyspace, or of the cluster if keyspace is empty,
+// and returns them sorted by name.
 func (c *checker) settings(keyspace string, values map[string]string) (list []ops.Setting) {
 	if len(values) > maxSettings {
 		c.refuse(fieldRef{keyspace, "settings"}, "it has more than %d settings, and there are not so many", maxSettings)
@@ -241,6 +246,7 @@ func settingForNodes(name, value string) string {
 	return value
 }
 
+// trust returns the CAs of k without duplicates. A CA has Home if any of its entries has.
 func (c *checker) trust(k Keyspace) (list []ops.TrustedCA) {
 	at := fieldRef{k.Name, "trust"}
 	for _, entry := range k.Trust {
@@ -297,6 +303,7 @@ func certificates(text string) (certs []*x509.Certificate, _ error) {
 
 	switch {
 	case len(certs) < max(strings.Count(text, "BEGIN CERTIFICATE"), strings.Count(text, "END CERTIFICATE")):
+		// pem.Decode silently skips a damaged block, so compare with the number of markers.
 		return nil, errors.New("a certificate is damaged or cut off")
 	case len(certs) == 0:
 		return nil, errors.New("there is no certificate: one begins with -----BEGIN CERTIFICATE-----")

@@ -90,9 +90,11 @@ func list(dir string) (files, subdirectories []string, _ error) {
 		path := filepath.Join(dir, entry.Name())
 		switch info, statErr := os.Stat(path); {
 		case strings.HasPrefix(entry.Name(), "."):
+			// Skip a hidden name.
 		case statErr == nil && info.IsDir():
 			subdirectories = append(subdirectories, path)
 		case !slices.Contains(extensions, strings.ToLower(filepath.Ext(path))):
+			// Skip a file that is no description.
 		case statErr == nil && !info.Mode().IsRegular(): // Opening a pipe would wait for a writer.
 			return nil, nil, fmt.Errorf("%s is not a regular file", entry.Name())
 		default:

@@ -26,13 +26,14 @@ const (
 	// MaxBytes bounds all files of a description together. The dump of a cluster with as many
 	// keyspaces and CAs as it can have is smaller.
 	MaxBytes = 16 << 20
-	// maxExpanded bounds a file with its aliases expanded and its CA files read. Each value counts
-	// for nodeBytes more than its text.
+	// maxExpanded bounds the size of a description with its aliases expanded and its CA files read.
+	// Each YAML node counts with the length of its text plus nodeBytes.
 	maxExpanded, nodeBytes = 4 * MaxBytes, 32
 	// maxFields bounds one mapping. It leaves space for several anchors per keyspace at the
 	// top level.
 	maxFields = 100_000
-	// maxMergeDepth also ends a mapping that merges itself.
+	// maxMergeDepth bounds the nesting of YAML merges (<<). That also stops a mapping that
+	// merges itself.
 	maxMergeDepth = 8
 	// maxCAFile is twice the PEM of the most and largest CAs that a keyspace can trust.
 	maxCAFile = 384 << 10
@@ -43,6 +44,7 @@ const (
 var (
 	keyspaceSettings = sync.OnceValue(defaultSettings)
 	clusterSettings  = sync.OnceValue(func() map[string]string {
+		// The settings of group 0 are those of the cluster.
 		return steward.SettingsOf(new(catalog.View), new(catalog.Group))
 	})
 )
@@ -92,6 +94,7 @@ func (p *parser) overLimit() bool {
 	return p.expanded > maxExpanded || len(p.file.Keyspaces) > protocol.MaxGroups
 }
 
+// result returns the description, or its mistakes. If a limit was exceeded, it adds that mistake.
 func (p *parser) result() (File, error) {
 	switch {
 	case len(p.file.Keyspaces) > protocol.MaxGroups && len(p.mistakes) == 0:
@@ -102,6 +105,7 @@ func (p *parser) result() (File, error) {
 	case p.expanded > maxExpanded:
 		tooLarge := fmt.Sprintf("%s: its aliases and files expand to more than %s",
 			p.name, textutil.FormatSize(maxExpanded))
+		// Cut the list, so that tooLarge is among the maxMistakes that are printed.
 		return File{}, append(p.mistakes[:min(len(p.mistakes), maxMistakes-1)], tooLarge)
 	}
 	return p.file, p.mistakes.orNil()
@@ -124,13 +128,16 @@ func (p *parser) earlier(at fieldRef) string {
 	}
 }
 
+// refuse records a mistake at the line of n. Its text counts towards maxExpanded, which bounds the
+// memory that mistakes take.
 func (p *parser) refuse(n *yaml.Node, format string, args ...any) {
 	if p.overLimit() {
 		return
 	}
 	text := fmt.Sprintf("%v: ", p.placeOf(n)) + fmt.Sprintf(format, args...)
 	p.expanded += len(text)
-	// Skip duplicates, since each alias repeats the mistake of its anchor.
+	// Skip duplicates, since each alias repeats the mistake of its anchor. Only the first
+	// maxMistakes are printed, so only those are searched.
 	if !slices.Contains(p.mistakes[:min(len(p.mistakes), maxMistakes)], text) {
 		p.mistakes = append(p.mistakes, text)
 	}
@@ -170,7 +177,7 @@ func (p *parser) standby(entry field) {
 	if first := p.earlier(standbyField); first != "" {
 		p.refuse(entry.key, "standby is already declared in %s, and a cluster has one source", first)
 	}
-	s, before := new(Standby), len(p.mistakes)
+	s, mistakesBefore := new(Standby), len(p.mistakes)
 	p.file.Standby = s
 	p.file.places[standbyField] = p.placeOf(entry.key)
 	if entry.value.Kind == yaml.ScalarNode {
@@ -198,7 +205,7 @@ func (p *parser) standby(entry field) {
 			p.unknown(f, nil, "of", "credentials", "keyspaces", "except")
 		}
 	}
-	if len(s.Of) == 0 && len(p.mistakes) == before {
+	if len(s.Of) == 0 && len(p.mistakes) == mistakesBefore {
 		p.refuse(entry.key, "standby needs the etcd ports of its source, like `of: [a1:2379, a2:2379, a3:2379]`")
 	}
 }
@@ -219,6 +226,8 @@ func (p *parser) texts(f field) (list []string) {
 }
 
 func (p *parser) keyspace(n *yaml.Node) {
+	// Read the name first, because the places and mistakes of the other fields are recorded
+	// under it.
 	var k Keyspace
 	fields := p.fields(n, "a keyspace", 0)
 	if i := slices.IndexFunc(fields, func(f field) bool { return f.key.Value == "name" }); i < 0 {
@@ -239,6 +248,7 @@ func (p *parser) keyspace(n *yaml.Node) {
 		p.file.places[fieldRef{k.Name, f.key.Value}] = p.placeOf(f.key)
 		switch f.key.Value {
 		case "name":
+		// It was read above.
 		case "quota":
 			k.Quota = p.text(f)
 		case "settings":
@@ -256,8 +266,8 @@ func (p *parser) keyspace(n *yaml.Node) {
 	p.file.Keyspaces = append(p.file.Keyspaces, k)
 }
 
-// settings adds to values. The names are left for the cluster to check, which may be newer than
-// this program.
+// settings adds the settings in n to *values, and makes that map if it is nil. The names are left
+// for the cluster to check, which may be newer than this program.
 func (p *parser) settings(n *yaml.Node, keyspace string, values *map[string]string) {
 	for _, f := range p.fields(n, "settings", 0) {
 		at := fieldRef{keyspace, f.key.Value}
@@ -281,7 +291,7 @@ func (p *parser) trust(list field) CAs {
 	all := CAs{}
 	for item := range p.items(list) {
 		var ca CA
-		before := len(p.mistakes)
+		mistakesBefore := len(p.mistakes)
 		for _, f := range p.fields(item, "an entry of trust, like `- file: ca.crt`,", 0) {
 			switch f.key.Value {
 			case "pem":
@@ -295,7 +305,7 @@ func (p *parser) trust(list field) CAs {
 			}
 		}
 
-		if len(p.mistakes) > before {
+		if len(p.mistakes) > mistakesBefore {
 			continue
 		}
 		if (ca.PEM == "") == (ca.File == "") {
@@ -329,6 +339,8 @@ func (p *parser) certificatesOf(ca CA) ([]*x509.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
+	// Try DER first. Otherwise decode the bytes as text, which also enforces the limit, and
+	// read PEM.
 	if certs, err := x509.ParseCertificates(raw); err == nil && len(certs) > 0 {
 		return certs, nil
 	}
@@ -365,7 +377,8 @@ func (p *parser) resolve(n *yaml.Node) *yaml.Node {
 	return n
 }
 
-// fields returns the entries of a mapping, followed by the merged ones that it does not override.
+// fields returns the entries of a mapping, followed by the merged ones (<<) that it does not
+// override. what names the mapping in messages, and depth counts the merges that have led to it.
 func (p *parser) fields(n *yaml.Node, what string, depth int) (all []field) {
 	n = p.resolve(n)
 	switch {
@@ -378,6 +391,7 @@ func (p *parser) fields(n *yaml.Node, what string, depth int) (all []field) {
 		p.refuse(n, "%s must be a mapping of `field: value`", what)
 		return nil
 	case len(n.Content) > 2*maxFields:
+		// Content has a node for each key and one for each value.
 		p.refuse(n, "%s has more than %d fields", what, maxFields)
 		return nil
 	case depth > maxMergeDepth:
@@ -385,6 +399,7 @@ func (p *parser) fields(n *yaml.Node, what string, depth int) (all []field) {
 		return nil
 	}
 
+	// merged has the mappings that a key << refers to. lines maps each key seen so far to its line.
 	var merged []*yaml.Node
 	lines := map[string]int{}
 	for pair := range slices.Chunk(n.Content, 2) {
@@ -413,6 +428,7 @@ func (p *parser) fields(n *yaml.Node, what string, depth int) (all []field) {
 	return all
 }
 
+// items yields the entries of the list in f. It refuses a value that is neither a list nor null.
 func (p *parser) items(f field) iter.Seq[*yaml.Node] {
 	return func(yield func(*yaml.Node) bool) {
 		if f.value.Kind != yaml.SequenceNode && !isNull(f.value) {

@@ -29,6 +29,7 @@ func (e *HadDataError) Error() string {
 func Past(ctx context.Context, c ops.Sender, names ...string) (all ops.Pasts, _ error) {
 	for page := range slices.Chunk(names, ops.MaxPastNames) {
 		pasts, err := ops.ShowPast.Call(ctx, c, ops.PastRequest{Keyspaces: page, Unread: all.Unread})
+		// ErrUsage means that the nodes do not know the request.
 		if refusal, ok := errors.AsType[*client.Error](err); ok && errors.Is(err, client.ErrUsage) {
 			all.Unread = refusal.Message
 			return all, nil
@@ -64,6 +65,7 @@ func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastK
 
 	var refused []ops.PastKeyspace
 	for _, k := range pasts.Keyspaces {
+		// A single command (any origin but fromFile) is never refused, and only gets the warning.
 		givenUp := f.FromResource && k.Deleted && !k.InUse
 		if !allowed[k.Name] && !givenUp && f.origin == fromFile {
 			refused = append(refused, k)

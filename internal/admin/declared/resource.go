@@ -29,6 +29,7 @@ func (p *planner) leaveToResource(name string, changes []Change) {
 	for _, c := range changes {
 		switch {
 		case c.Field == "open" || c.Field == "suspended":
+			// The operator may change these.
 		case p.file.origin == fromFile:
 			p.refuse(
 				fieldRef{name, c.Field},

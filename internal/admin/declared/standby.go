@@ -38,12 +38,13 @@ var standbyField = fieldRef{field: "standby"}
 // keyspaces that the standby copies. The cluster is asked to read its source only if f has a
 // declaration, or if the plan changes a keyspace that the stored declaration covers.
 func (p *Plan) addStandby(ctx context.Context, c ops.Sender, f *File, d *ops.Description) (err error) {
-	concerned := slices.ContainsFunc(p.Changes, func(c Change) bool {
+	// d is the cluster's present state, and d.Standby its stored declaration.
+	changesCopy := slices.ContainsFunc(p.Changes, func(c Change) bool {
 		return c.Keyspace != "" && d.Standby.Covers(c.Keyspace)
 	})
 	var s ops.StandbyPlan
 	switch {
-	case f.Standby == nil && !concerned:
+	case f.Standby == nil && !changesCopy:
 		return nil
 	case f.Standby != nil && f.Standby.stored().IsZero():
 		p.removeStandby(d)
@@ -55,6 +56,7 @@ func (p *Plan) addStandby(ctx context.Context, c ops.Sender, f *File, d *ops.Des
 		s, err = ops.PlanStandby.Call(ctx, c, f.Standby.stored())
 	}
 
+	// If the cluster refuses the request as wrong, that is a mistake in the file.
 	check := checker{file: f}
 	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Problem.Class == protocol.ClassUsage {
 		check.refuse(standbyField, "standby: %s", refusal.Problem.Message)
@@ -85,6 +87,8 @@ func isStored(given, stored catalog.Standby) bool {
 	return given.Equal(stored)
 }
 
+// removeStandby plans to take the declaration away. If a restore has left the declaration missing,
+// it stores the empty one, which says that none is wanted.
 func (p *Plan) removeStandby(d *ops.Description) {
 	if !d.Standby.IsZero() {
 		p.Costs = append(
@@ -111,6 +115,8 @@ func (p *Plan) declareStandby(check *checker, s ops.StandbyPlan, d *ops.Descript
 	}
 
 	change := Change{Field: "standby", From: describeStandby(was), To: describeStandby(s.Declared)}
+	// The declarations differ only in Life, which identifies the source's history and changes when
+	// the source is rebuilt or restored.
 	if change.From == change.To {
 		change.To = "the same source, which was rebuilt or restored"
 	}
@@ -127,6 +133,8 @@ func (p *Plan) declareStandby(check *checker, s ops.StandbyPlan, d *ops.Descript
 	p.setStandby(change, s.Declared)
 }
 
+// setStandby adds the change c, which stores the declaration to. It is listed first, and is carried
+// out in the phase that changes the cluster's settings.
 func (p *Plan) setStandby(c Change, to catalog.Standby) {
 	p.Changes = slices.Insert(p.Changes, 0, c)
 	p.steps[defaulting] = append(p.steps[defaulting], step{c, func(ctx context.Context, c Target) error {
@@ -138,11 +146,13 @@ func (p *Plan) setStandby(c Change, to catalog.Standby) {
 // checkCopies refuses to create a keyspace in the place of a copy, and warns of changes that the
 // standby would undo.
 func (p *Plan) checkCopies(check *checker, s ops.StandbyPlan) {
+	// These are the keyspaces that the standby has yet to copy, has to update, or has up to date.
 	isCopy := map[string]bool{}
 	for _, name := range slices.Concat(s.Copy, s.Update, s.Current) {
 		isCopy[name] = true
 	}
 
+	// Creating such a keyspace is refused in a file, and only gets a notice in a single command.
 	var undone, inTheWay []string
 	for _, c := range p.Changes {
 		if isCopy[c.Keyspace] && c.Creates() && check.file.origin != fromFile {

@@ -36,7 +36,8 @@ type Actual struct {
 	// TrustMissing says that a restore has brought the data back, and not yet the trust.
 	TrustMissing bool
 
-	// home says for each of Trust whether this keyspace is known to be its home.
+	// home[i] says whether this keyspace is known to be the home of Trust[i], that is, the keyspace
+	// that gets the CA's clients if they name none.
 	home []bool
 }
 
@@ -65,6 +66,8 @@ func read(ctx context.Context, c ops.Sender, q ops.Declaration) (*State, error) 
 
 // describe sends q in as many requests as it takes, and joins the replies.
 func describe(ctx context.Context, c ops.Sender, q ops.Declaration) (all ops.Description, _ error) {
+	// rest has the named keyspaces that are not described yet. With q.All, the node sets More while
+	// it has further keyspaces, and the next request continues at q.After.
 	for rest := q.Keyspaces; ; {
 		q.Keyspaces = firstRequest(rest)
 		d, err := ops.Describe.Call(ctx, c, q)
@@ -72,11 +75,14 @@ func describe(ctx context.Context, c ops.Sender, q ops.Declaration) (all ops.Des
 			return all, err
 		}
 
+		// A reply must make progress, and must not have more keyspaces than were asked for.
 		n := len(d.Keyspaces)
 		if n == 0 && (d.More || len(rest) > 0) || !q.All && n > len(q.Keyspaces) {
 			return all, errors.New("the node has described other keyspaces than it was asked for")
 		}
 
+		// The latest reply becomes the result, with the keyspaces of all replies and the largest
+		// free capacity that any has reported.
 		d.FreeGroups = max(d.FreeGroups, all.FreeGroups)
 		d.FreeTrustBytes = max(d.FreeTrustBytes, all.FreeTrustBytes)
 		d.Keyspaces = append(all.Keyspaces, d.Keyspaces...)
@@ -110,6 +116,7 @@ func StateOf(d *ops.Description) (*State, error) {
 		if k.Deleted {
 			s.Deleted = append(s.Deleted, k.Name)
 		}
+		// The keyspace does not exist.
 		if k.Group == 0 {
 			continue
 		}

@@ -58,9 +58,10 @@ var (
 		Audit:  LogChange,
 		Traits: Untimed,
 	}).inPart(partRow[SwitchRequest, Switchover]{part: linkPart, subject: switchText})
-	// PlanPromotion and Promote are PlanSwitch and Switch with SourceLost. Their work is bounded,
-	// so they need no connection of their own, and those for all keyspaces of a site can wait side
-	// by side. They pause no source, so the client repeats them.
+	// PlanPromotion and Promote are PlanSwitch and Switch with SourceLost. They differ in two ways.
+	// They finish within the protocol's longest timeout, so they need no connection of their own,
+	// and a client can run them for all keyspaces of a cluster concurrently. And they pause no
+	// source, so the client may retry them.
 	PlanPromotion = NewCommand[SwitchRequest, Switchover](Op{
 		Name:   "keyspace switch --all --source-lost --dry-run",
 		Action: "check the switch",
@@ -88,8 +89,8 @@ var (
 		Audit:  LogChange,
 		Traits: Untimed,
 	}).inPart(partRow[FinishRequest, Finished]{part: linkPart, subject: finishText})
-	// ShowLink may name a key. That reveals nothing new, because every role that may call it may
-	// also export the keyspace.
+	// The reply of ShowLink may contain a key, in Link.Reason. That reveals nothing new, because
+	// every role that may call it may also export the keyspace.
 	ShowLink = NewCommand[KeyspaceRequest, Link](Op{
 		Name:   "keyspace link",
 		Action: "read the link",
@@ -108,9 +109,11 @@ func admitFollow(at Node, q FollowRequest) error {
 	return at.CheckTakesReplicas()
 }
 
-// Links is a node's part of the links, which package link implements. The methods block, and are
-// called concurrently. It is the type of a field of server.Config, so its methods are fixed: the
-// handler of a new command takes a link.Admin.
+// Links is the part of a node that carries out these commands. Package link implements it. The
+// methods block, and are called concurrently.
+//
+// No method can be added, because Links is the type of a field of the released server.Config. The
+// handler of a new command takes a link.Admin instead.
 type Links interface {
 	Follow(context.Context, FollowRequest) (Followed, error)
 	Compare(context.Context, CompareRequest) (Comparison, error)
@@ -209,7 +212,8 @@ type SwitchRequest struct {
 	SourceLost    bool
 	// Bump is the minimum rise of the revision with SourceLost.
 	Bump int64
-	// Failover allows writers at a source whose fence stops lease renewals too.
+	// Failover is set by "keyspace switch --all". It lets the switch go ahead although the source
+	// still has writers, if fencing that source also stops the renewal of leases there.
 	Failover bool `record:",optional"`
 	// Rehearsed says that a dry run has just passed, so that its comparison need not be repeated.
 	Rehearsed bool `record:",optional"`
@@ -260,10 +264,11 @@ type Finished struct {
 	Notes []string `json:"notes,omitzero"`
 }
 
-// ForReturningClients returns a NameWarning without its advice to revoke the name's certificates. A
-// keyspace that follows a source under an old name is on its way back to a site, and its clients
-// need those certificates. It edits the text, because a node of version 0.4 sends nothing else in
-// AccessSummary.
+// ForReturningClients returns an AccessSummary.NameWarning without its advice to revoke the
+// certificates of an earlier keyspace of that name. A keyspace that follows a source under an old
+// name is moving back to a cluster where it used to be, and its clients need those certificates.
+//
+// The function has to edit the text, because a node of version 0.4 sends the warning only as text.
 func ForReturningClients(warning string) string {
 	sentences := strings.Split(warning, "; ")
 	for i, sentence := range sentences {

@@ -50,7 +50,8 @@ type Op struct {
 	Audit  Audit
 	Traits Traits
 
-	since uint16 // the first version of the client protocol in which the operation may be sent
+	// since is the first version of the client protocol in which the operation may be sent.
+	since uint16
 }
 
 // Rights says whose certificate allows an operation.
@@ -63,8 +64,8 @@ const (
 	// contact with the metadata quorum refuses those, because it would not know of their
 	// revocation.
 	DataReaders
-	// StatusReaders are the same callers, but a node without that contact still admits them, as it
-	// does for the status.
+	// StatusReaders are the same callers as DataReaders. The difference is that a node which has
+	// lost contact with the metadata quorum still admits them, as it does for the status.
 	StatusReaders
 )
 
@@ -109,8 +110,8 @@ const (
 	AtNode
 	// WithValue appends Request.Value to a protocol.Keyspace.
 	WithValue
-	// Anytime lets even a node answer that is not serving, because it has failed or has not heard
-	// from group 0 since its start.
+	// Anytime makes a node answer even while it is not serving, that is, after it has failed or
+	// before it has first heard from group 0.
 	Anytime
 	// Untimed lets a Command outlast the longest timeout. Like an import, it has a connection of
 	// its own, on which the node sends keep-alives. Closing that connection cancels it.
@@ -157,7 +158,8 @@ func Admin(number uint8) *Op {
 	if o := byAdmin[number]; o != nil {
 		return o
 	}
-	// A node before version 3 of the protocol would close the connection.
+	// Require version 3 of the protocol, because an older node closes the connection on an
+	// unknown number.
 	return unknown(fmt.Sprint("admin operation ", number), 3)
 }
 
@@ -167,8 +169,10 @@ func Keyspace(number uint8) *Op {
 	if o := byKeyspace[number]; o != nil {
 		return o
 	}
+	// Version 4 of the protocol allows only the numbers below 8, of which 0 is the only one without
+	// a row. Any other unknown number needs version 5.
 	since := uint16(5)
-	if number == 0 { // Version 4 allows the numbers below 8.
+	if number == 0 {
 		since = 4
 	}
 	return unknown(fmt.Sprint("keyspace operation ", number), since)

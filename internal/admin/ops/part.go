@@ -54,7 +54,8 @@ type Parts struct {
 	Starting bool
 }
 
-// find returns a part, which may be nil, and the refusal to give if it cannot be used.
+// find returns a part, which may be nil, and the refusal to give if it cannot be used. The refusal
+// is set even if the part runs, and is then for the caller to ignore.
 func (p Parts) find(which part) (running any, refusal *wire.Error) {
 	switch which {
 	case backupPart:
@@ -152,6 +153,8 @@ func Register[Part, Request, Reply any](
 	bound := partCommands[i].(*partCommand[Request, Reply])
 	bound.handler = func(ctx context.Context, parts Parts, q Request) (Reply, error) {
 		running, _ := parts.find(bound.part)
+		// The assertion fails if the part does not run, or is not of the type that the
+		// handler takes.
 		if p, ok := running.(Part); ok {
 			return do(p, ctx, q)
 		}

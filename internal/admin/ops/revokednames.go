@@ -16,14 +16,16 @@ var ListRevokedNames = NewCommand[RevokedNamesRequest, RevokedNames](Op{
 	Audit:  Quiet,
 })
 
-// RevokedNamesRequest asks for the names after one, which is empty at first.
+// RevokedNamesRequest asks for the names that sort after After, which is empty in the first
+// request.
 type RevokedNamesRequest struct {
 	After string `max:"name"`
 }
 
 // RevokedNames is the result of ListRevokedNames.
 type RevokedNames struct {
-	// Pages may begin with earlier names. More says that others follow them.
+	// Pages has the names, and may begin with some that sort before After. More says that further
+	// names follow.
 	Pages catalog.RevokedNames `binary:"page"`
 	More  bool
 	// Now is the node's time in Unix seconds, by which some of the revocations may have expired.

@@ -55,9 +55,11 @@ var (
 	})
 )
 
-// Standbys is a node's part of the standby, which *standby.Keeper implements. The methods block,
-// and are called concurrently. It is the type of a field of server.Config, so its methods are
-// fixed: the handler of a new command takes a *standby.Keeper.
+// Standbys is the part of a node that carries out these commands. *standby.Keeper implements it.
+// The methods block, and are called concurrently.
+//
+// No method can be added, because Standbys is the type of a field of the released server.Config.
+// The handler of a new command takes a *standby.Keeper instead.
 type Standbys interface {
 	Show(context.Context, StandbyRequest) (StandbyPlan, error)
 	Plan(context.Context, catalog.Standby) (StandbyPlan, error)
@@ -84,9 +86,11 @@ type StandbyPlan struct {
 	Declared catalog.Standby
 	// Failure says why the source cannot be read. All below is empty then.
 	Failure string
-	// These name the keyspaces that the declaration covers. Those in Copy have no complete copy
-	// here yet. Those in Update have one, whose quota, settings or access differ. Current has the
-	// other copies, and Primary the keyspaces that take their writes here.
+	// These four lists name the keyspaces that the declaration covers:
+	//   - Copy: there is no complete copy here yet.
+	//   - Update: there is a copy, but its quota, settings or access differ from the source's.
+	//   - Current: there is a copy, and it matches.
+	//   - Primary: the keyspace takes its writes here.
 	Copy, Update, Current, Primary []string
 	// Orphans are copies of keyspaces that the source says it has deleted. Conflicts will get no
 	// copy unless an operator acts.
@@ -106,7 +110,8 @@ type Site struct {
 	// already, nothing else is set.
 	Digest  []byte
 	Cluster wire.ClusterID
-	// Life is catalog.View.Life.
+	// Life identifies the cluster's present history, which changes when it is rebuilt or restored
+	// (catalog.View.Life).
 	Life uint64
 	// Description has the settings and all keyspaces, sorted by name. Tenants has more about each
 	// of those, in the same order.
@@ -118,7 +123,7 @@ type Site struct {
 	Bindings    []certauth.Bound
 	// Former are the names of deleted keyspaces.
 	Former []string
-	// Nodes and Zones are those that take replicas.
+	// Nodes counts the nodes that take replicas, and Zones are their zones.
 	Nodes uint64
 	Zones []string
 	Port  Port

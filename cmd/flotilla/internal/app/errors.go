@@ -34,6 +34,8 @@ func printError(e *exit.Error, w io.Writer, asJSON bool) {
 // errorsAsJSON reports whether err is printed as JSON. Errors follow the format of results; for
 // serve and dev they follow the format of the log.
 func errorsAsJSON(v cmdline.Invocation, err error, sh *shell.Shell) bool {
+	// setting looks up a flag's value. Prefer the resolved settings, if the command got far enough
+	// to have them.
 	setting := v.RawValue
 	if run := (*cmdline.RunError)(nil); errors.As(err, &run) {
 		setting = run.Settings.Text // the configuration file counts too

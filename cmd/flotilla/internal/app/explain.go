@@ -32,6 +32,7 @@ func explain(sh *shell.Shell, s *cmdline.Settings, mode string) error {
 	if len(s.Args) == 0 {
 		titles := pages.Titles()
 		if sh.Terminal && mode != "json" {
+			// The call is deferred so that the note follows the list.
 			defer fmt.Fprintln(sh.Err, "\nThese are the entries on troubleshooting. To search the whole manual: flotilla explain WORDS")
 		}
 		return sh.Show(mode, strings.Join(titles, "\n"), map[string]any{"titles": titles})
@@ -46,7 +47,8 @@ func explain(sh *shell.Shell, s *cmdline.Settings, mode string) error {
 
 	var texts []string
 	for _, section := range answer.Best {
-		// The match is only a guess, so it must not fill several screens.
+		// If other sections match too, the best match is only a guess. Shorten it, so that it does
+		// not fill several screens.
 		if len(answer.Further) > 0 {
 			texts = append(texts, section.Brief())
 		} else {

@@ -57,18 +57,20 @@ func (v Invocation) HasFlag(name string) bool {
 }
 
 // RawValue returns a flag's value from the command line or the environment. It works even if the
-// command line is invalid.
+// command line is invalid. The last occurrence of the flag wins.
 func (v Invocation) RawValue(name string) string {
 	value := os.Getenv(EnvName(name))
 	for i, arg := range v.given {
 		if arg == "--" {
 			break
 		}
-		flag, inline, ok := cutFlag(arg)
-		if len(arg) < 2 || arg[0] != '-' || flag != name && (name != "output" || flag != "o") {
+		flag, inline, hasValue := cutFlag(arg)
+		isFlag := len(arg) >= 2 && arg[0] == '-'
+		matches := flag == name || name == "output" && flag == "o"
+		if !isFlag || !matches {
 			continue
 		}
-		if !ok && i+1 < len(v.given) {
+		if !hasValue && i+1 < len(v.given) {
 			inline = v.given[i+1]
 		}
 		value = inline
@@ -85,11 +87,14 @@ func arrange(app *cli.App, args []string) (Invocation, error) {
 	}
 
 	r := findCommand(app, words)
+	// args[:1:1] is the program's name, without capacity, so that append does not overwrite args.
 	inv := Invocation{app: app, args: append(args[:1:1], r.path...), cmd: r.cmd, given: args}
 	switch {
 	case r.cmd != nil && r.cmd.Action != nil && !r.help:
 		// The command has an action of its own, even if it also has subcommands.
 	case len(r.below) > 0 && len(r.rest) > 0 && !(r.help && strings.HasPrefix(r.rest[0], "-")):
+		// A subcommand was expected, and the next word is none. Flags after a word for help are
+		// no mistake, and go to the next case.
 		return inv, inv.unknownCommand(r.below, r.rest)
 	case r.help || r.cmd == nil:
 		inv.help = true
@@ -122,6 +127,8 @@ func findCommand(app *cli.App, words []string) route {
 			r.help = true
 			continue
 		}
+		// If the first word is no command but a subcommand of kv, as in "flotilla put",
+		// insert "kv".
 		if kv := app.Command("kv"); r.cmd == nil && app.Command(word) == nil && kv.Command(word) != nil {
 			r.path, r.below = []string{kv.Name}, kv.Subcommands
 		}
@@ -165,6 +172,7 @@ func (v Invocation) separate(rest []string) (Invocation, error) {
 			positional = append(positional, rest[i+1:]...)
 			break
 		}
+		// The bare words "help" and "h" ask for help only if the command takes no arguments.
 		if isHelpFlag(arg) || v.cmd.ArgsUsage == "" && (arg == "help" || arg == "h") {
 			v.help = true
 			return v, nil
@@ -185,6 +193,7 @@ func (v Invocation) separate(rest []string) (Invocation, error) {
 		case boolean && hasValue && !valid:
 			return v, Usagef("see: flotilla %s --help", v.path())("--%s: %q is neither true nor false", name, value)
 		case boolean:
+			// A toggle without a value is on.
 			value = strconv.FormatBool(on || !hasValue)
 		case !hasValue:
 			i++

@@ -73,6 +73,8 @@ func FlagWords(name string) []string { return flagWords[name] }
 // it. Each may be followed by a tab and a description. For a path it returns ":files" or
 // ":directories", and the shell does the rest.
 func candidates(app *cli.App, before []string, current string) (lines []string) {
+	// r.cmd is the command so far, and nil before the first word. r.below are the subcommands that
+	// may follow it, and r.rest the words after it.
 	r := findCommand(app, before)
 	f, prefix := r.awaitedValue(current)
 	if r.cmd != nil && r.cmd.Action != nil && (len(r.rest) > 0 || strings.HasPrefix(current, "-")) {
@@ -81,8 +83,10 @@ func candidates(app *cli.App, before []string, current string) (lines []string) 
 
 	switch {
 	case len(r.below) > 0 && len(r.rest) > 0:
+		// An earlier word is an unknown command.
 		return nil
 	case len(r.below) > 0:
+		// Complete a command. At the top level, those of kv may be typed without "kv".
 		if r.cmd == nil {
 			r.below = slices.Concat(r.below, app.Command("kv").Subcommands)
 		}
@@ -90,6 +94,7 @@ func candidates(app *cli.App, before []string, current string) (lines []string) 
 			lines = append(lines, c.Name+"\t"+summary(c))
 		}
 	case f != nil:
+		// Complete the value of the flag f.
 		if kind := pathKind(describeFlag(f).placeholder); kind != nil {
 			return kind
 		}
@@ -97,11 +102,13 @@ func candidates(app *cli.App, before []string, current string) (lines []string) 
 			lines = append(lines, prefix+word)
 		}
 	case (strings.HasPrefix(current, "-") || r.cmd.ArgsUsage == "") && !slices.Contains(r.rest, "--"):
+		// Complete the name of a flag.
 		for _, f := range r.cmd.VisibleFlags() {
 			lines = append(lines, "--"+f.Names()[0]+"\t"+describeFlag(f).usage)
 		}
 		lines = append(lines, "--help\tshow help", helpAllFlag+"\tshow help, with rare flags and all variables")
 	default:
+		// Complete an argument. A leading NAME counts as given once any word follows the command.
 		if len(r.rest) > 0 {
 			return pathKind(strings.TrimPrefix(r.cmd.ArgsUsage, "NAME "))
 		}
@@ -133,6 +140,8 @@ func (r route) awaitedValue(current string) (f cli.Flag, prefix string) {
 	return f, prefix
 }
 
+// pathKind returns the line that makes the shell complete files or directories, or nil if the
+// placeholder names neither.
 func pathKind(placeholder string) []string {
 	switch {
 	case strings.HasPrefix(placeholder, "FILE"):
@@ -162,6 +171,7 @@ func describeFlag(f cli.Flag) (t flagText) {
 	t.usage, _, t.hasVariable = strings.Cut(doc.GetUsage(), " [$")
 	_, t.placeholder, _ = strings.Cut(t.usage, "`")
 	t.placeholder, _, _ = strings.Cut(t.placeholder, "`")
+	// Remove the clause, and keep the punctuation that follows it ($1).
 	t.usage = onlyPlaceholder.ReplaceAllString(t.usage, "$1")
 	t.usage = strings.ReplaceAll(t.usage, "`", "")
 	t.defaultValue = doc.GetValue()

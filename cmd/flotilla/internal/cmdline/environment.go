@@ -27,8 +27,8 @@ var dangerous = []string{
 	"resume-backup",
 }
 
-// Inherited reports whether x comes from the environment, or from a file that the
-// environment names.
+// Inherited reports whether the setting x comes from the environment, or from a configuration file
+// that the environment names. Such a value was not chosen for this particular command.
 func (s *Settings) Inherited(x Setting) bool {
 	return x.Origin == FromEnv || x.Origin == FromFile && s.Find("config").Origin == FromEnv
 }
@@ -72,6 +72,8 @@ func strayVariables(app *cli.App, environ []string, all bool) (warnings []string
 			continue
 		}
 		warning := name + " is not a setting and is ignored"
+		// Do not suggest the variable of a dangerous toggle, since the environment cannot turn
+		// it on.
 		if meant := textutil.Nearest(flag, known); meant != "" && !slices.Contains(dangerous, meant) {
 			warnings = append(warnings, warning+": did you mean "+EnvName(meant)+"?")
 		} else if all {

@@ -31,8 +31,8 @@ type equivalents []equivalent
 func (table equivalents) find(name string) (equivalent, bool) {
 	for _, e := range table {
 		for theirs := range strings.FieldsSeq(e.theirs) {
-			prefix, open := strings.CutSuffix(theirs, "*")
-			if theirs == name || open && strings.HasPrefix(name, prefix) {
+			prefix, isPrefix := strings.CutSuffix(theirs, "*")
+			if theirs == name || isPrefix && strings.HasPrefix(name, prefix) {
 				return e, true
 			}
 		}

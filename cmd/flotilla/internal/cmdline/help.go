@@ -102,6 +102,7 @@ func (p *helpPage) writeRows(indent string, rows []helpRow) {
 		width = max(width, min(len(row.term), maxTermWidth))
 	}
 
+	// margin is the indentation of the right column, which begins two spaces after the left one.
 	margin := indent + strings.Repeat(" ", width+2)
 	for i, row := range rows {
 		if row.heading != "" {
@@ -113,6 +114,7 @@ func (p *helpPage) writeRows(indent string, rows []helpRow) {
 		if len(row.term) > width {
 			p.wrap(term+"\n"+margin, margin, row.text)
 		} else {
+			// Pad the term up to the right column.
 			p.wrap(term+margin[len(term):], margin, row.text)
 		}
 	}
@@ -126,6 +128,7 @@ func (p *helpPage) writeExamples(examples string) {
 	}
 	p.WriteString("\nExamples:\n")
 	for example := range strings.SplitSeq(examples, "\n") {
+		// Split before each flag, so that a flag and its value stay on one line.
 		parts := strings.Split(strings.ReplaceAll(example, " --", "\n--"), "\n")
 		const continuation = ` \`
 		lines := breakLines(parts, helpWidth-len("  "+continuation), helpWidth-len("    "+continuation))
@@ -139,6 +142,7 @@ func (p *helpPage) writeFoot(call string, c *cli.Command) {
 		rows = append(rows, helpRow{term: "Flags and examples:", text: call + " COMMAND --help"})
 	}
 
+	// Use the first flag that has an environment variable as the example for all.
 	i := slices.IndexFunc(c.VisibleFlags(), func(f cli.Flag) bool {
 		return describeFlag(f).hasVariable
 	})
@@ -158,6 +162,7 @@ func (p *helpPage) writeFoot(call string, c *cli.Command) {
 // wrap writes the prefix first and then text, in lines of helpWidth. Further lines begin
 // with indent.
 func (p *helpPage) wrap(first, indent, text string) {
+	// first may have several lines. Only its last line takes space from the text.
 	used := len(first[strings.LastIndex(first, "\n")+1:])
 	lines := breakLines(strings.Fields(text), helpWidth-used, helpWidth-len(indent))
 	p.WriteString(first + strings.Join(lines, "\n"+indent) + "\n")

@@ -66,7 +66,8 @@ func flagGroups(app *cli.App, path string, c *cli.Command) []filledGroup[cli.Fla
 // fill distributes items over groups, and leaves out empty groups. kind is the title of the items
 // that no group lists.
 func fill[T any](groups []Group, kind string, items []T, nameOf func(T) string) (filled []filledGroup[T]) {
-	rest := filledGroup[T]{Group{Title: kind}, slices.Clone(items)}
+	// rest has the items that no group has taken yet.
+	rest := filledGroup[T]{Group: Group{Title: kind}, items: slices.Clone(items)}
 	for _, group := range groups {
 		g := filledGroup[T]{Group: group}
 		for name := range strings.FieldsSeq(group.Names) {
@@ -76,6 +77,7 @@ func fill[T any](groups []Group, kind string, items []T, nameOf func(T) string) 
 			}
 		}
 		filled = append(filled, g)
+		// Once there is a group, the remaining items are "Other commands" or "Other flags".
 		rest.Title = "Other " + strings.ToLower(kind)
 	}
 	return slices.DeleteFunc(append(filled, rest), func(g filledGroup[T]) bool {

@@ -40,6 +40,8 @@ func combine(f cli.Flag, values []string) (value string, overridden []string) {
 	for _, v := range values {
 		items := SplitList(v)
 		for _, item := range items {
+			// Remove the earlier items that this one repeats, or whose key it sets to
+			// another value.
 			key, _, _ := strings.Cut(item, "=")
 			all = slices.DeleteFunc(all, func(earlier string) bool {
 				replaced := earlier != item && strings.HasPrefix(earlier, key+"=")
@@ -78,10 +80,11 @@ func (s *Settings) Items(x Setting) []string {
 	return list
 }
 
-// Paths returns a list of files or directories that are to be read. A blank item is returned as "",
-// except at the end.
+// Paths returns a list of files or directories that are to be read. A blank item is returned as "".
+// A blank last item, as after a trailing comma, is dropped.
 func (s *Settings) Paths(name string) (paths []string) {
 	s.mustBeList(name, true)
+	// parts are the values as they were given, before combine joined them.
 	for _, part := range s.Find(name).parts {
 		paths = append(paths, splitPaths(part)...)
 	}
@@ -103,11 +106,15 @@ func splitPaths(text string) (paths []string) {
 		return []string{text}
 	}
 	for pieces := strings.Split(text, ","); len(pieces) > 0; {
+		// Find the most pieces that, joined by commas, name a path that exists. Take one piece if
+		// none do.
 		n := min(len(pieces), maxCommas+1)
 		for n > 1 && !exists(strings.TrimSpace(strings.Join(pieces[:n], ","))) {
 			n--
 		}
 		path := strings.Join(pieces[:n], ",")
+		// Take the path as it is if it exists. Split it at white space only if the trimmed path
+		// does not exist and every word does. Otherwise trim it.
 		switch trimmed, words := strings.TrimSpace(path), strings.Fields(path); {
 		case exists(path):
 			paths = append(paths, path)

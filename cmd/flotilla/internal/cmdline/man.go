@@ -37,6 +37,9 @@ func manPage(app *cli.App, frame string) string {
 	return strings.Replace(frame, "@COMMANDS@\n", b.String(), 1)
 }
 
+// writeManEntry writes one command in roff: a subheading (.SS) with its usage, its examples as an
+// indented block without filling (.RS, .nf), and a tagged paragraph (.TP) for each flag. The escape
+// \& keeps a line that begins with a dot from being read as a request.
 func writeManEntry(b *strings.Builder, app *cli.App, path string, c *cli.Command) {
 	roff := roffEscaper.Replace
 	fmt.Fprintf(b, ".SS \"flotilla %s\"\n\\&%s\n", roff(strings.TrimSpace(path+" "+c.ArgsUsage)), roff(c.Usage))

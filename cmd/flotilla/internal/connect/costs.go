@@ -47,26 +47,29 @@ func faultTolerance(voters int) string {
 	return "a group then survives the failure of " + phrase.Plural((voters-1)/2, "node")
 }
 
-// ShrinkCosts describes the groups that would lose voters if each could have at most left.
+// ShrinkCosts describes the groups that would lose voters if each could have at most left voters.
+// It returns one sentence for all groups that have the same number of voters now.
 func ShrinkCosts(st *client.Status, groups []client.GroupStatus, left int) (costs []string) {
 	nameOf := st.Names()
+	// Both maps are keyed by the present number of voters. count counts the groups, and names lists
+	// the keyspaces among them.
 	count := map[int]int{}
 	names := map[int][]string{}
 	for _, g := range groups {
-		if has := len(g.WantedVoters); has > left && left > 0 {
-			count[has]++
+		if voters := len(g.WantedVoters); voters > left && left > 0 {
+			count[voters]++
 			if name := nameOf(g.ID); name != "" {
-				names[has] = append(names[has], name)
+				names[voters] = append(names[voters], name)
 			}
 		}
 	}
 
-	for _, has := range slices.Sorted(maps.Keys(count)) {
-		who := phrase.Plural(count[has], "group")
-		if len(names[has]) > 0 {
-			who += " (with " + survey.Names("keyspace", names[has]) + ")"
+	for _, voters := range slices.Sorted(maps.Keys(count)) {
+		who := phrase.Plural(count[voters], "group")
+		if len(names[voters]) > 0 {
+			who += " (with " + survey.Names("keyspace", names[voters]) + ")"
 		}
-		costs = append(costs, fmt.Sprintf("this leaves %s %d of %d voters: %s", who, left, has, faultTolerance(left)))
+		costs = append(costs, fmt.Sprintf("this leaves %s %d of %d voters: %s", who, left, voters, faultTolerance(left)))
 	}
 	return costs
 }

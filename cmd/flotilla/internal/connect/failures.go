@@ -14,6 +14,7 @@ import (
 // GroupFailures shortens a list of failures, one for each keyspace. Of those with the same message
 // it keeps the first, and adds one error that names the other keyspaces.
 func GroupFailures(failures []error) (kept []error) {
+	// same maps a message to the keyspaces that have failed with it.
 	same := map[string][]string{}
 	for _, err := range failures {
 		if e, ok := errors.AsType[*client.Error](err); ok {
@@ -29,6 +30,7 @@ func GroupFailures(failures []error) (kept []error) {
 			others := same[e.Message][1:]
 			slices.Sort(others)
 			kept = append(kept, err, fmt.Errorf("likewise: %s", shell.FormatList(others)))
+			// Later failures with this message then match no case, and are dropped.
 			delete(same, e.Message)
 		}
 	}

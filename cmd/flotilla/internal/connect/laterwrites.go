@@ -7,14 +7,17 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// BackupOf returns the newest state in the backup of a keyspace that has lost its quorum, or that a
-// recovery has lost. found is zero for any other keyspace, and if the nodes are too old to say.
-// warning says that the backup has, or may have, later writes. Print it before the operator
-// continues from another state.
+// BackupOf returns the newest state in the backup of a keyspace that has lost its quorum, or whose
+// data was lost in a recovery. found is zero for any other keyspace, and if the nodes are too old
+// to say.
+//
+// warning is set if the backup has, or may have, later writes than the cluster. Print it before the
+// operator chooses to continue from another state than the backup's.
 func (c Connection) BackupOf(name string) (found ops.BackupCopy, warning []string) {
 	ctx, cancel := c.OperationContext()
 	defer cancel()
 	review, err := ops.ReviewBackup.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name})
+	// ErrUsage means that the nodes are too old to know the request.
 	if err != nil && !errors.Is(err, client.ErrUsage) {
 		review.Error = err.Error()
 	}

@@ -16,8 +16,11 @@ import (
 type Reviewer func(context.Context, ops.Sender, declared.File) (*declared.Plan, error)
 
 // Review returns the plan for the change that f describes, so that a command can give the same
-// warnings as "flotilla apply". If the cluster does not answer in time, the plan only says so,
-// because the command may be the one that repairs the cluster.
+// warnings as "flotilla apply". A plan has three kinds of warnings. Costs (redundancy or data that
+// is given up) and Rights (changes of access) need the user's confirmation. Notices only inform.
+//
+// Review never fails, because the command may be the one that repairs the cluster. If the cluster
+// does not answer in time, the plan's only warning says that the cost is unknown.
 func (c Connection) Review(review Reviewer, f declared.File) *declared.Plan {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, CostTimeout))
 	defer cancel()
@@ -26,7 +29,9 @@ func (c Connection) Review(review Reviewer, f declared.File) *declared.Plan {
 	case err == nil:
 		return plan
 	case errors.Is(err, declared.ErrInvalid), errors.Is(err, client.ErrUsage) && !f.MayCost():
-		// The request itself will fail, or the nodes are older than 0.4.
+		// There is nothing to warn of. Either the change is invalid, and the command's own request
+		// will say so. Or the nodes are older than 0.4 and cannot plan, and the change cannot have
+		// a cost.
 		return new(declared.Plan)
 	case f.MayCost(): // A cost makes the command ask for confirmation, and a notice does not.
 		return &declared.Plan{Costs: UnknownCost(err)}
@@ -60,6 +65,7 @@ func (c Connection) ChangeSetting(sh *shell.Shell, keyspace, name, value string,
 	}
 	plan := c.Review(declared.Review, f)
 	l := LossOf(plan, fmt.Sprintf("Set %s to %s?", name, value), yes)
+	// The user may write "true" for "on", or "2d" for "48h". Send the spelling that nodes accept.
 	value = plan.Spelling(keyspace, name, value)
 	return c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
 		if keyspace == "" {

@@ -9,15 +9,18 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 )
 
-// ShowSettings prints all settings, or only the one that chosen names.
-func ShowSettings(sh *shell.Shell, mode string, settings map[string]string, chosen []string) error {
+// ShowSettings prints the settings of a cluster or a keyspace in the output format mode. args are
+// the command's remaining arguments. If there is one, it is the name of the only setting to print.
+func ShowSettings(sh *shell.Shell, mode string, settings map[string]string, args []string) error {
 	names := slices.Sorted(maps.Keys(settings))
-	if len(chosen) > 0 {
-		value, found := settings[chosen[0]]
+	if len(args) > 0 {
+		name := args[0]
+		value, found := settings[name]
 		if !found {
-			return cmdline.Usagef("there are %s", strings.Join(names, ", "))("%.40q is no setting here", chosen[0])
+			usageError := cmdline.Usagef("there are %s", strings.Join(names, ", "))
+			return usageError("%.40q is no setting here", name)
 		}
-		return sh.Show(mode, value, map[string]string{chosen[0]: value})
+		return sh.Show(mode, value, map[string]string{name: value})
 	}
 	t := shell.NewTable("setting", "value")
 	for _, name := range names {
@@ -26,7 +29,9 @@ func ShowSettings(sh *shell.Shell, mode string, settings map[string]string, chos
 	return sh.Show(mode, t.String(), settings)
 }
 
-// SettingHint names the command that shows the effect of a setting.
+// SettingHint returns the advice that is printed after the setting name was changed. It names the
+// command that shows the effect: compaction affects a keyspace's history, and for any other setting
+// the advice is to watch replicas and leaders move.
 func SettingHint(name string) string {
 	if name == "compaction" {
 		return "'keyspace show' says what history is kept"

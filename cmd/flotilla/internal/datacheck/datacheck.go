@@ -120,6 +120,8 @@ func verifyStarts(path string, report func(Finding)) error {
 	return nil
 }
 
+// verifyKeyspaces checks the file of each keyspace in dir. If the files could be listed only in
+// part, it checks those, and then returns the error of the listing.
 func verifyKeyspaces(dir string, cluster wire.ClusterID, report func(Finding)) error {
 	files, err := mvcc.Files(dir, cluster)
 	for _, f := range files {

@@ -36,7 +36,9 @@ const (
 // and succeeds only at a node that is up and reaches the keyspace's leader. So a node or a leader
 // that was lost before the command began costs time, but leaves no outcome unknown.
 type Client struct {
-	Name    string
+	// Name is the name of the keyspace.
+	Name string
+	// Mode is the output format of the command, such as "table" or "json".
 	Mode    string
 	timeout time.Duration
 
@@ -55,7 +57,8 @@ type Client struct {
 type Method[Client, Request, Response any] func(Client, context.Context, Request, ...grpc.CallOption) (Response, error)
 
 // Read calls a method that changes nothing, at one node after another until one answers or the
-// timeout ends. stub makes the generated client, such as pb.NewKVClient.
+// timeout ends. stub makes the generated client, such as pb.NewKVClient. The type parameters are
+// those of Method: the client, the request and the response.
 func Read[C, Q, R any](
 	ctx context.Context, k *Client, stub func(grpc.ClientConnInterface) C, method Method[C, Q, R], request Q,
 ) (response R, err error) {
@@ -73,6 +76,7 @@ func Read[C, Q, R any](
 func Write[C, Q, R any](
 	ctx context.Context, k *Client, stub func(grpc.ClientConnInterface) C, method Method[C, Q, R], request Q,
 ) (R, error) {
+	// unknownOutcome makes the error permanent, so that Read does not send the write again.
 	once := func(client C, ctx context.Context, request Q, _ ...grpc.CallOption) (R, error) {
 		response, err := method(client, ctx, request)
 		if err != nil && mayBeApplied(err) {
@@ -91,6 +95,7 @@ func (k *Client) Stream(
 	sh *shell.Shell,
 	run func(ctx context.Context, conn *grpc.ClientConn, addr string, begun func()) error,
 ) error {
+	// trying ends at the timeout, unless the stream has begun to work by then.
 	trying, cancel := context.WithCancel(ctx)
 	defer cancel()
 	timeout := time.AfterFunc(k.timeout, cancel)
@@ -166,6 +171,7 @@ func (k *Client) probe(ctx context.Context, n *Endpoint) (err error) {
 
 	ctx, cancel := context.WithTimeout(requireLeader(ctx), k.AttemptTimeout())
 	defer cancel()
+	// Any key will do. The read only has to reach the leader.
 	r, err := pb.NewKVClient(k.conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, CountOnly: true})
 	if err != nil {
 		return err

@@ -16,6 +16,7 @@ import (
 // IsTransient reports whether a call that has failed with err may succeed at another node, or a
 // little later.
 func IsTransient(err error) bool {
+	// An error that already has an exit code, such as that of unknownOutcome, is final.
 	if exit.HasCause[*exit.Error](err) {
 		return false
 	}
@@ -84,6 +85,7 @@ func classifyError(err error) error {
 // certificateError is why this client has refused the certificate of a node.
 type certificateError struct{ error }
 
+// allCertificatesRejected reports whether every one of reasons is a certificateError.
 func allCertificatesRejected(reasons []error) bool {
 	return !slices.ContainsFunc(reasons, func(err error) bool {
 		return !exit.HasCause[certificateError](err)

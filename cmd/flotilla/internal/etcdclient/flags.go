@@ -81,11 +81,16 @@ func WithKeyspace(
 	}
 
 	nodes, err := ReadNodes(s)
-	switch dir, caFile := s.Text("tls-dir"), s.Text("etcd-ca"); {
-	case err != nil:
+	if err != nil {
+		return err
+	}
+
+	dir, caFile := s.Text("tls-dir"), s.Text("etcd-ca")
+	tlsDirSelectsKeyspace := s.Find("tls-dir").Origin == cmdline.FromFlag && k.Name == ""
+	switch {
 	case nodes.NeedTLS():
 		err = nodes.LoadCertificates(dir, caFile, k.Name)
-	case s.Find("tls-dir").Origin == cmdline.FromFlag && k.Name == "" || s.Find("etcd-ca").Origin == cmdline.FromFlag:
+	case tlsDirSelectsKeyspace || s.Find("etcd-ca").Origin == cmdline.FromFlag:
 		// Without TLS a tenant's certificate cannot select its keyspace, so a write would go to the
 		// default keyspace.
 		err = cmdline.Usagef("name nodes with TLS in --etcd-endpoints, or leave out --tls-dir and --etcd-ca")(
@@ -95,6 +100,9 @@ func WithKeyspace(
 		return err
 	}
 
+	// With etcdctl, the first label of a URL's host can select a keyspace. This command does not
+	// select by it. If neither --keyspace nor the certificate names the keyspace, refuse, rather
+	// than use the default keyspace by surprise.
 	if host := nodes.namingHost(); host != "" && k.Name == "" && nodes.OnlyKeyspace == "" {
 		label, _, _ := strings.Cut(host, ".")
 		return cmdline.Usagef("add --keyspace %s, or --keyspace %s if that is the name of a node",

@@ -9,12 +9,13 @@ type KeyRange struct{ Key, End []byte }
 // and the end of all keys.
 func PrefixRange(prefix []byte) KeyRange {
 	if len(prefix) == 0 {
-		return KeyRange{[]byte{0}, []byte{0}}
+		return KeyRange{Key: []byte{0}, End: []byte{0}}
 	}
 	for i := len(prefix) - 1; i >= 0; i-- {
 		if prefix[i] < 0xff {
-			return KeyRange{prefix, append(bytes.Clone(prefix[:i]), prefix[i]+1)}
+			// End is the prefix up to its last byte that can be incremented, plus one.
+			return KeyRange{Key: prefix, End: append(bytes.Clone(prefix[:i]), prefix[i]+1)}
 		}
 	}
-	return KeyRange{prefix, []byte{0}}
+	return KeyRange{Key: prefix, End: []byte{0}}
 }

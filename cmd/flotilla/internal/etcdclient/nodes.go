@@ -41,10 +41,11 @@ type Nodes struct {
 	etcdCAs      *x509.CertPool // nil without --etcd-ca
 }
 
+// port is the etcd port of one node.
 type port struct {
 	addr  string
 	plain bool // without TLS
-	// etcdctlStyle says that it was a URL in --endpoints.
+	// etcdctlStyle is set if the port was given as a URL in --endpoints, as etcdctl takes it.
 	etcdctlStyle bool
 }
 
@@ -93,7 +94,12 @@ func (n *Nodes) namingHost() string {
 	return ""
 }
 
-// readPorts returns the nodes of --etcd-endpoints, or else those of --endpoints.
+// readPorts returns the etcd ports that the settings name. There are three sources, in this order:
+//   - --etcd-endpoints;
+//   - --endpoints, if it holds URLs;
+//   - the hosts of --endpoints, at --etcd-port.
+//
+// A setting on the command line wins over one from the environment or a file.
 func readPorts(s *cmdline.Settings) (nodes []port) {
 	source := s.Find("etcd-endpoints")
 	endpointsOverride := source.Origin != cmdline.FromFlag && s.Find("endpoints").Origin == cmdline.FromFlag
@@ -107,9 +113,11 @@ func readPorts(s *cmdline.Settings) (nodes []port) {
 		if err := cmdline.CheckAddress(addr); err != nil {
 			s.Invalid(source, "%v", err)
 		}
+		// An address without a scheme uses TLS, unless it is local and there is no certificate.
+		plainByDefault := !secure && s.Text("tls-dir") == "" && shell.IsLoopback(addr)
 		nodes = append(nodes, port{
 			addr:         addr,
-			plain:        plain || !secure && s.Text("tls-dir") == "" && shell.IsLoopback(addr),
+			plain:        plain || plainByDefault,
 			etcdctlStyle: source.Name == "endpoints",
 		})
 	}
@@ -134,7 +142,7 @@ func readPorts(s *cmdline.Settings) (nodes []port) {
 	return nodes
 }
 
-// devPorts returns the nodes of the dev that runs in the working directory.
+// devPorts returns the etcd ports of the "flotilla dev" that runs in the working directory.
 func devPorts() (nodes []port, _ error) {
 	dev, _, err := connect.ReadDevFile()
 	if err != nil {
@@ -194,6 +202,7 @@ func (n *Nodes) tlsConfig(e *Endpoint) *tls.Config {
 	verifyNode := conf.VerifyConnection
 	conf.VerifyConnection = func(state tls.ConnectionState) error {
 		err := verifyNode(state)
+		// If the certificate is not that of a node of this cluster, try the CAs of --etcd-ca.
 		if chain := state.PeerCertificates; err != nil && n.etcdCAs != nil && len(chain) > 0 {
 			options := x509.VerifyOptions{Roots: n.etcdCAs, Intermediates: x509.NewCertPool()}
 			options.DNSName, _, _ = net.SplitHostPort(e.Addr)
@@ -205,6 +214,7 @@ func (n *Nodes) tlsConfig(e *Endpoint) *tls.Config {
 			_, err = chain[0].Verify(options)
 		}
 		if err != nil {
+			// Keep the error for Client, because gRPC passes on only its text.
 			e.certErr.Store(&err)
 		}
 		return err

@@ -73,7 +73,8 @@ func Named(code int, name string, err error, hint string) *Error {
 // HasCause reports whether err has a cause of type E.
 func HasCause[E error](err error) bool { return errors.As(err, new(E)) }
 
-// Classify gives any error its exit code and its next step.
+// Classify gives any error its exit code and its next step. The first case that matches wins, so
+// the specific causes come before the general ones.
 func Classify(err error) *Error {
 	var (
 		known     *Error
@@ -111,8 +112,11 @@ func Classify(err error) *Error {
 	case errors.Is(err, flotilla.ErrRemoved):
 		return New(Removed, err, "a removed node cannot rejoin: give the machine a new node id and an empty directory")
 	case (errors.Is(err, wire.ErrFenced) || errors.Is(err, catalog.ErrFenced)) && !fileutil.IsDiskFull(err):
+		// A store is fenced, and takes no more writes, after a failed commit. A full disk has its
+		// own case below.
 		return Named(Unhealthy, "fenced_log", err, "the disk failed a commit: check it, then start the node again")
 	case HasCause[*logstore.CorruptionError](err) && errors.Is(err, context.DeadlineExceeded):
+		// The log is damaged, and the wait for the other nodes has timed out.
 		return New(Corrupt, err, "start the other nodes, then this one again; if they have no quorum without it, see: flotilla explain lost quorum")
 	case HasCause[*logstore.CorruptionError](err), HasCause[*catalog.CorruptionError](err):
 		return New(Corrupt, err, "check the files with: flotilla offline verify --data DIR")
@@ -170,6 +174,8 @@ func classifyCertificateError(err error, e *pki.Error) *Error {
 	if e.Path != "" {
 		text = fmt.Errorf("%s: %w", e.Path, &bare)
 	}
+	// A validity error without a path is about the peer's certificate, so --tls-dir is not
+	// at fault.
 	aboutPeer := e.Path == "" && (e.Fault == pki.FaultExpired || e.Fault == pki.FaultNotYetValid)
 	if !aboutPeer && errors.As(err, &run) && run.Settings.FromEnvOrFile("tls-dir") {
 		text = fmt.Errorf("%w; %s says this directory", text, run.Settings.Find("tls-dir").Where)

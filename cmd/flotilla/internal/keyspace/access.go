@@ -150,6 +150,7 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		if err != nil {
 			return err
 		}
+		// Add the CAs that no earlier file had.
 		all = append(all, slices.DeleteFunc(cas, func(c *x509.Certificate) bool {
 			return slices.ContainsFunc(all, c.Equal)
 		})...)
@@ -166,7 +167,8 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 				Authority: ca.Raw,
 				Move:      move,
 			})
-			// The nodes are older than 0.4, and cannot plan.
+			// Nodes older than 0.4 refuse the request for a plan. Go on without one, unless a flag
+			// depends on it.
 			if errors.Is(err, client.ErrUsage) && !move && !dryRun {
 				break
 			} else if err != nil {
@@ -180,12 +182,12 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 			return sh.Show(c.Mode, "nothing was changed", map[string]any{"name": name, "warnings": warnings})
 		}
 
-		l := shell.Loss{
+		loss := shell.Loss{
 			Question: "Have keyspace " + name + " trust them?",
 			Rights:   warnings,
 			Yes:      yes,
 		}
-		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
+		err := c.ConfirmAndRun(sh, loss, func(ctx context.Context) error {
 			return trust(ctx, c, name, all, move)
 		})
 		if err != nil {
@@ -212,14 +214,14 @@ func trust(ctx context.Context, c connect.Connection, name string, cas []*x509.C
 
 func keyspaceForget(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := shell.ReadKeyspaceNames(s, 1)[0]
-	l := shell.Loss{
+	loss := shell.Loss{
 		Question: "Forget the name " + name + "?", Strict: true, Yes: s.On("yes"),
 		Rights: []string{
 			"clients that still dial the host name of " + name + " may then read and write another keyspace",
 		},
 	}
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		return c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
+		return c.ConfirmAndRun(sh, loss, func(ctx context.Context) error {
 			if _, err := ops.ForgetName.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name}); err != nil {
 				return err
 			}
@@ -231,6 +233,7 @@ func keyspaceForget(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
+// doneWithCAs prints the CAs that a command has changed. state is "trusted" or "distrusted".
 func doneWithCAs(sh *shell.Shell, mode, name, state string, certs []*x509.Certificate) error {
 	results, t := caResults(certs)
 	message := fmt.Sprintf("%s by keyspace %s: %d", state, name, len(certs))
@@ -243,9 +246,12 @@ func doneWithCAs(sh *shell.Shell, mode, name, state string, certs []*x509.Certif
 // colons that openssl prints.
 var fingerprintLike = regexp.MustCompile(`^[0-9a-f]{8,64}$`)
 
-// namedCAs returns the CAs that which names: a file, a fingerprint or "all". It looks among trusted
-// first, and then among the CAs of other clusters, which issuers returns. Finding none is an error,
-// because a mistake must not look as if access had been taken away.
+// namedCAs returns the CAs that the argument which selects. That argument is a file, a fingerprint
+// or "all".
+//
+// It looks among trusted first. If none matches, it calls issuers, which returns the CAs of other
+// clusters whose certificates the keyspace accepts. Finding none there either is an error, because
+// a mistake must not look as if access had been taken away.
 func namedCAs(
 	sh *shell.Shell,
 	which string,
@@ -257,6 +263,7 @@ func namedCAs(
 	if which == "all" {
 		return trusted, nil
 	}
+	// The argument is a fingerprint only if it looks like one and no file has that name.
 	if _, err := os.Stat(which); !fingerprintLike.MatchString(prefix) || !errors.Is(err, os.ErrNotExist) {
 		inFile, err := readCAs(sh, which)
 		if err != nil {
@@ -319,16 +326,19 @@ func keyspaceDistrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 			// nil means all CAs, including any that the answering node has not heard of yet.
 			fingerprints = nil
 		}
+		// Get the warnings that "flotilla apply" would give for trusting only the remaining CAs.
+		// They are printed after the change.
 		kept := slices.DeleteFunc(access.Authorities, func(ca *x509.Certificate) bool {
 			return slices.ContainsFunc(gone, ca.Equal)
 		})
-		l := connect.WarnAfter(review(c, declared.Keyspace{Trust: declared.CAsOf(kept)}, name))
-		err = c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
+		loss := connect.WarnAfter(review(c, declared.Keyspace{Trust: declared.CAsOf(kept)}, name))
+		err = c.ConfirmAndRun(sh, loss, func(ctx context.Context) error {
 			return c.DistrustAuthorities(ctx, name, fingerprints...)
 		})
 		if err != nil {
 			return err
 		}
+		// After the result, warn of nodes that have not confirmed the change.
 		defer c.WarnUnconfirmed(sh)
 		return doneWithCAs(sh, c.Mode, name, "distrusted", gone)
 	})

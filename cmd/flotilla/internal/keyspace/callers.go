@@ -12,7 +12,7 @@ import (
 )
 
 // manyConnects is the number of new connections from which a client is reported as reconnecting.
-// The port shown for such a client is only a recent one.
+// Such a client has used many source ports, and the table shows only a recent one.
 const manyConnects = 10
 
 // withDetails formats t with details[i], if it is not empty, on an indented line under row i. In a
@@ -21,6 +21,7 @@ func withDetails(t *shell.Table, details []string) string {
 	lines := strings.Split(t.String(), "\n")
 	for i, text := range details {
 		if text != "" {
+			// Line 0 has the headings.
 			lines[i+1] += "\n  " + escape.Line(text)
 		}
 	}

@@ -16,7 +16,8 @@ import (
 // describe returns the input for "flotilla apply" that makes the same change to each named
 // keyspace. Commands use it to get the same warnings as apply.
 func describe(change declared.Keyspace, names ...string) (f declared.File) {
-	for _, change.Name = range names {
+	for _, name := range names {
+		change.Name = name
 		f.Keyspaces = append(f.Keyspaces, change)
 	}
 	return f
@@ -38,8 +39,8 @@ func keyspaceQuota(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		l := connect.WarnAfter(review(c, declared.Keyspace{Quota: size}, name))
-		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
+		loss := connect.WarnAfter(review(c, declared.Keyspace{Quota: size}, name))
+		err := c.ConfirmAndRun(sh, loss, func(ctx context.Context) error {
 			return c.SetKeyspaceQuota(ctx, name, quota)
 		})
 		if err != nil {
@@ -66,16 +67,17 @@ func keyspaceSetOpen(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, 
 	names := shell.ReadKeyspaceNames(s, len(s.Args))
 	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		l := connect.LossOf(
+		loss := connect.LossOf(
 			review(c, declared.Keyspace{Open: &open}, names...),
 			"Open "+shell.FormatList(names)+"?",
 			yes,
 		)
 		if !open {
-			l.Question = "Close " + shell.FormatList(names) + "?"
-			l.Yes = l.Yes || sh.Interactive && !locksOutNow(c, names)
+			loss.Question = "Close " + shell.FormatList(names) + "?"
+			// Do not ask a person to confirm a change that locks nobody out now.
+			loss.Yes = loss.Yes || sh.Interactive && !locksOutNow(c, names)
 		}
-		return sh.ConfirmAndRun(c.BaseCtx, l, func() error {
+		return sh.ConfirmAndRun(c.BaseCtx, loss, func() error {
 			return eachKeyspace(c, sh, names, openOrClosed(open), func(ctx context.Context, r *result) error {
 				r.Open = &open
 				return c.SetKeyspaceOpen(ctx, r.Name, open)
@@ -88,6 +90,7 @@ func keyspaceSetOpen(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, 
 // happens only while Auth is off. The plan does not say, because asking for the Auth setting wakes
 // a sleeping keyspace.
 func locksOutNow(c connect.Connection, names []string) bool {
+	// Effects collects the results that are not empty, which here are the keyspaces with Auth off.
 	return len(c.Effects(func(name string, current ops.AccessSummary) string {
 		if current.AuthOn {
 			return ""
@@ -102,8 +105,8 @@ func suspendCommands(sh *shell.Shell) []*cli.Command {
 		return cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error {
 			names := shell.ReadKeyspaceNames(s, len(s.Args))
 			return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-				l := connect.WarnAfter(review(c, declared.Keyspace{Suspended: &suspended}, names...))
-				return sh.ConfirmAndRun(c.BaseCtx, l, func() error {
+				loss := connect.WarnAfter(review(c, declared.Keyspace{Suspended: &suspended}, names...))
+				return sh.ConfirmAndRun(c.BaseCtx, loss, func() error {
 					return eachKeyspace(c, sh, names, state, func(ctx context.Context, r *result) error {
 						r.Suspended = &suspended
 						return c.SetKeyspaceSuspended(ctx, r.Name, suspended)

@@ -45,6 +45,7 @@ func keyspaceCopy(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	})
 }
 
+// effectOfCopy warns that a copy takes the users and passwords of the keyspace name with it.
 func effectOfCopy(name string, current ops.AccessSummary) string {
 	if !current.AuthOn {
 		return ""

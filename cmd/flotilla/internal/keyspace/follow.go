@@ -31,6 +31,8 @@ const linkPollInterval = time.Second
 
 // linkCommands returns the subcommands of keyspace for a live migration or a standby, in the order
 // of their use. A link makes a keyspace replicate a source, which is an etcd or another keyspace.
+// The "switch" later makes the keyspace take the writes itself, and "fences" the source, so that
+// the source takes no more.
 func linkCommands(sh *shell.Shell) []*cli.Command {
 	return []*cli.Command{
 		{
@@ -103,6 +105,8 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	// copy here.
 	anew := s.On("anew") && !s.Inherited(s.Find("anew"))
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		// Start from the present link. was is zero if the keyspace does not exist yet (ErrNotFound)
+		// or has no link.
 		was, err := ops.ShowLink.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name})
 		switched := was.State == linkwire.Switched.String()
 		// Forwarding has no meaning after the switch.
@@ -113,10 +117,13 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			Quota:    quota,
 			Anew:     anew,
 		}
+		// A keyspace that has switched follows nothing, but may get new credentials for its fence.
+		exists := err == nil
+		notFollower := was.State == "" || switched && !s.Given("credentials")
 		switch {
 		case err != nil && !errors.Is(err, client.ErrNotFound):
 			return err
-		case err == nil && !s.Given("from") && (was.State == "" || switched && !s.Given("credentials")):
+		case exists && notFollower && !s.Given("from"):
 			return exit.New(exit.Precondition, fmt.Errorf("keyspace %s exists, and is not a follower", name),
 				"choose another name, or delete that keyspace first; if another has taken over from it, name that one with --from")
 		case len(q.Source.Endpoints) == 0:
@@ -125,31 +132,36 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		}
 
 		var followed ops.Followed
-		l := shell.Loss{
+		loss := shell.Loss{
 			Question: "Go on?",
 			Rights:   effectsOfForwarding(name, was, q.Source),
 			Yes:      yes,
 		}
+		// Say if certificates of an earlier keyspace of this name still open it. Leave out the
+		// advice to revoke them, because clients that return to this site need them.
 		for _, warning := range c.ReusedNames(sh, yes, name) {
-			l.Rights = append(l.Rights, ops.ForReturningClients(warning))
+			loss.Rights = append(loss.Rights, ops.ForReturningClients(warning))
 		}
 		if was.State == linkwire.Diverged.String() {
-			l.Costs = []string{"this replaces the diverged data of keyspace " + name + " by a new copy of the source"}
-		} else if q.Anew && err == nil {
-			l.Costs = []string{
+			loss.Costs = []string{"this replaces the diverged data of keyspace " + name + " by a new copy of the source"}
+		} else if q.Anew && exists {
+			loss.Costs = []string{
 				"this replaces the data of keyspace " + name +
 					" by a new copy of the source, and sets it aside under another name",
 			}
 		}
 
-		err = sh.ConfirmAndRun(c.BaseCtx, l, func() (err error) {
+		err = sh.ConfirmAndRun(c.BaseCtx, loss, func() (err error) {
 			followed, err = callLink(sh, c, ops.Follow, name, q, "the cluster copies the source")
 			return err
 		})
 		if err != nil {
 			return err
 		}
-		if switched { // Check again, because a fenced keyspace may have become a standby instead.
+		// The keyspace had switched before this command. It may since have been fenced itself, and
+		// the command may then have made it a follower again. Ask which it is, to print the
+		// right result.
+		if switched {
 			now, err := ops.ShowLink.Call(c.BaseCtx, c, ops.KeyspaceRequest{Keyspace: name})
 			switched = err != nil || now.State == was.State
 		}
@@ -267,6 +279,7 @@ func showLinkProgress(ctx context.Context, c connect.Connection, p *progress.Pro
 		l, _ := ops.ShowLink.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name})
 		switch {
 		case ctx.Err() != nil:
+			// The command has ended, so there is nothing more to show.
 		case l.CopiedBytes > copied:
 			p.Transferred("copied", l.CopiedBytes, 0)
 		case l.ComparedKeys > 0:

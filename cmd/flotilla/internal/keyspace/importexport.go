@@ -24,6 +24,7 @@ func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	quota := shell.ReadQuota(s)
 	bump := int64(s.Number("bump-revision", 0, restore.MaxBumpRevision))
 	yes, prefix := s.On("yes"), readImportPrefix(s)
+	// This call only checks -o, so that a wrong value is reported before the file is opened.
 	shell.ReadOutput(s, sh)
 	if err := s.Err(); err != nil {
 		return err
@@ -53,18 +54,21 @@ func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		in := shell.Interruptible(c.BaseCtx, in)
 		if prefix != "" {
 			imported, err = importPrefix(c, name, prefix, in, client.RestoreOptions{Quota: quota, Bump: bump}, sent)
-		} else if in := io.TeeReader(in, sent); bump > 0 {
-			imported, err = c.RestoreKeyspace(c.BaseCtx, name, in, client.RestoreOptions{Quota: quota, Bump: bump})
+		} else if bump > 0 {
+			options := client.RestoreOptions{Quota: quota, Bump: bump}
+			imported, err = c.RestoreKeyspace(c.BaseCtx, name, io.TeeReader(in, sent), options)
 		} else {
 			// Use the plain import where possible, because a node of version 0.2 knows no other.
-			imported, err = c.ImportKeyspace(c.BaseCtx, name, in, quota)
+			imported, err = c.ImportKeyspace(c.BaseCtx, name, io.TeeReader(in, sent), quota)
 		}
 
 		sent.Progress.End()
 		if err != nil {
 			return err
 		}
-		defer shell.SurviveBrokenPipes()()
+		// The import is done, so a closed stdout or stderr must not end the process.
+		stop := shell.SurviveBrokenPipes()
+		defer stop()
 
 		sh.PrintNotes(imported.Notes)
 		return sh.ShowDone(
@@ -105,6 +109,7 @@ func keyspaceExport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 				return revision, err
 			}
 
+			// With --stale, export from the most recent reachable replica, which needs no quorum.
 			revision, err := c.ExportRemains(c.BaseCtx, name, io.MultiWriter(w, got))
 			got.Progress.End()
 			if err == nil {
@@ -112,6 +117,7 @@ func keyspaceExport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 					fmt.Sprintf("the file is possibly behind: writes after revision %d may have been acknowledged",
 						revision),
 				})
+				// Warn if the backup has later writes than this export.
 				_, notes = c.BackupOf(name)
 				sh.PrintNotes(notes)
 			}

@@ -47,12 +47,14 @@ func importPrefix(
 
 	sent.Progress.Waiting("the keys of the prefix are read")
 	read, err := etcdfile.PrefixToState(c.BaseCtx, filtered, snapshot, os.TempDir(), o.Quota, []byte(prefix))
+	// A bad snapshot, or one above the quota, is a mistake of the user.
 	if errors.As(err, new(etcdfile.Fault)) || errors.As(err, new(*etcdfile.QuotaError)) {
 		return imported, cmdline.Usagef("nothing was imported")("%v", err)
 	} else if err != nil {
 		return imported, err
 	}
 
+	// State tells the cluster that the upload is in flotilla's own format, and not etcd's.
 	sent.Total, o.State = shell.SizeOf(filtered), true
 	imported, err = c.RestoreKeyspace(
 		c.BaseCtx, name, io.TeeReader(io.NewSectionReader(filtered, 0, sent.Total), sent), o,

@@ -148,6 +148,8 @@ func eachKeyspace(
 			}
 
 			failures = append(failures, err)
+			// Severity 0 is a problem with this name only. Returning any other error cancels
+			// groupCtx, which ends the loop.
 			if connect.Severity(err) == 0 {
 				return nil
 			}
@@ -156,6 +158,7 @@ func eachKeyspace(
 	}
 
 	_ = running.Wait() // Its error is already in failures.
+	// Warn of nodes that have not confirmed the change, since they may still admit the clients.
 	if accessRemoved {
 		c.WarnUnconfirmed(sh)
 	}
@@ -185,13 +188,13 @@ func keyspaceCreate(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		plan := c.Review(declared.ReviewCreation, describe(declared.Keyspace{Quota: s.Text("quota")}, names...))
-		l := connect.LossOf(plan, "Create "+shell.FormatList(names)+"?", yes)
-		// If nobody is asked, print only the notices. The other warnings are about earlier
-		// keyspaces of these names, and each result repeats its own.
-		if l.Yes || !sh.Interactive {
-			l = shell.Loss{Costs: plan.Notices, Yes: true}
+		loss := connect.LossOf(plan, "Create "+shell.FormatList(names)+"?", yes)
+		// If nobody is asked, print only the notices. The plan's other warnings are about earlier
+		// keyspaces of these names, and createAll prints those with each keyspace's result.
+		if loss.Yes || !sh.Interactive {
+			loss = shell.Loss{Costs: plan.Notices, Yes: true}
 		}
-		err := sh.ConfirmAndRun(c.BaseCtx, l, func() error {
+		err := sh.ConfirmAndRun(c.BaseCtx, loss, func() error {
 			return createAll(c, sh, names, quota, plan.Replaced)
 		})
 		if err == nil {
@@ -269,19 +272,21 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		l := shell.Loss{
+		loss := shell.Loss{
 			Question: "Delete " + shell.FormatList(names) + ", with all keys, for good?",
 			Strict:   true,
 			Yes:      yes,
 		}
-		l.Deletions, l.Costs = c.Content(names...)
-		// Scripts written for 0.3 take output on stderr for an error, so keep only the warnings
-		// about a link.
+		// Deletions describe the data. Costs say what becomes of the source, if a keyspace
+		// follows one.
+		loss.Deletions, loss.Costs = c.Content(names...)
+		// Scripts written for 0.3 treat any output on stderr as an error, so do not print the
+		// deletions for them.
 		if yes && c.Mode == "json" {
-			l.Deletions = nil
+			loss.Deletions = nil
 		}
 
-		return sh.ConfirmAndRun(c.BaseCtx, l, func() error {
+		return sh.ConfirmAndRun(c.BaseCtx, loss, func() error {
 			return eachKeyspace(c, sh, names, state, func(ctx context.Context, r *result) error {
 				r.Deleted, r.Revoked = true, revoke
 				return remove(c.Client, ctx, r.Name)
@@ -301,6 +306,7 @@ func StateCell(sh *shell.Shell, state string) string {
 
 // Table lists keyspaces. A dash marks a value that no replica has reported.
 func Table(sh *shell.Shell, keyspaces []protocol.KeyspaceStatus) *shell.Table {
+	// The columns "access" and "trusts" appear only if some keyspace has something to show there.
 	access := slices.ContainsFunc(keyspaces, protocol.KeyspaceStatus.HasAccess)
 	t := shell.NewTable(shell.Columns(access, []string{
 		"keyspace", "group", "state", "size", "quota", "keys", "revision", "writes/s",

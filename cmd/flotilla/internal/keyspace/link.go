@@ -56,6 +56,7 @@ func linkLag(l *protocol.KeyspaceLink) string {
 	case !l.Measured:
 		return "unknown"
 	case !l.LagConfirmed:
+		// The figure is only a lower bound.
 		return ">" + lag.String()
 	}
 	return lag.String()

@@ -45,7 +45,7 @@ func keyspaceCompact(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		before = fmt.Sprint("revision ", q.Revision)
 	}
 
-	l := shell.Loss{
+	loss := shell.Loss{
 		Question: "Compact keyspace " + q.Keyspace + "?",
 		Yes:      s.On("yes"),
 		Costs: []string{
@@ -54,7 +54,7 @@ func keyspaceCompact(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		},
 	}
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		return c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
+		return c.ConfirmAndRun(sh, loss, func(ctx context.Context) error {
 			done, err := ops.Compact.Call(ctx, c, q)
 			if err != nil {
 				return err
@@ -113,11 +113,12 @@ func withCompactCommand(space ops.Space, name string, s *cmdline.Settings) shown
 			command = append(command, "--"+flag, escape.Word(s.Text(flag)))
 		}
 	}
-	return shownSpace{space, strings.Join(command, " ")}
+	return shownSpace{Space: space, CompactCommand: strings.Join(command, " ")}
 }
 
 // addFacts adds rows to the first table of keyspace show.
 func (s shownSpace) addFacts(t *shell.Table) {
+	// No node has reported on the space.
 	if s.Node == 0 {
 		return
 	}
@@ -151,6 +152,7 @@ func (s shownSpace) advice(k protocol.KeyspaceStatus) string {
 			progress.Size(s.HistoryBytes), percent(s.HistoryBytes, s.HistoryBytes+s.LiveBytes)),
 			"  "+s.CompactCommand)
 	}
+	// From 80% of the quota on, a compaction alone cannot free much.
 	if k.QuotaBytes > 0 && s.LiveBytes >= k.QuotaBytes/5*4 {
 		lines = append(lines, "Live data alone takes "+percent(s.LiveBytes, k.QuotaBytes)+
 			" of the quota: delete keys and then compact, or raise it with `flotilla keyspace quota`.")
@@ -170,6 +172,8 @@ func (s shownSpace) prefixSection() string {
 	}
 
 	t := shell.NewTable("largest prefixes", "share", "size", "live", "history", "keys", "old versions")
+	// rest is the size outside the listed prefixes. A deeper row is a part of a row of depth 0, so
+	// only those are subtracted.
 	rest := prefixes.TotalBytes
 	for _, r := range prefixes.Rows {
 		t.Row(strings.Repeat("  ", int(r.Depth))+prefixText(r), about+percent(r.Bytes(), prefixes.TotalBytes),
@@ -181,6 +185,7 @@ func (s shownSpace) prefixSection() string {
 
 	var lines []string
 	if t.HasRows() {
+		// Show the rest if it is at least 1%.
 		if rest*100 >= prefixes.TotalBytes {
 			t.Row("(all others)", about+percent(rest, prefixes.TotalBytes), progress.Size(rest))
 		}

@@ -39,6 +39,7 @@ func foldResults(tenants []*failover.Tenant, results func(*failover.Tenant) []op
 	byKind := map[ops.Check]*fold{}
 	for _, t := range tenants {
 		for _, c := range results(t) {
+			// The key of a fold is the check without the keyspace's name and the particulars.
 			kind := c
 			kind.Detail = particulars.ReplaceAllString(withoutName(c.Detail, t.Name), "")
 			if byKind[kind] == nil {
@@ -103,6 +104,7 @@ func checksTable(tenants []*failover.Tenant) *shell.Table {
 // foldedNotes returns each kind of note once. A note names its keyspaces unless all keyspaces have
 // exactly that note.
 func foldedNotes(tenants []*failover.Tenant) (notes []string) {
+	// Wrap each note in a Check, so that foldResults can group the notes too.
 	folds := foldResults(tenants, func(t *failover.Tenant) (list []ops.Check) {
 		for _, note := range t.Notes {
 			list = append(list, ops.Check{Detail: note})

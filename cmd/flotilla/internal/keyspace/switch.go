@@ -79,6 +79,7 @@ func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	q := readSwitch(s)
 	dryRun := s.On("dry-run")
 	yes := s.On("yes")
+	// The name is empty with --all.
 	if q.Keyspace == "" {
 		return switchAll(ctx, sh, s, q)
 	}
@@ -96,19 +97,20 @@ func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		if err != nil {
 			return err
 		}
-		return printSwitch(sh, c.Mode, shownSwitch{q.Keyspace, dryRun, r})
+		return printSwitch(sh, c.Mode, shownSwitch{Name: q.Keyspace, DryRun: dryRun, Switchover: r})
 	})
 }
 
 // confirmSwitch asks the user. For a promotion it first asks the cluster what would be lost. A
 // planned switch loses nothing, and its checks take too long to run twice.
 func confirmSwitch(c connect.Connection, sh *shell.Shell, q ops.SwitchRequest) error {
-	l := shell.Loss{Question: "Switch to keyspace " + q.Keyspace + "?", Costs: []string{
+	loss := shell.Loss{Question: "Switch to keyspace " + q.Keyspace + "?", Costs: []string{
 		"the source will refuse all writes and fail its health checks; it gets no later writes, so the way back is another migration",
 	}}
 	if q.IgnoreWriters {
-		l.Costs = append(l.Costs, ignoreWritersCost)
+		loss.Costs = append(loss.Costs, ignoreWritersCost)
 	}
+	// A promotion has its own question, and its costs come from a dry run.
 	if q.SourceLost && sh.Interactive {
 		plan, err := callLink(sh, c, ops.PlanSwitch, q.Keyspace, q, "the cluster tries to reach the source")
 		if err != nil {
@@ -117,14 +119,14 @@ func confirmSwitch(c connect.Connection, sh *shell.Shell, q ops.SwitchRequest) e
 		if plan.Failure() != nil {
 			return printSwitch(sh, c.Mode, shownSwitch{Name: q.Keyspace, Switchover: plan})
 		}
-		l = shell.Loss{Question: "Promote keyspace " + q.Keyspace + " without its source?", Costs: plan.Notes}
+		loss = shell.Loss{Question: "Promote keyspace " + q.Keyspace + " without its source?", Costs: plan.Notes}
 		for _, check := range plan.Checks {
 			if check.Verdict == "warning" {
-				l.Costs = append(l.Costs, check.Detail)
+				loss.Costs = append(loss.Costs, check.Detail)
 			}
 		}
 	}
-	return sh.ConfirmLoss(c.BaseCtx, l)
+	return sh.ConfirmLoss(c.BaseCtx, loss)
 }
 
 // shownSwitch is the JSON form of keyspace switch.
@@ -150,6 +152,7 @@ func printSwitch(sh *shell.Shell, mode string, r shownSwitch) error {
 		message = fmt.Sprintf("keyspace %s has switched, and is at revision %d", r.Name, r.Revision)
 	}
 	if r.PauseUS > 0 {
+		// the mean of one is the pause itself
 		message += "; writes paused for " + meanTime(r.PauseUS, 1)
 	}
 

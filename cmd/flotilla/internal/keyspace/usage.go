@@ -90,6 +90,7 @@ func meanTime(micros, count int64) string {
 	return (time.Duration(micros/count) * time.Microsecond).Round(time.Millisecond).String()
 }
 
+// backupState says in a few words how far the backup of k is behind, and whether it is failing.
 func backupState(k protocol.KeyspaceStatus) string {
 	b := k.Backup
 	if b == nil {
@@ -100,8 +101,8 @@ func backupState(k protocol.KeyspaceStatus) string {
 	if backup.LagUnknown(k) {
 		state = "unknown"
 	} else if b.BehindSeconds > 0 {
-		state = max(time.Duration(b.BehindSeconds*float64(time.Second)).Round(time.Second), time.Second).String() +
-			" behind"
+		behind := time.Duration(b.BehindSeconds * float64(time.Second)).Round(time.Second)
+		state = max(behind, time.Second).String() + " behind"
 	}
 
 	// An error with nothing left to upload means that the bucket has lost an object.
@@ -138,12 +139,16 @@ func keyspaceTop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	order := s.Text("sort")
 	limit := int(s.Number("limit", 1, protocol.MaxGroups))
 	once := s.On("once")
+	// Sorting nothing only checks the name of the order.
 	if _, err := survey.Sorted(nil, order); err != nil {
 		s.Refuse("--sort: %w", err)
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		for live, drawn := sh.Terminal && c.Mode != "json" && !once, false; ; drawn = true {
+		// A live table is redrawn until a signal. drawn is set from the second round on, and only
+		// the first round fails on an error.
+		live := sh.Terminal && c.Mode != "json" && !once
+		for drawn := false; ; drawn = true {
 			ctx, cancel := c.OperationContext()
 			all, err := c.Keyspaces(ctx)
 			cancel()
@@ -223,7 +228,7 @@ type shownKeyspace struct {
 func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := shell.ReadKeyspaceNames(s, 1)[0]
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		k, g, err := c.ShowKeyspace(ctx, name)
+		k, group, err := c.ShowKeyspace(ctx, name)
 		if err != nil {
 			return err
 		}
@@ -231,14 +236,15 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			defer sh.PrintNotes([]string{revisions.Warning})
 		}
 
-		d, answered := fetchDiagnosis(c, name)
+		diagnosis, answered := fetchDiagnosis(c, name)
 		link := linkDetails(c, k)
 		if err := c.BaseCtx.Err(); err != nil {
 			return err
 		}
 
-		space := withCompactCommand(d.Space, name, s)
-		// The diagnosis is newer than the status, and the size must equal the sum of its parts.
+		space := withCompactCommand(diagnosis.Space, name, s)
+		// space.Node is set if a node has reported on the space. Prefer its figures: they are newer
+		// than the status, and the printed size must equal the sum of its printed parts.
 		if space.Node != 0 {
 			k.SizeBytes = space.LiveBytes + space.HistoryBytes
 			k.Revision = space.Revision
@@ -255,10 +261,10 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			loadTable(k).String(),
 		}
 		if answered {
-			parts = append(parts, clientSection(&d.Callers), slowSection(&d.Callers), expiringSection(&d.Callers))
+			parts = append(parts, clientSection(&diagnosis.Callers), slowSection(&diagnosis.Callers), expiringSection(&diagnosis.Callers))
 		}
 
-		parts = append(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), replicaTable(g).String())
+		parts = append(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), replicaTable(group).String())
 		if k.History != nil && len(k.History.Events) > 0 {
 			t := shell.NewTable("when", "event")
 			for _, e := range k.History.Events {
@@ -273,7 +279,14 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			snippets = fetchSnippets(c, ops.ConnectRequest{Keyspace: name})
 		}
 		text := strings.TrimSuffix(strings.Join(append(parts, connectSection(name, snippets)), "\n\n"), "\n\n")
-		return sh.Show(c.Mode, text, shownKeyspace{k, g.Leader, g.Replicas, space, d.Callers, snippets})
+		return sh.Show(c.Mode, text, shownKeyspace{
+			KeyspaceStatus: k,
+			Leader:         group.Leader,
+			Replicas:       group.Replicas,
+			Space:          space,
+			Callers:        diagnosis.Callers,
+			Connect:        snippets,
+		})
 	})
 }
 
@@ -324,6 +337,7 @@ func obstacleAdvice(k protocol.KeyspaceStatus) string {
 	return "The keyspace " + o.Text + ".\nNext: " + o.Next.For(k.Name).String()
 }
 
+// keyspaceFacts returns the first table of keyspace show.
 func keyspaceFacts(sh *shell.Shell, k protocol.KeyspaceStatus, space shownSpace, backupUnknown bool) *shell.Table {
 	t := &shell.Table{}
 	t.Row("keyspace", fmt.Sprintf("%s, group %d", k.Name, k.Group))
@@ -349,6 +363,7 @@ func keyspaceFacts(sh *shell.Shell, k protocol.KeyspaceStatus, space shownSpace,
 		if !b.Shipped.IsZero() {
 			text += ", last shipped " + b.Shipped.Local().Format(time.DateTime)
 		}
+		// Whole is when an audit last found the backup complete.
 		if !b.Whole.IsZero() {
 			text += ", last seen whole " + b.Whole.Local().Format(time.DateTime)
 		} else {
@@ -372,11 +387,14 @@ func loadTable(k protocol.KeyspaceStatus) *shell.Table {
 			return ""
 		}
 		var sums []int64
+		// Each bar covers two steps of the history. A last step without a partner counts twice, so
+		// that its bar has the same scale.
 		for pair := range slices.Chunk(k.History.Steps, 2) {
 			sums = append(sums, figure(pair[0])+figure(pair[len(pair)-1]))
 		}
 		return sparkline(sums)
 	}
+	// The slowest request is formatted as the mean of one request, or of none, which gives a dash.
 	t.Row("reads", perSecond(l.Reads), meanTime(l.ReadUS, l.Reads), meanTime(l.SlowestReadUS, min(l.Reads, 1)),
 		bars(func(l protocol.Load) int64 { return l.Reads }))
 	t.Row("writes", perSecond(l.Writes), meanTime(l.WriteUS, l.Writes), meanTime(l.SlowestWriteUS, min(l.Writes, 1)),
@@ -405,6 +423,7 @@ func sparkline(values []int64) string {
 	for _, v := range values {
 		level := 0
 		if v > 0 {
+			// Scale the value to the levels from 1 to the highest.
 			level = 1 + int(float64(v)/top*float64(len(levels)-2))
 		}
 		line = append(line, levels[level])

@@ -29,10 +29,12 @@ type Writer struct {
 	to      io.Writer
 	dropped func(lines int)
 
-	mu     sync.Mutex
-	queue  [][]byte
+	mu    sync.Mutex
+	queue [][]byte
+	// queued is the number of bytes in queue.
 	queued int
-	lost   int
+	// lost counts the lines that were dropped and have not been reported yet.
+	lost int
 	// drained is closed when the drain goroutine ends, and is nil while none runs. since is when
 	// that goroutine began to write its current line.
 	drained chan struct{}
@@ -56,7 +58,9 @@ func (w *Writer) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// add queues or drops a line. It returns the channel to wait for, or nil.
+// add queues or drops a line. It returns a channel that is closed when the queue is empty again, or
+// nil if the caller must not wait. Only a line that finds the queue idle is waited for, since a
+// backlog means that the reader is not keeping up.
 func (w *Writer) add(line []byte) <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -79,6 +83,7 @@ func (w *Writer) add(line []byte) <-chan struct{} {
 	return w.drained
 }
 
+// drain writes the queued lines, and then reports any dropped ones. It ends when nothing is left.
 func (w *Writer) drain() {
 	for {
 		line, lost, more := w.next()
@@ -108,6 +113,7 @@ func (w *Writer) next() (line []byte, lost int, more bool) {
 		close(w.drained)
 		w.drained = nil
 		w.queue = nil
+		// The time that the last line took decides whether the next Write waits.
 		w.slow = time.Since(w.since) >= writeTimeout
 		return nil, 0, false
 	}

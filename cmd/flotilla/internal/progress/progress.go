@@ -94,6 +94,7 @@ func (p *Progress) print(text string) {
 		fmt.Fprintln(p.w, text)
 		return
 	}
+	// Pad with spaces to the width of the previous line, so that none of it remains.
 	fmt.Fprintf(p.w, "\r%-*s", p.width, text)
 	p.width = len(text)
 }
@@ -136,6 +137,7 @@ func formatTransfer(done, total int64, of string, moved int64, took time.Duratio
 // Size is n bytes for people to read.
 func Size(n int64) string {
 	for i, unit := range []string{"GiB", "MiB", "KiB"} {
+		// The units are 2^30, 2^20 and 2^10 bytes.
 		if size := int64(1) << (30 - 10*i); n >= size {
 			return fmt.Sprintf("%.1f %s", float64(n)/float64(size), unit)
 		}

@@ -20,6 +20,7 @@ const certificatePollInterval = 5 * time.Second
 // modification times.
 func watchFiles(ctx context.Context, interval time.Duration, paths ...string) <-chan struct{} {
 	changed := make(chan struct{}, 1)
+	// loaded is the hash that was last signalled, and last is the hash at the previous poll.
 	loaded := sumOfFiles(paths)
 	go func() {
 		for last := loaded; ticks.Sleep(ctx, interval) == nil; {

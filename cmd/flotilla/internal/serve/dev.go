@@ -68,6 +68,7 @@ func DevCommand(sh *shell.Shell) *cli.Command {
 			etcdPort := int(s.Number("etcd-port", 1, 65535-maxDevNodes))
 			etcdHost := readUnsafeHost(s)
 			var level slog.Level
+			// OneOf records a wrong level in s.
 			_ = level.UnmarshalText([]byte(s.OneOf("log-level", "debug", "info", "warn", "error")))
 			d.log, _ = sh.QueuedLogger("text", level)
 			if level > slog.LevelInfo {
@@ -92,16 +93,19 @@ func DevCommand(sh *shell.Shell) *cli.Command {
 
 // devCluster is the cluster of "flotilla dev", whose nodes all run in this process.
 type devCluster struct {
-	sh           *shell.Shell
+	sh *shell.Shell
+	// size is the number of nodes, and groups the number of groups for "flotilla kv".
 	size, groups int
-	base         int
-	dir, tlsDir  string
-	reusesData   bool // dir holds data from an earlier run
-	drain        time.Duration
-	log          *slog.Logger
-	ca           *pki.Authority
-	etcd         *devEtcd
-	control      *devControl
+	// base is the UDP port of node 1.
+	base        int
+	dir, tlsDir string
+	reusesData  bool // dir holds data from an earlier run
+	// drain is how long stopping may take.
+	drain   time.Duration
+	log     *slog.Logger
+	ca      *pki.Authority
+	etcd    *devEtcd
+	control *devControl
 
 	// nodes are the running nodes, and killed has the ids of the nodes that can be restarted. Once
 	// the cluster is up, only the goroutine of eventLoop uses these fields.
@@ -157,7 +161,9 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 		file.HTTP = append(file.HTTP, n.HTTPAddr)
 	}
 
-	holder, err := file.Write()
+	// If another dev already owns the file, holderPID is its process id. This dev then runs without
+	// the file, and its welcome text says why commands do not find it.
+	holderPID, err := file.Write()
 	notFoundReason := ""
 	switch {
 	case errors.Is(err, os.ErrPermission), errors.Is(err, syscall.EROFS):
@@ -165,8 +171,8 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 		notFoundReason = "this directory cannot be written, so commands do not find this dev by themselves:"
 	case err != nil:
 		return err
-	case holder != 0:
-		notFoundReason = fmt.Sprintf("another dev (process %d) is found in this directory; for this one:", holder)
+	case holderPID != 0:
+		notFoundReason = fmt.Sprintf("another dev (process %d) is found in this directory; for this one:", holderPID)
 	default:
 		defer func() { err = errors.Join(err, connect.RemoveDevFile()) }()
 	}
@@ -300,6 +306,7 @@ func (d *devCluster) endpoints() []string {
 // awaitReady waits for the nodes, and prints a ready line for each. It returns true if a signal
 // came first.
 func (d *devCluster) awaitReady(signals <-chan os.Signal) (bool, error) {
+	// Iterate over a copy, because checkNodes may change d.nodes.
 	for _, n := range slices.Clone(d.nodes) {
 		select {
 		case <-n.Host.Ready():
@@ -335,6 +342,7 @@ func (d *devCluster) stop(signals <-chan os.Signal) (err error) {
 			return exit.New(exit.Interrupted, fmt.Errorf("second %v: stopped at once", sig), "")
 		}
 	}
+	// Running out of --drain-timeout does not count as a failure.
 	if errors.Is(err, context.DeadlineExceeded) {
 		return nil
 	}

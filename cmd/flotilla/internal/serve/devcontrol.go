@@ -104,7 +104,7 @@ func devControlAction(sh *shell.Shell, want string) func(context.Context, *cmdli
 
 		var reply devReply
 		_ = conn.SetDeadline(time.Now().Add(timeout)) // This fails only on a closed connection.
-		err = json.NewEncoder(conn).Encode(devRequest{dev.Secret, id, want})
+		err = json.NewEncoder(conn).Encode(devRequest{Secret: dev.Secret, Node: id, Want: want})
 		if err == nil {
 			err = json.NewDecoder(io.LimitReader(conn, maxDevMessageBytes)).Decode(&reply)
 		}
@@ -164,9 +164,12 @@ func (d *devCluster) listenForControl(ctx context.Context) (stop func(), _ error
 	}, nil
 }
 
+// serveControl answers one connection. A malformed request, or one with a wrong secret, gets
+// no answer.
 func (d *devCluster) serveControl(ctx context.Context, conn net.Conn) {
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	stopClosing := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	defer stopClosing()
 	var request devRequest
 	_ = conn.SetReadDeadline(time.Now().Add(devRequestTimeout))
 	if json.NewDecoder(io.LimitReader(conn, maxDevMessageBytes)).Decode(&request) != nil ||
@@ -194,6 +197,7 @@ func (d *devCluster) handleRequest(ctx context.Context, r devRequest) (state str
 			state, err = devNodeKilled, d.kill(r.Node)
 		} else {
 			started, err = d.restart(ctx, r.Node)
+			// Without a majority of running nodes, the node cannot become ready.
 			if len(d.nodes) <= len(d.killed) {
 				state = devNodeWaiting
 			}
@@ -205,6 +209,7 @@ func (d *devCluster) handleRequest(ctx context.Context, r devRequest) (state str
 	case <-ctx.Done():
 		return "", ctx.Err()
 	}
+	// Only a restarted node that can become ready has no state yet. Wait for that node.
 	if state != "" || err != nil {
 		return state, err
 	}
@@ -237,13 +242,14 @@ func (d *devCluster) find(id int) (*node.Node, error) {
 	)
 }
 
+// kill stops node id as a crash would. It does nothing if the node is already killed.
 func (d *devCluster) kill(id int) error {
 	n, err := d.find(id)
 	if n == nil {
 		return err
 	}
-	// Create the keyspace "default" now. That is done through the first node, which may be
-	// this one.
+	// The keyspace "default" may not have been created yet. Create it before the kill, because it
+	// is created through the first node, which may be this one.
 	d.etcd.create()
 	d.nodes = slices.DeleteFunc(d.nodes, func(other *node.Node) bool { return other == n })
 	d.killed = append(d.killed, id)
@@ -252,6 +258,7 @@ func (d *devCluster) kill(id int) error {
 	return err
 }
 
+// restart starts node id, unless it already runs, and returns it.
 func (d *devCluster) restart(ctx context.Context, id int) (*node.Node, error) {
 	n, err := d.find(id)
 	if n != nil || err != nil {

@@ -24,14 +24,16 @@ import (
 // did not create. Environment variables usually describe a real node, so they count only if they
 // name the data of an earlier dev run.
 func (d *devCluster) chooseDirs(s *cmdline.Settings) error {
-	choose := func(name string, own bool) string {
-		x := s.Find(name)
-		if s.Inherited(x) && !own {
+	// choose returns the value of a directory setting. It ignores, with a warning, a value that was
+	// inherited rather than given to this command, unless dev made that directory.
+	choose := func(name string, madeEarlier bool) string {
+		setting := s.Find(name)
+		if s.Inherited(setting) && !madeEarlier {
 			fmt.Fprintf(d.sh.Err, "flotilla: dev ignores %s and leaves %s alone; to write there, give --%s\n",
-				x.Where, x.Value, name)
+				setting.Where, setting.Value, name)
 			return ""
 		}
-		return x.Value
+		return setting.Value
 	}
 	data := s.Text("data")
 	d.dir = choose("data", shell.Exists(data, "node-1") && madeByDev(data))
@@ -75,6 +77,7 @@ func markAsDev(dir string, ca *pki.Authority) error {
 	return fileutil.WriteAtomicMode(filepath.Join(dir, devMarkerFile), ca.PEM(), 0o644)
 }
 
+// markedAsDev reports whether dev wrote the ca.crt that is in dir.
 func markedAsDev(dir string) bool { return trustsOnly(dir, filepath.Join(dir, devMarkerFile)) }
 
 // trustsOnly reports whether ca.crt in dir equals the file at path.
@@ -112,34 +115,37 @@ func (d *devCluster) reuseEarlierSettings(s *cmdline.Settings) error {
 		return nil
 	}
 
-	v, err := catalog.Inspect(path, shell.LockTimeout)
+	view, err := catalog.Inspect(path, shell.LockTimeout)
 	if err != nil {
 		return err
 	}
 
-	first, found := v.Topology.Find(1)
+	// The base port is the port of node 1.
+	first, found := view.Topology.Find(1)
 	_, text, _ := net.SplitHostPort(first.Addr)
 	port, err := strconv.Atoi(text)
-	if !v.Born || !found || err != nil {
+	if !view.Born || !found || err != nil {
 		return nil // dev did not make this data. Opening it will report the problem.
 	}
 
-	meta, _ := v.FindGroup(wire.MetadataGroup)
+	meta, _ := view.FindGroup(wire.MetadataGroup)
 	// Count the founding nodes, because others may have been added since.
 	initialNodes := len(meta.Origin.Voters) + len(meta.Origin.Learners)
 	contradicted := false
 	stored := []struct {
-		flag string
-		now  *int
-		made int
+		flag     string
+		current  *int // the value for this run
+		original int  // the value with which the data was made
 	}{
 		{"nodes", &d.size, initialNodes},
-		{"groups", &d.groups, int(v.Settings.Groups)},
+		{"groups", &d.groups, int(view.Settings.Groups)},
 		{"base-port", &d.base, port},
 	}
 	for _, x := range stored {
-		contradicted = contradicted || s.Given(x.flag) && *x.now != x.made
-		*x.now = x.made
+		if s.Given(x.flag) && *x.current != x.original {
+			contradicted = true
+		}
+		*x.current = x.original
 	}
 
 	d.reusesData = true

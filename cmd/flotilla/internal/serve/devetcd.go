@@ -39,7 +39,8 @@ type devEtcd struct {
 	host string
 	// onDemand delays the creation of the keyspace "default" until a client connects.
 	onDemand bool
-	// create creates that keyspace, once. It is set before ready is closed.
+	// create creates the keyspace "default". Only its first call has an effect. beginEtcd sets
+	// create, and then closes ready.
 	create func()
 	ready  chan struct{}
 	// bound has the address of each node that has listened. A node that is restarted must listen at
@@ -47,11 +48,11 @@ type devEtcd struct {
 	bound map[int]string
 }
 
-// newDevEtcd chooses the etcd ports. port is --etcd-port, or 0.
+// newDevEtcd chooses the etcd ports. base is --base-port, and port is --etcd-port, or 0.
 //
-// If only --base-port was changed, dev uses that number for etcd too, and leaves 2379 free. Scripts
-// start such a dev and count its groups. The keyspace "default" would be one more group, so it is
-// then created only for the first client.
+// If only --base-port was changed, dev uses that UDP port's number for etcd's TCP port too, and
+// leaves 2379 free. Such a dev creates the keyspace "default" only when the first client connects.
+// The reason is that scripts start it and count its groups, and the keyspace would be one more.
 func newDevEtcd(base, port int) *devEtcd {
 	e := &devEtcd{
 		port:  etcdclient.StandardPort,
@@ -113,6 +114,7 @@ func (e *devEtcd) options(ctx context.Context, i int) etcdOptions {
 					"choose another --etcd-port",
 				)
 			case busy && e.bound[i] == "":
+				// This is the node's first start, so any free port will do.
 				l, err = net.Listen("tcp", shell.Loopback(0))
 			}
 			if err != nil {
@@ -120,7 +122,8 @@ func (e *devEtcd) options(ctx context.Context, i int) etcdOptions {
 			}
 
 			e.bound[i] = l.Addr().String()
-			return preparedListener{l, func() {
+			// Hold each client until the cluster is ready and the keyspace "default" exists.
+			return preparedListener{Listener: l, prepare: func() {
 				select {
 				case <-e.ready:
 					e.create()
@@ -148,6 +151,7 @@ func (l preparedListener) Accept() (net.Conn, error) {
 // beginEtcd lets etcd clients in. The nodes must be ready.
 func (d *devCluster) beginEtcd(ctx context.Context) {
 	first := d.nodes[0]
+	// next is the advice to print if the keyspace cannot be created.
 	next := "flotilla keyspace create " + etcd.DefaultKeyspace
 	if d.etcd.host != "" {
 		next += ", then flotilla keyspace open " + etcd.DefaultKeyspace
@@ -164,11 +168,14 @@ func (d *devCluster) beginEtcd(ctx context.Context) {
 }
 
 // createDefault creates the keyspace "default" if it is missing. It runs at every start, so it must
-// not create an empty keyspace in place of one that the backup has. For the same reason it opens
-// the keyspace only if it has just created it: the owner may have closed an older one.
+// not undo what happened earlier:
+//   - If the backup has a keyspace of that name, it does not create an empty one in its place.
+//   - With --etcd-unsafe-host, it opens the keyspace to clients without a certificate, but only if
+//     it has just created it. The owner may have closed an older one.
 func (e *devEtcd) createDefault(ctx context.Context, n *node.Node) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
+	// Ask whether the backup has an earlier keyspace of this name.
 	pasts, err := n.Shipper().Past(ctx, ops.PastRequest{Keyspaces: []string{etcd.DefaultKeyspace}})
 	if err != nil {
 		return err

@@ -77,7 +77,8 @@ func Flags() []cli.Flag {
 func FlagsShowing(names ...string) []cli.Flag {
 	flags := Flags()
 	for _, f := range flags {
-		switch hidden := !slices.Contains(names, f.Names()[0]); f := f.(type) {
+		hidden := !slices.Contains(names, f.Names()[0])
+		switch f := f.(type) {
 		case *cli.StringFlag:
 			f.Hidden = hidden
 		case *cli.BoolFlag:
@@ -89,11 +90,11 @@ func FlagsShowing(names ...string) []cli.Flag {
 
 // options are serve's settings, parsed.
 type options struct {
-	// flags is node.Config.Flags.
+	// flags lists the node's flags for a debug bundle (node.Config.Flags).
 	flags func() any
-	// checksOff is node.Config.ChecksOff.
+	// checksOff names the flags that have turned a check for damage off (node.Config.ChecksOff).
 	checksOff []string
-	// logStalled is node.Config.LogStalled.
+	// logStalled reports whether the reader of the log has stalled (node.Config.LogStalled).
 	logStalled func() bool
 
 	version   server.Version
@@ -104,7 +105,8 @@ type options struct {
 	drain     time.Duration
 	logLevel  slog.Level
 	logFormat string
-	// cutOffAfter is server.Config.CutOffAfter. auditDir is empty without an audit log.
+	// cutOffAfter is how long the node serves without a leader of group 0. It is 0 for "auto", and
+	// negative for "forever". auditDir is empty without an audit log.
 	cutOffAfter time.Duration
 	auditDir    string
 	audit       audit.Options
@@ -118,7 +120,8 @@ type httpOptions struct {
 	debug     bool
 }
 
-// readOptions parses and checks s; errors are collected in s.
+// readOptions parses and checks the settings of serve. The readers of s take a flag's name and, for
+// a quantity, its least and greatest value. They collect their errors in s.
 func readOptions(s *cmdline.Settings) options {
 	o := options{
 		node: flotilla.Config{
@@ -136,6 +139,7 @@ func readOptions(s *cmdline.Settings) options {
 		drain:     s.Duration("drain-timeout", 0, time.Hour),
 		logFormat: s.OneOf("log-format", "text", "json"),
 	}
+	// This call only checks the name. readFirstStart takes its value.
 	shell.ReadClusterName(s)
 	if x := s.Find("zone"); x.Value != "" {
 		if err := catalog.CheckZone(x.Value); err != nil {
@@ -165,6 +169,7 @@ func readOptions(s *cmdline.Settings) options {
 
 	o.node.ScrubInterval = s.Duration("scrub-interval", 0, 10_000*time.Hour)
 	if o.node.ScrubInterval == 0 {
+		// In Config, 0 means the default and a negative interval means never.
 		o.node.ScrubInterval = -1
 		o.checksOff = append(o.checksOff, "--scrub-interval")
 	}
@@ -177,6 +182,8 @@ func readOptions(s *cmdline.Settings) options {
 		s.Refuse("--data is empty")
 	}
 
+	// A node that bootstraps alone first listens for as long as a former peer would need to
+	// dial it.
 	o.node.FoundingWait = min(o.node.ElectionTimeout+redialBackoff, maxBootstrapWait)
 	refuseWildcard(s, o.node)
 	refuseExposedHTTP(s, o.http)
@@ -197,15 +204,18 @@ func readAccessOptions(s *cmdline.Settings, o *options) {
 	if x.Value == "auto" {
 		return
 	}
+	o.cutOffAfter = s.Duration("cut-off-after", 0, 10_000*time.Hour)
+	if o.cutOffAfter == 0 {
+		o.cutOffAfter = -1 // The flag's 0 means forever.
+	}
 	// A shorter time would shut clients out during an ordinary election.
-	o.cutOffAfter = cmp.Or(s.Duration("cut-off-after", 0, 10_000*time.Hour), -1)
 	if o.cutOffAfter > 0 && o.cutOffAfter < 5*o.node.ElectionTimeout {
 		s.Invalid(x, "%v is less than five election timeouts of %v", o.cutOffAfter, o.node.ElectionTimeout)
 	}
 }
 
-// readFirstStart reads the settings of a first start. It leaves out defaults, which could
-// contradict the stored values on a restart.
+// readFirstStart reads the settings of a first start. It copies a setting into c only if the user
+// gave it, because a default could contradict the stored value on a restart.
 func readFirstStart(s *cmdline.Settings, c *flotilla.Config) {
 	if s.Given("cluster") {
 		c.Cluster = s.Text("cluster")

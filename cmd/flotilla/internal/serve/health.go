@@ -73,7 +73,8 @@ func healthFlags() []cli.Flag {
 // nodeHealth is the result of the health command.
 type nodeHealth struct {
 	Healthy bool `json:"healthy"`
-	// Checks are the lines of the node's answer.
+	// Checks are the lines of the node's answer. A line begins with "[+]" for a check that has
+	// passed, and with "[-]" for one that has failed.
 	Checks []string `json:"checks"`
 }
 
@@ -122,9 +123,10 @@ func checkHealth(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 const (
 	// healthPollInterval is the time between two queries of --wait.
 	healthPollInterval = time.Second
-	// stopLinger is how long --before-stop keeps a node running after a healthy answer. If all
-	// nodes are stopped together, as by an uninstall, the others get their healthy answers in that
-	// time, and do not wait for this node to come back.
+	// stopLinger is how long --before-stop keeps a node running after a healthy answer. This
+	// matters when all nodes are stopped together, as by an uninstall. The other nodes then get
+	// their own healthy answers while this one still runs. Otherwise they would wait for it to
+	// come back.
 	stopLinger = 3 * time.Second
 	// maxStopFailures is how many times in a row --before-stop must find its node down before it
 	// gives up.
@@ -142,7 +144,11 @@ func (h nodeHealth) isDown() bool {
 	})
 }
 
-// healthQuery is what the flags of the health command ask.
+// healthQuery is what the flags of the health command ask. Without any of the three switches, it
+// asks whether this node is ready.
+//   - live asks only whether the process works.
+//   - whole asks also whether all nodes are up and every group has all its replicas.
+//   - beforeStop is whole without counting this node's own replicas.
 type healthQuery struct {
 	live, whole, beforeStop bool
 	timeout, wait           time.Duration
@@ -153,7 +159,9 @@ func (q healthQuery) await(
 	ctx context.Context,
 	ask func(context.Context, healthQuery) (nodeHealth, error),
 ) (nodeHealth, error) {
-	for end, failures := time.Now().Add(q.wait), 0; ; {
+	end := time.Now().Add(q.wait)
+	failures := 0 // polls in a row that have found this node itself down
+	for {
 		h, err := ask(ctx, q)
 		if h.Healthy {
 			if q.beforeStop {
@@ -172,6 +180,7 @@ func (q healthQuery) await(
 				}
 			}
 		}
+		// Give up if the node is too old to answer, the time is up, or ctx has ended.
 		if errors.Is(err, errWholeUnknown) ||
 			!time.Now().Before(end) ||
 			syncutil.Sleep(ctx, healthPollInterval) != nil {
@@ -244,6 +253,7 @@ func (p *healthProbe) ask(ctx context.Context, q healthQuery) (nodeHealth, error
 	const hint = "is the node running? Give the --config, or the --http and --http-tls, that it was started with"
 	ctx, cancel := context.WithTimeoutCause(ctx, q.timeout, protocol.NoAnswer(q.timeout))
 	defer cancel()
+	// path asks for the list of checks, and terse only for the verdict.
 	path, terse := "/readyz?verbose", "/readyz"
 	if q.live {
 		path = "/livez"
@@ -274,6 +284,7 @@ func (p *healthProbe) ask(ctx context.Context, q healthQuery) (nodeHealth, error
 			hint,
 		)
 	}
+	// An old node ignores the parameter "whole". A node that has honoured it says so in a header.
 	if healthy && q.whole && header.Get("Flotilla-Checked") != "whole" {
 		return nodeHealth{}, exit.New(
 			exit.Precondition,

@@ -40,16 +40,18 @@ func readMemory(s *cmdline.Settings) (m nodeMemory) {
 		s.Invalid(x, "%q is neither auto nor a size of at least %s (like 512MiB, 4GiB or 2GB)",
 			x.Value, textutil.FormatSize(minMemory))
 	}
-	return nodeMemory{bytes, "--memory"}
+	return nodeMemory{bytes: bytes, origin: "--memory"}
 }
 
 // limitHeap sets Go's memory limit until restore is called, unless GOMEMLIMIT has set it.
 func (m nodeMemory) limitHeap(log *slog.Logger) (restore func()) {
-	log.Info("memory", "limit", textutil.FormatBinarySize(m.bytes>>20<<20), "from", m.origin)
+	roundedToMiB := m.bytes >> 20 << 20
+	log.Info("memory", "limit", textutil.FormatBinarySize(roundedToMiB), "from", m.origin)
 	if m.bytes < minMemory {
 		log.Warn("this is too little memory for the largest requests of a keyspace",
 			"least", textutil.FormatSize(minMemory))
 	}
+	// A negative argument only reads the limit. MaxInt64 means that none is set.
 	before := debug.SetMemoryLimit(-1)
 	if before == math.MaxInt64 {
 		debug.SetMemoryLimit(m.bytes / 100 * heapPercent)
@@ -66,8 +68,8 @@ const (
 	// minGarbage is the least allocation that is worth a collection.
 	minGarbage = 16 << 20
 	// secondReleasePolls is the number of polls after which memory is returned a second time. By
-	// then, idle groups have dropped their recent writes. That frees memory, but allocates too
-	// little to trigger a return.
+	// then, idle groups have dropped the recent writes that they keep in memory. Dropping them
+	// makes garbage without allocating, so the rule that counts allocations would not notice it.
 	secondReleasePolls = 100
 )
 
@@ -97,9 +99,11 @@ type idleDetector struct {
 	polls, nextRelease int
 }
 
-// due takes one sample of the heap, and reports whether memory should be returned now. A collection
-// costs in proportion to the live heap, so it is worth it only once half the size of that heap has
-// been allocated since the last one.
+// due takes one sample of the heap, and reports whether memory should be returned now. allocated is
+// the total of bytes that the process has ever allocated, and live is the size of the live heap.
+//
+// A collection costs in proportion to the live heap. It is therefore due only when half that size
+// has been allocated since the last one.
 func (w *idleDetector) due(allocated, live uint64) bool {
 	w.quiet++
 	if allocated-w.lastAllocated >= idleBytes {
@@ -112,8 +116,10 @@ func (w *idleDetector) due(allocated, live uint64) bool {
 	case w.quiet < idlePolls:
 		return false
 	case allocated-w.lastReleased >= max(minGarbage, live/2):
+		// Return memory now, and schedule the second return.
 		w.nextRelease = w.polls + secondReleasePolls
 	case w.nextRelease != 0 && w.polls >= w.nextRelease:
+		// This is the second return.
 		w.nextRelease = 0
 	default:
 		return false

@@ -27,8 +27,9 @@ type Loss struct {
 	// Rights say who gains or loses a right as a side effect, a sentence each. They are always
 	// printed before the command acts.
 	Rights []string
-	// Strict makes the command always ask, and require --yes without a terminal. It cannot be added
-	// to a released command, whose scripts must keep working.
+	// Strict makes the command always ask, and require --yes without a terminal. Do not set it for
+	// a command that was released without it, because scripts that call the command without --yes
+	// would break.
 	Strict bool
 	// Yes says that the user has agreed on the command line.
 	Yes bool
@@ -43,8 +44,10 @@ func YesFlag() cli.Flag {
 }
 
 // ConfirmAndRun runs do, which causes the loss l. On a terminal it first prints the costs and asks,
-// unless l.Yes is set. If it does not ask, it prints the costs as warnings afterwards, so that a
-// script finds only the error on stderr if do fails. ctx is as for Confirm.
+// unless l.Yes is set.
+//
+// If it does not ask, it prints the costs as warnings, and only after do has succeeded. If do
+// fails, a script therefore finds only the error on stderr. ctx is as for Confirm.
 func (sh *Shell) ConfirmAndRun(ctx context.Context, l Loss, do func() error) error {
 	asks := !l.Yes && (l.Strict || sh.Interactive && !l.isEmpty())
 	if asks {
@@ -61,8 +64,9 @@ func (sh *Shell) ConfirmAndRun(ctx context.Context, l Loss, do func() error) err
 	return err
 }
 
-// ConfirmLoss prints the costs of l for a person and asks its question. A command whose result says
-// what it gave up needs only this step of ConfirmAndRun.
+// ConfirmLoss prints the costs of l for a person and asks its question. It is the first step of
+// ConfirmAndRun. A command calls it directly if its result reports the loss, so that no warnings
+// are needed afterwards.
 func (sh *Shell) ConfirmLoss(ctx context.Context, l Loss) error {
 	if sh.Interactive {
 		sh.warnOfCosts(l, "this deletes ")

@@ -11,7 +11,8 @@ import (
 // fails, that is a warning and the command still succeeds: any other exit code would tell a script
 // that the change was not made.
 func (sh *Shell) Done(message string, show func() error) error {
-	defer SurviveBrokenPipes()()
+	stop := SurviveBrokenPipes()
+	defer stop()
 	if err := show(); err != nil {
 		fmt.Fprintf(sh.Err, "flotilla: done (%s), but the result could not be printed in full: %v\n", message, err)
 	}

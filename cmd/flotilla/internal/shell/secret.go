@@ -77,8 +77,10 @@ func ReadHTTPToken(file string) ([]byte, error) {
 	return []byte(token), nil
 }
 
-// KeepPrivate gives w mode 0600 if it is an empty file, as the shell makes one for "> FILE".
+// KeepPrivate gives w mode 0600 if it is an empty file. That is the case when the user redirects a
+// secret with "> FILE".
 func KeepPrivate(w io.Writer) {
+	// Bypass removes the wrapper that escapes control characters.
 	if f, ok := escape.Bypass(w).(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() && info.Size() == 0 {
 			_ = f.Chmod(0o600) // If this fails, ReadSecret later reports the mode.

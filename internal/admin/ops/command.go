@@ -18,8 +18,9 @@ const (
 	MaxReplyBytes = 1 << 20
 )
 
-// limits are the names that the tags of a command's records may use. The values are those of the
-// client protocol.
+// limits gives the size limits that the struct tags of a command's records refer to by name, as in
+// `max:"text"`. A limit counts the bytes of a string or the items of a list. The values are those
+// of the client protocol.
 var limits = record.Limits{
 	"text":       512,
 	"nodes":      128,
@@ -66,6 +67,7 @@ type FailureReporter interface{ Failure() error }
 // panics if a type cannot be a record, so that such a mistake fails every test and never reaches a
 // running node.
 func NewCommand[Request, Reply any](o Op) Command[Request, Reply] {
+	// Encode zero values only for the panic.
 	strict.Marshal(new(Request))
 	strict.Marshal(new(Reply))
 	o.since = CommandsSince
@@ -100,6 +102,8 @@ func (c Command[Request, Reply]) DecodeRequest(encoded []byte) (q Request, _ err
 	if strict.Unmarshal(encoded, &q) == nil {
 		return q, nil
 	}
+	// The request is either malformed, or has a newer field. It is the latter if it can be read
+	// when unknown fields are skipped.
 	if err := tolerant.Unmarshal(encoded, new(Request)); err != nil {
 		return q, &wire.Error{Code: wire.CodeBadRequest, Detail: "the arguments cannot be read: " + err.Error()}
 	}

@@ -27,14 +27,18 @@ func currentLife(ctx context.Context, c connect.Connection) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	// If the settings name no life, it has the id of the cluster.
 	return cmp.Or(b.Life, st.ClusterID), nil
 }
 
 // isOwnBackup reports whether r reads the cluster's current life. A group in any other life is
 // unrelated to the cluster's group of the same number.
 func isOwnBackup(c connect.Connection, r *backup.Reader, source backup.Source) bool {
-	if source.URL != "" || source.Cluster == "" && source.Life == "" {
-		return source.URL == ""
+	if source.URL != "" {
+		return false // A backup that --from names counts as foreign.
+	}
+	if source.Cluster == "" && source.Life == "" {
+		return true // No flag has chosen another life.
 	}
 	ctx, cancel := context.WithTimeout(c.BaseCtx, c.Timeout)
 	defer cancel()
@@ -93,7 +97,8 @@ func printLives(ctx context.Context, sh *shell.Shell, mode string, source backup
 
 	t := shell.NewTable("life", "name", "began", "last written", "note")
 	for _, l := range lives {
-		line, note := listedLife{l, l.ID == source.Life}, ""
+		line := listedLife{Life: l, Present: l.ID == source.Life}
+		note := ""
 		if line.Present {
 			note = "current"
 		}

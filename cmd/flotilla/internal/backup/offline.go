@@ -78,6 +78,7 @@ func offlineVerify(sh *shell.Shell, mode, dir string) error {
 func checkDataDir(dir string) error {
 	_, err := os.Stat(filepath.Join(dir, "catalog.db"))
 	if errors.Is(err, fs.ErrNotExist) {
+		// Usagef takes the hint, and returns a function that formats the error.
 		return cmdline.Usagef("check --data")("%s holds no node: there is no catalog.db", dir)
 	}
 	return err

@@ -44,6 +44,7 @@ func offlineSaveCommand(sh *shell.Shell) *cli.Command {
 // missing, it prints the report and saves nothing, unless a flag accepts the loss.
 func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	mode := shell.ReadOutput(s, sh)
+	// The logs are replayed into temporary state machines, whose files lie beside the archive.
 	machines := &clusterrestore.Machines{Parent: filepath.Dir(s.Args[0])}
 	defer machines.Discard()
 	cfg := salvage.Config{
@@ -101,8 +102,9 @@ func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	})
 }
 
-// overrideHint returns the advice that precedes the flags from overrideFlags. A voter also counts
-// as absent if its log is damaged, and then adding directories does not help.
+// overrideHint returns the advice that precedes the flags from overrideFlags. It suggests adding
+// directories only if an absent voter's directory was not read. A voter also counts as absent if
+// its directory was read but its log is damaged, and then adding directories does not help.
 func overrideHint(r *salvage.Report) string {
 	if r.Unreadable {
 		return "a file is unreadable, perhaps only temporarily: check its disk, and save again with the directories of all voters; " +
@@ -198,7 +200,8 @@ func printSalvage(sh *shell.Shell, mode, path string, r *salvage.Report) error {
 	}{path, saved, r.Cluster, r.Bytes, checksum, r.Groups, append([]string{}, r.Notes...)})
 }
 
-// describeMissing says in words what a saved group does not have.
+// describeMissing says in words what a saved group does not have. g.Index is the last entry that
+// was saved, and g.Committed the last that is known to be committed.
 func describeMissing(g *salvage.Group) string {
 	if g.Damaged {
 		damage := fmt.Sprintf("%d keys and what the notes name", len(g.LostKeys))

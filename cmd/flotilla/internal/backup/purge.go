@@ -44,6 +44,9 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	}
 
 	return withBackup(ctx, sh, s, func(c connect.Connection, reader *backup.Reader) error {
+		// all are the groups that have had the name, and ids those to purge. Unless --force is set,
+		// those are only the deleted ones. The running cluster says which they are, or without one
+		// (c.Client is nil) the catalog in the backup. left has the present names of the others.
 		all, err := reader.Groups(c.BaseCtx, name)
 		ids, left := all, []string(nil)
 		if err == nil && !force && c.Client != nil {
@@ -79,6 +82,7 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		}
 
 		done, err := reader.Purge(c.BaseCtx, ids)
+		// A pack is an object with data of several keyspaces. A damaged one cannot be rewritten.
 		if exit.HasCause[*backup.ObjectError](err) {
 			return exit.New(exit.Corrupt, err,
 				"all else is purged; this pack may have data of any keyspace, so delete it yourself or wait for the retention")

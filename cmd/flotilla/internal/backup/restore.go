@@ -104,6 +104,8 @@ type restoreResult struct {
 type restorer struct {
 	sh *shell.Shell
 	connect.Connection
+	// name is the keyspace in the backup, and as is the name that it gets: that of --as, or
+	// the same.
 	name, as      string
 	options       client.RestoreOptions
 	yes, dataOnly bool
@@ -113,8 +115,9 @@ type restorer struct {
 	// head is the header of the saved state, with its Auth settings. It is nil for a snapshot of
 	// etcd, which only the cluster parses.
 	head *state.Head
-	// newest is the newest state that the backup has of a keyspace without a quorum. laterWrites
-	// holds the warnings to print if an older state is restored.
+	// newest is the newest state that the backup has of the keyspace. It is set only if the
+	// keyspace has no quorum, or was lost in a recovery. laterWrites holds the warnings to print if
+	// an older state is restored.
 	newest      ops.BackupCopy
 	laterWrites []string
 }
@@ -142,6 +145,7 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	}
 
 	moment, source := readMoment(s), readSource(s)
+	// --from names a file unless it is a bucket or a directory.
 	info, err := os.Stat(source.URL)
 	fromFile := source.URL != "" && !bucket.IsS3(source.URL) && (err != nil || !info.IsDir())
 	if fromFile && moment != (backup.Moment{}) {
@@ -177,6 +181,7 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 			return err
 		}
 		defer r.Close()
+		// own says that the running cluster writes this keyspace's backup, and so can report on it.
 		own := !x.isLostKeyspace(r) && (inEarlierLife || isOwnBackup(c, r, source))
 		return classifyBackupError(x.fromBackup(r, moment, own))
 	})
@@ -215,6 +220,9 @@ func survivorNotes(live protocol.KeyspaceStatus, m backup.Moment, saved int64) [
 func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own bool) error {
 	bar := x.sh.Progress()
 	defer bar.End()
+	// live is the status of the running keyspace. It stays zero unless the backup is the cluster's
+	// own and the keyspace exists. Before reading, wait until the changes up to the time wanted
+	// have been shipped.
 	var live protocol.KeyspaceStatus
 	wanted := cmp.Or(moment.Time, time.Now())
 	bar.Waiting("reading the backup")
@@ -236,6 +244,7 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own b
 		return suggestOtherLives(x.BaseCtx, reader, x.name, err)
 	}
 	defer state.Close()
+	// The zero Moment asks for the latest state.
 	if moment == (backup.Moment{}) && state.Revision == backup.EmptyRevision {
 		if err := x.checkNewcomer(reader); err != nil {
 			return err
@@ -250,6 +259,8 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own b
 			return err
 		}
 	}
+	// The state is the last that the backup has of the live keyspace. Refuse if objects with later
+	// revisions have gone missing, and warn if later writes were never shipped.
 	if state.Latest && state.Group == live.Group && moment.Revision == 0 {
 		if err := missingObjects(live, state.Revision); err != nil {
 			return exit.New(exit.Corrupt, err, fmt.Sprintf(
@@ -273,13 +284,16 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own b
 		// the command could read a backup that the node cannot.
 		x.laterWrites = nil
 	}
+	// Successor is a later group of this name, of which the backup has no data.
 	if state.Successor != 0 {
 		note := fmt.Sprintf("%s was restored or re-created after this state, and the backup has nothing of that group %d",
 			x.name, state.Successor)
 		x.sh.PrintNotes([]string{note})
 	}
 
-	// Only a leader can confirm that nothing is left to ship.
+	// The requested time may lie after the last moment for which the backup is known to be
+	// complete. Warn of that, unless a leader of the keyspace confirms that nothing is left
+	// to ship.
 	confirmed := state.Group == live.Group && live.Backup != nil && hasHealthyGroup(live)
 	if state.Latest && moment.Time.After(state.Complete) && !confirmed {
 		note := fmt.Sprintf("the backup of %s is known to be complete only up to %s: a write between then and the requested time would be missing",
@@ -287,6 +301,8 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own b
 		x.sh.PrintNotes([]string{note})
 	}
 
+	// Stream the state to the cluster. State says that it is in flotilla's format, and not a
+	// snapshot of etcd.
 	x.saved = restoreResult{SavedRevision: state.Revision, Time: state.Time.UTC()}
 	x.options.State = true
 	x.saved.Notes = append(x.saved.Notes, state.Avoided...)
@@ -321,7 +337,10 @@ func (x *restorer) checkNewcomer(r *backup.Reader) error {
 // checkPredecessor is called if state belongs to an earlier keyspace of the same name. Restoring it
 // is right only if the live keyspace did not exist yet at m.
 func (x *restorer) checkPredecessor(state *backup.State, live protocol.KeyspaceStatus, m backup.Moment) error {
-	if m == (backup.Moment{}) || !m.Time.IsZero() && lagsBehind(live.Backup, m.Time) && live.Backup.Shipped.IsZero() {
+	// Refuse if the user wants the latest state, or a time that the live keyspace's backup has not
+	// reached because nothing of it has been shipped yet.
+	wantsLatest := m == (backup.Moment{})
+	if wantsLatest || !m.Time.IsZero() && lagsBehind(live.Backup, m.Time) && live.Backup.Shipped.IsZero() {
 		return exit.New(
 			exit.Precondition,
 			fmt.Errorf("the backup has no base snapshot of the keyspace that is called %s now, only of an earlier one",
@@ -346,6 +365,7 @@ func (x *restorer) fromFile(path string) error {
 
 	x.saved.File = path
 	in := bufio.NewReaderSize(f, protocol.MaxPieceBytes)
+	// A file that is no archive is taken for a snapshot of etcd, which the cluster checks.
 	if lead, _ := in.Peek(archive.LeadBytes); !archive.Begins(lead) {
 		return x.send(in, shell.SizeOf(f), "the contents of "+path)
 	}
@@ -421,7 +441,9 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 		x.sh.PrintNotes(restored.Notes)
 		return err
 	}
-	defer shell.SurviveBrokenPipes()()
+	// The restore is done, so a closed stdout or stderr must not end the process.
+	stop := shell.SurviveBrokenPipes()
+	defer stop()
 
 	imported := restored.Imported
 	imported.Notes = slices.Concat(x.saved.Notes, imported.Notes, restored.Notes)

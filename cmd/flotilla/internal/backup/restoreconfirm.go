@@ -86,7 +86,8 @@ func (x *restorer) confirmAccess(policy backup.Terms) error {
 }
 
 // effectOfRestore returns a function that describes how restoring a state changes etcd's Auth in a
-// keyspace. saved is the header of that state, or nil if it is unknown.
+// keyspace. saved is the header of that state, or nil if it is unknown. The present setting may be
+// unknown too: AuthOn and AuthOff are both false if the keyspace has not answered.
 func effectOfRestore(saved *state.Head) connect.Effect {
 	const oldUsers = "users, roles and passwords become the saved ones: those removed since then work again, and newer ones are lost"
 	return func(name string, current ops.AccessSummary) string {

@@ -44,6 +44,8 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		if partial {
 			without, names = leaderless(c)
 			if len(without) > 0 {
+				// A suffix of Program marks the archive as partial. The version is cut to leave
+				// room for it.
 				manifest.Program = manifest.Program[:min(len(manifest.Program), 50)] + saved.PartialSuffix
 			}
 		}
@@ -92,6 +94,7 @@ func reportSaving(p *progress.Progress, now *client.Saving) {
 	what := fmt.Sprintf("group %s (%d of %d)", shell.GroupLabel(now.Header.Group, now.Keyspace), now.Nth, now.Of)
 	switch {
 	case now.Header.Index == 0:
+		// The group's header has not arrived yet.
 		p.Waiting(what + ": the node that leads it writes its snapshot")
 	case now.Saved:
 		p.Step(fmt.Sprintf("%s: %s at index %d", what, progress.Size(int64(now.Header.BodyLength)), now.Header.Index))

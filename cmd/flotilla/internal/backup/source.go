@@ -178,6 +178,7 @@ func withBackup(
 // classifyBackupError gives an error of package backup its exit code and next step.
 func classifyBackupError(err error) error {
 	switch {
+	// These errors have their exit code already.
 	case err == nil ||
 		errors.As(err, new(*exit.Error)) ||
 		errors.As(err, new(*client.Error)) ||

@@ -55,6 +55,7 @@ func (b *loadRun) classifyError(err error) error {
 			"lower --duration, --rate, --keys or --value-size, or compact the history of earlier runs; --max-growth is by default half of the free quota",
 		)
 	case b.result != nil && b.result.Check.Verdict == checkIncomplete:
+		// The load was measured, and the error is from the check of keys and events that follows.
 		return exit.Named(
 			exit.Unhealthy,
 			"check_incomplete",

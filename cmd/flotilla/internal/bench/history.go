@@ -31,7 +31,7 @@ func (b *loadRun) readUsage(ctx context.Context, t *tenant) (u *usage) {
 	_ = t.endpoints[0].WithConn(func(conn *grpc.ClientConn) error {
 		st, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
 		if err == nil {
-			u = &usage{st.DbSize, st.DbSizeQuota, st.GetHeader().GetRevision()}
+			u = &usage{size: st.DbSize, quota: st.DbSizeQuota, revision: st.GetHeader().GetRevision()}
 		}
 		return err
 	})

@@ -147,6 +147,7 @@ func (b *loadRun) findNodes(ctx context.Context, s *cmdline.Settings, scheme str
 			if n.HTTP != "" {
 				b.meter.add(scheme + "://" + n.HTTP + "/metrics")
 			} else if n.Reached || n.Replicas > 0 {
+				// List the node as unread, so that no total is printed that would lack it.
 				b.meter.servers = append(b.meter.servers, &meteredServer{
 					name: fmt.Sprint("node ", n.ID),
 					err:  errors.New("its --http is unreachable"),

@@ -77,7 +77,8 @@ func (b *kvBench) run(_ context.Context, c connect.Connection) error {
 	return cmp.Or(b.report(c, &all, took), interrupted)
 }
 
-// prepare writes every key once, so that reads find something and the keys' groups are known.
+// prepare writes every key once, so that reads find something and the keys' groups are known. It
+// returns the keys that lie in the chosen groups.
 func (b *kvBench) prepare(c connect.Connection) ([][]byte, error) {
 	// The timeout applies to each key, because there may be a million.
 	c.Timeout = max(c.Timeout, time.Minute)
@@ -96,6 +97,7 @@ func (b *kvBench) prepare(c connect.Connection) ([][]byte, error) {
 	var wg sync.WaitGroup
 	for w := range b.clients {
 		wg.Go(func() {
+			// The workers take the keys from a shared counter. Each stops at its first error.
 			for i := int(next.Add(1)) - 1; i < b.keys && errs[w] == nil; i = int(next.Add(1)) - 1 {
 				key := fmt.Appendf(nil, "bench/%06d", i)
 				ctx, cancel := c.OperationContext()
@@ -115,6 +117,7 @@ func (b *kvBench) prepare(c connect.Connection) ([][]byte, error) {
 		return nil, err
 	}
 	if len(pool) == 0 {
+		// Usagef takes the hint, and returns a function that formats the error.
 		return nil, cmdline.Usagef("see: flotilla group list")("none of %d keys lies in groups %v", b.keys, b.groups)
 	}
 	return pool, nil

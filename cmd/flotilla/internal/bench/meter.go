@@ -88,7 +88,8 @@ func (m *serverMeter) read(ctx context.Context) {
 		running.Go(func() error {
 			s.before = s.last
 			s.last, s.err = m.scrape(ctx, s)
-			// The start time is derived from the clock, so it may move a little.
+			// A restart shows as less CPU time than before, or as another start time. The start
+			// time is derived from the clock, so allow it to move by two seconds.
 			restarted := s.last.seconds < s.before.seconds || math.Abs(s.last.started-s.before.started) > 2
 			if s.err == nil && s.before != (reading{}) && restarted {
 				s.err = errors.New("it has restarted, or several processes answer there")
@@ -128,6 +129,7 @@ func (m *serverMeter) scrape(ctx context.Context, s *meteredServer) (reading, er
 }
 
 func parseReading(metrics io.Reader) (reading, error) {
+	// seconds stays negative if the metrics do not have the CPU time.
 	r := reading{seconds: -1}
 	wanted := map[string]*float64{
 		"process_start_time_seconds":       &r.started,

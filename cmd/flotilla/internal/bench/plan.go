@@ -54,7 +54,8 @@ func loadFlags(own ...cli.Flag) []cli.Flag {
 }
 
 // loadPlan is the load that loadFlags describe. It is sent to each tenant, which is a keyspace or
-// an etcd.
+// an etcd. In its Config, Mix says which requests are sent, and Paced that they are sent at a fixed
+// rate rather than at full speed.
 type loadPlan struct {
 	workload.Config
 	// run is the random name of this run.
@@ -135,6 +136,7 @@ func (p *loadPlan) readMix(s *cmdline.Settings) {
 
 	p.Mix = mix
 	if mix.Watches == 0 {
+		// Progress requests are sent on watches, and there are none.
 		p.Mix = mix.Without(workload.Progress)
 	}
 }
@@ -154,6 +156,7 @@ func (p *loadPlan) readRate(s *cmdline.Settings, tenants int) {
 	case x.Value == "max":
 		p.Paced = false
 	case err != nil || !(rate >= 0.001):
+		// The negated comparison also refuses NaN.
 		s.Invalid(x, "%q is neither max nor a number from 0.001; for no requests, use --load rest", x.Value)
 	case rate*float64(tenants) > maxRate:
 		s.Invalid(x, "it counts for each tenant, and all together may have %d; for full speed, use max", maxRate)
@@ -179,11 +182,14 @@ func (p *loadPlan) checkMachine(s *cmdline.Settings, tenants int64) {
 			connections, need, have)
 	}
 
+	// message is the size of one request or answer. That of a list is a whole page.
 	message := int64(p.Mix.ValueBytes)
 	if p.load == "list" {
 		message *= int64(min(p.Mix.Keys, workload.DefaultPage))
 	}
 
+	// Add up the connections, the watches and keys of each tenant, and four times the size of a
+	// message for each request in flight.
 	need := connections*connectionBytes + tenants*int64(p.Mix.Watches*watchBytes+p.Mix.Keys*keyBytes) +
 		4*int64(p.Clients)*message
 	if have, origin := runtimeutil.Memory(); need > have {

@@ -84,7 +84,7 @@ type benchCheck struct {
 
 func (c *benchCheck) run(ctx context.Context, load *workload.Load) error {
 	checked, err := load.Check(ctx)
-	*c = (benchCheck{checkOK, checked.Keys, checked.Events})
+	*c = benchCheck{Verdict: checkOK, Keys: checked.Keys, Events: checked.Events}
 	if errors.Is(err, workload.ErrWrong) {
 		c.Verdict = checkWrong
 	} else if err != nil {
@@ -98,7 +98,14 @@ func (c *benchCheck) run(ctx context.Context, load *workload.Load) error {
 func (b *loadRun) summarize(measured workload.Result, own time.Duration) *loadResult {
 	seconds := max(measured.Took, time.Microsecond).Seconds()
 	row := func(l workload.Latency) benchRow {
-		return benchRow{l.Count, toDecimals(float64(l.Count)/seconds, 2), ms(l.P50), ms(l.P99), ms(l.P999), ms(l.Max)}
+		return benchRow{
+			Ops:  l.Count,
+			Rate: toDecimals(float64(l.Count)/seconds, 2),
+			P50:  ms(l.P50),
+			P99:  ms(l.P99),
+			P999: ms(l.P999),
+			Max:  ms(l.Max),
+		}
 	}
 	r := &loadResult{
 		Load:        b.load,
@@ -136,14 +143,14 @@ func (b *loadRun) summarize(measured workload.Result, own time.Duration) *loadRe
 // addServers adds each server's CPU time and memory to r, and their total if all servers could
 // be read.
 func (b *loadRun) addServers(r *loadResult, seconds float64) {
-	use := func(busy, resident float64) *processUse {
-		u := &processUse{Cores: toDecimals(busy/seconds, 3), Memory: int64(resident)}
+	use := func(cpuSeconds, residentBytes float64) *processUse {
+		u := &processUse{Cores: toDecimals(cpuSeconds/seconds, 3), Memory: int64(residentBytes)}
 		if r.Ops > 0 {
-			u.PerOp = toDecimals(1e6*busy/float64(r.Ops), 1)
+			u.PerOp = toDecimals(1e6*cpuSeconds/float64(r.Ops), 1)
 		}
 		return u
 	}
-	var busy, resident float64
+	var cpuSeconds, residentBytes float64
 	var unread []*meteredServer
 	for _, s := range b.meter.servers {
 		if s.err != nil {
@@ -155,8 +162,8 @@ func (b *loadRun) addServers(r *loadResult, seconds float64) {
 			Server:     s.name,
 			processUse: use(s.last.seconds-s.before.seconds, s.last.resident),
 		})
-		busy = busy + s.last.seconds - s.before.seconds
-		resident = resident + s.last.resident
+		cpuSeconds = cpuSeconds + s.last.seconds - s.before.seconds
+		residentBytes = residentBytes + s.last.resident
 	}
 
 	if len(unread) > 0 {
@@ -167,7 +174,7 @@ func (b *loadRun) addServers(r *loadResult, seconds float64) {
 		b.addNote("no metrics of %d of %d servers (see %s); %s: %v",
 			len(unread), len(r.Servers), flags, unread[0].name, unread[0].err)
 	} else if len(r.Servers) > 0 {
-		r.Total = use(busy, resident)
+		r.Total = use(cpuSeconds, residentBytes)
 	}
 }
 
@@ -226,6 +233,7 @@ func (r *loadResult) table() *shell.Table {
 		cells := []any{name, row.Ops, fmt.Sprintf("%.1f", row.Rate), "-", "-", "-", "-"}
 		if name != workload.Progress.String() { // Progress requests are not timed.
 			for i, ms := range []float64{row.P50, row.P99, row.P999, row.Max} {
+				// Replace the dashes, which begin at the fourth cell.
 				cells[3+i] = fmt.Sprintf("%.2fms", ms)
 			}
 		}

@@ -72,8 +72,9 @@ func (b *loadRun) addNote(format string, args ...any) {
 func (b *loadRun) execute(ctx context.Context, work func(context.Context) error) error {
 	ctx, stop := shell.UntilSignal(ctx)
 	defer stop()
-	// Neither a closed terminal nor a closed pipe may end the process before it has cleaned up.
-	// Ctrl-C also ends a "| tee".
+	// Neither a closed terminal (SIGHUP) nor a closed pipe (SIGPIPE) may end the process before it
+	// has cleaned up. A closed pipe is likely, because Ctrl-C also ends the reader in "flotilla
+	// bench | tee".
 	if !signal.Ignored(syscall.SIGHUP) {
 		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
 		defer stop()
@@ -99,6 +100,8 @@ func (b *loadRun) execute(ctx context.Context, work func(context.Context) error)
 		r.Notes = b.notes
 		err = cmp.Or(err, b.sh.Show(b.mode, b.text(r), r), r.failure())
 	}
+	// Report what was left behind together with any other error. That other error decides the
+	// exit code.
 	if b.leftovers == nil {
 		return err
 	}
@@ -152,11 +155,11 @@ func (b *loadRun) measure(ctx context.Context) error {
 	}
 
 	b.meter.read(ctx)
-	own := ownProcessorTime()
+	ownCPU := ownProcessorTime()
 	measured, stopped := b.runPhase(ctx, load, "measuring", b.duration)
-	own = ownProcessorTime() - own
+	ownCPU = ownProcessorTime() - ownCPU
 	b.meter.read(context.WithoutCancel(ctx))
-	b.result = b.summarize(measured, own)
+	b.result = b.summarize(measured, ownCPU)
 	b.withProgress(func() string { return "checking keys and events" }, func() {
 		err = b.result.Check.run(ctx, load)
 	})
@@ -171,6 +174,8 @@ func (b *loadRun) newLoad() (*workload.Load, error) {
 		b.addNote("the compactions of this load were left out; --compact sends them")
 	}
 
+	// sharing counts the tenants by cluster id. Tenants with the same id may be one etcd, with
+	// one quota.
 	sharing := map[uint64]int64{}
 	for _, t := range b.tenants {
 		sharing[t.clusterID]++
@@ -183,6 +188,8 @@ func (b *loadRun) newLoad() (*workload.Load, error) {
 	for i, t := range b.tenants {
 		tenants[i] = workload.Tenant{Name: t.name, MaxGrowth: b.maxGrowth}
 		if !b.temporary && b.maxGrowth == 0 {
+			// Use half of the free quota, divided among the tenants that may share it. Use at least
+			// 1, because 0 means no limit.
 			tenants[i].MaxGrowth = max(t.free/2/sharing[t.clusterID], 1)
 		}
 		// Separate etcds can have the same cluster id, so this is not refused. But two tenants in
@@ -231,8 +238,8 @@ func (b *loadRun) closeConnections() {
 // the cleanup.
 func (b *loadRun) cleanUp(ctx context.Context, step string, remove func(context.Context, *tenant) error) {
 	if ctx.Err() != nil {
-		// Wrappers such as timeout and sudo deliver one signal twice, and the second must not count
-		// as a further one.
+		// Wrappers such as timeout and sudo deliver one signal twice. Wait a moment before
+		// listening again, so that the duplicate does not stop the cleanup.
 		_ = syncutil.Sleep(context.WithoutCancel(ctx), etcdclient.RetryBackoff)
 		b.progress.Step(step + "; interrupt again to leave them")
 	}

@@ -66,8 +66,10 @@ func (b *loadRun) probe(ctx context.Context, t *tenant, conn *grpc.ClientConn) e
 	}
 
 	id := r.GetHeader().GetClusterId()
+	// The first answer sets the id, and later ones must match it.
 	t.clusterID = cmp.Or(t.clusterID, id)
 	if t.clusterID != id {
+		// Usagef takes the hint, and returns a function that formats the error.
 		return cmdline.Usagef("commas separate the members of one cluster, and spaces separate etcds")(
 			"the endpoints of %s belong to different clusters", t.name)
 	}
@@ -81,6 +83,8 @@ func (b *loadRun) probe(ctx context.Context, t *tenant, conn *grpc.ClientConn) e
 	return nil
 }
 
+// prefixEnd returns the end of the range of the run's keys. The prefix ends in "/", and "0" is the
+// next byte.
 func (b *loadRun) prefixEnd() []byte { return []byte(strings.TrimSuffix(b.Prefix, "/") + "0") }
 
 // connect opens the connections of t. Each tenant begins at another endpoint, so that all servers
@@ -191,6 +195,8 @@ func (b *loadRun) removeSome(ctx context.Context, kv pb.KVClient) (more bool, _ 
 		return false, err
 	}
 
+	// Delete only up to and including the last key of the page. Check its prefix, so that a wrong
+	// answer cannot widen the range.
 	if last := page.Kvs[len(page.Kvs)-1].Key; page.More && bytes.HasPrefix(last, from) {
 		to = append(last, 0)
 	}

@@ -65,13 +65,16 @@ func ReadRevocations(args []string) (all []catalog.Revocation, _ error) {
 		missing := errors.Is(err, os.ErrNotExist)
 		// Accept "serial=HEX", which openssl prints.
 		if serial := strings.TrimPrefix(which, "serial="); missing && serialLike.MatchString(serial) {
-			// A serial has at most 20 bytes.
+			// 64 hex digits are a SHA-256 fingerprint. They cannot be a serial, which has at most
+			// 20 bytes.
 			if len(strings.ReplaceAll(serial, ":", "")) == 2*sha256.Size {
+				// Usagef takes the hint, and returns a function that formats the error.
 				return nil, cmdline.Usagef(hint)("%s is a SHA-256 fingerprint, not a serial", which)
 			}
 			which = catalog.RevokedSerial + ":" + serial
 		}
 
+		// The argument is KIND:NAME only if no file has that name. Otherwise it is read as a file.
 		kind, name, prefixed := strings.Cut(which, ":")
 		r := catalog.Revocation{Kind: kind, Name: name}
 		switch {
@@ -166,6 +169,8 @@ func eachRevocation(
 	revoked bool,
 	change func(context.Context, catalog.Revocation) error,
 ) error {
+	// Once anything is revoked, warn of nodes that have not confirmed it, even if a later
+	// revocation fails.
 	accessRemoved := false
 	defer func() {
 		if accessRemoved {
@@ -217,9 +222,10 @@ const shownKeyspaces = 100
 // keyspace.
 func withLatestKeyspaces(all []catalog.Revocation) (shown []catalog.Revocation, hidden int) {
 	keyspaces := 0
-	for _, r := range slices.SortedStableFunc(slices.Values(all), func(a, b catalog.Revocation) int {
+	newestFirst := slices.SortedStableFunc(slices.Values(all), func(a, b catalog.Revocation) int {
 		return cmp.Compare(b.At, a.At)
-	}) {
+	})
+	for _, r := range newestFirst {
 		if r.Kind == catalog.RevokedKeyspace {
 			keyspaces++
 			if keyspaces > shownKeyspaces {
@@ -253,7 +259,10 @@ func certRevoked(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		t := shell.NewTable("which", "revoked", "until", "note")
 		for _, r := range all {
 			x := revocationResult{
-				r.String(), time.Unix(int64(r.At), 0).UTC(), time.Unix(int64(r.Until), 0).UTC(), r.Note,
+				Which: r.String(),
+				At:    time.Unix(int64(r.At), 0).UTC(),
+				Until: time.Unix(int64(r.Until), 0).UTC(),
+				Note:  r.Note,
 			}
 			results = append(results, x)
 			t.Row(x.Which, x.At.Format(time.RFC3339), x.Until.Format(time.DateOnly), shell.OrDash(x.Note))

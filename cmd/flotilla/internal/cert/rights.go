@@ -36,7 +36,7 @@ func readReplaced(s *cmdline.Settings, certFile, keyFile string) (*oldCertificat
 	infos, _ := pki.Inspect(path) // Ignore the error, because the remedy is the same for all.
 	for _, info := range infos {
 		if name, rights, err := pki.ParseRights(info.Name); err == nil {
-			return &oldCertificate{info, name, rights}, nil
+			return &oldCertificate{Info: info, name: name, rights: rights}, nil
 		}
 	}
 	return nil, fmt.Errorf("%s is missing, unreadable or not flotilla's", path)
@@ -45,13 +45,17 @@ func readReplaced(s *cmdline.Settings, certFile, keyFile string) (*oldCertificat
 // readRights returns the rights of a new client certificate. It starts from was, the rights of the
 // certificate that is replaced, and changes only what a flag mentions. An empty flag is an error,
 // so that a script's unset variable cannot widen the rights.
+//
+// Rights are a scope, a keyspace and a read-only bit. The roles all, metrics and standby fix all
+// three. The roles keyspace and proxy limit the certificate to one keyspace, and can be combined
+// with read-only.
 func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 	role, rights := "", was
 	if s.Given("role") {
 		role = s.OneOf("role", "all", "read-only", "metrics", "keyspace", "proxy", "standby")
 	}
 
-	// Handle the roles that stand alone, and changes away from them.
+	// Handle the roles all, metrics and standby, and changes away from the last two.
 	restricts := s.Given("keyspace") || s.On("read-only")
 	switch {
 	case (role == "all" || role == "metrics" || role == "standby") && restricts:
@@ -65,6 +69,8 @@ func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 	case was.Scope == pki.ScopeStandby && role == "" && (s.Given("keyspace") || s.Given("read-only")):
 		s.Refuse("the certificate in --out has the role standby: to change that, name another with --role")
 	case (was.Scope == pki.ScopeMetrics || was.Scope == pki.ScopeStandby) && role != "":
+		// Another role replaces the old one entirely. Start from all rights, and restrict
+		// them below.
 		rights = pki.AllRights()
 	case was.Scope == pki.ScopeMetrics && s.On("read-only") && !s.Given("keyspace"):
 		s.Refuse("the certificate in --out has the role metrics: to let it read all keys, say --role read-only")
@@ -75,11 +81,14 @@ func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 		rights.ReadOnly = s.On("read-only") || role == "read-only"
 	}
 	ofKeyspace := role == "keyspace" || role == "proxy"
+	// --keyspace alone limits the scope to that keyspace, except that a proxy stays a proxy.
 	if role == "proxy" {
 		rights.Scope = pki.ScopeProxy
 	} else if role == "keyspace" || s.Given("keyspace") && rights.Scope != pki.ScopeProxy {
 		rights.Scope = pki.ScopeKeyspace
 	}
+	// Take the keyspace from the flag. The flag is required if the role needs a keyspace and the
+	// old certificate has none.
 	if s.Given("keyspace") || ofKeyspace && rights.Keyspace == "" {
 		rights.Keyspace = shell.ReadRequired(s, "keyspace")
 		if err := rights.Validate(); err != nil && rights.Keyspace != "" {
@@ -93,8 +102,8 @@ func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 // differs from the one that it replaces.
 func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string) {
 	old, err := readReplaced(s, pki.ClientFile, pki.ClientKeyFile)
-	// Only a flag counts here, because an environment variable may have been set for another
-	// command.
+	// If the old rights cannot be read, the user must name the new ones. Only a flag counts for
+	// that, because an environment variable may have been set for another command.
 	if err != nil && s.Find("role").Origin != cmdline.FromFlag && s.Find("keyspace").Origin != cmdline.FromFlag {
 		s.Refuse("%v, so its rights cannot be kept: name them with --role or --keyspace", err)
 	}
@@ -115,6 +124,7 @@ func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string)
 	if !s.Given("validity") && old.NotAfter.Sub(old.NotBefore) < pki.NodeValidity {
 		changes = append(changes, "the old certificate was valid for less than the default time, which the new one gets: to keep it short, give --validity")
 	}
+	// UnsafeForProxy marks a certificate without a common name, which etcd's grpc-proxy accepts.
 	if old.UnsafeForProxy && rights.Scope != pki.ScopeProxy {
 		changes = append(changes, "etcd grpc-proxy took the old certificate, and will not start with the new one: for a proxy, use --role proxy")
 	}
@@ -149,7 +159,7 @@ func summaryOf(name pki.Name, rights pki.Rights, end time.Time) certSummary {
 	if name.Role == pki.RoleNode {
 		return certSummary{Role: "node " + name.Node.String(), NotAfter: end.UTC()}
 	}
-	return certSummary{rights.String(), rights.Keyspace, end.UTC()}
+	return certSummary{Role: rights.String(), Keyspace: rights.Keyspace, NotAfter: end.UTC()}
 }
 
 // keyspaceText describes the keyspaces that the certificate opens. The special values are in

@@ -49,6 +49,7 @@ func ApplyCommand(sh *shell.Shell) *cli.Command {
 
 func dumpCommand(sh *shell.Shell) *cli.Command {
 	flags := connect.FlagsWithTimeoutHelp(connect.PerRequestTimeoutHelp)
+	// Replace the common --output by one with the formats of a file.
 	output := slices.IndexFunc(flags, func(f cli.Flag) bool { return f.Names()[0] == "output" })
 	flags[output] = cmdline.Text("output", "yaml", "`FORMAT` of the file: yaml or json")
 	return &cli.Command{
@@ -68,12 +69,16 @@ func (p perRequest) Command(_ context.Context, name string, request []byte) ([]b
 	return p.Client.Command(ctx, name, request)
 }
 
+// invalidFile makes a usage error for a mistake in the files. Usagef takes the hint, and returns a
+// function that is called like fmt.Errorf.
 var invalidFile = cmdline.Usagef("nothing was changed; docs/reference/apply.md describes the file")
 
 // readDeclared loads the files of -f and of the arguments. Arguments count because a shell expands
 // "-f *.yaml" into one flag and several arguments.
 func readDeclared(sh *shell.Shell, s *cmdline.Settings) (declared.File, error) {
 	paths := s.Args
+	// Arguments replace a --filename from the environment or a file, and add to one on the
+	// command line.
 	if len(paths) == 0 || !s.FromEnvOrFile("filename") {
 		paths = append(s.Paths("filename"), paths...)
 	}
@@ -154,6 +159,7 @@ func applyPlan(c connect.Connection, sh *shell.Shell, plan *declared.Plan) error
 		c.WarnUnconfirmed(sh)
 	}
 
+	// Apply joins its failures. Put the worst first, because the first decides the exit code.
 	joined, failed := err.(interface{ Unwrap() []error })
 	if !failed {
 		return err
@@ -206,7 +212,13 @@ func newApplyResult(plan *declared.Plan, keyspaces int, dryRun bool) applyResult
 		Warnings: plan.Warnings(),
 	}
 	if s := plan.Standby; s != nil {
-		r.Standby = &standbyResult{s.Copy, s.Update, s.Current, s.Primary, s.Problems}
+		r.Standby = &standbyResult{
+			Copy:     s.Copy,
+			Update:   s.Update,
+			Current:  s.Current,
+			Primary:  s.Primary,
+			Problems: s.Problems,
+		}
 		if s.Failure != "" {
 			r.Standby.Problems = []string{s.Failure}
 		}
@@ -216,6 +228,7 @@ func newApplyResult(plan *declared.Plan, keyspaces int, dryRun bool) applyResult
 		}
 	}
 
+	// Count each keyspace once. Its changes are adjacent, and its creation comes first.
 	for i, c := range plan.Changes {
 		switch {
 		case c.Keyspace == "":
@@ -319,8 +332,8 @@ func omitFollowers(c connect.Connection, sh *shell.Shell, file *declared.File, s
 	file.Keyspaces = slices.DeleteFunc(file.Keyspaces, func(k declared.Keyspace) bool {
 		return slices.Contains(followers, k.Name)
 	})
+	// The file's standby declaration brings back the followers that it covers. Warn of the others.
 	followers = slices.DeleteFunc(followers, standby.Covers)
-	// The file's standby declaration covers the other followers, so they need no warning.
 	if len(followers) > 0 {
 		sh.Warn([]string{
 			"the file cannot name the source of a single keyspace, so it omits " + survey.Names("keyspace", followers),

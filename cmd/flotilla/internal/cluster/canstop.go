@@ -46,7 +46,7 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		s.Refuse("name the nodes, or --zone")
 	}
 
-	return statusAction(sh, func(c connect.Connection, st client.Status) error {
+	action := statusAction(sh, func(c connect.Connection, st client.Status) error {
 		ids, err := nodesToStop(st, ids, zones...)
 		if err != nil {
 			return err
@@ -68,13 +68,15 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 			fmt.Errorf("without %s there is no quorum in %s", survey.Names("node", ids), result.affectedNames(st)),
 			"stop fewer nodes, or wait until 'flotilla status' shows the others up and caught up",
 		)
-	})(ctx, s)
+	})
+	return action(ctx, s)
 }
 
 // nodesToStop returns ids and the nodes of zones, sorted. An id or zone that matches no node is an
 // error, because a typing mistake must not look safe.
 func nodesToStop(st client.Status, ids []wire.NodeID, zones ...string) ([]wire.NodeID, error) {
 	const next = "list the nodes: flotilla member list"
+	// Only a node that has surveyed the cluster gives a verdict.
 	if st.Verdict == "" {
 		return nil, exit.New(
 			exit.Precondition,
@@ -98,13 +100,13 @@ func nodesToStop(st client.Status, ids []wire.NodeID, zones ...string) ([]wire.N
 	}
 
 	for _, zone := range zones {
-		named := len(ids)
+		countBefore := len(ids)
 		for _, n := range st.Nodes {
 			if n.Zone == zone && n.State != "removed" {
 				ids = append(ids, n.ID)
 			}
 		}
-		if len(ids) == named {
+		if len(ids) == countBefore {
 			return nil, exit.New(exit.Precondition, fmt.Errorf("no node is in zone %.80q", zone), next)
 		}
 	}
@@ -128,6 +130,7 @@ func checkStop(st client.Status, ids []wire.NodeID) canStopResult {
 	}
 
 	for _, k := range st.Keyspaces {
+		// The status lists the groups by id, so result.Groups is sorted.
 		if _, loses := slices.BinarySearch(result.Groups, k.Group); loses {
 			result.Keyspaces = append(result.Keyspaces, k.Name)
 		}
@@ -136,8 +139,9 @@ func checkStop(st client.Status, ids []wire.NodeID) canStopResult {
 	return result
 }
 
-// remainingNodes returns the nodes that can be counted on while the nodes ids are stopped. If two
-// nodes cannot reach each other, only one of them counts.
+// remainingNodes returns the nodes that run while the nodes ids are stopped. A node's entry is true
+// if it can be counted on, and false if it is in doubt. If two nodes cannot reach each other, only
+// one of them counts.
 func remainingNodes(st client.Status, ids []wire.NodeID) reported.Running {
 	remaining := reported.RunningIn(&st)
 	for _, id := range ids {

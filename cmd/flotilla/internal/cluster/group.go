@@ -182,15 +182,17 @@ func groupDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	}
 
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		l := shell.Loss{Question: fmt.Sprintf("Delete group %d for good?", group), Yes: yes}
+		loss := shell.Loss{Question: fmt.Sprintf("Delete group %d for good?", group), Yes: yes}
+		// Costs surveys the cluster. The data found there is a deletion, and not a cost, so the
+		// callback returns none. A cost remains only if the survey fails.
 		var state []string
-		l.Costs = c.Costs(ctx, func(st *client.Status) []string {
+		loss.Costs = c.Costs(ctx, func(st *client.Status) []string {
 			state = describeState(st, group)
 			return nil
 		})
-		l.Deletions = state
+		loss.Deletions = state
 
-		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
+		err := c.ConfirmAndRun(sh, loss, func(ctx context.Context) error {
 			return remove(c.Client, ctx, group)
 		})
 		if err != nil {

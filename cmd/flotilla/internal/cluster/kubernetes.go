@@ -84,6 +84,7 @@ func readIssuer(s *cmdline.Settings) helm.Issuer {
 }
 
 func kubernetesPrepare(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	// This call only checks that the flag is given.
 	shell.ReadRequired(s, "replicas")
 	replicas := int(s.Number("replicas", 1, helm.MaxReplicas))
 	return withRelease(ctx, sh, s, func(r *helm.Release, ctx context.Context) error {
@@ -142,6 +143,7 @@ func withRelease(
 
 	r.API, err = helm.InPod()
 	if errors.Is(err, helm.ErrNoPod) {
+		// Usagef takes the hint, and returns a function that formats the error.
 		return cmdline.Usagef("install the Helm chart, which runs this command in its jobs")("%v", err)
 	} else if err != nil {
 		return err

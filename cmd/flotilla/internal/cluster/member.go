@@ -110,9 +110,9 @@ func memberDrain(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			}
 		}
 
-		l := shell.Loss{Question: fmt.Sprintf("Drain node %d?", id), Yes: yes || force}
-		l.Costs = c.Costs(ctx, func(st *client.Status) []string { return departureCosts(st, id) })
-		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
+		loss := shell.Loss{Question: fmt.Sprintf("Drain node %d?", id), Yes: yes || force}
+		loss.Costs = c.Costs(ctx, func(st *client.Status) []string { return departureCosts(st, id) })
+		err := c.ConfirmAndRun(sh, loss, func(ctx context.Context) error {
 			return c.DrainNode(ctx, id)
 		})
 		ctx, cancel := c.OperationContext() // The time spent at the prompt does not count.
@@ -205,8 +205,8 @@ func removed(st client.Status, id wire.NodeID) (string, bool) {
 }
 
 // unknownToNode reports whether st comes from a node that does not yet know that node id has
-// joined. A missing id proves this only while the list is not full: once it is, removed nodes are
-// dropped from it.
+// joined. Removed nodes stay in the list of nodes until that list is full. So while it is not full,
+// a missing id means that the node has never heard of it.
 func unknownToNode(st client.Status, id wire.NodeID) bool {
 	return len(st.Nodes) < protocol.MaxNodes &&
 		!slices.ContainsFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id })

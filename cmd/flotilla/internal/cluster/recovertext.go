@@ -37,7 +37,10 @@ func reportOf(r *disaster.Result) recoveryReport {
 		Next:         append(afterRecovery(r), replaceLost),
 	}
 	for i := range r.Groups {
-		report.Groups = append(report.Groups, groupReport{r.Groups[i], missingIn(&r.Groups[i])})
+		report.Groups = append(report.Groups, groupReport{
+			GroupRecovery: r.Groups[i],
+			MayBeMissing:  missingIn(&r.Groups[i]),
+		})
 	}
 	return report
 }
@@ -71,7 +74,8 @@ func recoveryAccount(r *disaster.Result, ran, all bool) string {
 	shown := r.Groups
 	if !all && len(shown) > maxShownGroups {
 		shown = slices.DeleteFunc(slices.Clone(shown), isOrdinary)
-		// Groups with a problem come first.
+		// Groups with a problem come first. The key is 1 for a group with a problem, and 0 for
+		// any other.
 		slices.SortStableFunc(shown, func(a, b ops.GroupRecovery) int {
 			return cmp.Compare(min(len(b.Problem), 1), min(len(a.Problem), 1))
 		})
@@ -151,20 +155,22 @@ func countGroups(r *disaster.Result, ran bool) string {
 	}
 
 	var parts []string
-	for _, source := range [][2]string{
+	for _, source := range []struct{ from, text string }{
 		{ops.FromSurvivor, back + " from a survivor"},
 		{ops.FromBackup, back + " from the backup"},
 		{ops.FromEmpty, back + " empty"},
 		{ops.FromNothing, notBack},
 	} {
-		if n := counts[source[0]]; n > 0 {
-			parts = append(parts, fmt.Sprint(n, " ", source[1]))
+		if n := counts[source.from]; n > 0 {
+			parts = append(parts, fmt.Sprint(n, " ", source.text))
 		}
 	}
 	return "keyspaces and other groups without a quorum: " + strings.Join(parts, ", ")
 }
 
-// isOrdinary reports whether g is recovered from a survivor, and nothing is known to be lost.
+// isOrdinary reports whether g is recovered from a survivor, and needs no attention. That is so if
+// it has no problem, the backup has no later writes, and it was not in the middle of a switch from
+// its source.
 func isOrdinary(g ops.GroupRecovery) bool {
 	return g.From == ops.FromSurvivor && g.Problem == "" && !g.Backup.Ahead && !g.Switching
 }

@@ -33,6 +33,8 @@ func warnForcedRemoval(ctx context.Context, c connect.Connection, sh *shell.Shel
 // forcedRemovalLosses returns a line for each group with a replica on node id, which says what the
 // group loses if the node is removed by force.
 func forcedRemovalLosses(st client.Status, id wire.NodeID) (lines []string) {
+	// left has the nodes that would still run. A group is sure of its quorum only if enough of its
+	// voters among them are known to be healthy.
 	left, nameOf := reported.RunningIn(&st), st.Names()
 	delete(left, id)
 	for _, g := range st.Groups {
@@ -90,6 +92,8 @@ func refuseShortage(st client.Status, id wire.NodeID) error {
 		}
 	}
 
+	// short counts the groups that would lack voters, and wanted is the most voters that any of
+	// them wants.
 	short, wanted := 0, 0
 	for _, g := range st.Groups {
 		if g.ID != wire.MetadataGroup && slices.Contains(g.WantedVoters, id) && len(g.WantedVoters) > up {
@@ -119,6 +123,7 @@ func departureCosts(st *client.Status, id wire.NodeID) []string {
 	for i, n := range st.Nodes {
 		switch {
 		case n.State != "up" && n.State != "down":
+			// This node takes no replicas.
 		case n.ID == id:
 			leaving = &st.Nodes[i]
 		default:
@@ -131,10 +136,12 @@ func departureCosts(st *client.Status, id wire.NodeID) []string {
 	}
 
 	costs := connect.ShrinkCosts(st, slices.DeleteFunc(slices.Clone(st.Groups), func(g client.GroupStatus) bool {
-		// Every node has a replica of group 0, so it matters only if it will survive fewer
-		// failures.
+		// Group 0 loses a voter whenever a node leaves, because every node has a replica of it.
+		// Mention it only if it will survive fewer failures. n voters survive (n-1)/2.
 		return g.ID == wire.MetadataGroup && (others-1)/2 >= (len(g.WantedVoters)-1)/2
 	}), others)
+	// Surviving the loss of a zone takes three zones. Warn if this node is the last of its zone and
+	// fewer remain. Say nothing if some node has no zone.
 	if leaving.Zone != "" && !zones[leaving.Zone] && !zones[""] && len(zones) < 3 {
 		costs = append(costs, fmt.Sprintf(
 			"node %d is the last of zone %s: with %s left, the loss of a zone stops groups",

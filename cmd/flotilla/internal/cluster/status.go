@@ -40,13 +40,19 @@ func StatusCommand(sh *shell.Shell) *cli.Command {
 			}
 
 			return withStatus(ctx, sh, s, func(c connect.Connection, st client.Status) error {
+				// JSON is the default in a pipe, but --short prints text there unless -o asks
+				// for JSON.
 				json := c.Mode == "json" && (outputGiven || !short)
 				switch {
 				case st.Verdict == "":
 					// Without a verdict the node has not surveyed the cluster, so there is no
 					// short form.
 				case short && json:
-					return shell.PrintJSON(sh.Out, shortStatus{st.Verdict, st.Summary, causes.Of(&st)})
+					return shell.PrintJSON(sh.Out, shortStatus{
+						Verdict:  st.Verdict,
+						Summary:  st.Summary,
+						Overview: causes.Of(&st),
+					})
 				case short, sh.Terminal && !full && !json:
 					_, err := fmt.Fprintln(sh.Out, screen(&st))
 					return err
@@ -103,6 +109,7 @@ func withStatus(
 		} else if err != nil {
 			return err
 		}
+		// In a pod of the Helm chart, adapt the findings' advice to the chart.
 		adviseChart(shell.ChartRelease(), st.Findings)
 		return show(c, st)
 	})
@@ -190,6 +197,7 @@ func diskCells(n client.NodeStatus) (used, free string) {
 	case r == nil:
 		return "-", "-"
 	case r.DiskFreeBytes < 0:
+		// The free space is unknown.
 		return progress.Size(r.DiskUsedBytes), "-"
 	default:
 		return progress.Size(r.DiskUsedBytes), progress.Size(r.DiskFreeBytes)
@@ -214,6 +222,8 @@ func groupTable(sh *shell.Shell, self wire.NodeID, groups []client.GroupStatus) 
 		}
 
 		var term, commit, applied any = g.Term, g.Commit, g.Applied
+		// The answering node has no replica, and no other replica has reported. So the leader is
+		// unknown too, unless the group is known to have none.
 		if !hasReplicaOn(g, self) && g.Term == 0 {
 			term, commit, applied = "-", "-", "-"
 			if g.Leader == 0 && g.State != protocol.GroupLeaderless {
@@ -222,6 +232,7 @@ func groupTable(sh *shell.Shell, self wire.NodeID, groups []client.GroupStatus) 
 		}
 
 		state := keyspace.StateCell(sh, g.State)
+		// Short is how many of the VotersDue the group lacks.
 		if g.Short > 0 {
 			state += fmt.Sprintf(" (%d of %d voters)", g.VotersDue-g.Short, g.VotersDue)
 		}
@@ -286,6 +297,7 @@ func transferParts(st *client.Status) (parts []string) {
 }
 
 func addTransfer(t *shell.Table, x client.TransferStatus, keyspace, direction string) {
+	// The rate counts only the bytes of this attempt.
 	moved := int64(x.BytesDone - x.BytesBefore)
 	took := time.Duration(x.ElapsedMS) * time.Millisecond
 	t.Row(

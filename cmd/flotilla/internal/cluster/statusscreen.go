@@ -32,6 +32,7 @@ func screen(st *client.Status) string {
 	o := causes.Of(st)
 	head := wrap(verdictLine(st, o), "", "", 2)
 	foot := footer(st)
+	// One line is the blank one above the footer.
 	free := screenLines - len(head) - len(foot) - 1
 	middle := causeLines(o.Causes, free-nodeLines)
 	middle = append(middle, shortNodeTable(st.Nodes, free-len(middle))...)
@@ -57,6 +58,7 @@ func causeLines(all []causes.Cause, limit int) []string {
 	lines := append([]string{""}, fullCause(all[0])...)
 	full := true
 	for i := 1; i < len(all); i++ {
+		// Show this cause in full only if one line remains for each of the later causes.
 		later := len(all) - i - 1
 		next := fullCause(all[i])
 		full = full && len(lines)+len(next)+later <= limit
@@ -71,6 +73,7 @@ func causeLines(all []causes.Cause, limit int) []string {
 	return lines
 }
 
+// levelColumn pads or cuts level to causeIndent bytes, of which the last is a space.
 func levelColumn(level string) string {
 	return fmt.Sprintf("%-*.*s", causeIndent, causeIndent-1, level)
 }
@@ -91,12 +94,15 @@ func fullCause(c causes.Cause) []string {
 	return lines
 }
 
-// wordOrCommand keeps a command in backquotes together, so that it can be copied from one line.
+// wordOrCommand matches a word. A command in backquotes counts as one word if it is short enough
+// for a line, so that it can be copied in one piece.
 var wordOrCommand = regexp.MustCompile("(?:`[^`]{1,62}`|\\S)+")
 
 // wrap breaks text into up to limit lines. The first begins with first, and the others with indent.
 // What does not fit ends in three dots.
 func wrap(text, first, indent string, limit int) (lines []string) {
+	// empty says that line has only its prefix so far. The last allowed line is never broken, and
+	// is clipped at the end.
 	line, empty := first, true
 	for _, word := range wordOrCommand.FindAllString(escape.Line(text), -1) {
 		if !empty && len(line)+len(" ")+len(word) > screenWidth && len(lines)+1 < limit {
@@ -107,9 +113,9 @@ func wrap(text, first, indent string, limit int) (lines []string) {
 		}
 		line, empty = line+word, false
 		for len(line) > screenWidth && len(lines)+1 < limit { // one word is longer than a line
-			whole := cutAt(line, screenWidth)
-			lines = append(lines, whole)
-			line = indent + line[len(whole):]
+			head := cutAt(line, screenWidth)
+			lines = append(lines, head)
+			line = indent + line[len(head):]
 		}
 	}
 
@@ -137,6 +143,7 @@ func shortNodeTable(nodes []client.NodeStatus, limit int) []string {
 	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n client.NodeStatus) bool {
 		return n.State == "removed"
 	})
+	// The blank line and the headings take two lines, and the note "and N more" takes a third.
 	rows, more := limit-2, ""
 	if len(nodes) > rows {
 		rows--
@@ -165,13 +172,15 @@ func shortNodeTable(nodes []client.NodeStatus, limit int) []string {
 		"version",
 	)
 	const alwaysShown = 3
-	for columns, address := len(headings), screenWidth; ; {
+	// Lay the table out again and again, each time narrower, until it fits.
+	columns, addressWidth := len(headings), screenWidth
+	for {
 		t := shell.NewTable(headings[:columns]...)
 		for _, n := range nodes {
 			used, free := diskCells(n)
 			cells := shell.Columns[any](
 				zoned,
-				[]any{n.ID, clip(escape.Line(n.Address), address), n.State},
+				[]any{n.ID, clip(escape.Line(n.Address), addressWidth), n.State},
 				shell.OrDash(n.Zone),
 			)
 			t.Row(append(cells, n.Leads, used, free, shell.OrDash(n.Version))[:columns]...)
@@ -179,13 +188,13 @@ func shortNodeTable(nodes []client.NodeStatus, limit int) []string {
 
 		lines := strings.Split(t.String(), "\n")
 		switch {
-		case address <= len("...") ||
+		case addressWidth <= len("...") ||
 			!slices.ContainsFunc(lines, func(line string) bool { return len(line) > screenWidth }):
 			return slices.Concat([]string{""}, lines, wrap(more, "", "", 1))
 		case columns > alwaysShown:
 			columns--
 		default:
-			address--
+			addressWidth--
 		}
 	}
 }

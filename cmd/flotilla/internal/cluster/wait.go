@@ -27,7 +27,9 @@ func waitFor(
 	sh *shell.Shell,
 	check func(client.Status) (message string, done bool),
 ) error {
-	defer shell.SurviveBrokenPipes()()
+	// The change is already made, so a closed stderr must not end the process.
+	stop := shell.SurviveBrokenPipes()
+	defer stop()
 	last := ""
 	for {
 		st, err := c.Status(ctx)
@@ -74,8 +76,8 @@ func printNode(ctx context.Context, c connect.Connection, sh *shell.Shell, id wi
 }
 
 // printGroup prints message, or in JSON mode the group as group list shows it. known has the
-// group's id, its name if it is a keyspace, and any leader that was just confirmed, which a node
-// without a replica would not know.
+// group's id, its name if it is a keyspace, and any leader that was just confirmed. That leader is
+// printed if the status has none, as when the answering node has no replica of the group.
 func printGroup(
 	ctx context.Context,
 	c connect.Connection,

@@ -100,6 +100,7 @@ func arrange(app *cli.App, args []string) (Invocation, error) {
 		inv.help = true
 		return inv, nil
 	case len(r.below) > 0:
+		// Usagef takes the hint, and returns a function that formats the error.
 		return inv, Usagef("see: flotilla %s --help", inv.path())("%s needs a subcommand: one of %s",
 			inv.cmd.Name, names(r.below))
 	}

@@ -28,8 +28,10 @@ func flagItems(flags []cli.Flag) (items []flagItem) {
 // to that description.
 type commandsPage struct {
 	strings.Builder
-	app         *cli.App
-	common      []flagItem
+	app *cli.App
+	// common are the flags that most commands take. They have a section of their own.
+	common []flagItem
+	// flagNotes maps the path of a command to a text that replaces its list of flags.
 	flagNotes   map[string]string
 	describedAt map[flagItem]string // a link to the section that has the item
 	// rare has a line for each command that the help shows only on request.
@@ -55,6 +57,8 @@ func MarkdownCommands(app *cli.App, common []cli.Flag, flagNotes map[string]stri
 
 	for _, group := range groups {
 		for _, top := range group.items {
+			// A command gets a section, unless the help shows it only on request. Such a command,
+			// and each of its subcommands, gets only a line in the list of rare commands.
 			if group.Detail != OnRequest {
 				p.writeFamily(top)
 				continue
@@ -147,6 +151,7 @@ func (p *commandsPage) sharedItems(top *cli.Command) (shared []flagItem) {
 	if top.Action != nil || len(lists) < 2 {
 		return nil
 	}
+	// Keep the items that are in every list.
 	return slices.DeleteFunc(slices.Clone(lists[0]), func(item flagItem) bool {
 		return slices.ContainsFunc(lists, func(list []flagItem) bool {
 			return !slices.Contains(list, item)
@@ -159,6 +164,8 @@ func (p *commandsPage) writeFlags(path string, items []flagItem) {
 	if len(items) > 0 {
 		p.WriteString("\n")
 	}
+	// Flags that are described in the same section share one line. names has those flags by the
+	// link to the section, and links keeps the links in order.
 	var links []string
 	names := map[string][]string{}
 	for _, item := range items {

@@ -93,7 +93,7 @@ func Action(fn func(ctx context.Context, s *Settings) error) cli.ActionFunc {
 			}
 		}
 		if err := fn(c.Context, s); err != nil {
-			return &RunError{err, s}
+			return &RunError{error: err, Settings: s}
 		}
 		return nil
 	}
@@ -119,10 +119,13 @@ func resolve(c *cli.Context) (*Settings, error) {
 		return nil, err
 	}
 
+	// Run has taken the flags off the command line, and passes them in the context.
 	given, _ := c.Context.Value(typedFlagsKey{}).(typedFlags)
 	var file configFile
 	if f := flagNamed(c.Command.Flags, "config"); f != nil {
 		path := valueOf(c, f, given, nil).Value
+		// overridden reports whether the command line or the environment sets f, so that its value
+		// in the file does not count.
 		overridden := func(f cli.Flag) bool {
 			return valueOf(c, f, given, nil).Origin != FromDefault
 		}
@@ -178,12 +181,14 @@ func valueOf(c *cli.Context, f cli.Flag, given typedFlags, file configFile) Sett
 	}
 }
 
-// checkArgs counts args against a usage like "KEY VALUE" or "NAME...".
+// checkArgs counts args against a usage like "KEY VALUE". A word in brackets is optional, and a
+// last word that ends in "..." may be repeated.
 func checkArgs(command, usage string, args []string) error {
 	words := strings.Fields(usage)
 	call := strings.TrimSpace("flotilla " + command + " " + usage)
 	switch {
 	case len(args) < len(words) && !strings.HasPrefix(words[len(args)], "["):
+		// Usagef takes the hint, and returns a function that formats the error.
 		return Usagef("usage: %s", call)("%s is missing", strings.TrimSuffix(words[len(args)], "..."))
 	case len(args) > len(words) && !strings.HasSuffix(strings.TrimSuffix(usage, "]"), "..."):
 		return Usagef("usage: %s", call)("unexpected argument %q", args[len(words)])
@@ -306,7 +311,7 @@ func (s *Settings) Err() error {
 	if len(s.errs) == 0 {
 		return nil
 	}
-	return &UsageError{errors.Join(s.errs...), "see: flotilla " + s.Command + " --help"}
+	return &UsageError{Err: errors.Join(s.errs...), Hint: "see: flotilla " + s.Command + " --help"}
 }
 
 // Argument parses the argument at index at as a number from lo to hi. what names it in the error.

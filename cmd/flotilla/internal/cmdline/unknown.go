@@ -43,7 +43,9 @@ func nearest(given string, known []string) string {
 // unknownFlag returns the error for args[0], a flag that the command lacks.
 func (v Invocation) unknownFlag(args []string) error {
 	name, _, _ := cutFlag(args[0])
-	if v.cmd.ArgsUsage != "" && len(name) > 0 && name[0] >= '0' && name[0] <= '9' {
+	looksNegative := len(name) > 0 && name[0] >= '0' && name[0] <= '9' // like -5
+	if v.cmd.ArgsUsage != "" && looksNegative {
+		// Usagef takes the hint, and returns a function that formats the error.
 		return Usagef("put -- before an argument that begins with a dash")("unknown flag %s", args[0])
 	}
 	return Usagef("%s", v.flagHint(name, args))("unknown flag %s of flotilla %s", args[0], v.path())
@@ -54,6 +56,7 @@ func (v Invocation) unknownFlag(args []string) error {
 // --listen-client-urls is nearest to --listen, which is the port for peers.
 func (v Invocation) flagHint(name string, args []string) string {
 	known := flagNames(v.cmd.Flags)
+	// If "flotilla etcd" has the same subcommand with this flag, the user probably meant that one.
 	if verb, isKV := strings.CutPrefix(v.path(), "kv "); isKV {
 		twin := findCommand(v.app, []string{"etcd", verb})
 		if len(twin.rest) == 0 && flagNamed(twin.cmd.Flags, name) != nil {
@@ -62,6 +65,8 @@ func (v Invocation) flagHint(name string, args []string) string {
 		}
 	}
 
+	// Commands that run a node get the advice for etcd's server flags, and clients get that for
+	// etcdctl's. v.args[1] is the top-level command.
 	var table equivalents
 	switch {
 	case slices.Contains(known, nodeFlag) || v.path() == "dev":
@@ -105,6 +110,8 @@ func withDashes(flag string) string {
 
 // unknownCommand returns the error for words[0], which is none of commands.
 func (v Invocation) unknownCommand(commands []*cli.Command, words []string) error {
+	// path has the commands before the unknown word. It is clipped, so that appending to it
+	// copies it.
 	name, path := words[0], slices.Clip(v.args[1:])
 	switch {
 	case name == "watch" && (v.cmd == nil || v.cmd.Name == "kv"):
@@ -124,6 +131,8 @@ func (v Invocation) unknownCommand(commands []*cli.Command, words []string) erro
 		return fail(hint)
 	}
 
+	// known are the names that may be suggested for a typo. They include the subcommands of kv,
+	// which may be typed without "kv". shown are the names to list if nothing is similar.
 	var known, shown []string
 	for _, group := range commandGroups(v.app, v.path(), commands) {
 		for _, c := range group.items {

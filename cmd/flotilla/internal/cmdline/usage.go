@@ -22,6 +22,6 @@ func (e *UsageError) Unwrap() error { return e.Err }
 func Usagef(hint string, hintArgs ...any) func(format string, args ...any) error {
 	h := fmt.Sprintf(hint, hintArgs...)
 	return func(format string, args ...any) error {
-		return &UsageError{fmt.Errorf(format, args...), h}
+		return &UsageError{Err: fmt.Errorf(format, args...), Hint: h}
 	}
 }

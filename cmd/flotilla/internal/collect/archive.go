@@ -91,7 +91,7 @@ func (a *archive) add(name string, read func() ([]byte, error)) {
 	defer a.mu.Unlock()
 	content, err := read()
 	if err != nil {
-		a.manifest.Missing = append(a.manifest.Missing, Gap{name, textutil.Redact(err.Error())})
+		a.manifest.Missing = append(a.manifest.Missing, Gap{What: name, Why: textutil.Redact(err.Error())})
 		return
 	}
 

@@ -36,8 +36,8 @@ var fileName = regexp.MustCompile(`^\w[\w.-]{0,63}$`)
 type Options struct {
 	Endpoints []string
 	TLS       *tls.Config
-	// Timeout bounds each request. All nodes are asked at once, in five rounds, and one more for
-	// each further part of a large file.
+	// Timeout bounds each request. The nodes are asked in parallel, so a bundle takes up to five
+	// timeouts in a row, and one more for each further part of a large file.
 	Timeout time.Duration
 	// Profile is how long CPU time and waits for locks are recorded. Zero leaves them out.
 	Profile time.Duration
@@ -64,12 +64,13 @@ type collector struct {
 // Bundle writes a gzipped tar archive to w. It fails only if no node answers, the caller is no
 // administrator, ctx ends or w fails.
 func Bundle(ctx context.Context, w io.Writer, o Options) (Manifest, error) {
-	c := collector{o, newArchive(w, o.Program)}
+	c := collector{Options: o, archive: newArchive(w, o.Program)}
 	var endpoints []ops.BundleNode
 	for _, addr := range o.Endpoints {
 		endpoints = append(endpoints, ops.BundleNode{Address: addr})
 	}
 
+	// Contact the given endpoints first, and then the other members that they report.
 	first := c.connectAll(ctx, endpoints)
 	defer closeAll(first)
 	if err := refusal(first); err != nil {
@@ -112,6 +113,8 @@ func (c collector) connectAll(ctx context.Context, nodes []ops.BundleNode) (all 
 		all = append(all, n)
 		asking.Go(func() {
 			reports, err := client.Reports(ctx, c.config(n.Address))
+			// Take the status only if it is from the expected node, or if no particular node is
+			// expected.
 			if err == nil && reports[0].Err == nil && (n.ID == wire.NoNode || n.ID == reports[0].Status.Node) {
 				n.status = reports[0].Status
 			}
@@ -135,7 +138,9 @@ func closeAll(contacts []*nodeConn) {
 	}
 }
 
-// refusal returns the reason why no bundle can be collected from these endpoints, or nil.
+// refusal returns the reason why no bundle can be collected from these endpoints, or nil. One
+// endpoint with an index is enough. So is one with only a status, as from an old node, unless the
+// caller lacks the rights.
 func refusal(endpoints []*nodeConn) error {
 	if slices.ContainsFunc(endpoints, func(n *nodeConn) bool { return n.err == nil }) {
 		return nil
@@ -155,6 +160,7 @@ func refusal(endpoints []*nodeConn) error {
 // identify finds out which node answers at each endpoint. It returns one connection for each such
 // node, and the remaining members of the cluster, which are yet to be contacted.
 func (c collector) identify(endpoints []*nodeConn) (nodes []*nodeConn, remaining []ops.BundleNode) {
+	// known has the address of each member that any endpoint lists, in its status or its index.
 	known := map[wire.NodeID]string{}
 	for _, n := range endpoints {
 		n.ID = n.index.Node
@@ -180,6 +186,7 @@ func (c collector) identify(endpoints []*nodeConn) (nodes []*nodeConn, remaining
 		})
 		switch {
 		case slices.ContainsFunc(nodes, func(n *nodeConn) bool { return n.ID == id }):
+			// This member has answered as an endpoint.
 		case silent >= 0:
 			// This node is an endpoint that did not answer. Do not wait for it a second time.
 			endpoints[silent].ID = id
@@ -227,11 +234,13 @@ func (c collector) node(ctx context.Context, n *nodeConn, peers []*nodeConn) {
 	if n.status != nil {
 		c.addJSON(folder+"status.json", n.status)
 	}
+	// The node answers, but is too old to know the request for its index.
 	if errors.Is(err, client.ErrUsage) && n.status != nil {
 		c.oldNode(ctx, folder, n)
 		return
 	}
 
+	// If n has not given its index, go through the first peer that has given its own.
 	if i := slices.IndexFunc(peers, func(p *nodeConn) bool { return p.err == nil }); err != nil && i >= 0 {
 		via = peers[i].client
 		index, err = c.ask(ctx, via, ops.BundleRequest{Node: n.ID})
@@ -244,6 +253,7 @@ func (c collector) node(ctx context.Context, n *nodeConn, peers []*nodeConn) {
 		return
 	}
 
+	// Do not fetch the status a second time.
 	files := slices.DeleteFunc(index.Files, func(name string) bool {
 		return name == "status.json" && n.status != nil
 	})
@@ -256,6 +266,7 @@ func (c collector) node(ctx context.Context, n *nodeConn, peers []*nodeConn) {
 	}
 }
 
+// oldNode adds the little that a node without debug bundles can give: the cluster's settings.
 func (c collector) oldNode(ctx context.Context, folder string, n *nodeConn) {
 	c.addMissing(folder, errors.New("the node is too old to give its flags, log, events, metrics and profiles"))
 	ctx, cancel := c.request(ctx, 0)
@@ -295,6 +306,7 @@ func (c collector) fetch(ctx context.Context, via ops.Sender, folder string, fil
 func (c collector) download(ctx context.Context, via ops.Sender, q ops.BundleRequest) ([]byte, error) {
 	f, problem := c.ask(ctx, via, q)
 	packed := f.Gzip
+	// A reply has a Handle as long as more parts follow.
 	for f.Handle != 0 {
 		if len(f.Gzip) == 0 || len(packed) > bundle.MaxCachedBytes {
 			return nil, errors.New("the node sends parts without an end")

@@ -69,7 +69,8 @@ func ShrinkCosts(st *client.Status, groups []client.GroupStatus, left int) (cost
 		if len(names[voters]) > 0 {
 			who += " (with " + survey.Names("keyspace", names[voters]) + ")"
 		}
-		costs = append(costs, fmt.Sprintf("this leaves %s %d of %d voters: %s", who, left, voters, faultTolerance(left)))
+		cost := fmt.Sprintf("this leaves %s %d of %d voters: %s", who, left, voters, faultTolerance(left))
+		costs = append(costs, cost)
 	}
 	return costs
 }

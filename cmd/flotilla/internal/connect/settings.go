@@ -17,6 +17,7 @@ func ShowSettings(sh *shell.Shell, mode string, settings map[string]string, args
 		name := args[0]
 		value, found := settings[name]
 		if !found {
+			// Usagef takes the hint, and returns a function that formats the error.
 			usageError := cmdline.Usagef("there are %s", strings.Join(names, ", "))
 			return usageError("%.40q is no setting here", name)
 		}

@@ -18,8 +18,9 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// etcdPageKeys is how many keys get --prefix asks for at a time. With values of the largest default
-// size, a page stays below what a node of 1 GiB lets one keyspace hold.
+// etcdPageKeys is how many keys get --prefix asks for at a time. Even if each value has the largest
+// size that nodes allow by default, a page fits the memory that a node with 1 GiB grants one
+// keyspace.
 const etcdPageKeys = 100
 
 // EtcdCommand returns "flotilla etcd". It has a few of etcdctl's commands, so that a keyspace can
@@ -161,6 +162,7 @@ func etcdList(ctx context.Context, sh *shell.Shell, k *etcdclient.Client, reques
 			break
 		}
 
+		// Continue after the last key. Appending a zero byte gives the smallest key above it.
 		request.Key = append(page.Kvs[len(page.Kvs)-1].Key, 0)
 		if request.Revision == 0 {
 			request.Revision = page.GetHeader().GetRevision()
@@ -176,10 +178,10 @@ func etcdList(ctx context.Context, sh *shell.Shell, k *etcdclient.Client, reques
 func etcdDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	keys, yes := readKeyRange(s), s.On("yes")
 	return etcdclient.WithKeyspace(ctx, sh, s, func(ctx context.Context, k *etcdclient.Client) error {
-		l := shell.Loss{Question: "Delete them?", Yes: yes}
+		loss := shell.Loss{Question: "Delete them?", Yes: yes}
 		if s.Args[0] == "" { // An empty prefix is often an unset variable.
-			l.Question = "Delete all keys of keyspace " + k.Name + "?"
-			l.Strict = true
+			loss.Question = "Delete all keys of keyspace " + k.Name + "?"
+			loss.Strict = true
 		}
 		// Count the keys only for a prompt. A script finds the number in the result.
 		if keys.End != nil && sh.Interactive && !yes {
@@ -191,14 +193,14 @@ func etcdDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 				&pb.RangeRequest{Key: keys.Key, RangeEnd: keys.End, CountOnly: true},
 			)
 			if err != nil {
-				l.Costs = connect.UnknownCost(err)
+				loss.Costs = connect.UnknownCost(err)
 			} else if count := found.GetCount(); count != 0 {
-				l.Deletions = []string{phrase.Plural(count, "key") + " of keyspace " + k.Name}
+				loss.Deletions = []string{phrase.Plural(count, "key") + " of keyspace " + k.Name}
 			}
 		}
 
 		var r *pb.DeleteRangeResponse
-		err := sh.ConfirmAndRun(ctx, l, func() (err error) {
+		err := sh.ConfirmAndRun(ctx, loss, func() (err error) {
 			r, err = etcdclient.Write(
 				ctx,
 				k,

@@ -72,6 +72,7 @@ func readLeaseID(s *cmdline.Settings, text string) leaseID {
 // readTTL reads the argument TTL, in seconds.
 func readTTL(s *cmdline.Settings) int64 {
 	seconds, err := strconv.ParseInt(s.Args[0], 10, 64)
+	// If the argument is not a plain number, accept a duration of whole seconds.
 	if d, ok := textutil.ParseDuration(s.Args[0]); err != nil && ok && d%time.Second == 0 {
 		seconds, err = int64(d/time.Second), nil
 	}
@@ -161,6 +162,7 @@ func renewLease(ctx context.Context, conn *grpc.ClientConn, id leaseID, timeout 
 	// If the stream has failed, Recv says why.
 	_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(id)})
 	r, err := stream.Recv()
+	// etcd reports a lease that has ended by a TTL of 0, and not by an error.
 	if err == nil && r.TTL <= 0 {
 		err = rpctypes.ErrGRPCLeaseNotFound
 	}

@@ -93,6 +93,7 @@ func WithKeyspace(
 	case tlsDirSelectsKeyspace || s.Find("etcd-ca").Origin == cmdline.FromFlag:
 		// Without TLS a tenant's certificate cannot select its keyspace, so a write would go to the
 		// default keyspace.
+		// Usagef takes the hint, and returns a function that formats the error.
 		err = cmdline.Usagef("name nodes with TLS in --etcd-endpoints, or leave out --tls-dir and --etcd-ca")(
 			"these nodes are reached without TLS, so the certificates would be ignored")
 	}

@@ -149,6 +149,7 @@ func devPorts() (nodes []port, _ error) {
 		return nil, err
 	}
 	if len(dev.Etcd) == 0 {
+		// Usagef takes the hint, and returns a function that formats the error.
 		return nil, cmdline.Usagef("give --etcd-endpoints h:p and --tls-dir DIR, or run this where flotilla dev runs")("no cluster to talk to")
 	}
 	for _, addr := range dev.Etcd {

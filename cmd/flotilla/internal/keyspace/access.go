@@ -129,6 +129,7 @@ func readCAs(sh *shell.Shell, path string) ([]*x509.Certificate, error) {
 
 	cas, skipped, err := pki.ParseAuthorities(file)
 	if err != nil {
+		// Usagef takes the hint, and returns a function that formats the error.
 		return nil, cmdline.Usagef("give the certificate of the CA that signed the clients' certificates, in PEM or DER")(
 			"%s: %v", path, err,
 		)

@@ -127,6 +127,7 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			return exit.New(exit.Precondition, fmt.Errorf("keyspace %s exists, and is not a follower", name),
 				"choose another name, or delete that keyspace first; if another has taken over from it, name that one with --from")
 		case len(q.Source.Endpoints) == 0:
+			// Usagef takes the hint, and returns a function that formats the error.
 			return cmdline.Usagef("name the source: flotilla keyspace follow %s --from URL[,URL]",
 				name)("there is no keyspace %s yet, and --from is missing", name)
 		}
@@ -143,7 +144,9 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			loss.Rights = append(loss.Rights, ops.ForReturningClients(warning))
 		}
 		if was.State == linkwire.Diverged.String() {
-			loss.Costs = []string{"this replaces the diverged data of keyspace " + name + " by a new copy of the source"}
+			loss.Costs = []string{
+				"this replaces the diverged data of keyspace " + name + " by a new copy of the source",
+			}
 		} else if q.Anew && exists {
 			loss.Costs = []string{
 				"this replaces the data of keyspace " + name +

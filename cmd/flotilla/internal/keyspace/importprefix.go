@@ -49,6 +49,7 @@ func importPrefix(
 	read, err := etcdfile.PrefixToState(c.BaseCtx, filtered, snapshot, os.TempDir(), o.Quota, []byte(prefix))
 	// A bad snapshot, or one above the quota, is a mistake of the user.
 	if errors.As(err, new(etcdfile.Fault)) || errors.As(err, new(*etcdfile.QuotaError)) {
+		// Usagef takes the hint, and returns a function that formats the error.
 		return imported, cmdline.Usagef("nothing was imported")("%v", err)
 	} else if err != nil {
 		return imported, err

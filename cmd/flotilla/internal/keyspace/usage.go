@@ -261,10 +261,12 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			loadTable(k).String(),
 		}
 		if answered {
-			parts = append(parts, clientSection(&diagnosis.Callers), slowSection(&diagnosis.Callers), expiringSection(&diagnosis.Callers))
+			callers := &diagnosis.Callers
+			parts = append(parts, clientSection(callers), slowSection(callers), expiringSection(callers))
 		}
 
-		parts = append(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), replicaTable(group).String())
+		parts = slices.DeleteFunc(parts, func(part string) bool { return part == "" })
+		parts = append(parts, replicaTable(group).String())
 		if k.History != nil && len(k.History.Events) > 0 {
 			t := shell.NewTable("when", "event")
 			for _, e := range k.History.Events {

@@ -38,22 +38,26 @@ func (m *Manual) Find(query string) Answer {
 		return Answer{}
 	}
 
+	// Reading 1.
 	linked, atEnd := m.linkedBy(query)
 	if linked != nil && atEnd {
 		return Answer{Best: []*Section{linked}}
 	}
 
+	// Reading 2. EntryOf turns the name of an alert into the title of its entry.
 	text := strings.ToLower(findings.EntryOf(query))
 	if s := m.follow(findings.Page + "#" + anchor(text)); s != nil && anchor(text) != "" {
 		return Answer{Best: []*Section{s}}
 	}
 
+	// Reading 3.
 	inQuery := func(message string) bool { return containsMessage(text, strings.ToLower(message)) }
 	found := m.entries(func(s *Section) bool { return slices.ContainsFunc(s.messages, inQuery) })
 	if len(found) > 0 {
 		return Answer{Best: found}
 	}
 
+	// Readings 4 to 6. A query counts as several words if it has a space or an underscore.
 	hasQuery := func(in string) bool { return strings.Contains(strings.ToLower(in), text) }
 	literal := m.entries(func(s *Section) bool {
 		return hasQuery(s.Title) || slices.ContainsFunc(s.messages, hasQuery)
@@ -92,6 +96,7 @@ func (m *Manual) linkedBy(text string) (s *Section, atEnd bool) {
 	if len(links) == 0 {
 		return nil, false
 	}
+	// The submatches are the page (1), and either an anchor (2) or the heading of an old link (3).
 	last := links[len(links)-1]
 	page, link := last[1], last[1]
 	if heading := last[2] + strings.TrimSpace(last[3]); heading != "" {

@@ -14,7 +14,8 @@ import (
 )
 
 // The points that a section gets for a word of the query, by where the word appears. Only the best
-// place counts, and occurrences in the text add up to inText more.
+// of inTitle, inPhrase and inOuter counts. Occurrences in the text then add a bonus, which
+// approaches inText as they get more frequent.
 const (
 	inTitle  = 10.0 // or in the text of a link to the section in the table of contents
 	inPhrase = 5.0  // in the text, beside the word that precedes or follows it in the query
@@ -86,6 +87,7 @@ func wordsOf(text string) (words []word) {
 
 // stem cuts English endings off, so that "rotate", "rotating" and "rotations" are one word.
 func stem(form string) string {
+	// Cut a plural s, and then at most one further ending. At least three letters must remain.
 	for _, endings := range [][]string{{"s"}, {"ing", "ion", "ied", "ed", "ie", "e", "y"}} {
 		for _, ending := range endings {
 			if rest, found := strings.CutSuffix(form, ending); found && len(rest) >= 3 {
@@ -117,12 +119,14 @@ func joinStems(words []word) string {
 
 // buildIndex reads all pages.
 func (m *Manual) buildIndex() (index []*indexed) {
-	questions := map[*Section][][]word{}
+	// The table of contents links to sections under other words than their titles. Collect the text
+	// of each link (l[1]) for the section that it leads to (page l[2], anchor l[3]).
+	linkTexts := map[*Section][][]word{}
 	// Without a table of contents, only the titles count.
 	source, _ := fs.ReadFile(m.files, path.Base(contents))
 	for _, l := range link.FindAllStringSubmatch(string(source), -1) {
 		s := m.follow(root + l[2] + l[3])
-		questions[s] = append(questions[s], wordsOf(l[1]))
+		linkTexts[s] = append(linkTexts[s], wordsOf(l[1]))
 	}
 
 	// Only the callback could fail.
@@ -134,7 +138,7 @@ func (m *Manual) buildIndex() (index []*indexed) {
 			x := &indexed{
 				Section: s,
 				weight:  weightOf(root + name),
-				titles:  append(questions[s], wordsOf(s.Title)),
+				titles:  append(linkTexts[s], wordsOf(s.Title)),
 			}
 			x.text = joinStems(wordsOf(linkTarget.ReplaceAllString(s.lead, "")))
 			for outer := s.outer; outer != nil; outer = outer.outer {
@@ -165,11 +169,14 @@ func (m *Manual) search(query string) []*Section {
 		needed = 1.0 / 3
 	}
 
-	// Score each word in each section, and weigh the word by how few sections have it.
+	// Score each word in each section: points[i][j] is for word i in section j. Weigh the word by
+	// its rarity, which is its inverse document frequency over the sections.
 	points := make([][]float64, len(words))
 	rarity := make([]float64, len(words))
 	allRarity := 0.0
 	for i := range words {
+		// having counts the sections with the word, from 1 to avoid a division by zero.
+		// forOperators is set if one of them is outside the internals.
 		having, forOperators := 1.0, false
 		for _, x := range m.index {
 			p := x.points(words, i)
@@ -188,7 +195,9 @@ func (m *Manual) search(query string) []*Section {
 		allRarity += rarity[i]
 	}
 
-	// Add up the scores of the sections that match enough of the query.
+	// Add up the scores of the sections that match enough of the query. share is the part of the
+	// query's weight that a section matches. The sections in last follow all in first, whatever
+	// their scores.
 	var first, last []*Section
 	scores := map[*Section]float64{}
 	for at, x := range m.index {
@@ -202,6 +211,7 @@ func (m *Manual) search(query string) []*Section {
 		if share < needed {
 			continue
 		}
+		// Squaring share favours the sections that match the whole query.
 		scores[x.Section] = sum * share * share * x.weight
 		if x.comesLast(words) {
 			last = append(last, x.Section)
@@ -247,6 +257,7 @@ func (x *indexed) points(query []word, i int) (best float64) {
 	}
 
 	count := float64(strings.Count(x.text, " "+w.stem+" "))
+	// hasPair reports whether the text has query[at] directly followed by query[at+1].
 	hasPair := func(at int) bool {
 		return at >= 0 && at+2 <= len(query) && strings.Contains(x.text, joinStems(query[at:at+2]))
 	}
@@ -257,6 +268,7 @@ func (x *indexed) points(query []word, i int) (best float64) {
 		best = max(best, inOuter)
 	}
 	const usualLength = 1000 // bytes; a longer text needs more repetitions for the same points
+	// The fraction grows from 0 towards 1 with count.
 	return best + inText*count/(count+1+float64(len(x.text))/usualLength)
 }
 

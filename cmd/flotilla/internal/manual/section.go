@@ -40,7 +40,10 @@ type Section struct {
 }
 
 var (
-	heading     = regexp.MustCompile(`^(#+) (.*)`)
+	// heading matches a Markdown heading. The submatches are the hashes and the title.
+	heading = regexp.MustCompile(`^(#+) (.*)`)
+	// link matches a relative Markdown link. The submatches are its text, its path and its anchor
+	// with the #. The path and the anchor may be empty.
 	link        = regexp.MustCompile(`\[([^\]]+)\]\(([^)\s:#]*)(#[^)\s]*)?\)`)
 	notInAnchor = regexp.MustCompile(`[^\pL\d_ -]`)
 )
@@ -83,6 +86,7 @@ func splitPage(page, source string) (list []*Section) {
 			fence = ""
 			continue
 		case fence != "":
+			// A block of code loses its fences, and is indented instead.
 			line = "    " + line
 			if fence == "```text" && len(open) > 0 && trimmed != "" {
 				s := open[len(open)-1]
@@ -99,6 +103,7 @@ func splitPage(page, source string) (list []*Section) {
 				Link:  page + "#" + anchor(title[2]),
 				depth: len(title[1]),
 			}
+			// A heading ends the open sections of the same or a greater depth.
 			open = slices.DeleteFunc(open, func(outer *Section) bool {
 				return outer.depth >= s.depth
 			})
@@ -114,6 +119,8 @@ func splitPage(page, source string) (list []*Section) {
 			line = spellOutLinks(page, line)
 		}
 
+		// Add the line to its section and to those around it, but never a second blank line. A
+		// section's lead stops growing at its first subsection.
 		for _, s := range open {
 			if trimmed != "" || !strings.HasSuffix(s.Text, "\n\n") {
 				s.Text += line
@@ -126,6 +133,8 @@ func splitPage(page, source string) (list []*Section) {
 	return list
 }
 
+// spellOutLinks replaces each Markdown link in a line of page by "text (docs/PATH#ANCHOR)". A link
+// without a path refers to page itself.
 func spellOutLinks(page, line string) string {
 	return link.ReplaceAllStringFunc(line, func(whole string) string {
 		m := link.FindStringSubmatch(whole)
@@ -135,6 +144,7 @@ func spellOutLinks(page, line string) string {
 
 // Titles returns the headings of the troubleshooting guide, indented by their depth.
 func (m *Manual) Titles() (titles []string) {
+	// Skip the title of the page, so that the outermost headings have depth 2.
 	for _, s := range m.sections(findings.Page)[1:] {
 		titles = append(titles, strings.Repeat("  ", s.depth-2)+s.Title)
 	}

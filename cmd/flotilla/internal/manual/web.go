@@ -67,6 +67,8 @@ func render(name string, source []byte, moves moveTable) []byte {
 	markdown := goldmark.New(goldmark.WithExtensions(extension.Table))
 	tree := markdown.Parser().Parse(text.NewReader(source))
 	var title string
+	// Give each heading its anchor, take the first heading as the title, and collect the links that
+	// lead outside docs/.
 	var outside []ast.Node
 	// Only the callback could fail.
 	_ = ast.Walk(tree, func(n ast.Node, entering bool) (ast.WalkStatus, error) {

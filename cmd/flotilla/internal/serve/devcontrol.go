@@ -93,6 +93,7 @@ func devControlAction(sh *shell.Shell, want string) func(context.Context, *cmdli
 			return err
 		}
 		if dev.Control == "" {
+			// Usagef takes the hint, and returns a function that formats the error.
 			return cmdline.Usagef("run this in the directory where flotilla dev runs")("no dev to talk to")
 		}
 

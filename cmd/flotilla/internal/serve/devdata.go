@@ -150,6 +150,7 @@ func (d *devCluster) reuseEarlierSettings(s *cmdline.Settings) error {
 
 	d.reusesData = true
 	if contradicted {
+		// Usagef takes the hint, and returns a function that formats the error.
 		return cmdline.Usagef("leave out those flags, or choose another --data")(
 			"%s was made with --nodes %d --groups %d --base-port %d", d.dir, d.size, d.groups, d.base)
 	}

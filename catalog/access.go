@@ -124,6 +124,7 @@ func (s *pendingView) changeAccess(id wire.GroupID, edit func(*Access)) Result {
 	edit(&g.Access)
 	switch {
 	case !s.Upgraded:
+		// The cluster is below upgrade level 3, where keyspaces have no Access.
 		return Result{RefusedInvalid, 0}
 	case g.Access.Equal(was):
 		return Result{Unchanged, s.Topology.Version}
@@ -161,6 +162,7 @@ func validAccess(s *View) error {
 	for i := range s.Groups {
 		switch g := &s.Groups[i]; {
 		case g.Access.IsZero():
+			// An empty Access is valid in every group.
 		case g.ID == wire.MetadataGroup:
 			if err := validClusterAccess(s, g.Access); err != nil {
 				return err

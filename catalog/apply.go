@@ -28,6 +28,8 @@ func (c *Catalog) Apply(through wire.Index, cmds []Command) ([][]byte, error) {
 		if !s.Born {
 			return s, ErrUnborn
 		}
+		// Carry the array behind the group table from batch to batch, so that a new group can be
+		// appended without copying the table.
 		pending := pendingView{table: c.mu.table}
 		next, results, err = s.after(&pending, through, cmds)
 		c.mu.table = pending.table

@@ -80,6 +80,7 @@ func (b *Birth) view() View {
 	for i, g := range s.Groups {
 		s.Groups[i].Voters = slices.Clone(g.Voters)
 		s.Groups[i].Learners = slices.Clone(g.Learners)
+		// A group that was given no initial membership starts with its wanted placement.
 		if !g.Deleted && len(g.Origin.Voters) == 0 {
 			s.Groups[i] = s.Groups[i].Founded()
 		}
@@ -148,7 +149,8 @@ func validGroups(groups []Group) error {
 	return nil
 }
 
-// validGroup checks one row of the group table. In particular, Since, Left and Lost must be sorted
+// validGroup checks one row of the group table. Members is the group's last reported membership,
+// and Origin the membership that its log begins with. The lists Since, Left and Lost must be sorted
 // by node and agree with Members.
 func validGroup(g *Group) error {
 	if g.Deleted {
@@ -165,6 +167,7 @@ func validGroup(g *Group) error {
 	}
 
 	last := wire.NoNode
+	// Since has the log index at which each later member joined.
 	for _, s := range g.Since {
 		if s.Node <= last || !g.Members.Contains(s.Node) || s.Index == 0 || s.Index > g.Members.Index {
 			return fmt.Errorf("group %d: node %d since %d", g.ID, s.Node, s.Index)
@@ -173,6 +176,9 @@ func validGroup(g *Group) error {
 	}
 
 	last = wire.NoNode
+	// Left has the removed nodes that may still hold their old replica, each with the index of its
+	// removal. That index is at least 1, even if the membership is still the initial one, at
+	// index 0.
 	for _, s := range g.Left {
 		if s.Node <= last ||
 			s.Index == 0 ||
@@ -184,12 +190,14 @@ func validGroup(g *Group) error {
 		last = s.Node
 	}
 
+	// Every member is either an initial member or has a join index.
 	for _, n := range g.Members.Members() {
 		if g.SinceOf(n) == 0 && !g.Origin.Contains(n) {
 			return fmt.Errorf("group %d: nobody knows since when node %d is a member", g.ID, n)
 		}
 	}
 
+	// Lost has the members whose replica is lost.
 	for i, n := range g.Lost {
 		if i > 0 && n <= g.Lost[i-1] || !g.Members.Contains(n) {
 			return fmt.Errorf("group %d: node %d is lost and no member", g.ID, n)

@@ -174,7 +174,9 @@ func (c *Catalog) Close() error {
 		return nil
 	}
 	c.mu.db = nil
-	if errors.As(c.mu.halted, new(*CorruptionError)) { // see guard
+	// On a corrupt file bbolt may have panicked (see guard), and is then not safe to call again.
+	// Release the file without it.
+	if errors.As(c.mu.halted, new(*CorruptionError)) {
 		return abandon(c.mu.file)
 	}
 	if err := db.Close(); err != nil {
@@ -215,7 +217,11 @@ func (c *Catalog) changeLocked(step func(View) (View, error)) error {
 	}
 
 	assertRises(was, &now)
+	// From upgrade level 3 on, the level determines the file's format. Below that it is
+	// currentFormat.
 	now.Format = now.formatOr(currentFormat)
+	// Write only the difference between the two views: the changed records and groups, and the
+	// changed pages of revoked names.
 	if err := c.write(c.mu.stored.updateTo(was, &now).withPages(c.mu.stored, was, &now)); err != nil {
 		return err
 	}
@@ -254,22 +260,24 @@ func (c *Catalog) checkSpace(u update) error {
 	return nil
 }
 
-// ranOutOfSpace reports whether transaction id failed in a write for lack of space, before its meta
-// page changed. Until then bbolt touches only free pages, so the last commit is whole. A failed
-// sync gives no such assurance.
+// ranOutOfSpace reports whether the transaction with the given id failed in a write for lack of
+// space, before bbolt's meta page changed. Until then bbolt touches only free pages, so the
+// previous commit is intact. A failed sync gives no such assurance.
 func (c *Catalog) ranOutOfSpace(id int, err error) bool {
 	failed, ok := errors.AsType[*fs.PathError](err)
 	if !ok || failed.Op != "write" || !fileutil.IsDiskFull(err) {
 		return false
 	}
-	last := id
+	// Ask bbolt for the last committed transaction. If that is an earlier one, the meta page is
+	// unchanged.
+	lastCommitted := id
 	err = guard(func() error {
 		return c.mu.db.View(func(tx *bbolt.Tx) error {
-			last = tx.ID()
+			lastCommitted = tx.ID()
 			return nil
 		})
 	})
-	return err == nil && last < id
+	return err == nil && lastCommitted < id
 }
 
 // write makes u durable in one transaction. wire.ErrNoSpace means that nothing was committed. After

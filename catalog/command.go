@@ -160,10 +160,12 @@ func ParseChange(b []byte) (Change, error) {
 		return nil, fmt.Errorf("%w: version %d, kind %d", errUnknownCommand, version, kind)
 	}
 
+	// The first two fields, the version and the kind, have been read.
 	change := readers[kind](r, fields-2)
 	if len(b) > wire.MaxEntryData {
 		r.Fail("command", wire.ErrLimit)
 	}
+	// The two kinds for keyspaces must carry a name, and no other kind may.
 	if hasName(change) != (kind == kindCreateKeyspace || kind == kindImportKeyspace) {
 		r.Fail("name of a keyspace", wire.ErrInvalid)
 	}

@@ -77,6 +77,7 @@ func (c ReplicaEnded) apply(s *pendingView, _ wire.Term) Result {
 	case n.Generation != c.Generation:
 		return Result{RefusedGeneration, uint64(n.Generation)}
 	case c.Index == 0 || s.Groups[i].LeftAt(c.Node) != c.Index:
+		// The command is a repetition, or is about an earlier removal of the node.
 		return Result{Unchanged, uint64(c.Index)}
 	}
 	s.putGroup(s.Groups[i].withReplicaDestroyed(c.Node))
@@ -88,6 +89,7 @@ func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 		return Result{RefusedName, uint64(holder)}
 	}
 	id := c.ID
+	// ID 0 asks for the next free id.
 	if id == wire.MetadataGroup {
 		id = s.nextGroupID()
 	}
@@ -106,14 +108,18 @@ func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 
 	if i, found := s.searchGroup(id); found {
 		old := &s.Groups[i]
+		// A repetition of the command that created the group is harmless.
 		if !old.Deleted && old.Kind == g.Kind && old.Name == g.Name && old.Origin.Equal(&g.Origin) {
 			return Result{Unchanged, uint64(id)}
 		}
 		return Result{RefusedInvalid, uint64(id)}
 	}
+	// An id without a row may still be taken: by an import, or by a deleted group whose tombstone
+	// was garbage-collected ("swept").
 	if _, reserved := s.FindImport(id); reserved || s.Swept(id) {
 		return Result{RefusedInvalid, uint64(id)}
 	}
+	// Nodes that were lost before a recovery of group 0 may have given out the ids below FirstFree.
 	if id < s.Recovery().FirstFree {
 		return Result{RefusedSkipped, uint64(s.Recovery().FirstFree)}
 	}
@@ -126,6 +132,7 @@ func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 }
 
 func (c DeleteGroup) apply(s *pendingView, _ wire.Term) Result {
+	// Deleting an import cancels it.
 	if i, found := s.FindImport(c.ID); found {
 		s.finishImport(i, false)
 		return Result{Done, s.Topology.Version}
@@ -136,11 +143,15 @@ func (c DeleteGroup) apply(s *pendingView, _ wire.Term) Result {
 	case !found && !s.Swept(c.ID):
 		return Result{RefusedUnknown, uint64(c.ID)}
 	case !found || s.Groups[i].Deleted:
+		// The group is deleted already. If it has no row, its tombstone was garbage-collected.
 		return Result{Unchanged, s.Topology.Version}
 	case c.ID == wire.MetadataGroup || slices.Contains(s.Routing.Shards[:], c.ID):
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
-	if s.Groups[i].Until == 0 { // the temporary names of a restore were never a tenant's
+	// Record that a tenant had this name, and drop the records of what a restore did not bring back
+	// for it. A keyspace with Until set is skipped: it has a temporary name from a restore, which
+	// was never a tenant's.
+	if s.Groups[i].Until == 0 {
 		s.rememberTenant(s.Groups[i].Name)
 		s.forgetMissing(s.Groups[i].Name)
 	}

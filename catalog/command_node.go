@@ -99,6 +99,7 @@ func (c SetNodeState) apply(s *pendingView, _ wire.Term) Result {
 	case n.State == NodeRemoved:
 		return Result{RefusedRemoved, uint64(c.ID)}
 	case !c.State.Valid() || c.State == NodeListed || n.State == NodeListed && c.State != NodeRemoved:
+		// No node goes back to being listed, and a node that is only listed can only be removed.
 		return Result{RefusedInvalid, uint64(n.State)}
 	}
 
@@ -138,6 +139,7 @@ func (c AdmitNode) apply(s *pendingView, _ wire.Term) Result {
 	case n.State == NodeRemoved:
 		return Result{RefusedRemoved, uint64(c.ID)}
 	case n.Generation != 0 && n.Generation == c.Generation:
+		// This data directory has been admitted already.
 		return Result{Unchanged, uint64(n.Generation)}
 	case n.Generation != c.Old:
 		return Result{RefusedGeneration, uint64(n.Generation)}
@@ -154,6 +156,9 @@ func (c AdmitNode) apply(s *pendingView, _ wire.Term) Result {
 	n.HTTP = c.HTTP
 	n.parseVersion(c.Version)
 	s.Topology.put(n)
+	// Everything on the node's previous disk is lost: the replicas that it had yet to delete, its
+	// imports, and its replicas in all groups. forgetRemovedReplicas also makes s.Groups writable
+	// for the loop below.
 	s.forgetRemovedReplicas(c.ID)
 	s.cancelImports(c.ID)
 	for i, g := range s.Groups {

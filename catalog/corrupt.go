@@ -46,6 +46,8 @@ func (c ReplicaBroken) apply(s *pendingView, _ wire.Term) Result {
 		// The report is late: it is about a replica that was already marked as lost.
 		return Result{Unchanged, uint64(c.Since)}
 	case !s.DecidesWithout(&g, c.Node, func(wire.NodeID) bool { return true }):
+		// Count every other node as alive: a command must be deterministic, so it cannot ask who is
+		// reachable.
 		return Result{RefusedQuorum, uint64(c.Since)}
 	}
 	s.putGroup(g.withCorruptReplica(c.Node))
@@ -60,6 +62,8 @@ type ReplaceNode struct{ AdmitNode }
 func (c ReplaceNode) Append(dst []byte) []byte { return appendChange(dst, kindReplaceNode, &c) }
 
 func (c ReplaceNode) apply(s *pendingView, term wire.Term) Result {
+	// Check the quorums only if the command would really replace the registered disk. AdmitNode
+	// handles a repeated or outdated command.
 	if n, _ := s.Topology.Find(c.ID); n.Generation == c.Old && c.Old != c.Generation {
 		for g := range s.Live() {
 			if !slices.Contains(g.Lost, c.ID) && !s.DecidesWithout(g, c.ID, func(wire.NodeID) bool { return true }) {
@@ -74,8 +78,9 @@ func (c ReplaceNode) apply(s *pendingView, term wire.Term) Result {
 // it before it can be added again.
 func (g Group) withCorruptReplica(n wire.NodeID) Group {
 	g = g.withLost(n)
-	// Record the removal index. It identifies this removal, because a node that is added again is
-	// reported at a higher index.
+	// Record the removal index, unless n has one. The index identifies this removal, because a node
+	// that is added again is reported at a higher index. It is at least 1, because LeftAt returns 0
+	// for a node that has not left.
 	if g.LeftAt(n) == 0 {
 		g.Left = insertNodeIndex(g.Left, Since{n, max(g.Members.Index, 1)})
 	}

@@ -97,18 +97,22 @@ func (g *Group) Hosted(n wire.NodeID) bool {
 // 20. At index 5 its new replica would take itself for a voter of the old membership (ADR 0006).
 func (g *Group) SinceOf(n wire.NodeID) wire.Index { return indexOf(g.Since, n) }
 
-// ReplicaSince returns raft.Config.Since for n's replica, which is normally its join index.
+// ReplicaSince returns raft.Config.Since for n's replica: the log index that the replica must reach
+// before it counts as a voter. That is normally its join index.
 //
-// If the replica is due for deletion, the catalog has dropped its join index, and the replica may
-// never have caught up. It then gets the highest possible index, so that it never counts as a
-// voter. The exception is a replica that was reported as damaged, which counts until its removal:
-// if it runs, the damage has passed, and the group may need its vote.
+// A replica that is due for deletion gets the highest possible index instead, so that it never
+// counts. The catalog has dropped its join index, and it may never have caught up.
+//
+// A replica that was reported as damaged is also due for deletion, but keeps its join index until
+// the group has removed it. If such a replica runs, the damage has passed, and the group may need
+// its vote.
 func (g *Group) ReplicaSince(n wire.NodeID) wire.Index {
+	// The zero Group, which stands for a group that the catalog does not know, has no voters.
 	known := g.Deleted || len(g.Members.Voters) > 0
-	// Did n report damage (ReplicaBroken)? An index in Left that is below the join index stems from
-	// an earlier removal instead.
-	reported := g.Members.Contains(n) && g.LeftAt(n) >= max(g.SinceOf(n), 1)
-	if known && g.ID != wire.MetadataGroup && !g.Hosted(n) && !reported {
+	// A member that has reported damage (ReplicaBroken) is in Left, at or after its join index. An
+	// index in Left that is below the join index stems from an earlier removal instead.
+	reportedDamage := g.Members.Contains(n) && g.LeftAt(n) >= max(g.SinceOf(n), 1)
+	if known && g.ID != wire.MetadataGroup && !g.Hosted(n) && !reportedDamage {
 		return wire.MaxNumber
 	}
 	return g.SinceOf(n)
@@ -141,6 +145,7 @@ func (g Group) withMembers(members wire.Membership) Group {
 	var since []Since
 	var lost []wire.NodeID
 	for _, n := range slices.Sorted(slices.Values(members.Members())) {
+		// A new member gets this membership's index as its join index. The others keep theirs.
 		switch at := g.SinceOf(n); {
 		case !g.Members.Contains(n):
 			since = append(since, Since{n, members.Index})
@@ -159,7 +164,8 @@ func (g Group) withMembers(members wire.Membership) Group {
 }
 
 // withRemoved returns g with the nodes that members no longer includes added to Left. Lost nodes
-// are skipped.
+// are skipped, because they have no replica to delete or are in Left already. So is group 0, whose
+// replicas are never deleted.
 func (g Group) withRemoved(members wire.Membership) Group {
 	for _, n := range g.Members.Members() {
 		if g.ID != wire.MetadataGroup && !members.Contains(n) && !slices.Contains(g.Lost, n) && g.LeftAt(n) == 0 {
@@ -207,7 +213,7 @@ func (s *View) Live() iter.Seq[*Group] {
 // Only returns s with only those of its groups that are among ids, which must be sorted.
 func (s *View) Only(ids []wire.GroupID) *View {
 	v := *s
-	v.Spent = 0 // otherwise the groups that are left out would count as deleted
+	v.Spent = 0 // a missing id below Spent would count as deleted
 	v.Groups = make([]Group, 0, len(ids))
 	for _, id := range ids {
 		if g, found := s.FindGroup(id); found {

@@ -59,14 +59,15 @@ func (c BeginImport) apply(s *pendingView, _ wire.Term) Result {
 	id := s.nextGroupID()
 	begun := Import{ID: id, Kind: c.Kind, Node: c.Node, Token: c.Token, Name: c.Name}
 	holder, taken := s.NameHolder(c.Name)
-	same := slices.IndexFunc(s.Imports, func(i Import) bool {
+	// Look for an import that an earlier copy of this command has begun.
+	earlier := slices.IndexFunc(s.Imports, func(i Import) bool {
 		return i.Node == c.Node && i.Token == c.Token
 	})
 	switch {
 	case !found:
 		return Result{RefusedUnknown, uint64(c.Node)}
-	case same >= 0:
-		return Result{Unchanged, uint64(s.Imports[same].ID)}
+	case earlier >= 0:
+		return Result{Unchanged, uint64(s.Imports[earlier].ID)}
 	case taken:
 		return Result{RefusedName, uint64(holder)}
 	case n.State != NodeActive || validImport(&begun) != nil:
@@ -87,10 +88,13 @@ func (c EndImport) apply(s *pendingView, _ wire.Term) Result {
 	if !found || i.Token != c.Token {
 		return Result{RefusedUnknown, uint64(c.ID)}
 	}
+	// Only a keyspace can have a time of deletion, and only from upgrade level 3 on.
 	if c.Until != 0 && (c.Until < 0 || !s.Upgraded || i.Name == "") {
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
 	s.finishImport(i, c.Made)
+	// The keyspace is to replace another one. Until the Swap it is suspended, and due for deletion
+	// at c.Until.
 	if c.Made && c.Until != 0 {
 		g, _ := s.FindGroup(c.ID)
 		s.putGroup(g.setAside(g.Name, c.Until))

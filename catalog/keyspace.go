@@ -19,8 +19,8 @@ type Keyspace struct {
 
 // CheckKeyspaceName returns an error unless name is a DNS label in lower case.
 func CheckKeyspaceName(name string) error {
-	foreign := func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '-' }
-	if name == "" || len(name) > maxName || strings.ContainsFunc(name, foreign) || strings.Trim(name, "-") != name {
+	forbidden := func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '-' }
+	if name == "" || len(name) > maxName || strings.ContainsFunc(name, forbidden) || strings.Trim(name, "-") != name {
 		return fmt.Errorf("keyspace name %+.64q: use 1 to %d of a-z, 0-9 and '-', with no '-' at either end",
 			name, maxName)
 	}
@@ -72,6 +72,8 @@ func (s *View) AwaitsVoters(g *Group) bool {
 			eligible++
 		}
 	}
+	// The keyspace should have as many voters as its replication factor says, or as there are
+	// eligible nodes if those are fewer. Half of that number is not yet a majority.
 	return uint64(len(g.Members.Voters)) <= min(s.ReplicationOf(g), eligible)/2
 }
 
@@ -127,7 +129,8 @@ func validName(name, kind string) error {
 	return CheckKeyspaceName(name)
 }
 
-// validNames checks that no name is used twice, and that s sets UsesKeyspaces if it has any.
+// validNames checks that no name is used twice. It also checks that s sets UsesKeyspaces if it has
+// a name, or has garbage-collected tombstones (Spent), which only clusters with keyspaces do.
 func validNames(s *View) error {
 	var names []string
 	for _, k := range namesOf(s.Groups) {

@@ -38,7 +38,9 @@ func holderIn(locks io.Reader, file os.FileInfo) int {
 	inode := fmt.Sprint(":", st.Ino)
 	device := fmt.Sprintf("%02x:%02x", unix.Major(uint64(st.Dev)), unix.Minor(uint64(st.Dev)))
 	for lines := bufio.NewScanner(locks); lines.Scan(); {
-		// 1: FLOCK ADVISORY WRITE 4711 08:01:1234 0 EOF
+		// A line looks like this, with the pid in field 4 and major:minor:inode in field 5:
+		//
+		//	1: FLOCK ADVISORY WRITE 4711 08:01:1234 0 EOF
 		fields := strings.Fields(lines.Text())
 		if len(fields) < 6 || fields[1] != "FLOCK" || !strings.HasSuffix(fields[5], inode) {
 			continue
@@ -55,7 +57,8 @@ func holderIn(locks io.Reader, file os.FileInfo) int {
 func hasOpen(pid int, file os.FileInfo) bool {
 	descriptors, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
 	return slices.ContainsFunc(descriptors, func(fd string) bool {
-		// a stat of any other file could hang on its disk
+		// Compare the names first, because a stat of an unrelated file could hang on that
+		// file's disk.
 		if name, _ := os.Readlink(fd); filepath.Base(name) != file.Name() {
 			return false
 		}

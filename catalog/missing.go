@@ -51,9 +51,17 @@ func WithMissing(list []Missing, added ...Missing) []Missing {
 // keyspace applies only while the keyspace exists.
 func (s *View) Missing() []Missing {
 	meta, _ := s.FindGroup(wire.MetadataGroup)
+	// Drop the records that do not apply.
 	return without(meta.Missing, func(m Missing) bool {
 		_, exists := s.Keyspace(m.Keyspace)
-		return m.Keyspace != "" && exists == (m.Name == property.Keys)
+		switch {
+		case m.Keyspace == "":
+			return false // a record about the cluster always applies
+		case m.Name == property.Keys:
+			return exists
+		default:
+			return !exists
+		}
 	})
 }
 

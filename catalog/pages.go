@@ -99,6 +99,7 @@ func (s *stored) loadPages(tx *bbolt.Tx) (pages RevokedNames, _ error) {
 			return nil, &CorruptionError{Key: string(k), Reason: "the record is not found by its key"}
 		}
 		pages = append(pages, string(body))
+		// A stored record begins with its checksum.
 		s.pageSum += uint64(binary.BigEndian.Uint32(v))
 	}
 
@@ -110,10 +111,12 @@ func (s *stored) loadPages(tx *bbolt.Tx) (pages RevokedNames, _ error) {
 
 // parseFile builds and validates the view from the records that load has read and the pages that
 // loadPages has read.
-func parseFile(whole records, pages RevokedNames) (*View, error) {
-	whole = maps.Clone(whole)
-	delete(whole, keyPages)
-	s, err := parseState(whole)
+func parseFile(all records, pages RevokedNames) (*View, error) {
+	all = maps.Clone(all)
+	// The seal of the pages belongs to the file and not to the state, so parseState must not
+	// see it.
+	delete(all, keyPages)
+	s, err := parseState(all)
 	if err != nil || len(pages) == 0 {
 		return s, err
 	}
@@ -124,6 +127,7 @@ func parseFile(whole records, pages RevokedNames) (*View, error) {
 		}
 	}
 
+	// Group 0 is the first row of every valid state.
 	meta := &s.Groups[wire.MetadataGroup]
 	meta.Access.RevokedNames = pages
 	if err := validClusterAccess(s, meta.Access); err != nil {

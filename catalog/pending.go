@@ -34,6 +34,7 @@ func (s *pendingView) ownGroups() {
 // putGroup adds g or replaces it, and raises the topology's version.
 func (s *pendingView) putGroup(g Group) {
 	s.indexName(&g)
+	// Clear the mark of an imported keyspace as soon as it has a majority of its voters.
 	g.Spreading = s.AwaitsVoters(&g)
 	switch i, found := s.searchGroup(g.ID); {
 	case found:
@@ -43,6 +44,8 @@ func (s *pendingView) putGroup(g Group) {
 		s.ownGroups()
 		s.Groups = slices.Insert(s.Groups, i, g)
 	default:
+		// g has the highest id. Append it in place if Groups lies in the array of table, and
+		// otherwise start a new table.
 		if !extends(s.table, s.Groups) {
 			s.table, s.owned = slices.Clip(s.Groups), true // clipped, so that append copies it
 		}
@@ -58,10 +61,12 @@ func (s *pendingView) putGroup(g Group) {
 func (s *View) ChangedSince(was *View) iter.Seq[*Group] {
 	return func(yield func(*Group) bool) {
 		now, old := s.Groups, was.Groups
+		// If groups were only appended in place, all the old rows are unchanged.
 		if extends(now, old) {
 			now, old = now[len(old):], nil
 		}
 
+		// Walk both sorted tables in step.
 		for i := range now {
 			g := &now[i]
 			for len(old) > 0 && old[0].ID < g.ID {
@@ -71,6 +76,7 @@ func (s *View) ChangedSince(was *View) iter.Seq[*Group] {
 				return
 			}
 		}
+		// Tombstones were garbage-collected only if the watermark Spent has moved.
 		if s.Spent == was.Spent {
 			return
 		}

@@ -84,9 +84,13 @@ type Recover struct {
 func (c Recover) Append(dst []byte) []byte { return appendChange(dst, kindRecover, &c) }
 
 func (c Recover) apply(s *pendingView, term wire.Term) Result {
+	// The command repeats an interrupted recovery if there has been a recovery before, and all of
+	// its lost nodes are removed already.
 	repeated := s.Recovery().Index != 0
 	for _, id := range c.Gone {
-		if _, found := s.Topology.Find(id); !found { // the node joined by a change that is lost
+		// A node is unknown if it joined by a change that is lost. List it, so that it can be
+		// removed.
+		if _, found := s.Topology.Find(id); !found {
 			ListNode{ID: id, Addr: "unknown:0"}.apply(s, term)
 		}
 		if (SetNodeState{ID: id, State: NodeRemoved}).apply(s, term).Outcome == Done {
@@ -104,12 +108,15 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 	meta, _ := s.FindGroup(wire.MetadataGroup)
 	recovery := &meta.Recovery
 	free := s.nextGroupID()
-	// if an interrupted recovery is repeated, the histories still parted at its first command
+	// A repetition keeps the index and the epoch of the first attempt, because that is where the
+	// histories parted.
 	if !repeated {
 		recovery.Index, recovery.Epoch = s.index, s.Epoch
 	}
 
-	// Skip the group ids that the lost nodes may have given out.
+	// Skip the group ids that the lost nodes may have given out: jump from the highest id that a
+	// survivor has seen. Ids in the upper half of the range are ignored, so that enough ids remain
+	// after the jump.
 	highest := free
 	for _, id := range c.Unknown {
 		_, found := s.FindGroup(id)
@@ -120,7 +127,8 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 
 	recovery.FirstFree = min(highest+recoveryGroupJump, maxUsedID)
 	recovery.Gone = slices.Compact(slices.Sorted(slices.Values(slices.Concat(recovery.Gone, c.Gone))))
-	recovery.Forks = append(slices.Clip(recovery.Forks), Fork{recovery.Epoch, c.Applied, free, recovery.FirstFree})
+	fork := Fork{Epoch: recovery.Epoch, Shared: c.Applied, FirstSkipped: free, FirstFree: recovery.FirstFree}
+	recovery.Forks = append(slices.Clip(recovery.Forks), fork)
 	s.putGroup(meta)
 	crashpoint.Here(crashpoint.RecoveryRemoved)
 	return Result{Done, uint64(s.Epoch)}

@@ -19,8 +19,8 @@ const (
 	// RevokedForeign is a certificate of another CA. Name is the SHA-256 of its signed part, in
 	// hexadecimal. Its serial would not do, because many CAs count from 1.
 	RevokedForeign = "foreign"
-	// RevokedKeyspace stands for all certificates of the cluster for the keyspace Name that were
-	// issued at At or before.
+	// RevokedKeyspace stands for all certificates that the cluster has issued for the keyspace
+	// Name, up to and including the time Revocation.At.
 	RevokedKeyspace = "keyspace"
 )
 
@@ -52,6 +52,7 @@ func (r Revocation) Validate() error {
 		return fmt.Errorf("the note of a revocation has %d bytes at most", MaxRevocationNote)
 	case r.Kind == RevokedKeyspace:
 		return CheckKeyspaceName(r.Name)
+	// A serial has no leading zeros, and a SHA-256 has its full length.
 	case r.Kind == RevokedSerial && hex && (r.Name == "0" || r.Name[0] != '0'),
 		r.Kind == RevokedForeign && hex && len(r.Name) == maxRevoked:
 		return nil
@@ -111,9 +112,9 @@ func (s *View) accessOf(id wire.GroupID) Access {
 	return Access{}
 }
 
-// Revoke adds a revocation, and drops those that had expired a day before its At. If it does not
-// fit, the outcome is RefusedInvalid. Result.Value then is MaxRevocations, or the limit on the
-// bytes of Access.RevokedNames.
+// Revoke adds a revocation. It also drops the revocations whose certificates had expired more than
+// a day before the new one was created. If the new one does not fit, the outcome is RefusedInvalid.
+// Result.Value then is MaxRevocations, or the limit on the bytes of Access.RevokedNames.
 type Revoke struct{ Revocation Revocation }
 
 // Unrevoke removes a revocation.
@@ -144,12 +145,15 @@ func (c Revoke) apply(s *pendingView, _ wire.Term) Result {
 		return Result{RefusedInvalid, 0}
 	}
 
+	// Drop what has expired. without returns a copy, so cluster.Revoked may be written to below.
 	cluster.Revoked = without(cluster.Revoked, func(old Revocation) bool { return expired(old.Until, r.At) })
 	cluster.RevokedNames = cluster.RevokedNames.withoutExpired(r.At)
 	switch i, found := slices.BinarySearchFunc(cluster.Revoked, r, Revocation.Compare); {
 	case found:
 		cluster.Revoked[i] = cluster.Revoked[i].repeatedBy(r)
 	case r.Kind == RevokedKeyspace && s.Level() >= level.Version05:
+		// From level 5 on, the revocations of keyspaces have a table of their own, with a limit
+		// in bytes.
 		if old, found := cluster.RevokedNames.find(r.Name); found {
 			r = old.repeatedBy(r)
 		} else if cluster.RevokedNames.Bytes() >= maxRevokedNamesBytes+revokedNamesReserve {
@@ -163,6 +167,7 @@ func (c Revoke) apply(s *pendingView, _ wire.Term) Result {
 	}
 
 	if r.Kind == RevokedKeyspace {
+		// Former lists only the deleted keyspaces whose certificates have not been revoked.
 		cluster.Former = without(cluster.Former, func(name string) bool { return name == r.Name })
 	}
 	return s.putClusterAccess(cluster)
@@ -217,6 +222,7 @@ func (s *pendingView) rememberTenant(name string) {
 		return
 	}
 	a := s.accessOf(wire.MetadataGroup)
+	// Move the name to the end of the list, and keep only the latest maxFormerNames.
 	a.Former = append(without(a.Former, func(old string) bool { return old == name }), name)
 	a.Former = a.Former[max(len(a.Former)-maxFormerNames, 0):]
 	s.putClusterAccess(a)

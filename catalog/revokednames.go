@@ -110,6 +110,7 @@ func (t RevokedNames) without(name string) RevokedNames {
 
 // edit returns a table in which change was applied to the page for name. An empty table is nil.
 func (t RevokedNames) edit(name string, change func([]Revocation) []Revocation) RevokedNames {
+	// t[from:to] is that one page, or no page if the table is empty.
 	from := t.pageOf(name)
 	to := min(from+1, len(t))
 	changed := change(slices.Collect(t[from:to].All()))
@@ -118,6 +119,7 @@ func (t RevokedNames) edit(name string, change func([]Revocation) []Revocation) 
 
 // withoutExpired returns a table without the revocations that have expired at the time now.
 func (t RevokedNames) withoutExpired(now uint64) (kept RevokedNames) {
+	// A page has an expired entry if the earliest Until, which is in its header, has expired.
 	hasExpired := func(page string) bool {
 		return len(page) >= pageHeaderBytes && expired(binary.BigEndian.Uint64([]byte(page[:pageHeaderBytes])), now)
 	}
@@ -175,6 +177,7 @@ func packNames(list []Revocation) (t RevokedNames) {
 //   - with hasOwnFields only: Until, Node and Origin as varints, and Note after a byte with
 //     its length
 func encodePage(list []Revocation) string {
+	// The capacity is only a guess, of 16 bytes for each entry.
 	b := make([]byte, pageHeaderBytes, 16*len(list)+pageHeaderBytes)
 	earliest := uint64(math.MaxUint64)
 	last := Revocation{}
@@ -195,6 +198,7 @@ func encodePage(list []Revocation) string {
 		}
 		earliest, last = min(earliest, r.Until), r
 	}
+	// Fill in the header.
 	binary.BigEndian.PutUint64(b, earliest)
 	return string(b)
 }
@@ -217,7 +221,7 @@ func readPage(page string) pageReader {
 // firstName returns the lowest name of a page, which is written in full.
 func firstName(page string) string {
 	p := readPage(page)
-	p.takeByte()
+	p.takeByte() // skip the length of the shared prefix, which is 0
 	return p.take(p.takeByte())
 }
 
@@ -226,9 +230,12 @@ func (p *pageReader) next() bool {
 	if p.rest == "" {
 		return false
 	}
+	// Keep the shared prefix of the previous name, and copy the rest of the name after it.
 	head := p.takeByte()
 	shared := min(head&^hasOwnFields, p.nameBytes)
 	p.nameBytes = shared + copy(p.name[shared:], p.take(p.takeByte()))
+	// Undo the zigzag encoding of a signed varint, as binary.Varint does, and add the difference to
+	// the previous At.
 	zigzag := p.takeNumber()
 	p.entry.At += zigzag>>1 ^ -(zigzag & 1)
 	if head&hasOwnFields != 0 {
@@ -246,6 +253,7 @@ func (p *pageReader) revocation() Revocation {
 	return r
 }
 
+// take consumes n bytes, or all that are left.
 func (p *pageReader) take(n int) string {
 	taken := p.rest[:min(n, len(p.rest))]
 	p.rest = p.rest[len(taken):]
@@ -259,6 +267,7 @@ func (p *pageReader) takeByte() int {
 	return 0
 }
 
+// takeNumber consumes an unsigned varint. It returns 0 and consumes nothing if that is malformed.
 func (p *pageReader) takeNumber() uint64 {
 	n, size := binary.Uvarint([]byte(p.rest[:min(binary.MaxVarintLen64, len(p.rest))]))
 	p.take(max(size, 0))

@@ -17,6 +17,9 @@ import (
 func (c *Catalog) Scrub(wait func(bytes int) error) (repaired bool, err error) {
 	repaired, err = c.replaceIfDamaged()
 	if err == nil && !repaired {
+		// The file is intact in the page cache, but the disk below may not be. RefreshFile checks
+		// the disk against the cache. It gets a function that takes c.mu and returns the unlock, to
+		// keep changes out when it needs to.
 		repaired, err = pagecache.RefreshFile(c.path, maxFileBytes, func() func() {
 			c.mu.Lock()
 			return c.mu.Unlock
@@ -67,6 +70,8 @@ func (c *Catalog) replaceFile() error {
 		return err
 	}
 
+	// Fill the new file, verify it in the page cache and on the disk, and only then give it the
+	// catalog's name.
 	err = fresh.changeLocked(func(View) (View, error) { return *c.View(), nil })
 	if err == nil {
 		_, _, err = readFile(fresh.mu.db)

@@ -34,8 +34,8 @@ type Wishes struct {
 	AuditWrites bool `record:",optional"`
 	// HistorySeconds is the age from which a keyspace's history is compacted, or Never.
 	HistorySeconds uint64 `max:"seconds" record:",optional"`
-	// HistoryRevisions is the number of earlier revisions that a keyspace keeps. It excludes
-	// HistorySeconds.
+	// HistoryRevisions is the number of earlier revisions that a keyspace keeps. At most one of it
+	// and HistorySeconds may be set.
 	HistoryRevisions uint64 `max:"number" record:",optional"`
 }
 
@@ -200,15 +200,17 @@ func (s *View) validZone(n Node) error {
 	return CheckZone(n.Zone)
 }
 
+// validGroupSettings checks g.Wishes. Only group 0 and keyspaces have settings, from upgrade level
+// 3 on (s.Upgraded), and some settings apply to only one of the two.
 func (s *View) validGroupSettings(g *Group) error {
-	w, cluster := &g.Wishes, g.ID == wire.MetadataGroup
+	w, clusterWide := &g.Wishes, g.ID == wire.MetadataGroup
 	switch {
 	case w.IsZero():
 		return nil
-	case !s.Upgraded || !cluster && g.Name == "":
+	case !s.Upgraded || !clusterWide && g.Name == "":
 		return fmt.Errorf("group %d has settings, but is neither group 0 nor a keyspace of an upgraded cluster", g.ID)
-	case cluster && (w.ReadReplicas > 0 || w.AuditWrites),
-		!cluster && (w.ReplaceAfter > 0 || len(w.Maintenance) > 0 || w.CountOnly):
+	case clusterWide && (w.ReadReplicas > 0 || w.AuditWrites),
+		!clusterWide && (w.ReplaceAfter > 0 || len(w.Maintenance) > 0 || w.CountOnly):
 		return fmt.Errorf("group %d has a setting that does not apply to it", g.ID)
 	case w.HistorySeconds > 0 && w.HistoryRevisions > 0:
 		return fmt.Errorf("group %d is to be compacted both by age and by revisions", g.ID)

@@ -13,6 +13,8 @@ func (s *View) AppendShared(dst []byte) []byte {
 	if s.UsesKeyspaces {
 		format = formatWithKeyspaces
 	}
+	// The encoding is an array of the format and then the records. From upgrade level 3 on, the
+	// level's format takes the place of the one chosen above.
 	dst = wire.AppendUint(wire.AppendArray(dst, 1+len(s.sharedRecords())), s.formatOr(format))
 	for _, key := range s.sharedRecords() {
 		dst = s.appendRecord(dst, key)
@@ -30,6 +32,9 @@ func ReadShared(b []byte) (View, error) {
 
 	fields, format := r.ArrayLen(maxRecords), r.Uint()
 	s.setLevelByFormat(format)
+	// Below upgrade level 3, the format says whether there is a record of keyspaces. From level 3
+	// on (Upgraded), only an additional field shows it. sharedRecords includes that record once
+	// UsesKeyspaces is set.
 	s.UsesKeyspaces = format == formatWithKeyspaces || s.Upgraded && fields > 1+len(s.sharedRecords())
 	if r.Err() == nil && (format < sharedFormat || format > newestFormat()) {
 		return s, &FormatError{Found: format, Known: newestFormat()}

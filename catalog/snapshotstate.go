@@ -18,15 +18,18 @@ const stateName = "group 0's state in a snapshot"
 func (s *View) WriteState(w io.Writer) (int64, error) {
 	shared := *s
 	shared.Applied = 0
+	// Choose the oldest format that can hold the state. From upgrade level 3 on, formatOr replaces
+	// it by the level's format.
 	version := sharedFormat
 	keys := slices.Sorted(slices.Values(s.sharedRecords()))
 	if s.UsesKeyspaces {
 		version = formatWithKeyspaces
-	} else if len(s.Imports) == 0 && !s.Upgraded { // released nodes write the same bytes
+	} else if len(s.Imports) == 0 && !s.Upgraded { // as released versions write it
 		version = formatWithoutImports
 		keys = slices.DeleteFunc(keys, func(key string) bool { return key == keyImports })
 	}
 
+	// The body is one array: the format, and then a key and a body for each record, sorted by key.
 	b := wire.AppendUint(wire.AppendArray(nil, 1+2*len(keys)), s.formatOr(uint64(version)))
 	for _, key := range keys {
 		b = wire.AppendBytes(wire.AppendString(b, key), shared.appendRecord(nil, key))
@@ -72,6 +75,8 @@ func ReadState(at wire.Index, state io.Reader) (*View, error) {
 		return nil, err
 	}
 
+	// decodeRecords expects a node's own records too. Supply empty ones, and clear their fields
+	// afterwards.
 	noNode := View{Born: true}
 	s, err := decodeRecords(noNode.withOwnRecords(all))
 	if err != nil {
@@ -88,8 +93,8 @@ func ReadState(at wire.Index, state io.Reader) (*View, error) {
 	return s, nil
 }
 
-// readState splits the output of WriteState into records. It completes formatWithoutImports to
-// sharedFormat.
+// readState splits the output of WriteState into records. A state in formatWithoutImports gets an
+// empty record of imports, which turns it into sharedFormat.
 func readState(state io.Reader) (records, error) {
 	b, err := io.ReadAll(io.LimitReader(state, MaxState+1))
 	if err != nil {
@@ -101,6 +106,8 @@ func readState(state io.Reader) (records, error) {
 		r.Fail("state of group 0", wire.ErrLimit)
 	}
 
+	// The array has the format and then pairs of key and body, so its length is odd. The keys must
+	// be sorted, and must not name a record that belongs to a single node.
 	n := r.ArrayLen(1 + 2*maxRecords)
 	all := records{}
 	last := ""
@@ -122,6 +129,8 @@ func readState(state io.Reader) (records, error) {
 	if r.Err() == nil && format > newestFormat() {
 		return nil, &FormatError{Path: stateName, Found: format, Known: newestFormat()}
 	}
+	// Below formatUpgraded, exactly the format formatWithKeyspaces has a record of keyspaces. In
+	// later formats the record is optional.
 	if _, has := all[keyKeyspaces]; has != (format == formatWithKeyspaces) && format < formatUpgraded {
 		r.Fail("record of keyspaces", wire.ErrInvalid)
 	}

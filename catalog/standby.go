@@ -68,6 +68,7 @@ func (s Standby) Check() error {
 	}
 
 	for _, pattern := range slices.Concat(s.Keyspaces, s.Except) {
+		// A pattern is valid if it becomes a valid name when each wildcard is replaced by a letter.
 		if CheckKeyspaceName(strings.NewReplacer("*", "x", "?", "x").Replace(pattern)) != nil {
 			return fmt.Errorf("the pattern %+.64q can match no keyspace: use a name, with * for any characters and ? for one",
 				pattern)
@@ -102,9 +103,12 @@ func (s *View) Life() uint64 {
 	return hashedID(b)
 }
 
-// PausesLink reports whether keyspace id is suspended and its link must stop for that reason. The
-// link goes on if the standby's declaration covers the keyspace. In that case the suspension is a
-// copy of the source's, and a suspended tenant must stay protected and take part in a failover.
+// PausesLink reports whether the link of keyspace id, which copies a source keyspace into it, must
+// stop because the keyspace is suspended.
+//
+// The link goes on if the standby's declaration covers the keyspace. In that case the suspension is
+// only a copy of the source's. The suspended tenant's data must still be copied, so that it can
+// take part in a failover.
 func (s *View) PausesLink(id wire.GroupID) bool {
 	return s.IsSuspended(id) && !s.Standby().Covers(s.NameOf(id))
 }
@@ -166,6 +170,7 @@ func validStandby(s *View) error {
 	for i := range s.Groups {
 		switch g := &s.Groups[i]; {
 		case g.Standby.IsZero() && len(g.Access.Issuers) == 0:
+			// A group with neither is always valid.
 		case s.Level() < level.Version05:
 			return fmt.Errorf("group %d has a standby or issuers in a cluster below level 5", g.ID)
 		case g.ID == wire.MetadataGroup && len(g.Access.Issuers) > 0:

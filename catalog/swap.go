@@ -63,6 +63,8 @@ func (c PrepareSwap) apply(s *pendingView, _ wire.Term) Result {
 
 	id, found := s.Keyspace(c.Name)
 	old, _ := s.FindGroup(id)
+	// Work out on a copy what the successor would inherit from the live keyspace. Carry copies a
+	// tenant's properties from its last argument to its second.
 	successor := g
 	property.Tenant.Carry(property.OverLive, &successor, nil, &old)
 	if !found || g.Wishes.Equal(successor.Wishes) {
@@ -90,6 +92,8 @@ func (c Discard) apply(s *pendingView, term wire.Term) Result {
 
 func (c Swap) apply(s *pendingView, _ wire.Term) Result {
 	g, _ := s.FindGroup(c.ID)
+	// holder is the id of the keyspace or import that has the real name now, or 0 if the name
+	// is free.
 	holder, _ := s.NameHolder(c.Name)
 	old, _ := s.FindGroup(holder)
 	_, oldNameTaken := s.NameHolder(c.OldName)
@@ -101,7 +105,8 @@ func (c Swap) apply(s *pendingView, _ wire.Term) Result {
 	case holder != c.Old:
 		return Result{RefusedVersion, s.Topology.Version}
 	case oldNameTaken || holder != 0 && old.Name == "":
-		// a holder that is not a keyspace is an import
+		// Either the temporary name is taken, or an import holds the real name. An import has no
+		// row, so old.Name is empty.
 		return Result{RefusedName, uint64(holder)}
 	case g.Until == 0 ||
 		c.Until <= 0 ||
@@ -111,6 +116,8 @@ func (c Swap) apply(s *pendingView, _ wire.Term) Result {
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
 
+	// End the successor's suspension. If there is an old keyspace, copy the tenant's properties
+	// from it to the successor, and set it aside.
 	g.Access = Access{}
 	if holder != 0 {
 		property.Tenant.Carry(property.OverLive, &g, nil, &old)
@@ -122,6 +129,8 @@ func (c Swap) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
+// validSwaps checks that only keyspaces are set aside (Until), and that only those have a
+// FormerName.
 func validSwaps(s *View) error {
 	for i := range s.Groups {
 		if g := &s.Groups[i]; g.Until != 0 && (g.Name == "" || !s.Upgraded) {

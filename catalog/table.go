@@ -46,13 +46,16 @@ type update struct {
 // the groups that changed, unless the file has an older format and must be rewritten.
 func (s stored) updateTo(was, now *View) update {
 	u := update{stored: s, groups: records{}}
+	// Treat a file of an older format as empty, so that every group is written.
 	if was.Format < currentFormat {
 		was, u.sum, u.replaceAll = &View{}, 0, true
 	}
+	// The watermark Spent moves when tombstones are garbage-collected ("swept").
 	if was.Spent != now.Spent {
 		u.removeSwept(was, now)
 	}
 
+	// Collect the changed groups, and keep the count and the sum for the seal up to date.
 	count := len(was.Groups) - len(u.swept)
 	for g := range now.ChangedSince(was) {
 		if now.Swept(g.ID) {
@@ -68,7 +71,9 @@ func (s stored) updateTo(was, now *View) update {
 		u.sum += uint64(checksum(key, u.groups[key]))
 	}
 
-	if count != len(now.Groups) { // a restored state lacks a group, so rewrite the table
+	// The count is off if now comes from a snapshot that lacks a group of was. Rewrite the whole
+	// table then.
+	if count != len(now.Groups) {
 		return s.updateTo(&View{}, now)
 	}
 	u.records = recordsWith(now, tableSeal(count, u.sum))
@@ -87,8 +92,8 @@ func (u *update) removeSwept(was, now *View) {
 	}
 }
 
-// size returns how many bytes of the file u may rewrite. Each changed group may lie on a page of
-// its own.
+// size returns how many bytes of the file u may rewrite. Each changed record may lie on a bbolt
+// page of its own, so a page is added for each, up to reserveBytes in total.
 func (u *update) size(pageSize int) (n int64) {
 	for _, body := range u.records {
 		n += int64(len(body))
@@ -134,6 +139,8 @@ func (u *update) store(tx *bbolt.Tx, old records) error {
 // form that parseState reads (whole), with all groups in one record.
 func load(tx *bbolt.Tx) (s stored, whole records, err error) {
 	s.records, err = loadRecords(tx)
+	// There is no group table to read in a catalog that is not bootstrapped, or in an older format,
+	// which has all groups in one record.
 	if err != nil || s.records[keyGroups] == nil || wire.NewReader(s.records[keyFormat]).Uint() < currentFormat {
 		return s, s.records, err
 	}
@@ -160,6 +167,7 @@ func load(tx *bbolt.Tx) (s stored, whole records, err error) {
 			return s, nil, &CorruptionError{Key: string(k), Reason: "the record is not found by its key"}
 		}
 		bodies = append(bodies, body...)
+		// A stored record begins with its checksum.
 		s.sum += uint64(binary.BigEndian.Uint32(v))
 	}
 

@@ -42,6 +42,8 @@ func (s *View) collectable(g *Group) bool { return g.Deleted && !s.skipped(g.ID)
 // deleted groups keep their rows.
 func (s *View) RoomForGroups() int { return s.freeRows() + s.collectableRows() }
 
+// collectableRows counts the tombstones that a sweep would remove now. Those above the next free id
+// stay, because the watermark would not cover them.
 func (s *View) collectableRows() (n int) {
 	if s.UsesKeyspaces {
 		below, _ := s.searchGroup(s.nextGroupID())
@@ -62,7 +64,9 @@ func (s *View) sweepDue() bool {
 	if s.freeRows() <= 0 {
 		return s.RoomForGroups() > 0
 	}
-	next := s.nextGroupID() // Spent must rise, because that is how ChangedSince notices a sweep
+	// A sweep sets Spent to next. Spent must rise, because that is how ChangedSince notices
+	// a sweep.
+	next := s.nextGroupID()
 	return s.Level() >= level.Version05 &&
 		next%sweepEvery == 0 &&
 		next > s.Spent &&
@@ -91,11 +95,13 @@ func (s *View) nextGroupID() wire.GroupID {
 		imports, _ := s.searchImport(id)
 		return groups + imports
 	}
+	// Lower ids have been used, or were skipped by a recovery of group 0.
 	first := max(s.Spent, s.Recovery().FirstFree)
-	skipped := rowsBelow(first)
-	// Binary search for the first free id. Ids are distinct, so the n+1 ids from first on include a
-	// free one exactly if they have at most n rows.
+	rowsBeforeFirst := rowsBelow(first)
+	// Binary search for the first free id. The range [first, first+n] has n+1 ids, and each row has
+	// a different id. So the range includes a free id exactly if at most n rows fall into it. The
+	// smallest such n is the offset of the first free id.
 	return first + wire.GroupID(sort.Search(len(s.Groups)+len(s.Imports), func(n int) bool {
-		return rowsBelow(first+wire.GroupID(n+1))-skipped <= n
+		return rowsBelow(first+wire.GroupID(n+1))-rowsBeforeFirst <= n
 	}))
 }

@@ -12,9 +12,12 @@ import (
 // versions can take part in it. docs/upgrading.md lists the levels.
 type Level = level.Level
 
-// Level returns the cluster's upgrade level. It never falls. It is at least that of version 0.2,
-// because every node of this version writes that version's log. Whether all programs host keyspaces
-// is a separate question, which UsesKeyspaces answers.
+// Level returns the cluster's upgrade level, which never falls. The level is stored in two fields:
+// Upgraded is set from level 3 (level.Tenants) on, and Finalized holds any higher level.
+//
+// The result is at least level 2 (level.Keyspaces), because every node of this version writes the
+// log of version 0.2. Whether the cluster has keyspaces is a separate question, which UsesKeyspaces
+// answers.
 func (s *View) Level() Level {
 	if s.Upgraded {
 		return max(level.Tenants, s.Finalized)
@@ -121,6 +124,7 @@ func (c RaiseLevel) apply(s *pendingView, _ wire.Term) Result {
 	was := s.Level()
 	s.setLevel(c.To)
 	if was < level.Version05 && c.To >= level.Version05 {
+		// Level 5 stores the revocations of keyspaces in a compact table, so move them there.
 		s.putClusterAccess(s.ClusterAccess().Packed())
 	}
 	s.Topology.Version++ // so that nodes check their connections again

@@ -56,6 +56,7 @@ func (n *Node) parseVersion(version string) {
 	if at := strings.LastIndex(n.Version, levelSuffix); at >= 0 {
 		digits := n.Version[at+len(levelSuffix):]
 		top, err := strconv.ParseUint(digits, 10, 8)
+		// Registered writes the level without leading zeros, and only if it is above 3.
 		if err == nil && digits[0] != '0' && Level(top) > level.Tenants {
 			n.Version, n.TopLevel = n.Version[:at], Level(top)
 		}
@@ -88,6 +89,7 @@ func (s *View) AnyRegistered() bool {
 func (s *View) VersionToRegister(suffixed string) string {
 	var n Node
 	n.parseVersion(suffixed)
+	// Add no suffix for an old program, or in a cluster whose first node has registered without it.
 	if !n.Upgraded || s.AnyRegistered() && !s.bootstrappedUpgraded() {
 		return suffixed
 	}

@@ -64,6 +64,8 @@ func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 		return nil
 	}
 	nodes := newNodeTable(v, c)
+	// wanted has the nodes that some data group still wants as a voter. The others have been
+	// replaced.
 	wanted := map[wire.NodeID]bool{}
 	for g := range v.Live() {
 		for _, n := range g.Voters {
@@ -79,6 +81,7 @@ func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 		return missing
 	}
 
+	// The second case: keep the nodes whose whole zone is down.
 	return filter(missing, func(n wire.NodeID) bool {
 		zone := slices.DeleteFunc(slices.Clone(nodes), func(other nodeLoad) bool {
 			return !other.eligible || !nodes.find(n).sharesZone(&other)

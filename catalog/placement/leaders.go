@@ -18,6 +18,7 @@ func FirstLeader(v *catalog.View, g *catalog.Group) wire.NodeID {
 	if g.ID == wire.MetadataGroup {
 		return g.Voters[0]
 	}
+	// The ids of data groups begin at 1.
 	return g.Voters[(g.ID-1)%wire.GroupID(len(g.Voters))]
 }
 
@@ -29,6 +30,8 @@ func (p *planner) planLeaders() {
 	moved := 0
 	for i := range p.data {
 		g := &p.data[i]
+		// A group that this plan changes anyway can get a new leader in the same command. Any other
+		// group needs a command of its own, and must be able to take one.
 		if !g.changed && (g.moving || !p.mayChangeMore() || p.wantsRemoved(g)) {
 			continue
 		}
@@ -40,6 +43,7 @@ func (p *planner) planLeaders() {
 
 		current := p.nodeTable.find(g.leader)
 		if current != nil && current.eligible && slices.Contains(g.voters, g.leader) {
+			// to has the lowest penalty of all voters, so a different penalty is a lower one.
 			better := p.leaderPenalty(g, current) != p.leaderPenalty(g, to) ||
 				current.leadsMore(to) && p.keepsBalance(leaderWork, g, current, to)
 			if !better || moved == p.limits.leaders {

@@ -43,18 +43,21 @@ type Disk struct {
 func (d Disk) Filling() bool { return d.headroom() < 0 }
 
 // lowOnSpace reports whether the node is so close to filling that it gets no replica which could go
-// elsewhere.
+// elsewhere. That is when its headroom is less than half of minFree.
 func (d Disk) lowOnSpace() bool { return d.headroom() < d.minFree()/2 }
 
-// minFree returns the free space that the node is to keep. It does not depend on the size of the
-// disk, which other programs may share.
+// minFree returns the free space that the node is to keep: a fixed amount, plus half the size of
+// its replicas. It does not depend on the size of the disk, which other programs may share.
 func (d Disk) minFree() int64 { return minFreeBytes + d.Held/2 }
 
 // headroom returns the free space beyond minFree. It is negative if the node is filling.
 func (d Disk) headroom() int64 { return d.Room - d.minFree() }
 
-// with returns d after replicas of that many bytes were added, or removed if that is negative.
-func (d Disk) with(bytes int64) Disk { return Disk{d.Room - footprint*bytes, d.Held + bytes} }
+// with returns d after replicas of that many bytes were added, or removed if that is negative. A
+// replica may take footprint times its size on disk.
+func (d Disk) with(bytes int64) Disk {
+	return Disk{Room: d.Room - footprint*bytes, Held: d.Held + bytes}
+}
 
 // Reading is one node's load report. It travels between nodes, so its fields keep their order.
 type Reading struct {
@@ -78,6 +81,7 @@ func NewReading(freeBytes int64, work, sizes map[wire.GroupID]int64) Reading {
 		r.Held += size
 	}
 
+	// A node that is low on space reports smaller replicas too, so that these can be moved away.
 	minSize := int64(minBytes)
 	if r.lowOnSpace() {
 		minSize = minShedBytes
@@ -88,7 +92,7 @@ func NewReading(freeBytes int64, work, sizes map[wire.GroupID]int64) Reading {
 		if size < minSize {
 			size = 0
 		}
-		r.Groups = append(r.Groups, GroupReading{id, w, size})
+		r.Groups = append(r.Groups, GroupReading{ID: id, Work: w, Bytes: size})
 	}
 	for id, size := range sizes {
 		if _, listed := work[id]; !listed && size >= minSize {
@@ -112,17 +116,19 @@ type rounds [medianRounds]int64
 
 // medianWeight returns the Weight of a group with these rounds of work and this size.
 func (r rounds) medianWeight(bytes int64) Weight {
+	// r is a copy, so it may be sorted once the latest rounds have been looked at.
 	busy := slices.Min(r[:steadyRounds]) >= minGroupWork
 	slices.Sort(r[:])
 	return Weight{Work: r[medianRounds/2], Bytes: bytes, Busy: busy}
 }
 
 // Weigh adds a round of load reports. It returns the load, which is nil if there is no data, and
-// Conditions.Tight. While little changes it returns the same load, so that nothing is
-// planned again.
+// the nodes that are low on space (Conditions.Tight). While little changes it returns the same
+// pointer, so that nothing is planned again.
 //
-// complete says that every node that is up has answered. Otherwise all work is forgotten, because
-// the groups of a silent node would look idle, and it would be given more.
+// complete says that every node that is up has answered. Otherwise the work of all groups is
+// forgotten, because the groups of a silent node would look idle, and that node would be
+// given more.
 func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *Load, lowOnSpace []wire.NodeID) {
 	groups := map[wire.GroupID]Weight{}
 	disks := map[wire.NodeID]Disk{}
@@ -148,6 +154,8 @@ func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *L
 		}
 	}
 
+	// Forget the groups that have been idle in all rounds, or all groups if this round is
+	// incomplete.
 	maps.DeleteFunc(recent, func(_ wire.GroupID, r rounds) bool {
 		return !complete || r == rounds{}
 	})
@@ -157,7 +165,8 @@ func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *L
 
 	maps.DeleteFunc(groups, func(_ wire.GroupID, w Weight) bool { return w == Weight{} })
 	s.recent = recent
-	// Keep the previous Load unless a weight has changed, or a disk has changed noticeably.
+	// Keep the previous Load unless a weight has changed, or a disk has changed noticeably: its
+	// headroom by more than a sixteenth of its free space, or of minFreeBytes if that is more.
 	alike := func(a, b Disk) bool {
 		return max(a.headroom()-b.headroom(), b.headroom()-a.headroom()) <= max(a.Room, minFreeBytes)/16
 	}
@@ -165,7 +174,7 @@ func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *L
 	case len(groups) == 0 && len(lowOnSpace) == 0:
 		s.load = nil
 	case s.load == nil || !maps.Equal(groups, s.load.Groups) || !maps.EqualFunc(disks, s.load.Disks, alike):
-		s.load = &Load{groups, disks}
+		s.load = &Load{Groups: groups, Disks: disks}
 	}
 	return s.load, lowOnSpace
 }

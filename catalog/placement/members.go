@@ -11,14 +11,15 @@ import (
 // no plan undoes another: first by whether a node is up, then by the cost of its zone, then by its
 // free space and its number of replicas.
 
-// zoneCost says how badly node s would fit among the voters of g, ignoring the voter without. Each
-// other voter in the zone of s costs 2. If g has leader zones, and neither s nor another voter is
-// in one of them, that costs 1.
+// zoneCost says how badly node s would fit among the voters of g. The parameter without names a
+// voter that s would replace, and which therefore does not count. Each other voter in the zone of s
+// costs 2. If g has leader zones, and neither s nor another voter is in one of them, that costs 1.
+// So spreading the voters matters more than having a voter that may lead.
 //
 // The group's total cost is 2 for each pair of voters that share a zone, plus that 1. Replacing a
 // voter by a cheaper node lowers the total by the difference, so such replacements cannot go on
-// forever. They end at the best spread, because the total is convex in each zone's number
-// of voters.
+// forever. They end at the best spread: as long as one zone has two voters more than another zone
+// with a free node, a further replacement lowers the total.
 func (p *planner) zoneCost(g *plannedGroup, voters []wire.NodeID, without wire.NodeID, s *nodeLoad) (zoneCost int) {
 	if !p.zoned {
 		return 0
@@ -77,6 +78,8 @@ func (p *planner) bestCandidate(g *plannedGroup, members []wire.NodeID, without 
 			continue
 		}
 		isReadReplica := !g.meta && p.v.Upgraded && slices.Contains(g.learners, s.id)
+		// The lowest rank wins. Disk space does not count for group 0 (g.meta), which is on every
+		// node anyway.
 		r := rank{
 			boolToInt(s.down), boolToInt(s.full && !g.meta),
 			p.zoneCost(g, members, without, s),
@@ -114,6 +117,8 @@ func (p *planner) removalRank(g *plannedGroup, voters []wire.NodeID, n wire.Node
 // A group without a majority is skipped. It could not move, and would only take the turn of
 // another group.
 func (p *planner) findReplacement(g *plannedGroup, voters []wire.NodeID) (from wire.NodeID, to *nodeLoad) {
+	// Without zones and dead nodes, only group 0 can need a replacement: it also replaces voters
+	// that have been down for a shorter time.
 	nothingToGain := !p.zoned && !p.anyDead && !g.meta
 	if nothingToGain || p.nodeTable.quorumMargin(g.Members.Voters) <= 0 {
 		return wire.NoNode, nil
@@ -145,6 +150,8 @@ func (p *planner) findReplacement(g *plannedGroup, voters []wire.NodeID) (from w
 // voters over the zones as well as it can. Beyond that it keeps the voters that g has.
 func (p *planner) chooseVoters(g *plannedGroup) []wire.NodeID {
 	voters := filter(g.voters, p.nodeTable.eligible)
+	// Drop surplus voters, add missing ones, and then replace voters for as long as that improves
+	// the group.
 	for len(voters) > g.want {
 		firstToRemove := voters[0]
 		for _, n := range voters[1:] {
@@ -172,6 +179,8 @@ func (p *planner) chooseVoters(g *plannedGroup) []wire.NodeID {
 // stays, because the next leader of group 0 might run a version that removes them.
 func (p *planner) readReplicas(g *plannedGroup, voters []wire.NodeID) []wire.NodeID {
 	want := int(g.Wishes.ReadReplicas)
+	// Keep the present learners where possible. One on a dead node is replaced only if a number is
+	// configured.
 	learners := filter(g.learners, func(n wire.NodeID) bool {
 		return p.v.Upgraded &&
 			p.nodeTable.eligible(n) &&

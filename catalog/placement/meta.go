@@ -18,6 +18,9 @@ func (p *planner) planMeta() {
 
 	voters := filter(g.voters, p.nodeTable.eligible)
 	g.want = p.metaSize(voters)
+	// While group 0 is moving, its wanted voters stay as they are, unless one of them is no longer
+	// eligible, should be replaced, or is surplus and absent (down for longer than a
+	// restart takes).
 	shrinks := len(voters) > g.want &&
 		slices.ContainsFunc(voters, func(n wire.NodeID) bool { return p.nodeTable.find(n).absent })
 	_, replacement := p.findReplacement(g, voters)
@@ -64,12 +67,14 @@ func (p *planner) metaSize(voters []wire.NodeID) int {
 	living := slices.DeleteFunc(slices.Clone(p.nodeTable), func(node nodeLoad) bool {
 		return !node.eligible || node.absent || node.down && !slices.Contains(voters, node.id)
 	})
-	// If there are more than metaVoters, an operator has placed them. That number is stored nowhere
-	// else, so it falls only for nodes that are replaced.
+	// More than metaVoters voters can only have been placed by an operator. Their number is stored
+	// nowhere else and would never grow back, so lower it only for dead nodes.
 	if !p.zoned && len(voters) > metaVoters {
 		staying := filter(voters, func(n wire.NodeID) bool { return !p.nodeTable.find(n).dead })
 		return min(max(len(living), len(staying), few), len(voters))
 	}
+	// Take one voter for each living node, within the bounds. Fall back to three if only that
+	// survives the loss of a zone.
 	size := min(max(len(living), few), p.eligible, metaVoters)
 	if size > few && p.v.Replication() <= few && !living.canSurviveZone(size) && living.canSurviveZone(few) {
 		return few
@@ -83,6 +88,8 @@ func (nodes nodeTable) canSurviveZone(voters int) bool {
 	perZone := map[string]int{}
 	capacity := 0
 	for _, node := range nodes {
+		// A zone may hold at most a minority of the voters. A node without a zone fails alone, so
+		// it always counts.
 		if node.zone == "" || perZone[node.zone] < (voters-1)/2 {
 			perZone[node.zone]++
 			capacity++

@@ -75,6 +75,7 @@ func Next(v *catalog.View, id wire.GroupID, w View) Step {
 	case !found || g.Deleted || m.Joint(): // Raft leaves a joint configuration automatically
 		return Step{}
 	case m.Index > g.Members.Index:
+		// The catalog has not heard of the latest change. Report that before making another.
 		return Step{Kind: Report}
 	case m.Index < g.Members.Index: // this replica is behind the catalog
 		return Step{}
@@ -128,14 +129,18 @@ func (d *stepInput) removeLost() Step {
 // removeDeparted removes a member whose node is permanently removed.
 func (d *stepInput) removeDeparted() Step { return d.removeMembers(d.removed) }
 
-// removeMembers removes the first voter for which gone is true, or else all such learners. A lost
-// voter stays while the other live voters are not a quorum. Its damage may pass, and a removal that
-// waits in the log would then be committed with the voter's own vote.
+// removeMembers removes the first voter for which gone is true, or else all such learners.
+//
+// A voter whose replica is lost stays while the other live voters are not a quorum. Its removal
+// could not be committed, and would wait in the log. If the damage then passed, the voter's own
+// vote would commit that removal.
 func (d *stepInput) removeMembers(gone func(wire.NodeID) bool) Step {
 	for _, n := range d.m.Voters {
 		switch {
 		case !gone(n) || len(d.m.Voters) == 1:
+			// Keep a voter that is not gone, and the last voter.
 		case !d.removed(n) && !d.othersServe(n):
+			// Keep a lost voter for now, as explained above.
 		case n == d.w.Self:
 			if s := d.handOver(); s.Kind != Nothing {
 				return s
@@ -161,6 +166,7 @@ func (d *stepInput) add() Step {
 	absent := func(n wire.NodeID) bool {
 		return !d.m.Contains(n) && !d.removed(n) && !slices.Contains(d.g.Lost, n) && d.g.LeftAt(n) == 0
 	}
+	// Wanted voters come first, because the group may not have space for all.
 	fresh := append(filter(d.g.Voters, absent), filter(d.g.Learners, absent)...)
 	return d.change(
 		wire.ChangeAddLearner,
@@ -187,6 +193,7 @@ func (d *stepInput) dropVoter() Step {
 	extra := filter(d.m.Voters, func(n wire.NodeID) bool {
 		return !slices.Contains(d.g.Voters, n) && d.keepsQuorumWithout(n)
 	})
+	// Try first the voters that are to stay as learners. The leader skips itself here.
 	demote := filter(extra, func(n wire.NodeID) bool { return slices.Contains(d.g.Learners, n) })
 	for _, n := range append(demote, extra...) {
 		switch {
@@ -234,7 +241,8 @@ func (d *stepInput) transferToPreferred() Step {
 		}
 	}
 
-	// This leader is draining and about to stop, so any other node is better.
+	// If the preferred leader cannot take over and this leader is draining, it is about to stop, so
+	// any other voter is better. A group without a preferred leader is left alone.
 	if !d.willLead(to) && d.draining(d.w.Self) {
 		others := filter(d.m.Voters, func(n wire.NodeID) bool {
 			return d.willLead(n) && !d.draining(n)
@@ -251,7 +259,7 @@ func (d *stepInput) transferToPreferred() Step {
 
 // handOver moves leadership away: to the preferred leader, else to a wanted voter, else to any
 // voter. Within the wanted voters, and within the others, nodes that decline to lead come last.
-// They take over only from a leader that is unfit too.
+// Such a node accepts the leadership only from a leader that declines to lead too.
 func (d *stepInput) handOver() Step {
 	wanted := slices.Concat([]wire.NodeID{d.g.Leader}, d.g.Voters)
 	for _, n := range slices.Concat(

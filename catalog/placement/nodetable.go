@@ -25,8 +25,9 @@ type nodeLoad struct {
 	// is flapping, or back early from an outage.
 	absent, unstable bool
 	// replicas and leads count the data groups that want the node as a member and as their leader.
-	// load adds up their weights. shift is the part of the two counts that comes from rebalancing
-	// for load, and is intended.
+	// load adds up the weights of those groups, by measure: work of its replicas, bytes of its
+	// replicas, and work of its leaderships. shift is the part of the two counts that comes from
+	// rebalancing for load, and is intended.
 	replicas, leads int
 	load            [measures]int64
 	shift           Shift
@@ -53,9 +54,8 @@ func (node *nodeLoad) hasSpaceFor(g *plannedGroup) bool {
 }
 
 // hasMoreReplicas reports whether a replica should move from node to other to even out their
-// numbers.
-// That takes a difference of two, because with a difference of one a move would just swap the
-// numbers. A difference that comes from rebalancing for load does not count.
+// numbers. That takes a difference of two, because with a difference of one a move would just swap
+// the numbers. A difference that comes from rebalancing for load (shift) does not count.
 func (node *nodeLoad) hasMoreReplicas(other *nodeLoad) bool {
 	return node.replicas-other.replicas >= 2+max(node.shift.Replicas-other.shift.Replicas, 0)
 }
@@ -99,6 +99,8 @@ func newNodeTable(v *catalog.View, c Conditions) nodeTable {
 		}
 	}
 
+	// If the operator has turned off balancing by load, the earlier shifts are ignored, so the
+	// numbers are evened out again.
 	if !v.Wishes().CountOnly {
 		r.setShifts(c.Shifts)
 	}
@@ -202,7 +204,8 @@ func (r nodeTable) countLeader(n wire.NodeID, delta int, w Weight) {
 }
 
 // countStored subtracts the replicas that g has now from the baseDisk of their nodes, and counts
-// the unwanted replicas in shedding.
+// the unwanted replicas in shedding. The nodes in g.Left were removed from the group, but may still
+// hold their replica.
 func (r nodeTable) countStored(g *plannedGroup) {
 	holders := g.Members.Members()
 	for _, left := range g.Left {

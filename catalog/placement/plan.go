@@ -68,11 +68,13 @@ func (c Conditions) PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 		return nil
 	}
 
-	window := min(max(len(p.data), bulkGroups)/bulkShare, maxBulkMoving)
-	p.limits = limits{moving: window, changes: maxBulkChanges, leaders: window}
+	// Let a fixed share of the groups move at the same time, up to maxBulkMoving.
+	maxInMotion := min(max(len(p.data), bulkGroups)/bulkShare, maxBulkMoving)
+	p.limits = limits{moving: maxInMotion, changes: maxBulkChanges, leaders: maxInMotion}
 	p.repair()
 	p.balance()
 	p.planLeaders()
+	// So little is to be done that an ordinary Plan can do it.
 	if when == BulkIfLarge && len(p.chosen) <= maxMovingData && p.moving <= maxMovingData {
 		return nil
 	}
@@ -100,8 +102,9 @@ type planner struct {
 	// copies nothing.
 	moving int
 	limits limits
-	// voting caches the results of votingOn. searched has, for each move, the position in such a
-	// list at which movable resumes its search.
+	// voting caches, for each node, the data groups that want it as a voter (votingOn). searched
+	// remembers, for each move between two nodes, how far the search for a movable group has got in
+	// the source node's list.
 	voting   map[wire.NodeID][]*plannedGroup
 	searched map[move]int
 	// chosen are the groups that this Plan changes, in that order.
@@ -164,6 +167,8 @@ func newPlanner(v *catalog.View, c Conditions) *planner {
 		}
 	}
 
+	// Start from the measured disks. countStored below takes the present replicas off them, so that
+	// the planned ones can be added instead.
 	load := cmp.Or(c.Load, &Load{})
 	for n, disk := range load.Disks {
 		if node := p.nodeTable.find(n); node != nil {
@@ -242,7 +247,8 @@ func (p *planner) placements() (out []catalog.PlaceGroup) {
 	return out
 }
 
-// changes turns the plan into commands.
+// changes turns the plan into commands. Each command raises the topology's version by one, and
+// requires the version that the previous one leaves.
 func (p *planner) changes() []catalog.Change {
 	var out []catalog.Change
 	version := p.v.Topology.Version

@@ -42,12 +42,14 @@ func (m measure) of(w Weight) int64 {
 	return w.Work
 }
 
-// uneven reports whether two nodes, whose loads by measure m are high and low, differ enough for
-// a move.
+// uneven reports whether two nodes, whose loads by measure m are high and low, differ enough for a
+// move. The tolerances are in percent.
 func (m measure) uneven(high, low int64) bool {
 	if m == replicaBytes {
 		return high-low >= minBytesGap && 100*high > (100+bytesTolerance)*low
 	}
+	// Requests arrive at random, so the difference of two counts varies with the square root of
+	// their sum. A gap within that noise is no reason to move.
 	noise := noiseFactor * math.Sqrt(float64(high+low))
 	return high >= minNodeWork && 100*high > (100+workTolerance)*low && float64(high-low) > noise
 }
@@ -87,6 +89,7 @@ func (c Conditions) Relieve(v *catalog.View) Relief {
 	if !countOnly {
 		r.shifts = c.Shifts
 	}
+	// There is nothing to do unless a node is low on disk space (Tight) or a group is busy.
 	if c.Load == nil || len(c.Tight) == 0 && !c.Load.anyBusy() {
 		return r
 	}
@@ -95,6 +98,7 @@ func (c Conditions) Relieve(v *catalog.View) Relief {
 	r.ForRoom = p.shed()
 	if !countOnly && !slices.ContainsFunc(p.nodeTable, func(s nodeLoad) bool { return s.down && s.replicas > 0 }) {
 		r.ForWork = p.evenOut(replicaWork, maxMovingData-p.moving)
+		// Even out bytes only in a round without other moves.
 		if len(p.chosen) == 0 {
 			r.ForBytes = p.evenOut(replicaBytes, maxMovingData-p.moving)
 		}
@@ -108,6 +112,8 @@ func (c Conditions) Relieve(v *catalog.View) Relief {
 // Commands that have had no effect do not count. Nor do moves for disk space, because a node should
 // get its replicas back once it has space for them.
 func (r *Relief) Shifts(now *catalog.View) (shifts []Shift) {
+	// The table starts with the old shifts and with all counts at 0, so the counts add up what this
+	// round has changed. The moves for disk space are the first ForRoom commands.
 	nodeLoads := newNodeTable(now, Conditions{Shifts: r.shifts})
 	for _, c := range r.Commands[r.ForRoom:] {
 		was, _ := r.from.FindGroup(c.ID)
@@ -120,7 +126,7 @@ func (r *Relief) Shifts(now *catalog.View) (shifts []Shift) {
 	}
 
 	for _, s := range nodeLoads {
-		shift := Shift{s.id, s.shift.Replicas + s.replicas, s.shift.Leads + s.leads}
+		shift := Shift{Node: s.id, Replicas: s.shift.Replicas + s.replicas, Leads: s.shift.Leads + s.leads}
 		if shift != (Shift{Node: s.id}) {
 			shifts = append(shifts, shift)
 		}
@@ -149,6 +155,8 @@ func (p *planner) shed() (moved int) {
 	})
 	for _, from := range filling {
 		for moved < maxMovingData && from.shedding < maxMovingData {
+			// Free a quarter more than the minimum, so that the node is not filling again
+			// right away.
 			margin := from.disk().minFree() / 4
 			g, to := p.toShed(from, margin-from.disk().headroom())
 			if g == nil {
@@ -169,14 +177,15 @@ func (p *planner) toShed(from *nodeLoad, lack int64) (g *plannedGroup, to *nodeL
 	if lack <= 0 {
 		return nil, nil
 	}
-	enough := lack / footprint
+	// A replica frees footprint times its size, so a group of this size frees enough.
+	enoughBytes := lack / footprint
 	for i := range p.data {
 		candidate := &p.data[i]
 		here := slices.Contains(candidate.voters, from.id) ||
 			candidate.Wishes.ReadReplicas > 0 && slices.Contains(candidate.learners, from.id)
 		better := g == nil ||
-			g.Bytes < enough && candidate.Bytes > g.Bytes ||
-			candidate.Bytes >= enough && candidate.Bytes < g.Bytes
+			g.Bytes < enoughBytes && candidate.Bytes > g.Bytes ||
+			candidate.Bytes >= enoughBytes && candidate.Bytes < g.Bytes
 		if !here || candidate.Bytes == 0 || !better {
 			continue
 		}
@@ -240,6 +249,7 @@ func (p *planner) nextLoadMove(m measure, exhausted map[move]bool) (g *plannedGr
 		}
 		for _, to := range nodeLoads {
 			between = move{from: from, to: to}
+			// The remaining targets have an even higher load.
 			if !m.uneven(from.load[m], to.load[m]) {
 				break
 			}
@@ -271,6 +281,9 @@ func (p *planner) bestLoadMove(m measure, from, to *nodeLoad) (best *plannedGrou
 	smallestGap := gap
 	for _, g := range p.votingOn(from.id) {
 		weight := m.of(g.Weight)
+		// The source loses the weight and the target gains it, so the gap changes by twice the
+		// weight. A group must not weigh nearly the whole gap, or the next measurement could send
+		// it back.
 		gapAfter := max(gap-2*weight, 2*weight-gap)
 		if g.Busy && 100*weight <= maxGapPercent*gap && gapAfter < smallestGap && p.mayMoveForLoad(m, g, from, to) {
 			best, smallestGap = g, gapAfter
@@ -291,8 +304,10 @@ func (p *planner) mayMoveForLoad(m measure, g *plannedGroup, from, to *nodeLoad)
 			p.nodeTable.quorumMargin(g.voters) > 0 &&
 			!p.wantsRemoved(g)
 	case replicaWork:
+		// The work that moves must be worth the bytes that have to be copied.
 		return g.Work*copyBytesPerRequest >= g.Bytes && to.hasSpaceFor(g) && p.canMove(g, from, to)
 	}
+	// The measure is replicaBytes. Such a move must not cause a move for work.
 	return to.hasSpaceFor(g) && p.canMove(g, from, to) && p.keepsBalance(replicaWork, g, from, to)
 }
 

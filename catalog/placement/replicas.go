@@ -53,6 +53,8 @@ func Replicas(v *catalog.View, self wire.NodeID, here []wire.GroupID) (create, d
 		}
 	}
 
+	// A deleted group whose tombstone was garbage-collected has no row, so the loop above
+	// misses it.
 	for _, id := range has {
 		if v.Swept(id) {
 			destroy = append(destroy, id)

@@ -47,6 +47,8 @@ func (p *planner) repair() {
 	})
 	for level := rerouted; level > wellPlaced; level-- {
 		for _, g := range queues[level] {
+			// The limit on moving groups holds back neither a group that is moving already nor an
+			// imported one.
 			if !p.mayChangeMore() || !g.moving && level != imported && !p.mayMove() {
 				break
 			}
@@ -61,9 +63,11 @@ func (p *planner) mayMove() bool { return p.moving < p.limits.moving }
 // urgencyOf says how urgently g needs other members. A moving group is left alone while all its
 // targets are good ones.
 func (p *planner) urgencyOf(g *plannedGroup) urgency {
+	// Spreading marks a freshly imported keyspace that lacks a majority of its voters.
 	if g.Spreading && !g.moving && len(g.voters) < g.want {
 		return imported
 	}
+	// First look for wanted members on nodes that may not have replicas.
 	worst := wellPlaced
 	for _, list := range [...][]wire.NodeID{g.voters, g.learners} {
 		for _, n := range list {
@@ -85,6 +89,8 @@ func (p *planner) urgencyOf(g *plannedGroup) urgency {
 	if worst != wellPlaced {
 		return worst
 	}
+	// All wanted members are eligible. See whether a voter is dead or badly placed, or the numbers
+	// are wrong.
 	switch from, to := p.findReplacement(g, g.voters); {
 	case to != nil && g.moving:
 		return rerouted
@@ -135,6 +141,8 @@ func (p *planner) nextMove() (g *plannedGroup, from, to *nodeLoad) {
 	})
 	for _, source := range p.nodeTable.byReplicas(-1) {
 		for _, target := range targets {
+			// A difference of one would only be swapped, and the remaining targets have even more
+			// replicas.
 			if source.down || source.replicas-target.replicas < 2 {
 				break
 			}
@@ -158,7 +166,7 @@ func (p *planner) nextMove() (g *plannedGroup, from, to *nodeLoad) {
 // a group that from does not lead.
 func (p *planner) movable(from, to *nodeLoad) *plannedGroup {
 	candidates := p.votingOn(from.id)
-	for _, m := range [...]move{{from, to, false}, {from, to, true}} {
+	for _, m := range [...]move{{from: from, to: to, led: false}, {from: from, to: to, led: true}} {
 		// Resume the last search. During a plan groups only start to move and never stop, so no
 		// group that was passed over has become movable.
 		at := p.searched[m]
@@ -203,7 +211,8 @@ func (p *planner) allows(m move, g *plannedGroup) bool {
 }
 
 // canMove reports whether g's replica can move between the two nodes: g is not moving and has a
-// majority, and the move does not spread its voters worse.
+// majority, and the move does not spread its voters worse over the zones. Zones do not matter for a
+// learner.
 func (p *planner) canMove(g *plannedGroup, from, to *nodeLoad) bool {
 	return !g.moving && !g.Wants(to.id) &&
 		(slices.Contains(g.learners, from.id) ||

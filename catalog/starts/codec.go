@@ -40,6 +40,7 @@ func (r *Record) Encode() []byte {
 	for _, id := range slices.Sorted(maps.Keys(r.peers)) {
 		s.Peers = append(s.Peers, peerStart{id, r.peers[id]})
 	}
+	// Leave space at the front for the checksum of the rest.
 	b := codec.Append(make([]byte, crc32.Size), &s, format)
 	binary.BigEndian.PutUint32(b, crc32.Checksum(b[crc32.Size:], castagnoli))
 	return b

@@ -51,6 +51,7 @@ func (r *Record) Begin(now wire.Start) {
 	default:
 		r.Reached(now.Commits)
 	}
+	// Append the start, and drop the oldest ones beyond maxOwn.
 	r.own = append(r.own[max(0, len(r.own)+1-maxOwn):], now)
 }
 
@@ -74,6 +75,8 @@ func (r *Record) Check(peer wire.NodeID, seen wire.Start) error {
 	if seen.Generation != r.Own().Generation || seen.Incarnation == 0 {
 		return r.Err() // the peer knows no start of this directory
 	}
+	// Find the start that the peer has seen. Boot is a random number, which tells apart two copies
+	// of the directory that have made equally many starts.
 	i := slices.IndexFunc(r.own, func(s wire.Start) bool {
 		return s.Incarnation == seen.Incarnation && s.Boot == seen.Boot
 	})

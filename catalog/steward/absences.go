@@ -37,6 +37,7 @@ type earlyRestart struct {
 func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) placement.Conditions {
 	c := placement.Conditions{Down: placement.Down(v, alive)}
 	meta, _ := v.FindGroup(wire.MetadataGroup)
+	// Forget all absences if no node is down, or if the reachable nodes are no quorum of group 0.
 	if len(c.Down) == 0 || !c.Decides(meta.Members.Voters) {
 		*a = Absences{}
 		return c
@@ -47,10 +48,12 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 	}
 
 	a.handleRestarts(v, alive, now)
+	// A node that stays down is first called absent, and then overdue, which means due for
+	// replacement. If replaceAfter is 0, nodes are never replaced.
 	replaceAfter := v.ReplaceAfter()
 	for _, n := range c.Down {
 		if _, known := a.down[n]; !known {
-			a.down[n] = absence{now, now}
+			a.down[n] = absence{since: now, counted: now}
 		}
 		if replaceAfter > 0 && now.Sub(a.down[n].since) >= min(replaceAfter, absentAfter) {
 			c.Absent = append(c.Absent, n)
@@ -60,6 +63,8 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 		}
 	}
 
+	// A node stops counting as early after maxEarlyWait, or once all other nodes of its outage are
+	// back or overdue.
 	awaited := func(n wire.NodeID) bool {
 		return slices.Contains(c.Down, n) && !slices.Contains(c.Overdue, n)
 	}
@@ -85,6 +90,7 @@ func (a *Absences) handleRestarts(v *catalog.View, alive func(wire.NodeID) bool,
 
 	exempt := before.Held(v)
 	stillDown := slices.DeleteFunc(slices.Clone(exempt), alive)
+	// together is the length of the longest shared outage that has just ended.
 	var together time.Duration
 	for _, n := range before.Down {
 		if !alive(n) {
@@ -95,16 +101,19 @@ func (a *Absences) handleRestarts(v *catalog.View, alive func(wire.NodeID) bool,
 			other, _ := v.Topology.Find(id)
 			return node.Zone != "" && other.Zone == node.Zone
 		}
+		// n was part of a shared outage if it was exempt too, or is in the zone of an exempt node
+		// that is still down.
 		if slices.Contains(exempt, n) || slices.ContainsFunc(stillDown, sameZone) {
 			together = max(together, now.Sub(a.down[n].since))
-			a.early[n] = earlyRestart{now, stillDown}
+			a.early[n] = earlyRestart{at: now, others: stillDown}
 		}
 		delete(a.down, n)
 	}
 
 	for _, n := range stillDown {
 		was := a.down[n]
-		a.down[n] = absence{was.since, was.counted.Add(min(together, now.Sub(was.counted)))}
+		credit := min(together, now.Sub(was.counted)) // counted must not move into the future
+		a.down[n] = absence{since: was.since, counted: was.counted.Add(credit)}
 	}
 }
 

@@ -44,6 +44,8 @@ func (a *Admin) TrustAuthorities(ctx context.Context, name string, cas ...*x509.
 		added = append(added, catalog.Authority(c.Raw))
 	}
 	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
+		// bindBeforeTrust runs before the change is proposed. It keeps the clients that name no
+		// keyspace where they land today.
 		return catalog.Trust{ID: g.ID, Authorities: added}, a.bindBeforeTrust(ctx, name, cas)
 	}, property.Trust)
 }
@@ -76,6 +78,8 @@ func (a *Admin) DistrustAuthorities(ctx context.Context, name string, fingerprin
 		if len(g.Access.Authorities)+len(g.Access.Issuers) == 0 {
 			return nil, nil
 		}
+		// pinClients runs before the change is proposed, so that the change does not move clients
+		// to another keyspace.
 		return catalog.Distrust{ID: g.ID, Fingerprints: fingerprints}, a.pinClients(ctx, g.ID)
 	}, property.Trust)
 }

@@ -57,6 +57,7 @@ func (a *Admin) RemoveNode(ctx context.Context, id wire.NodeID, how Removal) err
 		case err != nil:
 			return nil, err
 		case how == Force || n.State == catalog.NodeListed:
+			// A node that has never started is removed immediately too.
 			return catalog.SetNodeState{
 				ID:        id,
 				State:     catalog.NodeRemoved,
@@ -197,14 +198,17 @@ func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learner
 		}, nil
 	}
 	if id != wire.MetadataGroup && len(learners) > 0 && !a.s.cfg.Meta.View().Upgraded {
-		// The level cannot fall again, so check that the call is valid before raising it.
+		// Learners need upgrade level 3. The level cannot fall again, so check that the call is
+		// valid before raising it.
 		if err := a.dryRun(ctx, decide); err != nil {
 			return err
 		}
 		if err := a.RequireLevel(ctx, level.Tenants, "learners"); err != nil {
 			return err
 		}
-		if version != 0 { // raising the level is one change of the topology
+		// Raising the level has raised the topology's version by one. decide reads the variable
+		// version, so adjust what it expects.
+		if version != 0 {
 			version++
 		}
 	}
@@ -232,6 +236,9 @@ func (a *Admin) dryRun(ctx context.Context, decide func(*catalog.View) (catalog.
 // leaderships are spread evenly enough. If the preference is recorded and the handover fails, the
 // error is CodeUnknownOutcome: placement may still complete it.
 func (a *Admin) TransferLeader(ctx context.Context, id wire.GroupID, to wire.NodeID) error {
+	// First record the preference in the catalog, so that placement does not move the leadership
+	// back. Group 0 has no preferred leader, and an invalid request is left for the transfer
+	// to refuse.
 	recorded := false
 	err := a.decideAndProposeResult(ctx, func(v *catalog.View) (catalog.Change, error) {
 		g, found := v.FindGroup(id)
@@ -369,6 +376,8 @@ func (a *Admin) decideCurrent(
 		}
 	}
 
+	// If catching up failed, any error that gets here has CodeUnsafe. Add advice to it if group 0
+	// has no leader.
 	unsafe, ok := errors.AsType[*wire.Error](err)
 	if ok && wire.CodeOf(catchUpErr) == wire.CodeNoLeader && unsafe.Cause != nil {
 		unsafe.Cause = fmt.Errorf("%w; if most voters of group 0 are gone for good, use `flotilla cluster recover`",

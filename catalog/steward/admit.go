@@ -68,10 +68,11 @@ func (s *Steward) handleAdmit(ctx context.Context, from wire.NodeID, req *admitR
 	s.Wake()
 	for {
 		view := s.cfg.Meta.View()
-		// the first keyspace was created during the admission
+		// Check again, because the first keyspace may have been created during the admission.
 		if view.UsesKeyspaces && !req.Keyspaces {
 			return nil, errNeedsKeyspaces
 		}
+		// Poll until the node has been reported as a member of group 0.
 		if reply := Welcome(view, req.Node, req.Generation, s.cfg.Base); reply != nil {
 			return reply, nil
 		}
@@ -85,14 +86,15 @@ func (s *Steward) handleAdmit(ctx context.Context, from wire.NodeID, req *admitR
 	}
 }
 
-// admit registers q's data directory for its node. It does not replace a directory that is still
-// connected.
+// admit registers the data directory in req for its node. It does not replace a directory that is
+// still connected.
 func (s *Steward) admit(ctx context.Context, req *admitRequest) error {
 	for range maxAttempts {
 		c, err := Admission(s.cfg.Meta.View(), req.Node, req.Generation, req.Addr, req.Version)
 		if err != nil {
 			return err
 		}
+		// The node is new, or is registered with another data directory, which must not be running.
 		if c.Old != c.Generation {
 			if err := s.awaitDisconnected(ctx, c.ID, c.Old); err != nil {
 				return err

@@ -52,6 +52,7 @@ func (a *Agenda) Follow(v *catalog.View, alive func(wire.NodeID) bool, replicas 
 		}
 	}
 
+	// Compared with an empty view, every group counts as changed.
 	was := a.view
 	if !slices.Equal(up, a.alive) || !slices.Equal(v.Topology.Nodes, was.Topology.Nodes) {
 		was = &catalog.View{}

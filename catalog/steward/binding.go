@@ -42,6 +42,7 @@ func (a *Admin) MoveClients(ctx context.Context, name string, cas ...*x509.Certi
 		if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 			return err
 		}
+		// Read the binding back, because a concurrent call may have moved the same CA.
 		if b, _ := certauth.Find(a.s.cfg.Meta.View(), certauth.IDOf(ca)); !b.LeadsTo(name) {
 			return conflictError("the clients of %.100q were moved to another keyspace at the same time", ca.Subject)
 		}
@@ -80,6 +81,7 @@ func (a *Admin) bind(ctx context.Context, plan func(*catalog.View) []catalog.Cha
 	}
 
 	for changes := plan(a.s.cfg.Meta.View()); len(changes) > 0; {
+		// The next batch is changes[:n]: either a run of revocations, or a single other change.
 		n := 1
 		for n < len(changes) && isRevocation(changes[0]) && isRevocation(changes[n]) {
 			n++
@@ -144,7 +146,7 @@ func (a *Admin) beforeDelete(ctx context.Context, id wire.GroupID) error {
 	if len(plan(a.s.cfg.Meta.View())) == 0 {
 		return nil
 	}
-	// errors.Is would match every error with the same code
+	// Compare with !=, because errors.Is would match every error with the same code.
 	if err := a.bind(ctx, plan); err != errBindingsFull {
 		return err
 	}
@@ -156,6 +158,8 @@ func (a *Admin) beforeDelete(ctx context.Context, id wire.GroupID) error {
 func (a *Admin) hostOfKeyspace(name string) string {
 	hosts := a.s.cfg.TLS.Current().Certificate.Leaf.DNSNames
 	for _, host := range hosts {
+		// A host selects the keyspace that its first label names. That does not hold for localhost,
+		// or for a host under which the certificate has a wildcard.
 		label, _, _ := strings.Cut(host, ".")
 		if strings.EqualFold(label, name) && host != "localhost" && !slices.Contains(hosts, "*."+host) {
 			return host

@@ -19,7 +19,8 @@ import (
 // log (Vet), and holds back the bulk placements that would conflict with them (submit).
 type precedence struct {
 	mu sync.Mutex
-	// for each group, until when another placement of it may be unapplied
+	// groups has the groups that another command has placed lately. Until the given time that
+	// command may not have been applied, so bulk placements of the group are held back.
 	groups map[wire.GroupID]time.Time
 	// nodes is the time until which all bulk placements are held back, because a change of a node's
 	// state needs the topology's version to stand still.
@@ -48,7 +49,8 @@ func (s *Steward) Vet(command []byte) error {
 	case catalog.RaiseLevel:
 		return s.validateRaise(c, c.To)
 	case catalog.PlaceGroup:
-		// a bulk placement has no version, and comes here from submit with p.mu held
+		// Note only ordinary placements. A bulk placement has no version, and must not take p.mu:
+		// it comes here from submit, which holds that lock.
 		if c.IfVersion != 0 {
 			p.mu.Lock()
 			defer p.mu.Unlock()
@@ -62,8 +64,8 @@ func (s *Steward) Vet(command []byte) error {
 	return nil
 }
 
-// expire forgets the placements whose time is over. A barrier must follow, so that the catalog
-// shows them.
+// expire forgets the entries of p.groups whose time is over. The caller must then wait for a
+// barrier in group 0, so that the catalog shows those placements.
 func (p *precedence) expire(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -20,7 +20,8 @@ func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.Node
 	if err := a.s.cfg.Imports.Knows(kind); err != nil {
 		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
-	defer a.s.chooser.enter()()
+	leaveChooser := a.s.chooser.enter()
+	defer leaveChooser()
 
 	var made wire.GroupID
 	err := a.decideAndProposeResult(ctx, func(v *catalog.View) (catalog.Change, error) {
@@ -62,7 +63,8 @@ func (a *Admin) CreateGroups(ctx context.Context, kind string, n int) ([]wire.Gr
 			Detail: fmt.Sprintf("the cluster has room for %d more groups", capacity),
 		}
 	}
-	defer a.s.chooser.enter()()
+	leaveChooser := a.s.chooser.enter()
+	defer leaveChooser()
 
 	var commands []catalog.Change
 	for range n {

@@ -35,10 +35,10 @@ type Observation struct {
 	Bulk placement.Bulk
 	// Conditions are those under which to plan.
 	Conditions placement.Conditions
-	// Balanced is the previous Decision.Balanced, or 0 if the Conditions have changed since.
+	// Balanced is the latest version of the topology that needed no new placements: the previous
+	// Decision.Balanced, or 0 if the Conditions have changed since.
 	Balanced uint64
-	// Weighed says that the nodes have reported their load since the last Decision that
-	// evaluated it.
+	// Weighed says that the nodes have reported new load, which no Decision has evaluated yet.
 	Weighed bool
 }
 
@@ -71,7 +71,7 @@ func Decide(o *Observation) Decision {
 			deletion := Propose{catalog.DeleteGroup{ID: r.Group}}
 			d.Tasks = append(d.Tasks, groupTask(r.Group, "finish the deletion", deletion))
 		}
-		if r.Out { // out of service; it may turn out to be corrupt later
+		if r.Out { // out of service; it may yet turn out to be corrupt
 			d.Waiting = append(d.Waiting, r.Group)
 		}
 		if !r.Leads || r.Out {
@@ -100,6 +100,8 @@ func (o *Observation) plan(d *Decision) {
 			backoff: backoffAfterError,
 		})
 	}
+	// The topology has changed since it was last found balanced. Try a bulk plan, which is for many
+	// changes in a large cluster, and then an ordinary plan.
 	if o.View.Topology.Version != o.Balanced {
 		if bulk := o.Conditions.PlanBulk(o.View, o.Bulk); len(bulk) > 0 {
 			placeAll("plan placements", PlaceAll{o.View, bulk})
@@ -133,6 +135,7 @@ func (o *Observation) replicaTasks() (tasks []Task) {
 	for i := range o.Replicas {
 		here[i] = o.Replicas[i].Group
 	}
+	// Only group 0 is being examined, and its replica is never created or destroyed here.
 	if len(here) == 1 && here[0] == wire.MetadataGroup && slices.Equal(o.Groups, here) {
 		return nil // an idle node avoids copying the view
 	}
@@ -147,6 +150,7 @@ func (o *Observation) replicaTasks() (tasks []Task) {
 		tasks = append(tasks, groupTask(id, "remove the local replica", RemoveReplica{}))
 	}
 
+	// Tell group 0 about the replicas that are gone, so that their groups may add this node again.
 	for _, c := range placement.Ended(scope, o.Self, here) {
 		c.Generation = o.View.Identity.Generation
 		// Remove the replica again before reporting, which waits until an earlier removal is
@@ -222,6 +226,8 @@ func (o *Observation) importTasks() (tasks []Task) {
 // leaderTasks returns the next step of a group that this node leads, if there is one.
 func (o *Observation) leaderTasks(r *Replica) []Task {
 	serves := func(n wire.NodeID) bool { return o.Alive(n) && !slices.Contains(r.Refusing, n) }
+	// Unfit gets the nodes that must not be made leader: those that decline it, and those that keep
+	// failing (Unsteady).
 	step := placement.Next(o.View, r.Group, placement.View{
 		Self:    o.Self,
 		Members: r.Members,

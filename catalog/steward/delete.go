@@ -49,12 +49,15 @@ func (a *Admin) ForceRestoreGroup(ctx context.Context, id wire.GroupID, r io.Rea
 	})
 }
 
+// replaceGroup creates a successor of group id with create, routes the keys to it, and deletes the
+// old group.
 func (a *Admin) replaceGroup(
 	ctx context.Context,
 	id wire.GroupID,
 	create func(kind string) (wire.GroupID, error),
 ) (wire.GroupID, error) {
 	v := a.s.cfg.Meta.View()
+	// Before creating anything, check that the group has keys routed to it. The change is not used.
 	if _, err := handOverShards(v, id, id); err != nil {
 		return 0, err
 	}
@@ -121,7 +124,8 @@ func (a *Admin) deleteKeyspace(ctx context.Context, name string, how Removal) er
 	if err == nil {
 		return a.unlessClosed(id, a.deleteGroup(ctx, id, how))
 	}
-	// group 0 did not answer, so go by the local catalog
+	// The lookup may have failed because group 0 did not answer. If the local catalog knows the
+	// name, an earlier attempt may have closed that group.
 	if last, known := a.s.cfg.Meta.View().NameHolder(name); known {
 		return a.unlessClosed(last, err)
 	}
@@ -132,6 +136,7 @@ func (a *Admin) deleteKeyspace(ctx context.Context, name string, how Removal) er
 // earlier deletion has closed the group. A plain refusal would then suggest that the group still
 // exists, so the error is closedNotDeleted instead.
 func (a *Admin) unlessClosed(id wire.GroupID, err error) error {
+	// Keep a success, and an error that already says that this group's fate is unknown.
 	if e, ok := errors.AsType[*wire.Error](err); err == nil || ok && e.Ambiguous() && e.Group == id {
 		return err
 	}
@@ -155,6 +160,9 @@ func closedNotDeleted(id wire.GroupID, cause error) error {
 	}
 }
 
+// deleteGroup deletes group id. Unless how is Force, it first closes the group, which means that a
+// last entry in the group's own log stops all further writes. beforeDelete keeps a keyspace's
+// clients from landing in another keyspace afterwards.
 func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) error {
 	decide := func(v *catalog.View) (catalog.Change, error) {
 		if err := deletable(v, id); err != nil {
@@ -179,7 +187,8 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 	if err := deletable(v, id); err != nil {
 		return err
 	}
-	// no closing: an import has acknowledged nothing
+	// There is nothing to close if the group is deleted already, or is still being imported and so
+	// has acknowledged nothing.
 	if g, found := v.FindGroup(id); !found || g.Deleted {
 		return a.decideAndPropose(ctx, decide)
 	}
@@ -200,7 +209,7 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 // deletable returns why group id cannot be deleted, or nil.
 func deletable(v *catalog.View, id wire.GroupID) error {
 	_, found := v.FindGroup(id)
-	_, begun := v.FindImport(id)
+	_, importing := v.FindImport(id)
 	switch {
 	case id == wire.MetadataGroup:
 		return &wire.Error{
@@ -208,7 +217,7 @@ func deletable(v *catalog.View, id wire.GroupID) error {
 			Group:  id,
 			Detail: "it holds the cluster's metadata",
 		}
-	case !found && !begun:
+	case !found && !importing:
 		return &wire.Error{
 			Code:   wire.CodeConflict,
 			Group:  id,

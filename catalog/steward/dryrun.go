@@ -34,6 +34,7 @@ func TrySetting(v *catalog.View, g catalog.Group, name, value string) (catalog.G
 	if !found {
 		return g, badRequest("%.40q is not a setting that applies here", name)
 	}
+	// A value that leaves the setting as it is needs no upgrade level.
 	shown := s.show(v, &g)
 	if err := s.set(v, &g, strings.TrimSpace(value)); err != nil || s.show(v, &g) == shown {
 		return g, err

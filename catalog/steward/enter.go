@@ -73,7 +73,8 @@ func (j *Joiner) Enter(
 		err = c.Join(start.Identity, start.View)
 	}
 	if err != nil {
-		// A superseded directory keeps its marker file, so the next start joins again.
+		// Leave the marker file of a directory that is being replaced, so that the next start
+		// joins again.
 		return start.Identity, err
 	}
 	return start.Identity, birth.Unmark(dir)

@@ -37,7 +37,8 @@ func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Write
 		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
 
-	// An ordinary start must wait neither for group 0 nor for a voter that is being replaced.
+	// A group with several voters has been bootstrapped and copied, so return immediately. An
+	// ordinary start must wait neither for group 0 nor for a voter that is being replaced.
 	g, exists := groupOfKind(s.cfg.Meta.View(), kind)
 	if len(g.Members.Voters) > 1 {
 		return g.ID, nil
@@ -71,6 +72,7 @@ func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Write
 
 // bootstrapGroup imports the state, unless another import of the kind gets there first.
 func (a *Admin) bootstrapGroup(ctx context.Context, kind string, write func(io.Writer) error) error {
+	// This import has no id yet, so the highest id makes it wait for all others.
 	if err := a.s.awaitTurn(ctx, kind, wire.MaxNumber); err != nil {
 		return err
 	}
@@ -78,6 +80,7 @@ func (a *Admin) bootstrapGroup(ctx context.Context, kind string, write func(io.W
 		return err
 	}
 
+	// Stream the output of write to this node's disk. Closing r releases write if staging fails.
 	r, w := io.Pipe()
 	written := make(chan struct{})
 	go func() {
@@ -95,6 +98,7 @@ func (a *Admin) bootstrapGroup(ctx context.Context, kind string, write func(io.W
 		return stageError(err)
 	}
 
+	// The callback waits for nothing, because FoundGroup itself waits for the voters.
 	_, err = a.importStaged(ctx, catalog.Import{Kind: kind}, 0, onlyOfKind{state}, func(wire.GroupID) error {
 		return nil
 	})

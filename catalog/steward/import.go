@@ -69,9 +69,10 @@ func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire
 	})
 }
 
-// importStaged creates a group from state, with the kind and name in i. until is as in
-// catalog.EndImport. Once the group exists, importStaged calls await, which waits for as many
-// voters as the caller needs.
+// importStaged creates a group from state, with the kind and name in i. If until is not 0, the
+// group is a keyspace that is to replace another, and is deleted at that Unix time unless it has
+// done so. Once the group exists, importStaged calls await, which waits for as many voters as the
+// caller needs.
 func (a *Admin) importStaged(
 	ctx context.Context,
 	i catalog.Import,
@@ -81,6 +82,8 @@ func (a *Admin) importStaged(
 ) (wire.GroupID, error) {
 	defer func() { _ = state.Discard() }() // if this fails, the next start removes the files
 	i.Node = a.s.cfg.Self
+	// The token identifies this attempt. NewGeneration is used only as a source of a random number
+	// that is not 0.
 	i.Token = uint64(birth.NewGeneration())
 	a.s.setImportRunning(i.Token, true)
 	defer func() { a.s.touch(i.ID) }() // have Decide remove the files of a failed import
@@ -154,6 +157,7 @@ func (s *Steward) importState(ctx context.Context, i *catalog.Import, until int6
 
 	crashpoint.Here(crashpoint.ImportReserved)
 	i.ID = id
+	// Admin.FoundGroup wants a single group of the kind, so wait for the imports with lower ids.
 	if _, only := state.(onlyOfKind); only {
 		if err := s.awaitTurn(ctx, i.Kind, id); err != nil {
 			return err
@@ -168,6 +172,7 @@ func (s *Steward) importState(ctx context.Context, i *catalog.Import, until int6
 		return err
 	}
 
+	// A barrier succeeds once the new replica leads and has committed an entry.
 	err = s.retry(ctx, func() error { return s.cfg.Engine.Barrier(ctx, i.ID) })
 	if err != nil {
 		return err
@@ -230,14 +235,16 @@ func ImportRetries(err error) bool {
 
 // awaitVoters waits until a new group has all its wanted voters.
 func (s *Steward) awaitVoters(ctx context.Context, id wire.GroupID) error {
-	seen := uint64(0)
+	// Placed is evaluated only once for each version of the topology. CodeNoLeader serves as an
+	// error that retry repeats.
+	checkedVersion := uint64(0)
 	return s.retry(ctx, func() error {
 		v := s.cfg.Meta.View()
 		g, _ := v.FindGroup(id)
-		if g.Deleted || v.Topology.Version != seen && placement.Placed(v, &g) {
+		if g.Deleted || v.Topology.Version != checkedVersion && placement.Placed(v, &g) {
 			return nil
 		}
-		seen = v.Topology.Version
+		checkedVersion = v.Topology.Version
 		return &wire.Error{
 			Code:   wire.CodeNoLeader,
 			Group:  id,

@@ -48,6 +48,8 @@ func (j *Joiner) join(ctx context.Context) (start Start, err error) {
 	request := q.append(nil)
 	err = j.try(ctx, func(addr string) error {
 		reply, err := j.Ask(ctx, addr, request)
+		// Mention keyspaces only when a member asks for them, because older members do not know
+		// that kind of request.
 		if j.Keyspaces && isNeedsKeyspaces(err) {
 			q.Keyspaces = true
 			reply, err = j.Ask(ctx, addr, q.append(nil))
@@ -92,7 +94,9 @@ func ReadWelcome(reply []byte, id wire.NodeID, generation wire.Generation) (Star
 	return Start{Identity: identity, View: &a.View, Base: a.Base}, nil
 }
 
-// isValid reports whether the reply is consistent and has node as a member of group 0.
+// isValid reports whether the reply is consistent and has node as a member of group 0. Base says
+// where the node's log of group 0 is to begin, which must be exactly where the catalog in
+// View ends.
 func (a *admitReply) isValid(node wire.NodeID) bool {
 	b := &a.Base
 	return b.Index == a.View.Applied &&
@@ -147,6 +151,7 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 			switch {
 			case !errors.As(err, &refused): // no answer
 			case refused.Retryable() || refused.Code == wire.CodeUnknownGroup:
+				// This member cannot admit the node now, but may later.
 				mayRetry = true
 			default:
 				final = err
@@ -169,9 +174,9 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 // dialable refuses an address that others cannot dial, and one that would garble the terminals and
 // logs on which it is shown.
 func dialable(addr string) error {
-	host, text, err := net.SplitHostPort(addr)
+	host, portText, err := net.SplitHostPort(addr)
 	ip, _ := netip.ParseAddr(host)
-	port, errPort := strconv.ParseUint(text, 10, 16)
+	port, errPort := strconv.ParseUint(portText, 10, 16)
 	if err != nil ||
 		host == "" ||
 		errPort != nil ||

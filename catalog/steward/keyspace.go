@@ -55,7 +55,9 @@ func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, 
 	if err := a.admitName(ctx, name); err != nil {
 		return 0, err
 	}
-	defer a.s.chooser.enter()()
+	// Concurrent calls share one chooser of nodes, so that their groups are spread.
+	leaveChooser := a.s.chooser.enter()
+	defer leaveChooser()
 
 	c, err := a.s.newGroup(a.s.cfg.Meta.View(), catalog.KeyspaceKind)
 	if err != nil {
@@ -188,6 +190,8 @@ func (a *Admin) admitName(ctx context.Context, name string) error {
 	if err := a.administersKeyspaces(); err != nil {
 		return err
 	}
+	// Nothing is proposed here. decideCurrent is used because it confirms a refusal against an
+	// up-to-date catalog, and the command only tells it that there is no refusal.
 	_, err := a.decideCurrent(ctx, func(v *catalog.View) (catalog.Change, error) {
 		if id, taken := v.NameHolder(name); taken {
 			return nil, nameTaken(name, id)

@@ -29,6 +29,8 @@ func (s *Steward) reachLevelFor(ctx context.Context, c catalog.Change) (catalog.
 	if needed <= s.cfg.Meta.View().Level() {
 		return catalog.Result{}, nil
 	}
+	// The first use of a feature raises the cluster to this level. Try the command on a copy of the
+	// catalog that has the level, to see whether it would change anything.
 	if needed <= level.LastAutomatic {
 		if err := s.cfg.Meta.CatchUp(ctx); err != nil {
 			return catalog.Result{}, err

@@ -30,10 +30,13 @@ type Gauge interface {
 }
 
 // loadRequest asks a node for its placement.Reading. It also carries the results of the last round
-// (see placement.Conditions). Every node needs those to place new groups, and to carry on if it
-// becomes the leader of group 0.
+// of rebalancing. Every node needs those to place new groups, and to carry on if it becomes the
+// leader of group 0.
 type loadRequest struct {
-	Tight  []wire.NodeID
+	// Tight are the nodes that are low on disk space.
+	Tight []wire.NodeID
+	// Shifts say how many replicas and leaderships each node has gained or lost through
+	// rebalancing. Plans that even out those numbers leave these differences alone.
 	Shifts []placement.Shift
 	// UpdateOnly says that the request only passes on those results, and wants no reading.
 	UpdateOnly bool
@@ -139,6 +142,7 @@ func (s *Steward) pollLoad(ctx context.Context) {
 // gatherReadings returns the readings of the nodes that are up, and whether all of them gave one. A
 // node of version 0.2 or older gives none.
 func (s *Steward) gatherReadings(ctx context.Context) (readings map[wire.NodeID]placement.Reading, complete bool) {
+	// Give up on silent nodes well before the next round.
 	ctx, cancel := context.WithTimeout(ctx, WeighEvery/2)
 	defer cancel()
 	replies, asked := s.askAll(ctx, s.loadState.current())
@@ -192,6 +196,8 @@ func (s *Steward) ServeWeighing(_ context.Context, from wire.NodeID, request []b
 	}
 
 	state := &s.loadState
+	// Adopt the leader's results. The leader skips its own request, which may be older than its
+	// state by now.
 	if from != s.cfg.Self {
 		state.change(func() { state.Tight, state.Shifts = update.Tight, update.Shifts })
 	}
@@ -220,7 +226,8 @@ func (s *Steward) takeWork() map[wire.GroupID]int64 {
 	state := &s.loadState
 	state.mu.Lock()
 	defer state.mu.Unlock()
-	// If two leaders ask one after the other, a few requests must not look like a high rate.
+	// If two leaders ask in quick succession, a few requests must not look like a high rate. So
+	// count at least half of the usual interval.
 	elapsed := max(time.Since(state.readAt), WeighEvery/2)
 	state.readAt = time.Now()
 	for id, requests := range work {

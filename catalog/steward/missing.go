@@ -19,6 +19,7 @@ func (a *Admin) NoteMissing(ctx context.Context, keyspace string, missing []cata
 	}
 	var change catalog.SetMissing
 	for _, m := range missing {
+		// Only a property with advice on how to bring it back (Back) can be recorded as missing.
 		if p := property.Of(keyspace).Find(m.Name); p == nil || p.Back == "" {
 			return badRequest("%.64q is no property that can be missing", m.Name)
 		}
@@ -55,5 +56,6 @@ func SettingOf(w catalog.Wishes, name string) string {
 	if !found {
 		return ""
 	}
+	// Any id but that of group 0 makes show treat the group as a keyspace.
 	return s.show(&catalog.View{}, &catalog.Group{ID: wire.MetadataGroup + 1, Wishes: w})
 }

@@ -69,6 +69,7 @@ func (p *probation) observe(
 			// The peer is back, and the outage may have been this node's.
 			peer.up, peer.mayBeLocal = true, false
 		case now.Sub(peer.upSince) >= maxProbation*peerTimeout:
+			// The peer has stayed up for long enough to have a clean record.
 			peer.failures = 0
 		}
 
@@ -86,6 +87,8 @@ func (peer *peerHistory) probationPeriod(peerTimeout time.Duration) time.Duratio
 	if peer.failures < 2 {
 		return 0
 	}
+	// The period doubles with each failure after the second. The shift is bounded so that it cannot
+	// overflow.
 	const enoughDoublings = 10
 	return min((firstProbation*peerTimeout)<<min(peer.failures-2, enoughDoublings), maxProbation*peerTimeout)
 }

@@ -31,11 +31,13 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, req *replaceReq
 		return nil, errNeedsUpgrade
 	}
 
-	done := codec.Marshal(&replaceReply{n.Addr}, joinVersion)
+	reply := codec.Marshal(&replaceReply{n.Addr}, joinVersion)
+	// The new disk has been admitted already, by an earlier attempt.
 	if n.Generation == req.Generation {
-		return done, nil
+		return reply, nil
 	}
-	// the node has moved, and the request may come from the directory that it left behind
+	// If the addresses differ, the node has moved, and the request may come from the directory that
+	// it left behind. Make sure that the registered directory is not running.
 	if req.Addr != n.Addr {
 		if err := s.awaitDisconnected(ctx, n.ID, n.Generation); err != nil {
 			return nil, err
@@ -67,7 +69,7 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, req *replaceReq
 			Detail: fmt.Sprintf("node %d cannot be replaced now: %s", req.Node, r.Outcome),
 		}
 	}
-	return done, nil
+	return reply, nil
 }
 
 // canReplace is placement.CanReplace, but also counts the damaged and refusing replicas that node

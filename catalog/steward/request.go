@@ -95,6 +95,7 @@ func readRequest(b []byte) (q any, err error) {
 		r.Fail("join request", wire.ErrInvalid)
 		return nil, r.Err()
 	}
+	// The first two fields, the version and the kind, have been read.
 	codec.ReadFields(r, q, fields-2)
 	return q, r.Done()
 }

@@ -92,6 +92,8 @@ func (a *Admin) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o
 
 	err = a.admitName(ctx, name)
 	if o.Replace && errors.Is(err, ErrKeyspaceExists) {
+		// The name may be taken. Run the remaining checks on a temporary name such as the successor
+		// will have.
 		err = a.admitName(ctx, successorName(name))
 	}
 	if err != nil {
@@ -261,6 +263,8 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 		return 0, "", err
 	}
 
+	// The successor exists. From here on the work goes on even if the caller has left, so that the
+	// successor is either swapped in or discarded.
 	var old wire.GroupID
 	if err == nil {
 		asking, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
@@ -298,6 +302,8 @@ func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string)
 		err = s.retry(ctx, func() error {
 			v, alive := s.cfg.Meta.View(), s.alive()
 			g, _ := v.FindGroup(id)
+			// Stop waiting also if the group has a majority of its voters (!AwaitsVoters), and all
+			// voters that it still lacks are down.
 			awaited := func(n wire.NodeID) bool { return alive(n) && !g.Members.IsVoter(n) }
 			stalled := !g.Settled() && !v.AwaitsVoters(&g) && !slices.ContainsFunc(g.Voters, awaited)
 			if g.Deleted || stalled || placement.Placed(v, &g) {
@@ -371,6 +377,7 @@ func (s *Steward) mayHaveLaterWrites(ctx context.Context, c catalog.Discard) boo
 	if !catalog.IsReplaced(c.Name, c.ID) {
 		return false
 	}
+	// Retired is an optional method of the Restorer. Without it, assume the worst.
 	keyspaces, ok := s.restorer.(interface {
 		Retired(context.Context, wire.GroupID) bool
 	})

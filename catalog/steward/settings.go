@@ -146,6 +146,8 @@ func (a *Admin) set(ctx context.Context, id wire.GroupID, table map[string]setti
 		if err := s.set(v, &g, strings.TrimSpace(value)); err != nil {
 			return nil, err
 		}
+		// Below upgrade level 3, also skip a value that only spells out the default, because
+		// storing it would raise the level.
 		if g.Wishes.Equal(was) || !v.Upgraded && s.show(v, &g) == shown {
 			return nil, nil
 		}
@@ -211,6 +213,7 @@ func setReplication(v *catalog.View, g *catalog.Group, value string) error {
 	if err != nil || n < 1 || n > maxReplication {
 		return badRequest("replication %.40q: a number from 1 to %d", value, maxReplication)
 	}
+	// Only an increase needs enough nodes. Lowering the number is always allowed.
 	if nodes := uint64(len(eligibleNodes(v))); n > v.ReplicationOf(g) && n+g.Wishes.ReadReplicas > nodes {
 		return conflictError("that needs %d nodes that take replicas, and there are %d: let more join first",
 			n+g.Wishes.ReadReplicas, nodes)
@@ -264,13 +267,14 @@ func setLeaderZones(v *catalog.View, g *catalog.Group, value string) error {
 
 func showReplaceAfter(v *catalog.View, g *catalog.Group) string {
 	after := v.ReplaceAfter()
-	// g may have a value that v does not have yet
+	// Prefer the value in g, which v may not have yet.
 	if seconds := g.Wishes.ReplaceAfter; seconds != 0 {
-		after = time.Duration(seconds%catalog.Never) * time.Second
+		after = time.Duration(seconds%catalog.Never) * time.Second // Never becomes 0
 	}
 	if after == 0 {
 		return wordOff
 	}
+	// Drop the trailing zero units, so that 15m0s reads 15m.
 	return strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(after.String())
 }
 
@@ -308,6 +312,7 @@ func setMaintenance(v *catalog.View, g *catalog.Group, value string) error {
 	wrong := badRequest("maintenance %.80q: the ids of 1 to %d nodes, or %s", value, maxMaintenance, wordNone)
 	var ids []wire.NodeID
 	for _, item := range items(value) {
+		// A node id has at most 63 bits.
 		id, err := strconv.ParseUint(item, 10, 63)
 		if err != nil {
 			return wrong

@@ -100,8 +100,9 @@ type Steward struct {
 	precedence precedence
 	loadState  loadState
 	probation  probation
-	// balanced is the last Decision.Balanced, and conditions are those under which it was found.
-	// Only Run uses these two fields and absences.
+	// balanced is the latest version of the topology that needed no new placements, and conditions
+	// are the nodes' conditions under which that was found. Only Run uses these two fields and
+	// absences.
 	balanced   uint64
 	conditions placement.Conditions
 	absences   Absences
@@ -160,6 +161,7 @@ func (s *Steward) Run(ctx context.Context) {
 
 	interval := ticks.NewTicker(LookEvery)
 	defer interval.Stop()
+	// woken says that the pass was caused by Wake rather than by the ticker.
 	for woken := true; ctx.Err() == nil; {
 		s.startDueTasks(ctx)
 		// In a large cluster, let changes accumulate before the next pass.
@@ -188,10 +190,13 @@ func (s *Steward) startDueTasks(ctx context.Context) {
 	}
 	clear(s.mu.touched)
 	s.mu.Unlock()
+	// Each iteration decides on one batch of groups from the queue.
 	for more := true; more && ctx.Err() == nil; {
 		o := s.observe()
 		d := Decide(o)
 		s.balanced = d.Balanced
+		// A large cluster is planned at most once for each tick. Decide was free to plan unless
+		// o.Planning was set.
 		s.planned = placement.Large(o.View) && (s.planned || !o.Planning)
 		s.queue.Keep(&d)
 		if d.Weighed {
@@ -200,6 +205,8 @@ func (s *Steward) startDueTasks(ctx context.Context) {
 		for i := range d.Tasks {
 			s.start(ctx, &d.Tasks[i])
 		}
+		// A batch always has group 0. If it had nothing else, there was no free slot for a task, or
+		// no group was queued.
 		more = len(o.Groups) > 1 && len(s.queue.queued) > 0
 	}
 }
@@ -219,8 +226,8 @@ func (s *Steward) observe() *Observation {
 	s.mu.Unlock()
 	// Read the view after Planning, so that the view shows the effects of a plan that has ended.
 	o.View = s.cfg.Meta.View()
-	// Tombstones were garbage-collected, so the queue may never see those of some deleted groups.
-	// Look for their files directly.
+	// The watermark Spent has moved, so tombstones were garbage-collected, and the queue may never
+	// learn that those groups were deleted. Look for their files directly, and drop their backoffs.
 	if o.View.Spent != s.queue.view.Spent {
 		for _, id := range placement.Leftovers(o.View, s.cfg.Engine.Held()) {
 			s.queue.Touch(id)
@@ -327,6 +334,8 @@ func (s *Steward) propose(ctx context.Context, c catalog.Change) (catalog.Result
 	if err != nil {
 		return catalog.Result{}, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
+	// Raise the upgrade level if c needs that. A result here means that c would fail or change
+	// nothing, and is not to be proposed.
 	if result, err := s.reachLevelFor(ctx, c); err != nil || result.Outcome != 0 {
 		return result, err
 	}

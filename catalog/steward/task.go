@@ -74,8 +74,9 @@ type (
 		From     *catalog.View // the view that they were planned on
 		Commands []catalog.PlaceGroup
 	}
-	// Relieve is PlaceAll for one round of rebalancing. Its shifts are then those of the next
-	// Conditions, whatever the outcome.
+	// Relieve is PlaceAll for one round of rebalancing. Whether or not it succeeds, the steward
+	// then records by how much the round has changed each node's numbers of replicas and leaders
+	// (Relief.Shifts), so that later plans do not undo it.
 	Relieve struct {
 		PlaceAll
 		Relief *placement.Relief
@@ -128,6 +129,7 @@ func (s *Schedule) End(t *Task, err error, now time.Time) {
 		delete(s.notBefore, t.Key)
 		return
 	}
+	// Double the last backoff, up to maxBackoff. Without a maxBackoff this is always t.backoff.
 	backoff := max(t.backoff, min(2*s.lastBackoff[t.Key], t.maxBackoff))
 	s.notBefore[t.Key], s.lastBackoff[t.Key] = now.Add(backoff), backoff
 }

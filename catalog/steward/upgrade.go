@@ -53,6 +53,7 @@ func (u UpgradeStatus) Obstacle() string {
 	}
 	switch {
 	case u.Level >= u.Top:
+		// There is nothing to finalize, and so no obstacle.
 	case len(old) > 0:
 		return fmt.Sprintf("level %d needs the new version on every node: upgrade or remove nodes %v", u.Top, old)
 	case len(down) > 0:
@@ -71,6 +72,7 @@ func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 	for _, id := range logAppliers(v) {
 		n, _ := v.Topology.Find(id)
 		row := NodeVersion{ID: id, Version: n.Version, Level: n.Level(), Up: alive(id)}
+		// A node without a generation has never registered, so its level is unknown.
 		if n.Generation == 0 {
 			row.Level = 0
 		} else if advertised := s.advertisedLevel(n); row.Up && advertised < row.Level {
@@ -110,11 +112,13 @@ func (s *Steward) BeginAtTop(ctx context.Context) error {
 		if err := syncutil.Sleep(ctx, joinPoll); err != nil {
 			return err
 		}
-		// Wait for the first epoch. It would fence off a request that was sent before it, and that
-		// request would then wait for its timeout.
+		// Wait until the first leader of group 0 has raised the epoch. A request that is sent
+		// before that would be rejected as stale, and would then wait for its timeout.
 		if s.cfg.Meta.View().Epoch == 0 {
 			continue
 		}
+		// Stop if all members have confirmed, if a running one is too old, or if the others have
+		// not shown up in time. Failed attempts do not use up that time.
 		if unconfirmed, err := s.proposeTop(ctx); err == nil {
 			timeout -= joinPoll
 			if len(unconfirmed) == 0 || len(s.runningBelow(level.Top)) > 0 || timeout <= 0 {
@@ -148,7 +152,9 @@ func (s *Steward) proposeTop(ctx context.Context) (unconfirmed []wire.NodeID, er
 	return unconfirmed, err
 }
 
-// logAppliers returns the nodes that must know a level before the cluster can reach it.
+// logAppliers returns the nodes that must know a level before the cluster can reach it: all nodes
+// that apply the log of group 0. Doubtful returns those of them that fail a test, and here all
+// fail it.
 func logAppliers(v *catalog.View) []wire.NodeID {
 	return v.Doubtful(func(catalog.Node) bool { return false })
 }
@@ -178,6 +184,8 @@ func (a *Admin) RequireLevel(ctx context.Context, needed catalog.Level, what str
 func (s *Steward) decideLevel3(v *catalog.View) (catalog.Change, error) {
 	var c catalog.Upgrade
 	alive := s.alive()
+	// The function says whether n is new enough, and Doubtful returns the nodes that are not. On
+	// the way it notes in c.Seen the nodes that have confirmed their version directly.
 	old := v.Doubtful(func(n catalog.Node) bool {
 		// What a running node says is newer than what it has registered. An initial member may not
 		// have registered at all yet.

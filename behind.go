@@ -29,7 +29,9 @@ type lagTracker struct {
 
 // update returns the groups that keep the node from being ready, sorted. changed are the groups
 // whose replica has changed since the last call, local returns the status of a replica, and ready
-// says whether the node has been ready. Until then, noLeader says that some replica knows no
+// says whether the node has been ready before.
+//
+// noLeader is set only while the node has not been ready yet. It says that some replica knows no
 // leader, and so cannot tell whether it is behind.
 func (t *lagTracker) update(
 	changed []GroupID,

@@ -17,6 +17,8 @@ func (h *Host) Handle(service string, handler func(ctx context.Context, from Nod
 	h.calls.Handle(service, func(ctx context.Context, from NodeID, request []byte) ([]byte, error) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
+		// Cancel the handler's context when this node closes. The deferred call unregisters
+		// that again.
 		defer context.AfterFunc(h.ctx, cancel)()
 		return handler(ctx, from, request)
 	})
@@ -65,6 +67,7 @@ func (in inbound) HandleForward(ctx context.Context, from NodeID, request []byte
 		return in.host.calls.Serve(ctx, from, request)
 	}
 	id := multiraft.ForwardedTo(request)
+	// Charge a request to a keyspace (a group with a name) to that keyspace's memory budget.
 	if memory := in.host.cfg.KeyspaceMemory; memory != nil && in.host.catalogGroup(id).Name != "" {
 		reservation := memory(id).Reservation()
 		defer reservation.Close() // by then a parked reply has a reservation of its own
@@ -95,6 +98,7 @@ func (in inbound) parkLarge(from NodeID, id GroupID, reply []byte, err error) ([
 	if in.host.cfg.KeyspaceMemory == nil {
 		return in.host.calls.Park(from, reply)
 	}
+	// Count the reply against the keyspace's memory budget until it is dropped.
 	reservation := in.host.cfg.KeyspaceMemory(id).Reservation()
 	reservation.Count(int64(len(reply)))
 	return in.host.calls.ParkCounted(from, reply, reservation.Close), nil

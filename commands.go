@@ -61,6 +61,7 @@ func (g *Group) ReadLogTail(after Index, visit func([]Command) error) error {
 		return err
 	}
 
+	// If the last entry still has its term, neither it nor an earlier entry was overwritten.
 	if now, err := g.host.store.Term(g.id, last); err != nil || now != term {
 		return &Error{
 			Code:   CodeNotApplied,

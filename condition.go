@@ -64,6 +64,8 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 		return g.queryAnywhere(ctx, request)
 	}
 
+	// floor is the highest index that a monotonic handle has seen, and 0 on other handles. No
+	// replica may answer that is behind it.
 	floor := g.seen.floor()
 	caughtUp := g.hasApplied(ctx, floor)
 	// Ask the leader if the local replica does not serve, or if it knows of the commits up to floor

@@ -67,6 +67,7 @@ func (h *Host) DiskUsage() DiskUsage {
 		m.running = make(chan struct{})
 		go h.measureDisk()
 	}
+	// Wait briefly for the measurement, without the lock, which it needs in order to finish.
 	if running := m.running; running != nil {
 		m.mu.Unlock()
 		select {

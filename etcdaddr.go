@@ -26,9 +26,11 @@ type etcdPeer struct {
 // such an address itself, it remembers the others over a restart.
 func (h *Host) EtcdAddr(node NodeID) string { return h.etcdPeer(node).Addr }
 
+// etcdPeer returns what node has sent since this process started, or else its entry from
+// etcdPeersFile, provided that this is of the node's registered data directory.
 func (h *Host) etcdPeer(node NodeID) etcdPeer {
 	if profile, generation := h.transport.Profile(node); generation != 0 {
-		return etcdPeer{node, generation, profile.EtcdAddr}
+		return etcdPeer{Node: node, Generation: generation, Addr: profile.EtcdAddr}
 	}
 	for _, p := range h.etcdPeers {
 		if p.Node == node && p.Generation == h.meta.generation(node) {

@@ -28,6 +28,7 @@ func (h *Host) engineEvent(e multiraft.Event) {
 		level = slog.LevelDebug
 	}
 
+	// Many groups can have the same event at once, so log through the filter for such bursts.
 	h.bursts.Write(h.log, level, "raft", uint64(nodelog.BurstGroup(e)), e)
 	h.events.Publish(e)
 	switch e := e.(type) {
@@ -108,6 +109,7 @@ func (h *Host) transportEvent(e quictransport.Event) {
 		h.log.Log(context.Background(), level, "peer "+e.Kind.String(), args...)
 	}
 
+	// The event may say whether the peer still counts this node as a member.
 	h.handleRefusal(e)
 	h.noteAnswer(e)
 	if e.Kind == quictransport.EventConnected {

@@ -47,21 +47,26 @@ type StateReporter interface {
 func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) error {
 	ownership := machinestate.OwnershipIn(h.cfg.Dir)
 	log, hasLog := h.store.State(id)
+	// isOwner says that this node has recorded earlier that it writes this group's state.
 	isOwner := ownership.Has(id)
 	// unwritten says that this node cannot have written any of the state.
 	unwritten := !hasLog && !isOwner || hasLog && h.neverApplied(&log)
 	snapshot, _, _ := h.snapshotStore.Newest(id)
 	// ahead says that the state goes beyond both the log and the snapshot.
 	ahead := hasLog && log.Err == nil && applied > max(log.Last, snapshot.Index)
-	// At the first start, only a directory that Restore has created has logs with a history.
-	restored := !isOwner && h.incarnation == 1
-	reporter, reports := m.(StateReporter)
+	// fromBackup says that the data directory may come from Restore. At the first start, no other
+	// directory has logs with a history.
+	fromBackup := !isOwner && h.incarnation == 1
+	reporter, isReporter := m.(StateReporter)
 	switch {
 	case shared && applied > 0 && (!hasLog || unwritten || ahead):
+		// The shared machine's applied index does not fit this group's log, so it must be another
+		// group's.
 		return fmt.Errorf("%w: the %T of group %d has the applied index of another group: %s",
 			ErrSharedMachine, m, id, sharedMachineAdvice)
 	case shared: // the state was checked for the first group
-	case applied == 0 && reports:
+	case applied == 0 && isReporter:
+		// The machine has applied nothing. If it has data all the same, that data is foreign.
 		var has bool
 		err := h.callMachine(id, "HasState", func() error {
 			has = reporter.HasState()
@@ -73,17 +78,18 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 			return h.refuseState(id, m, applied)
 		}
 	case applied > 0 && unwritten:
-		// State from before this replica's join index may be that of an earlier replica on this
-		// node, whose log is lost. That replica was destroyed before the group added this one. Any
-		// later state is foreign.
-		if applied > h.catalogGroup(id).SinceOf(h.NodeID()) || reports && !isOwner {
+		// The machine has applied commands, but not from this log. Up to this replica's join index,
+		// they may come from an earlier replica on this node whose log is lost, so a copy is
+		// enough. The state is foreign if it is later than that, or if a StateReporter's state has
+		// outlived the record of ownership.
+		if applied > h.catalogGroup(id).SinceOf(h.NodeID()) || isReporter && !isOwner {
 			return h.refuseState(id, m, applied)
 		}
-		return h.copyState(id, m, applied, true)
-	case unwritten || restored || ahead:
+		return h.copyState(id, m, applied, true /* required */)
+	case unwritten || fromBackup || ahead:
 		// The origin of these states is uncertain, but refusing them would stop correct programs
 		// and repairs. A state may be ahead of the log because the disk has lost writes.
-		return h.copyState(id, m, applied, false)
+		return h.copyState(id, m, applied, false /* required */)
 	}
 
 	// A full disk must not stop the replica. It is safe to go on without the record, because the
@@ -107,6 +113,8 @@ func (h *Host) refuseState(id GroupID, m Durable, applied Index) error {
 		id,
 		applied,
 	)
+	// A node that has just bootstrapped and not met all its peers may really be a member that lost
+	// its directory.
 	if _, reports := m.(StateReporter); !reports && h.neverParticipated() && len(h.neverConnected()) > 0 {
 		err = fmt.Errorf("%w; %w", err, errMayBeOwn)
 	}
@@ -120,8 +128,10 @@ func (h *Host) neverApplied(log *wire.GroupState) bool {
 	if has || log.Err != nil || log.First > 1 || h.restores.Of(log.Group).Index != 0 {
 		return false
 	}
+	// There is no snapshot and the log is complete, so search it for a command.
+	const batchBytes = 4 << 10
 	for next := Index(1); next <= log.Last; {
-		entries, err := h.store.Entries(log.Group, nil, next, log.Last+1, 4<<10)
+		entries, err := h.store.Entries(log.Group, nil, next, log.Last+1, batchBytes)
 		isCommand := func(e wire.Entry) bool { return e.Kind == wire.EntryData }
 		if err != nil || len(entries) == 0 || slices.ContainsFunc(entries, isCommand) {
 			return false
@@ -147,6 +157,7 @@ func (h *Host) copyState(id GroupID, m Durable, applied Index, required bool) er
 	})
 	switch {
 	case multiraft.Obstacle(err):
+		// A lack of resources or an I/O error may pass, so the caller tries again later.
 		return err
 	case err != nil && required:
 		// err is not wrapped, because ErrDamaged in it would start a repair
@@ -160,6 +171,8 @@ func (h *Host) copyState(id GroupID, m Durable, applied Index, required bool) er
 			"next", "delete the copy if you do not need it")
 		size = machinestate.UnknownSize
 	case size > 0:
+		// The machine has state at index 0, which may just be its encoding of an empty state.
+		// watchInitialStates compares its size with that at the other replicas.
 		h.initialStates.Store(id, initialState{path, size})
 	}
 	return ownership.Acquire(id, size)

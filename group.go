@@ -77,6 +77,7 @@ func (g *Group) ProposeWait(ctx context.Context, data []byte) (Result, error) {
 		if ended := g.sleep(ctx, delay, err); CodeOf(ended) == CodeStopped {
 			return result, ended
 		}
+		// Return a copy of the last refusal, with the end of ctx as a further cause.
 		if ctx.Err() != nil {
 			last := *refused
 			last.Cause = errors.Join(refused.Cause, context.Cause(ctx))
@@ -102,7 +103,9 @@ func (g *Group) proposeAt(ctx context.Context, to NodeID, data []byte) (Result, 
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	interval := g.host.cfg.ElectionTimeout
-	defer time.AfterFunc(interval, func() {
+	watchdog := time.AfterFunc(interval, func() {
+		// refusals counts the answers in a row that did not confirm the leadership. The third comes
+		// two intervals after the first.
 		for refusals := 0; ctx.Err() == nil; _ = syncutil.Sleep(ctx, interval) {
 			refusals++
 			if g.host.engine.LeadsAt(ctx, to, g.id) == nil {
@@ -111,7 +114,8 @@ func (g *Group) proposeAt(ctx context.Context, to NodeID, data []byte) (Result, 
 				cancel(errors.New("the leader was replaced, and has not reported the outcome"))
 			}
 		}
-	}).Stop()
+	})
+	defer watchdog.Stop()
 	return g.host.engine.ProposeAt(ctx, to, g.id, data)
 }
 
@@ -141,6 +145,8 @@ func (g *Group) Query(ctx context.Context, request []byte) ([]byte, error) {
 func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
 	entry, _ := peek.Group(g.host.catalog.View(), g.id)
 	s, here := g.host.engine.GroupStatus(g.id)
+	// The local replica answers if it is in service and has reached the index at which it joined
+	// the group.
 	if here && s.Err == nil && s.Applied >= entry.SinceOf(g.host.identity.NodeID) {
 		defer g.recordLocalRead()
 		return g.host.engine.Query(ctx, g.id, request)
@@ -218,6 +224,7 @@ func tryOtherMembers[T any](g *Group, ask func(NodeID) (T, error)) (T, error) {
 // says that the leadership seems to be changing hands: all members refused, and one of them named
 // as the leader a node that had itself named another, or is stopping.
 func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, moving bool, err error) {
+	// This error is returned only if there is no other member to ask.
 	err = &Error{Code: CodeUnknownGroup, Group: g.id, Detail: "the cluster has no such group"}
 	if s, _ := g.host.engine.GroupStatus(g.id); s.Err != nil {
 		err = s.Err
@@ -225,10 +232,13 @@ func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, moving boo
 
 	view := g.host.catalog.View()
 	entry, _ := view.FindGroup(g.id)
+	// refusals has the error code of each node that was asked. This node is entered from the start,
+	// so that it is skipped.
 	refusals := map[NodeID]Code{g.host.identity.NodeID: CodeUnknownGroup}
 	members := g.host.nearFirst(view, slices.Concat(entry.Members.Voters, entry.Members.Learners))
 	// The wanted voters come last. They may have become members since the last report.
 	for _, id := range append(members, entry.Voters...) {
+		// Ask the member, then the leader that its refusal names, and so on.
 		for id != wire.NoNode && refusals[id] == 0 {
 			out, err = ask(id)
 			if !retryableElsewhere(err) {

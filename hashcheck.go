@@ -67,9 +67,9 @@ func (h checkedHost) Led() (ids []GroupID) {
 
 func (h checkedHost) Replica(id GroupID) (hashcheck.Replica, bool) {
 	s, here := h.engine.GroupStatus(id)
-	changed, can := h.engine.LastCommand(id)
+	changed, isComparable := h.engine.LastCommand(id)
 	return hashcheck.Replica{
-		Checkable: can && s.Condition.Serves(),
+		Checkable: isComparable && s.Condition.Serves(),
 		Leader:    s.Leader,
 		Changed:   changed,
 		Applied:   s.Applied,

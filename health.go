@@ -89,6 +89,7 @@ func (h *Host) Health() Health {
 		health.Behind = slices.Clone(*behind)
 	}
 
+	// SteadyTicks is for how long a replica's leader, or the lack of one, has been unchanged.
 	limit := leaderlessElections * h.cfg.electionTicks()
 	view := h.catalog.View()
 	for _, s := range h.engine.Awake() {
@@ -109,6 +110,8 @@ func (h *Host) Provisional() bool {
 	case <-h.engine.Ready():
 		return false
 	default:
+		// The node has not caught up. It answers if it has begun to serve anyway, or has given up
+		// waiting for a leader.
 		return h.hasServed() || h.answersAlone.Load()
 	}
 }

@@ -120,6 +120,8 @@ func (h *Host) admitSnapshot(s snapshotstream.Header) error {
 // an imported keyspace, and for a replica that fetches a peer's state. A rate below the default may
 // stand for a narrow link, so it is never exceeded.
 func (h *Host) mayExceedRate(id GroupID, at Index) bool {
+	// The snapshot from which an import begins has this fixed index, and only keyspaces have
+	// a name.
 	imported := at == snapshotstream.BareStateIndex && h.catalogGroup(id).Name != ""
 	return (imported || h.repairer.Transferring(id)) && h.cfg.SnapshotRate >= defaultRate
 }

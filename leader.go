@@ -62,8 +62,10 @@ func (g *Group) leader(ctx context.Context) (NodeID, error) {
 func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context)) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	// End ctx also when the node closes (host.ctx) or fails (host.health).
 	defer context.AfterFunc(g.host.ctx, cancel)()
 	defer context.AfterFunc(g.host.health, cancel)()
+	// Poll once in each heartbeat. served is the last term for which work was called.
 	for served := Term(0); ctx.Err() == nil; _ = ticks.Sleep(ctx, g.host.cfg.Heartbeat) {
 		if term := g.ledTerm(); term > served {
 			served = term
@@ -95,6 +97,8 @@ func (h *Host) barredLeaders(s GroupStatus) []NodeID {
 		return n == self || slices.Contains(allowed, n)
 	})
 	node, _ := h.View().Topology.Find(self)
+	// A draining node must give up the leadership, so it ignores a limit that bars all
+	// other voters.
 	if node.State == catalog.NodeDraining && len(barred) == len(s.Voters)-1 {
 		return nil
 	}
@@ -128,6 +132,7 @@ func (g *Group) workDuring(ctx context.Context, term Term, work func(context.Con
 	defer cancel()
 	watcher.Go(func() {
 		defer cancel()
+		// Poll until the leadership or ctx ends.
 		for g.ledTerm() == term && ticks.Sleep(ctx, g.host.cfg.Heartbeat) == nil {
 		}
 	})

@@ -132,6 +132,8 @@ func (h *Host) createMachine(c *multiraft.GroupConfig, kind string) error {
 		}
 		return err
 	})
+	// An obstacle, such as a full disk or a lack of descriptors, may pass. ErrReopen has the node
+	// try again.
 	if multiraft.Obstacle(err) && !errors.Is(err, ErrReopen) {
 		return fmt.Errorf("%w: %w", ErrReopen, err)
 	} else if err != nil {
@@ -141,7 +143,8 @@ func (h *Host) createMachine(c *multiraft.GroupConfig, kind string) error {
 	h.warnOfMethods(c.ID, m)
 	if err := h.admitMachine(c, kind, m); err != nil {
 		h.machineUsers.remove(c.ID)
-		// If the program has a Logger, the engine logs this.
+		// Without a Logger of the program, the engine's report of this would be seen by nobody, so
+		// write to the log for alerts.
 		if risksDataLoss(err) && h.alertLog != h.log {
 			h.alertLog.Error("a state machine is refused", "group", c.ID, "error", err)
 		}
@@ -149,6 +152,7 @@ func (h *Host) createMachine(c *multiraft.GroupConfig, kind string) error {
 	}
 
 	c.Vet = k.Vet
+	// The machine of a keyspace may validate commands itself.
 	if own, has := m.(interface{ Vet(command []byte) error }); has && k.Vet == nil && h.cfg.isKeyspace(kind) {
 		c.Vet = own.Vet // unlike the kind's Vet, the machine's knows its group
 	}
@@ -196,7 +200,8 @@ func (h *Host) warnOfMethods(id GroupID, m StateMachine) {
 		return
 	}
 	t := reflect.TypeOf(m)
-	// also find the methods with a pointer receiver, which a value lacks
+	// Look at the pointer type, to find also the methods with a pointer receiver, which a
+	// value lacks.
 	if t.Kind() != reflect.Pointer {
 		t = reflect.PointerTo(t)
 	}
@@ -222,9 +227,10 @@ func (h *Host) warnOfMethods(id GroupID, m StateMachine) {
 // log names it.
 func (h *Host) callMachine(id GroupID, method string, f func() error) error {
 	stuck := multiraft.MachineStuck{Group: id, Method: method, For: 2 * h.cfg.ElectionTimeout}
-	defer time.AfterFunc(stuck.For, func() {
+	warning := time.AfterFunc(stuck.For, func() {
 		eventlog.Write(h.log, slog.LevelWarn, "raft", stuck)
-	}).Stop()
+	})
+	defer warning.Stop()
 	if err := guard.Call(f); err != nil {
 		return fmt.Errorf("the state machine's %s: %w", method, err)
 	}
@@ -243,6 +249,8 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 		c.Machine, c.Vet, c.Applied = h.meta, h.validateMetadata, h.meta.Applied()
 		return c
 	}
+	// The operator may have asked this node to do no work for the keyspace. A non-nil c.Fault below
+	// starts the replica out of service.
 	if slices.Contains(h.cfg.LeaveClosed, g.Name) {
 		h.guard.LeaveClosed(g.ID)
 	}
@@ -254,7 +262,8 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 		c.Fault = guard.ErrLeftClosed
 	}
 
-	// A diverged replica keeps its machine, because the machine's Close removes the state.
+	// A replica that was found to differ from the majority stays out of service. It still gets its
+	// machine, because only the machine's Close removes the state.
 	if c.Fault == nil && h.checker.IsMarked(g.ID, c.Since) {
 		c.Fault = errDiverged
 	}
@@ -264,6 +273,7 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 	if len(g.Members.Voters) == 0 {
 		c.Vet = steward.Gate(h.catalog.View, g.ID, c.Vet) // the group is still being imported
 	}
+	// An imported keyspace takes no commands until a majority of its voters has the state.
 	if h.cfg.isKeyspace(g.Kind) && (g.Spreading || len(g.Members.Voters) == 0) {
 		c.Vet = h.rejectUntilReplicated(g.ID, c.Vet)
 	}

@@ -81,6 +81,7 @@ func (m *metadata) onChange(before *catalog.View) {
 	if self, _ := now.Topology.Find(m.host.identity.NodeID); self.State == catalog.NodeRemoved {
 		m.host.stopRemoved(fmt.Errorf("node %d: %w", self.ID, ErrRemoved))
 	}
+	// A new cluster raises its level before any node registers, which is not worth a line.
 	if now.Level() != before.Level() && before.AnyRegistered() {
 		m.host.logLevel("the cluster's upgrade level rose")
 	}

@@ -59,6 +59,8 @@ func (g *Group) hasApplied(ctx context.Context, floor Index) bool {
 		g.seen.raise(s.Applied, s.Term)
 		return true
 	}
+	// Waiting is useless if the replica does not apply, or if no leader can tell it of the missing
+	// commits.
 	if !s.Condition.Serves() || s.Leader == wire.NoNode && s.Commit < floor {
 		return false
 	}
@@ -111,7 +113,9 @@ func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, stale bo
 	}
 
 	g.seen.raise(result.Index, result.Term)
-	if stale { // result.Index is from before the answer, which may show later commands
+	// result.Index was taken before the query ran, so a stale answer may show later commands. Ask
+	// for the position again, to cover those too.
+	if stale {
 		p, err := g.positionAt(ctx, at)
 		if err != nil {
 			return nil, &Error{Code: CodeUnreachable, Group: g.id, Cause: err}

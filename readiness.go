@@ -46,6 +46,8 @@ func (h *Host) watchReadiness() {
 		since:           map[GroupID]time.Time{},
 		leaderlessTicks: leaderlessElections * h.cfg.electionTicks(),
 	}
+	// servedTicks counts the polls, one per heartbeat, in which the node has been serving but
+	// not ready.
 	servedTicks := 0
 	for feed := h.engine.Follow(); ; {
 		changed := feed.Take()
@@ -57,6 +59,7 @@ func (h *Host) watchReadiness() {
 			servedTicks++
 		}
 
+		// awaited are the groups that keep the node from being ready.
 		awaited := behind
 		if !h.catalogLeaderless() { // a lost vote cannot come back without group 0
 			awaited = slices.Concat(missing, behind)
@@ -115,6 +118,8 @@ func (c *voteCount) update(
 	local func(GroupID) (GroupStatus, bool),
 	ready bool,
 ) (missing []GroupID) {
+	// Visit the groups whose replica or catalog entry has changed, and those noted by the
+	// last call.
 	ids := slices.Concat(changed, c.recheck)
 	for g := range view.ChangedSince(c.view) {
 		ids = append(ids, g.ID)
@@ -135,6 +140,8 @@ func (c *voteCount) update(
 		case !lacks:
 			c.voting[g.ID] = g.Members.IsVoter(view.Identity.NodeID)
 		case !ready || c.voting[g.ID]:
+			// Before the node is ready, every vote that it lacks counts. Remember the group, so
+			// that it keeps counting afterwards.
 			missing = append(missing, g.ID)
 			c.voting[g.ID] = true
 		}
@@ -149,6 +156,7 @@ func (c *voteCount) update(
 func (c *voteCount) stopped(g *catalog.Group, replica *GroupStatus) bool {
 	mayFetchState := errors.Is(replica.Err, multiraft.ErrNoState) && !c.noStateSource(g.ID)
 	votesInKeyspace := g.Kind == catalog.KeyspaceKind && g.Members.IsVoter(c.view.Identity.NodeID)
+	// LeftBehind would show that the group goes on without this replica.
 	stoppedEverywhere := replica.Err != nil && !replica.LeftBehind && replica.SteadyTicks > c.stoppedTicks
 	return votesInKeyspace && stoppedEverywhere && !mayFetchState
 }
@@ -160,14 +168,18 @@ func lacksVote(view *catalog.View, g *catalog.Group, replica *GroupStatus) bool 
 	votes := g.Members.IsVoter(self)
 	switch {
 	case votes && slices.Contains(g.Lost, self):
+		// The node is a voter whose replica is lost.
 		return true
 	case !slices.Contains(g.Voters, self):
+		// Placement does not want the node as a voter. g.Voters are the wanted voters, and
+		// g.Members the actual ones.
 		return false
 	case replica.Err != nil && !repair.Damaged(replica.Err) && !multiraft.Passing(replica.Err):
 		return false // the machine failed, and waiting does not fix that
 	case !votes:
-		// The node is to become a voter. No vote is missing if the replica only moves here, because
-		// the voter that it replaces stays until then.
+		// The node is to become a voter. A vote is missing only if the group has fewer intact
+		// voters than it wants. That is not so if a replica merely moves here, because the voter
+		// that it replaces stays until then.
 		intact := slices.DeleteFunc(slices.Clone(g.Members.Voters), func(n NodeID) bool {
 			return slices.Contains(g.Lost, n)
 		})
@@ -177,8 +189,9 @@ func lacksVote(view *catalog.View, g *catalog.Group, replica *GroupStatus) bool 
 		// wait for.
 		return view.DecidesWithout(g, self, func(NodeID) bool { return true })
 	}
-	// A new replica replays old memberships, so its own view of the membership counts only from the
-	// index at which it was added.
+	// The catalog has the node as a voter. An initial member (since is 0) has its vote. A later
+	// member has it once its own replica sees it as a voter. A new replica replays old memberships,
+	// so its view counts only from the index at which it was added.
 	since := g.SinceOf(self)
 	return since != 0 && (replica.Applied < since || !replica.Members.IsVoter(self))
 }

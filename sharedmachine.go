@@ -42,6 +42,7 @@ func (u *machineUsers) add(id GroupID, object any) (other GroupID, others int) {
 	if u.groups[object] == nil {
 		u.groups[object] = map[GroupID]bool{}
 	}
+	// Pick any one of the groups.
 	for other = range u.groups[object] {
 		break
 	}
@@ -71,6 +72,7 @@ func (h *Host) registerMachine(id GroupID, m StateMachine) bool {
 		return false
 	}
 	other, others := h.machineUsers.add(id, object)
+	// Log only for the second group, and so once for each machine.
 	if _, meant := m.(Shared); others == 1 && !meant {
 		h.alertLog.Error("one state machine was returned for several groups: they call it concurrently, and a snapshot of one replaces the state of all",
 			"groups", []GroupID{other, id}, "type", fmt.Sprintf("%T", m), "next",
@@ -97,9 +99,11 @@ func objectOf(v reflect.Value, depth int) any {
 			return v.UnsafePointer()
 		}
 	case reflect.Pointer:
+		// Values of size zero have no state, and may all share one address.
 		if v.IsNil() || v.Type().Elem().Size() == 0 {
 			return nil
 		}
+		// A pointer is its own key, unless it points to an adapter around another machine.
 		s := v.Elem()
 		if s.Kind() == reflect.Struct && s.NumField() == 1 && s.Field(0).Kind() != reflect.Struct {
 			if _, wraps := s.Field(0).Type().MethodByName("Apply"); wraps {
@@ -108,6 +112,7 @@ func objectOf(v reflect.Value, depth int) any {
 		}
 		return v.UnsafePointer()
 	case reflect.Struct:
+		// A struct that is passed by value shares state only through a field that has a key.
 		for _, field := range v.Fields() {
 			if key := objectOf(field, depth-1); key != nil && v.NumField() == 1 {
 				return key

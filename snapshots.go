@@ -78,8 +78,7 @@ type Transfer = courier.Transfer
 func (h *Host) Transfers() []Transfer { return h.courier.Transfers() }
 
 // exportTries is how many snapshots an export asks for at most. A snapshot that refers to a
-// keyspace's file becomes invalid if the file is rewritten before the export has opened it. The
-// header is empty then, and nothing has been written.
+// keyspace's file becomes invalid if the file is rewritten before the export has opened it.
 const exportTries = 3
 
 // Export writes a snapshot of the group to w. It includes everything acknowledged before the call.
@@ -109,14 +108,16 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 		return snapshotstream.Header{}, err
 	}
 
-	var h snapshotstream.Header
+	// Try again while the snapshot has become invalid (ErrNotHeld) before anything was written to
+	// w, which an empty header shows. err starts as ErrNotHeld so that the first try is made.
+	var header snapshotstream.Header
 	err := snapshotstream.ErrNotHeld
-	for try := 0; try < exportTries && errors.Is(err, snapshotstream.ErrNotHeld) && h.Index == 0; try++ {
+	for try := 0; try < exportTries && errors.Is(err, snapshotstream.ErrNotHeld) && header.Index == 0; try++ {
 		s, failed := g.host.engine.MakeAnySnapshot(ctx, g.id)
 		if failed != nil {
 			return snapshotstream.Header{}, failed
 		}
-		h, err = g.host.snapshotStore.Export(ctx, g.id, s.Index, w)
+		header, err = g.host.snapshotStore.Export(ctx, g.id, s.Index, w)
 	}
 	if errors.Is(err, snapshotstream.ErrCorrupt) || errors.Is(err, snapshotstream.ErrNotHeld) {
 		err = &Error{
@@ -126,7 +127,7 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 			Detail: "its snapshot cannot be read here",
 		}
 	}
-	return h, err
+	return header, err
 }
 
 // likelyLeader returns a connected voter of the group, the preferred leader if possible, or NoNode.

@@ -98,6 +98,7 @@ func (h *Host) noteAnswer(e quictransport.Event) {
 func (h *Host) handleBan(e quictransport.Event) {
 	switch {
 	case !slices.Contains(h.members(), e.Peer):
+		// Ignore a report from a node that is not a member.
 	case e.Said() == quictransport.ReasonShutOut:
 		// One member's report must suffice. The lost nodes may be the majority, and would go on as
 		// a second cluster.
@@ -105,6 +106,8 @@ func (h *Host) handleBan(e quictransport.Event) {
 	default:
 		h.removalReports.Note(e.Peer)
 		h.lastRemovalReport.Store(&e)
+		// While the node is still asking, other members may yet accept it. Decide now only if most
+		// of them report the removal. Otherwise finishAsking decides.
 		if !h.isAway() || h.removalReports.Reached(h.identity.NodeID, h.catalog.View()) {
 			h.checkRemovalReports()
 		}
@@ -193,6 +196,8 @@ func (h *Host) alone() bool { return len(h.catalog.View().Topology.Nodes) == 1 }
 // it does. A caller with another cluster id counts only until a newly bootstrapped node serves,
 // because the old nodes also dial a node that was restored at its address.
 func (h *Host) detectSplitBrain(e quictransport.Event) bool {
+	// There are two signs of an earlier cluster: a caller with another cluster id, and a caller
+	// that knows this node by another data directory (ReasonGeneration).
 	foreign := closeErrorOf(e.Err).Reason == quictransport.ReasonWrongCluster && h.bootstrapped && !h.hasServed()
 	if !h.alone() || !foreign && e.Said() != quictransport.ReasonGeneration {
 		return false
@@ -208,6 +213,8 @@ func (h *Host) detectSplitBrain(e quictransport.Event) bool {
 // fails the node when an earlier cluster shows up.
 func (h *Host) watchSplitBrain() {
 	var waited <-chan time.Time
+	// A node that has bootstrapped alone and not registered yet first gives an earlier cluster time
+	// to dial it.
 	if h.cfg.FoundingWait > 0 && h.alone() && h.meta.generation(h.identity.NodeID) != h.identity.Generation {
 		waited = time.After(h.cfg.FoundingWait)
 	} else {

@@ -114,12 +114,12 @@ func (h stewardHost) Replica(id GroupID) (steward.Replica, bool) {
 	}, here
 }
 
-// stableLeaderElections is for how many election timeouts a leader must have led before it is asked
-// to hand over: leaderships follow preferences slowly, and never during an election.
+// stableLeaderElections is how long a leader must have led, in election timeouts, before it is
+// asked to hand over. So leaderships follow preferences slowly, and never during an election.
 const stableLeaderElections = 3
 
-// startingElections is for how many election timeouts after its start a node attributes new leaders
-// to that start.
+// startingElections is how long a node counts as starting, in election timeouts. See
+// electionsUntilStable.
 const startingElections = 10
 
 // electionsUntilStable returns stableLeaderElections, or 1 while a large cluster starts. The node
@@ -159,6 +159,8 @@ func (h stewardHost) newReplicaConfig(g *catalog.Group) (multiraft.GroupConfig, 
 	}
 
 	c := h.groupConfig(g)
+	// The machine has state but there is no log, so the state is an earlier replica's. Close
+	// removes it.
 	if !hasLog && c.Applied > 0 {
 		if m, ok := c.Machine.(io.Closer); ok {
 			if err := h.callMachine(g.ID, "Close", m.Close); err != nil {
@@ -188,8 +190,9 @@ func (h stewardHost) Remove(ctx context.Context, g GroupID) error {
 	if h.catalogGroup(g).Deleted {
 		h.allowedLeaders.Delete(g)
 	}
-	// Keep the ownership of the machine's state if there may have been no machine to close. The
-	// state may then still be there.
+	// Release the ownership of the machine's state only if the engine has surely closed the
+	// machine, which removes that state. If there was no replica, or it had failed, there may have
+	// been no machine to close, and the state may still be there.
 	if !here || s.Err != nil && !errors.Is(s.Err, multiraft.ErrGroupClosed) {
 		return nil
 	}
@@ -259,6 +262,8 @@ func (h stewardHost) Make(ctx context.Context, i *catalog.Import, state steward.
 		}
 	}
 
+	// Install the state as the group's snapshot, create a log that begins after it, and start the
+	// replica, which restores the snapshot.
 	s, err := state.Adopt(i.ID)
 	if err == nil {
 		err = h.engine.LayGroup(ctx, i.ID, s)

@@ -9,8 +9,8 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// zoneElections is after how many election timeouts a node says that its zone is not registered
-// yet. One attempt may take as long.
+// zoneElections is the timeout of one attempt to register the zone, in election timeouts. It is
+// also how long the node keeps trying before it logs a warning.
 const zoneElections = 10
 
 // registerZone records Config.Zone in the catalog. It keeps trying, because during a rolling

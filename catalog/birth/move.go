@@ -35,7 +35,7 @@ func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, l
 	if len(g.Nodes) == 0 {
 		return nil, g.CheckList(view, ca, logs)
 	}
-	last, err := os.ReadFile(filepath.Join(dir, listFile))
+	lastApplied, err := os.ReadFile(filepath.Join(dir, listFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
@@ -46,8 +46,9 @@ func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, l
 	// The list from which the cluster was bootstrapped, recognized by the cluster id that it
 	// yields, is often left in the configuration. It counts as a move only if another list was
 	// applied since, and this node is clearly back at its first address.
-	back := len(last) > 0 && (listed == listen || listed == g.Advertise)
-	if string(last) == ListText(g.Nodes) || plan.ClusterID() == view.Identity.ClusterID && !back {
+	backAtFirstAddr := len(lastApplied) > 0 && (listed == listen || listed == g.Advertise)
+	if string(lastApplied) == ListText(g.Nodes) || plan.ClusterID() == view.Identity.ClusterID && !backAtFirstAddr {
+		// There is no move, so an advertised address must be the registered one.
 		return nil, (&Given{Advertise: g.Advertise}).Check(view)
 	}
 
@@ -57,6 +58,7 @@ func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, l
 	if !namesMembers(g.Nodes, &view.Topology) || Untouched(logs) {
 		return nil, errors.Join(g.CheckList(view, ca, logs), (&Given{Advertise: g.Advertise}).Check(view))
 	}
+	// The list moves this node itself, so check that the others can reach it at the new address.
 	if listed != self.Addr {
 		if err := plan.CheckSelf(self.ID, g.Advertise); err != nil {
 			return nil, err

@@ -57,6 +57,7 @@ func (p *Plan) Of(self wire.NodeID) catalog.Birth {
 		Routing:  catalog.Routing{Version: 1},
 	}
 	b.Topology.Nodes = p.listed()
+	// Deal the shards round robin to the data groups, whose ids begin at 1.
 	for s := range b.Routing.Shards {
 		b.Routing.Shards[s] = wire.GroupID(1 + s%p.Groups)
 	}
@@ -88,10 +89,12 @@ func (p *Plan) ClusterID() wire.ClusterID {
 	return p.clusterID([]byte("flotilla-cluster"))
 }
 
+// clusterID hashes the parts in kind, which say how the cluster came about, and then the plan's
+// name, nodes and CA.
 func (p *Plan) clusterID(kind ...[]byte) wire.ClusterID {
 	h := sha256.New()
 	for _, part := range append(kind, []byte(p.Name), []byte(ListText(p.Nodes)), p.Authority.RawSubjectPublicKeyInfo) {
-		// keeps one part from running into the next
+		// The length keeps one part from running into the next.
 		h.Write(binary.BigEndian.AppendUint64(nil, uint64(len(part))))
 		h.Write(part)
 	}
@@ -104,6 +107,7 @@ func AuthorityOf(c *pki.Credentials) *x509.Certificate {
 	i := slices.IndexFunc(c.CAs, func(ca *x509.Certificate) bool {
 		return bytes.Equal(ca.RawSubject, leaf.RawIssuer) && leaf.CheckSignatureFrom(ca) == nil
 	})
+	// Fall back on the first CA if none has signed the certificate directly.
 	return c.CAs[max(i, 0)]
 }
 
@@ -156,5 +160,6 @@ func (p *Plan) voters(n int) []wire.NodeID {
 func NewGeneration() wire.Generation {
 	var b [8]byte
 	_, _ = rand.Read(b[:]) // never fails
+	// The shift keeps the number within 63 bits, and the low bit keeps it from being 0.
 	return wire.Generation(binary.BigEndian.Uint64(b[:])>>1 | 1)
 }

@@ -37,9 +37,9 @@ func (d *Verdict) Reached(self wire.NodeID, v *catalog.View) bool {
 	return 2*refusing > others
 }
 
-// Unopposed reports whether some node refuses self, while self and the peers that accept it are not
-// a quorum of group 0 in v. This complements Reached: nodes that were removed together accept each
-// other, so the refusals alone may never reach a majority.
+// Unopposed reports whether a refusal stands unopposed: some node refuses self, and self and the
+// peers that accept it are not a quorum of group 0 in v. This complements Reached: nodes that were
+// removed together accept each other, so the refusals alone may never reach a majority.
 func (d *Verdict) Unopposed(self wire.NodeID, v *catalog.View, accepting []wire.NodeID) bool {
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	voters := meta.Members.Voters

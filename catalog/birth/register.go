@@ -31,6 +31,7 @@ type Meta interface {
 func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 	identity := meta.View().Identity
 	self, _ := meta.View().Topology.Find(identity.NodeID)
+	// Propose nothing if the catalog has all of this already.
 	if self.Generation == identity.Generation &&
 		self.HTTP == httpAddr &&
 		self.Registered() == meta.View().VersionToRegister(version) {

@@ -57,6 +57,8 @@ func (g *Given) Check(view *catalog.View) error {
 		return ErrRemoved
 	}
 
+	// A replication is accepted if it equals either the present setting, which the first argument
+	// tests, or the one of the first start.
 	const fixed = "it cannot change after the cluster's first start: leave it out"
 	compare(g.Node != wire.NoNode, "node-id", g.Node.String(), view.Identity.NodeID.String(),
 		"this directory belongs to another node: correct the id, or choose another directory")

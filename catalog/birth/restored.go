@@ -65,6 +65,7 @@ func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
 		Topology: catalog.Topology{Version: r.Old.Topology.Version + versionMargin, Nodes: r.listed()},
 		Routing:  catalog.Routing{Version: r.Old.Routing.Version + versionMargin},
 	}
+	// Copy from the old state the remaining fields that a restore of a whole cluster keeps.
 	property.Cluster.Carry(property.WholeCluster, &v, r.Old, nil)
 	return id, v
 }
@@ -95,6 +96,8 @@ func (r *Refounding) ClusterID() wire.ClusterID {
 func (r *Refounding) Groups() []catalog.Group {
 	plan := r.Plan
 	plan.Replication = min(int(r.Old.Replication()), len(plan.Nodes))
+	// out[0] is group 0. It is placed on the new nodes, and takes the cluster-wide properties of
+	// the old group 0.
 	out := []catalog.Group{plan.meta()}
 	meta, _ := r.Old.FindGroup(wire.MetadataGroup)
 	property.Cluster.Carry(property.WholeCluster, &out[0], &meta, nil)
@@ -107,11 +110,13 @@ func (r *Refounding) Groups() []catalog.Group {
 		})
 	}
 	if r.Old.Level() >= level.Version05 {
+		// Record what the restore does not bring back, so that status can report it.
 		missing := slices.Concat(carry.ClusterMissing(property.WholeCluster, r.Old), r.Missing)
 		out[0].Missing = catalog.WithMissing(meta.Missing, missing...)
 	}
 
-	// otherwise the default of a new cluster would apply
+	// If the old cluster never replaced dead nodes, store that explicitly. Otherwise the default of
+	// a new cluster would apply.
 	if r.Old.Upgraded && r.Old.ReplaceAfter() == 0 {
 		out[0].Wishes.ReplaceAfter = catalog.Never
 	}
@@ -122,6 +127,7 @@ func (r *Refounding) Groups() []catalog.Group {
 		case g.Deleted:
 			out = append(out, catalog.Group{ID: g.ID, Deleted: true})
 		default:
+			// A live group gets new voters, and keeps its other properties and its tenant id.
 			restored := catalog.Group{Voters: plan.voters(n)}
 			property.Tenant.Carry(property.WholeCluster, &restored, g, nil)
 			if g.Name != "" && r.Old.Level() >= level.Version05 {

@@ -56,6 +56,8 @@ func readMarker(dir string) (m marker, err error) {
 	}
 	text, err := os.ReadFile(path)
 	for line := range strings.FieldsSeq(string(bytes.ToValidUTF8(text, nil))) {
+		// The line in the form of markedNode sets the node and the cluster. Every other line is an
+		// address.
 		if n, _ := fmt.Sscanf(line, markedNode, &m.node, &m.cluster); n == 0 {
 			m.addrs = append(m.addrs, line)
 		}

@@ -178,14 +178,14 @@ func (p *planner) toShed(from *nodeLoad, lack int64) (g *plannedGroup, to *nodeL
 		return nil, nil
 	}
 	// A replica frees footprint times its size, so a group of this size frees enough.
-	enoughBytes := lack / footprint
+	enough := lack / footprint
 	for i := range p.data {
 		candidate := &p.data[i]
 		here := slices.Contains(candidate.voters, from.id) ||
 			candidate.Wishes.ReadReplicas > 0 && slices.Contains(candidate.learners, from.id)
 		better := g == nil ||
-			g.Bytes < enoughBytes && candidate.Bytes > g.Bytes ||
-			candidate.Bytes >= enoughBytes && candidate.Bytes < g.Bytes
+			g.Bytes < enough && candidate.Bytes > g.Bytes ||
+			candidate.Bytes >= enough && candidate.Bytes < g.Bytes
 		if !here || candidate.Bytes == 0 || !better {
 			continue
 		}

@@ -118,6 +118,8 @@ func CheckEmpty(path string) error {
 	if err != nil {
 		return err
 	}
+	// An entry may stay if it is always allowed, if an interrupted restore has left it, or if it is
+	// an empty folder that a node uses.
 	interrupted := slices.Contains(names, buildingName) && !slices.Contains(names, catalogName)
 	for _, name := range names {
 		ours := name == buildingName || slices.Contains(parts, name)

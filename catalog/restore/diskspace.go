@@ -34,13 +34,16 @@ type spaceNeeded struct {
 // writeKeyspace copies the state of a keyspace, and records the space that it will need.
 func (b *builder) writeKeyspace(to io.Writer, from saved.Snapshot, origin wire.Membership) error {
 	snapshot := &byteio.CountingWriter{To: to}
-	file, err := filesize.OfState(func(measured io.Writer) error {
+	// In one pass, copy the state and estimate the size of the file that will be built from it.
+	fileBytes, err := filesize.OfState(func(measured io.Writer) error {
 		return copyKeyspace(io.MultiWriter(snapshot, measured), from.Body, func(revision int64) int64 {
 			return b.bump(revision, from.History)
 		})
 	})
 	needed := &b.spaceNeeded
-	needed.files += file
+	needed.files += fileBytes
+	// A large keyspace with several voters drops its snapshot once its file is built. Other
+	// keyspaces keep both.
 	if len(origin.Voters) > 1 && snapshot.N > alwaysCopied {
 		needed.reclaimable += snapshot.N
 		needed.largest = max(needed.largest, snapshot.N)
@@ -63,6 +66,9 @@ func (b *builder) checkSpace(dir string) error {
 	if _, err := os.Stat(own); err == nil { // the operator has given the keyspaces their own volume
 		dir = own
 	} else {
+		// Snapshots and files share a volume, so each snapshot that is dropped makes space for the
+		// next file. The largest is not counted, because a snapshot must exist while its own file
+		// is built.
 		need -= b.spaceNeeded.reclaimable - b.spaceNeeded.largest
 	}
 	if _, err := fileutil.CheckSpace(free, dir, need); err != nil {

@@ -28,17 +28,21 @@ func (b *builder) bump(revision int64, history []revisions.Seen) int64 {
 // cluster. The head is the first part of a state, with the revision and the link to a source.
 // Unless the keyspace goes on following a source, its revision rises by what bumpOf returns.
 func copyKeyspace(to io.Writer, from io.Reader, bumpOf func(revision int64) int64) error {
+	// An invalid head is no error here: the replica will report it.
 	saved, from, err := carry.Peek(from)
 	if err != nil && !errors.Is(err, state.ErrInvalid) {
 		return err
 	}
 
 	bump := bumpOf(saved.Revision)
+	// The head needs no change.
 	if bump == 0 && saved.Link == "" {
 		_, err := io.Copy(to, from)
 		return err
 	}
 
+	// carry.Head edits the head by the rules for restoring a whole cluster. It calls the inner
+	// function to raise the revision, unless the keyspace goes on following its source.
 	return state.Copy(to, from, func(h *state.Head) error {
 		_, err := carry.Head(property.WholeCluster, h, nil, func(h *state.Head) error {
 			if bump == 0 {
@@ -62,6 +66,7 @@ func (b *builder) noteKeyspace(g *catalog.Group, from io.Reader) (io.Reader, err
 		return nil, err
 	}
 
+	// Apply the rules to a copy of the head, only to learn what they do.
 	carried, err := carry.Head(property.WholeCluster, &head, nil, func(*state.Head) error {
 		return nil
 	})

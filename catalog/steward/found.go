@@ -49,6 +49,8 @@ func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Write
 		}
 	}
 
+	// Wait until the group exists and has its voters. CodeNoLeader serves here as an error that
+	// retry repeats.
 	err := s.retry(ctx, func() error {
 		v := s.cfg.Meta.View()
 		g, exists = groupOfKind(v, kind)

@@ -153,6 +153,7 @@ func (s *Syncer) report() report {
 	defer s.mu.Unlock()
 	return report{
 		Applied: s.replica().Applied,
+		// After a snapshot has failed here, offer none for a while.
 		CanSend: s.canStoreSnapshot() && !s.within(sendElections, s.failed),
 		Leads:   s.cfg.Engine.Totals().Led > 0,
 	}
@@ -215,12 +216,14 @@ func (s *Syncer) send(ctx context.Context, to wire.NodeID) error {
 		return err
 	}
 
-	// The term is read after the snapshot was made, so it is no lower than the one in which the
-	// last entry was committed.
+	// The message must carry a term that is no lower than the one in which the snapshot's last
+	// entry was committed. The replica's term is such a term, because it is read after the snapshot
+	// was made.
 	m := wire.Message{
 		Type: wire.MsgSnapshot, Group: wire.MetadataGroup, From: s.cfg.Self, To: to,
 		Term: max(s.replica().Term, snapshot.Term), Index: snapshot.Index, LogTerm: snapshot.Term,
 	}
+	// Mark the snapshot as coming from a node that need not be the leader.
 	m.SetRelayed()
 	done := make(chan error, 1)
 	s.cfg.Courier.Send(ctx, m, snapshot.Index, func() {}, func(err error) { done <- err })

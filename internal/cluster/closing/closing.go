@@ -78,12 +78,15 @@ func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) 
 func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 	timeout := closeElections * c.ElectionTimeout
 	if deadline, ok := ctx.Deadline(); ok {
-		// Leave time to return the reason for a failure to the caller.
+		// Use four fifths of the caller's time, which leaves time to return the reason for a
+		// failure.
 		timeout = min(timeout, time.Until(deadline)*4/5)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	// Ask the members in rounds. uncertain and stateless collect what any round has seen, for the
+	// error. leaderlessAt is the last time at which no leader of an earlier version was seen.
 	uncertain := false
 	stateless := false
 	leaderlessAt := time.Now()
@@ -101,6 +104,8 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 			// Ignore an error: the next round shows who leads.
 			_ = c.Engine.TransferLeaderAt(ctx, round.oldLeader, id, round.capableVoter)
 		case time.Since(leaderlessAt) > c.ElectionTimeout:
+			// The old leader has kept its majority, and no voter can take over. Delete the group
+			// unclosed.
 			return nil
 		}
 		// A round that the deadline cuts short would leave the outcome unknown, so none begins just
@@ -153,6 +158,7 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 	ctx, cancel := context.WithTimeout(ctx, 2*c.ElectionTimeout)
 	defer cancel()
 	entry, _ := c.View().FindGroup(id)
+	// Ask the reported members and the wanted voters, since the catalog may lag behind a move.
 	members := slices.Compact(slices.Sorted(slices.Values(slices.Concat(entry.Members.Members(), entry.Voters))))
 	voting := entry.Members.Voters
 	outOfService := map[wire.NodeID]bool{}

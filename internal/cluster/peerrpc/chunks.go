@@ -23,8 +23,7 @@ const (
 	// to wait behind.
 	chunkBytes    = 256 << 10
 	chunksPerPeer = 4
-	// maxParked bounds the sum of the parked replies that no memory budget counts, unless there is
-	// only one.
+	// maxParked bounds the total size of the replies that Park keeps. A single reply may be larger.
 	maxParked = 512 << 20
 	// parkedTTL is how long a reply waits for the next fetch.
 	parkedTTL = 10 * time.Second
@@ -131,6 +130,7 @@ func (x *Exchange) Fetch(ctx context.Context, at wire.NodeID, ticket []byte) ([]
 	// ticket declares.
 	var reply []byte
 	if reservation := memory.From(ctx); reservation != nil && err == nil {
+		// Stop waiting for memory well before the peer drops the reply.
 		waiting, cancel := context.WithTimeout(ctx, parkedTTL/2)
 		defer cancel()
 		if err := reservation.Take(waiting, int64(size)); err != nil {
@@ -179,6 +179,8 @@ func (x *Exchange) fetchChunk(ctx context.Context, at wire.NodeID, request []byt
 	}
 }
 
+// appendPair appends [number, bytes]. That is a ticket with the reply's size, or a request for a
+// chunk with its offset.
 func appendPair(b []byte, number uint64, bytes int) []byte {
 	return wire.AppendUint(wire.AppendUint(wire.AppendArray(b, 2), number), uint64(bytes))
 }

@@ -29,8 +29,9 @@ const (
 	maxService = 64
 )
 
-// envelope begins every call. It makes the call look like a forwarded query for a group that no
-// cluster has, so a version that does not know calls simply refuses it.
+// envelope begins every call. It is the start of a forwarded request, [group, kind, payload], with
+// the group wire.MaxNumber and the kind 2, a query. No cluster has that group, so a version that
+// does not know calls simply refuses it.
 var envelope = wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 3), wire.MaxNumber), 2)
 
 // Func is either end of a call. As a handler, it is given the caller as peer. As a transport, it is
@@ -94,12 +95,15 @@ func (x *Exchange) Call(ctx context.Context, to wire.NodeID, service string, req
 	defer x.reserve(b, -1, -len(request))
 
 	reply, err := x.forward(ctx, to, encode(service, request))
+	// The peer took the envelope for a real query, so its version does not know calls.
 	if refused, ok := err.(*wire.Error); ok && refused.Group == wire.MaxNumber {
 		return nil, noService(to, service)
 	}
 	if err != nil {
 		return nil, err
 	}
+	// A small reply comes inline. For a large one the peer sends a ticket, with which it is fetched
+	// in chunks.
 	if inline, ok := bytes.CutPrefix(reply, []byte{inlineTag}); ok {
 		return inline, nil
 	}
@@ -115,7 +119,7 @@ func (x *Exchange) budgetOf(peer wire.NodeID) *budget {
 	return x.peers[peer]
 }
 
-// reserve adds to b, unless that would exceed its limits.
+// reserve adds to b, unless that would exceed its limits. Negative numbers release a reservation.
 func (x *Exchange) reserve(b *budget, calls, bytes int) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -169,6 +173,7 @@ func (x *Exchange) run(
 	if !ok {
 		return nil, noService(x.self, service)
 	}
+	// Recover reports a panic. guard.Call also survives a handler that calls runtime.Goexit.
 	err = guard.Call(func() (err error) {
 		defer x.Guard.Recover(guard.NoGroup, "the call "+service, &err)
 		reply, err = handler.(Func)(ctx, from, request)

@@ -65,6 +65,8 @@ func (s Service[Request, Reply]) Serve(
 			reply, err = handler(ctx, from, request)
 			return err
 		})
+		// The handler has panicked, and nobody has reported that yet. Name the group for
+		// the report.
 		if fault, ok := err.(*guard.Fault); ok && fault.Work == "" {
 			fault.Group = groupOf(reflect.ValueOf(request))
 		}

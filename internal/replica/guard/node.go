@@ -77,6 +77,7 @@ func (g *Guard) Recover(id wire.GroupID, work string, err *error) {
 			*err = f
 		}
 	} else if err != nil && *err != nil {
+		// A Fault without Work comes from Catch, and has not been reported yet.
 		if f, ok := errors.AsType[*Fault](*err); ok && f.Work == "" {
 			*err = g.report(id, work, f)
 		}
@@ -107,6 +108,7 @@ func (g *Guard) Persist(id wire.GroupID, work string, f func() error) error {
 	if before.failing {
 		g.mu.Lock()
 		defer g.mu.Unlock()
+		// The recorded fault is still the old one, so this attempt has not panicked.
 		if r := g.records[t]; r.Fault == before.Fault {
 			r.failing = false
 			g.records[t] = r
@@ -115,8 +117,8 @@ func (g *Guard) Persist(id wire.GroupID, work string, f func() error) error {
 	return err
 }
 
-// Attempt is Persist, but the backoff does not end while the keyspace is suspended. Work that
-// brings replicas back must use Persist.
+// Attempt is Persist, except that work which has panicked is not tried again while its keyspace is
+// suspended. Work that brings replicas back must use Persist.
 func (g *Guard) Attempt(id wire.GroupID, work string, f func() error) error {
 	if r := g.recordOf(task{id, work}); r.failing && g.Suspended(id) {
 		return r.Fault
@@ -141,6 +143,7 @@ func (g *Guard) Keep(ctx context.Context, work string, loop func()) {
 // RecordCaught records a panic that the caller has caught with Call or Run, and has logged. It
 // ignores any other error.
 func (g *Guard) RecordCaught(id wire.GroupID, work string, err error) {
+	// A *Fault wraps an *Abort too, but is recorded by Recover.
 	if abort, ok := errors.AsType[*Abort](err); ok && g != nil && !errors.As(err, new(*Fault)) {
 		g.record(&Fault{Group: id, Work: work, abort: abort})
 	}

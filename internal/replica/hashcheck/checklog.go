@@ -147,6 +147,7 @@ func (l *checkLog) save(isHere func(wire.GroupID) bool) error {
 		}
 	}
 
+	// Leave space at the front for the checksum of the rest.
 	b := codec.Append(make([]byte, crc32.Size), &file, checkLogFormat)
 	binary.BigEndian.PutUint32(b, crc32.ChecksumIEEE(b[crc32.Size:]))
 	err := fileutil.WriteAtomic(l.path, b)

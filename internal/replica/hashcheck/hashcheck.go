@@ -52,10 +52,11 @@ const (
 	// firstPass bounds the delay before the first pass, so that a node which restarts often still
 	// makes one.
 	firstPass = 5 * time.Minute
-	// A group is skipped for idleFactor times as long as its hashing took, so that a large one
-	// takes a bounded share of a node's time.
+	// After a check, passes skip a group for idleFactor times as long as its hashing took, so that
+	// a large group takes a bounded share of a node's time.
 	idleFactor = 10
-	// A call may wait one election timeout at the member, and is given up after callElections.
+	// callElections is the timeout of a call, in election timeouts. It leaves a margin over the one
+	// election timeout for which a member may hold a call before it answers.
 	callElections = 3
 	// timeoutElections is how many election timeouts a leader waits for a member whose hashing
 	// makes no progress, and a member waits for a leader that does not poll. It leaves time to call
@@ -213,6 +214,7 @@ func (c *Checker) Run(ctx context.Context) {
 	}
 
 	tasks.Go(func() {
+		// As a leader, make a pass over the groups at each interval.
 		for sleep := min(c.cfg.Interval, firstPass); syncutil.Sleep(ctx, sleep) == nil; sleep = c.cfg.Interval {
 			c.cfg.Guard.Try(guard.NoGroup, comparison, func() { c.pass(ctx) })
 		}
@@ -220,6 +222,7 @@ func (c *Checker) Run(ctx context.Context) {
 	for {
 		select {
 		case s := <-c.begun:
+			// As a member, carry out one session at a time, and then free the slot that it holds.
 			c.cfg.Guard.Try(s.group, comparison, func() { c.runSession(ctx, s) })
 			<-c.slot
 		case <-ctx.Done():

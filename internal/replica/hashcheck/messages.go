@@ -86,6 +86,7 @@ func (c *Checker) serve(ctx context.Context, from wire.NodeID, q request) (reply
 	inRound := s != nil && s.leader == from && s.group == q.Group && s.round == q.Round
 	switch {
 	case c.off():
+		// This node takes no part in checks. The zero reply has the status unable.
 	case !here || replica.Leader != from:
 		if inRound {
 			s.end(nil)

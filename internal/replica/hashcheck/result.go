@@ -42,6 +42,7 @@ func evaluate(own vote, votes []vote, members *wire.Membership) checkResult {
 		}
 	}
 
+	// Count the replicas that have each hash.
 	holders := map[string]int{}
 	for _, sum := range sums {
 		holders[sum]++

@@ -14,6 +14,7 @@ import (
 // If both rounds show that no hash can have a majority, it raises the group's alarm.
 func (c *Checker) check(ctx context.Context, g wire.GroupID) {
 	first := c.lead(ctx, g)
+	// The results from outvoted on (outvoted, disputed, deadlocked) all mean that hashes differ.
 	if !slices.ContainsFunc(first, func(v checkResult) bool { return v >= outvoted }) {
 		return
 	}
@@ -48,6 +49,7 @@ func (c *Checker) lead(ctx context.Context, g wire.GroupID) []checkResult {
 			return r.finish(ctx)
 		}
 
+		// A member is busy. Free the slots that were taken, and try again later.
 		r.end(ctx, nil)
 		if syncutil.Sleep(ctx, c.cfg.ElectionTimeout) != nil {
 			return nil
@@ -124,6 +126,7 @@ func (r *round) finish(ctx context.Context) (all []checkResult) {
 	return all
 }
 
+// barrier commits an entry without commands. The participants hash their state at that entry.
 func (r *round) barrier(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, r.elections(callElections))
 	defer cancel()
@@ -150,6 +153,7 @@ func (r *round) collect(ctx context.Context) (votes []vote) {
 		// Poll each participant, and remove those that drop out.
 		r.participants = slices.DeleteFunc(r.participants, func(id wire.NodeID) bool {
 			answer := r.send(ctx, id, stepPoll)
+			// A participant makes progress if the number of bytes that it has hashed changes.
 			if p, known := last[id]; answer.Status != unable && (!known || p.bytes != answer.Bytes) {
 				lastMoved = time.Now()
 				last[id] = progress{answer.Bytes, lastMoved}
@@ -163,6 +167,8 @@ func (r *round) collect(ctx context.Context) (votes []vote) {
 			case answer.Status == working && time.Since(last[id].at) < r.elections(timeoutElections):
 				pollAgain = true
 			default:
+				// The participant has dropped out or is stuck. Only a stuck one is left out of the
+				// rest of the pass.
 				r.send(ctx, id, stepEnd) // frees its slot
 				r.laggards[id] = answer.Status == working
 				if r.laggards[id] {
@@ -175,6 +181,7 @@ func (r *round) collect(ctx context.Context) (votes []vote) {
 			return false
 		})
 	}
+	// Let the group rest in proportion to the time that its hashing took.
 	r.skipUntil[r.request.Group] = time.Now().Add(idleFactor * lastMoved.Sub(began))
 	return votes
 }

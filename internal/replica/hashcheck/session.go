@@ -52,9 +52,13 @@ type suspicion struct {
 	outvoted bool // otherwise there was no majority
 }
 
-// statusOf answers stepAsk. A change of members makes a check due, because the new replicas have
-// not had one. A replica that is outvoted but KeptInService is due as soon as the evidence no
-// longer stands in the way of its repair.
+// statusOf answers stepAsk: it says whether the replica of g is due for a check. It is due in
+// these cases:
+//   - Its last check has found a difference that is unconfirmed or disputed.
+//   - Its state has changed since the last check. A change of members counts too, because the new
+//     replicas have not had a check.
+//   - It was outvoted but kept in service, and its state can now be saved as evidence, which its
+//     repair has been waiting for.
 func (c *Checker) statusOf(g wire.GroupID) memberStatus {
 	replica, _ := c.cfg.Node.Replica(g)
 	last := c.checkLog.of(g)
@@ -83,6 +87,7 @@ func (c *Checker) suspicionOf(g wire.GroupID) (suspicion, bool) {
 func (c *Checker) begin(ctx context.Context, leader wire.NodeID, q *request) memberStatus {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.ElectionTimeout)
 	defer cancel()
+	// Note whether the latest session has ended already. It should then free the slot soon.
 	holder := c.current.Load()
 	wasOver := holder != nil && isClosed(holder.over)
 	select {
@@ -163,7 +168,7 @@ func (s *session) end(votes []vote) {
 	}
 }
 
-// runSession carries out a session, and frees the slot.
+// runSession carries out a session. Run frees the slot when it returns.
 func (c *Checker) runSession(sessionCtx context.Context, s *session) {
 	over := sync.OnceFunc(func() { close(s.over) })
 	defer over()
@@ -185,6 +190,8 @@ func (c *Checker) runSession(sessionCtx context.Context, s *session) {
 	s.sample = sample
 	close(s.waiting)
 	votes := c.await(ctx, s, sample, w)
+	// Tell the leader's calls that the session is over, and abort the hashing if it still runs.
+	// Then wait until the machine has stopped writing.
 	over()
 	stop()
 	select {
@@ -224,7 +231,7 @@ func (c *Checker) await(ctx context.Context, s *session, sample Sample, w *hashe
 				Format: format,
 				Sum:    hex.EncodeToString(w.hash.Sum(nil)),
 			}
-			done = nil
+			done = nil // do not select this case again
 			close(s.voted)
 		case <-s.polled:
 			silence.Reset(c.elections(timeoutElections))
@@ -271,7 +278,7 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 	c.mu.Lock()
 	delete(c.unconfirmed, s.group)
 	if result != agreed {
-		c.unconfirmed[s.group] = suspicion{sample, result == outvoted}
+		c.unconfirmed[s.group] = suspicion{sample: sample, outvoted: result == outvoted}
 	}
 	c.mu.Unlock()
 
@@ -279,6 +286,8 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 	case result == agreed:
 		c.checkLog.set(lastCheck{Group: s.group, Index: s.own.Index})
 	case !suspected || earlier.outvoted != (result == outvoted):
+		// The difference is new, or of another kind than in the previous round. Wait for a round
+		// that confirms it.
 		c.cfg.Log.Warn("the replicas of a group differ, and are compared again",
 			"group", s.group, "hashes", describe(votes))
 	case result == outvoted:
@@ -304,7 +313,8 @@ func (c *Checker) quarantineIfSafe(
 	members *wire.Membership,
 	state *stateCopy,
 ) {
-	// Only the majority counts. Another outvoted replica may be leaving at this very moment.
+	// For the quorum, count only the replicas that agree with the majority. Another outvoted
+	// replica may be leaving at this very moment.
 	var others []wire.NodeID
 	for _, v := range votes {
 		if evaluate(v, votes, members) == agreed {
@@ -312,9 +322,11 @@ func (c *Checker) quarantineIfSafe(
 		}
 	}
 
-	err := errors.New("its group would have no quorum without it")
+	var err error
 	if c.cfg.Node.DecidesWithout(s.group, others) {
 		err = c.evidence.keep(s.group, c.cfg.Node.Since(s.group), sample, s.own, votes, state)
+	} else {
+		err = errors.New("its group would have no quorum without it")
 	}
 	if err != nil {
 		c.mu.Lock()

@@ -75,6 +75,8 @@ func (f *RestoreNotes) Store(id wire.GroupID, note multiraft.RestoreNote) error 
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	notes := map[wire.GroupID]multiraft.RestoreNote{id: note}
+	// Keep another group's note while the group has a log, and either the log has not been
+	// compacted past the note, or the machine did not read the whole snapshot (Partial).
 	for g, n := range f.notes {
 		if state, found := f.log.State(g); g != id && found && (n.Partial || state.First <= n.Index) {
 			notes[g] = n
@@ -105,6 +107,7 @@ func encode(notes map[wire.GroupID]multiraft.RestoreNote, generation wire.Genera
 	for _, g := range slices.Sorted(maps.Keys(notes)) {
 		file.Notes = append(file.Notes, groupRestoreNote{g, notes[g]})
 	}
+	// Leave space at the front for the checksum of the rest.
 	b := restoresCodec.Append(make([]byte, crc32.Size), &file, restoresFormat)
 	binary.BigEndian.PutUint32(b, crc32.ChecksumIEEE(b[crc32.Size:]))
 	return b

@@ -26,13 +26,13 @@ const (
 	reclaimInterval      = 500 * time.Millisecond
 	reclaimBackoffFactor = 4
 	maxReclaimBackoff    = 10 * time.Second
-	// A keyspace gets an early snapshot if that saves minSaving bytes and 1/savingShare of
-	// its size.
+	// A keyspace gets an early snapshot if that saves at least minSaving bytes, and at least
+	// 1/savingShare of its size.
 	minSaving   = 1 << 20
 	savingShare = 4
-	// A snapshot is awaited for snapshotTimeout, plus a second for each slowestSnapshot bytes. A
-	// round that has lasted for snapshotTimeout begins no further snapshot. So a stuck machine, or
-	// snapshots that find no space, delay nothing else for long.
+	// The timeout for a snapshot is snapshotTimeout, plus one second for every slowestSnapshot
+	// bytes of the state. A round that has lasted for snapshotTimeout begins no further snapshot.
+	// So a stuck machine, or snapshots that find no space, delay nothing else for long.
 	snapshotTimeout = 2 * time.Second
 	slowestSnapshot = 8 << 20
 	// A node tidies up every tidyInterval. If busyBytes were written to the log since the last
@@ -83,11 +83,13 @@ type Reclaimer struct {
 func (r *Reclaimer) Run(ctx context.Context) {
 	tidied, written := time.Now(), r.Log.Stats().BlobBytes
 	for backoff := reclaimInterval; ticks.Sleep(ctx, backoff) == nil; {
+		// Tidy up every few minutes. BlobBytes counts the bytes that were ever written to the log.
 		if time.Since(tidied) >= tidyInterval && r.Reverted() == nil {
 			r.tidy(ctx, r.Log.Stats().BlobBytes-written)
 			tidied, written = time.Now(), r.Log.Stats().BlobBytes
 		}
 		began := time.Now()
+		// Free all that can be freed if space is short, either for the keyspaces or for the log.
 		sizes := r.SizesIfLowOnSpace()
 		headroom, err := Headroom(r.Dir)
 		short := sizes != nil || (err == nil && headroom < 0)
@@ -104,6 +106,7 @@ func (r *Reclaimer) Run(ctx context.Context) {
 // bytes written to the log since the last call.
 func (r *Reclaimer) tidy(ctx context.Context, written uint64) {
 	r.Snapshots.Forget(r.Deleted)
+	// Shrink does one step, and reports whether to go on.
 	for written < busyBytes && r.Log.Shrink() && syncutil.Sleep(ctx, shrinkPause) == nil {
 	}
 }
@@ -129,6 +132,8 @@ func (r *Reclaimer) shrinkKeyspaces(ctx context.Context, sizes map[wire.GroupID]
 		if ctx.Err() != nil || time.Since(began) > snapshotTimeout {
 			return
 		}
+		// A new snapshot replaces the present snapshot file and the log. It takes the keyspace's
+		// size itself, unless it is only a reference to the keyspace's file.
 		file, fileBytes, _ := r.Reader.Newest(id)
 		saving := fileBytes + r.Log.LiveBytes(id)
 		useReference := r.Engine.WouldRefer(id, size)
@@ -147,6 +152,7 @@ func (r *Reclaimer) shrinkKeyspaces(ctx context.Context, sizes map[wire.GroupID]
 		}
 		_, _ = r.Engine.MakeAnySnapshot(timed, id) // the engine logs a failure
 		cancel()
+		// Drop also the entries that the log normally keeps behind a snapshot.
 		r.Engine.DropTail(id)
 	}
 }

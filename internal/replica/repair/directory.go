@@ -75,10 +75,13 @@ func (d *Directory) Run(ctx context.Context) {
 func (d *Directory) HandleEvent(e quictransport.Event) {
 	switch {
 	case e.Said() == quictransport.ReasonGeneration:
+		// The peer knows this node by another data directory.
 		d.replaced.Note(e.Peer)
 	case e.Kind == quictransport.EventConnected:
 		d.replaced.Retract(e.Peer)
 	case e.Said() == quictransport.ReasonClone && d.Node.Isolated():
+		// The peer is connected to another process with this node's identity, and no peer accepts
+		// this process.
 		d.Starts.Revert(fmt.Sprintf("node %d is connected to another process of node %d", e.Peer, d.Self))
 	}
 }
@@ -87,6 +90,8 @@ func (d *Directory) HandleEvent(e quictransport.Event) {
 // last rejoined. Peers keep no record of the process starts of that old directory, so their refusal
 // to connect is the only evidence. The refusals count only while no peer accepts this process.
 func (d *Directory) watchRefusals(ctx context.Context) {
+	// refused counts the election timeouts in a row in which most peers have refused this directory
+	// and none has accepted it.
 	for refused := 0; refused <= refusedElections; {
 		if ticks.Sleep(ctx, d.ElectionTimeout) != nil {
 			return

@@ -20,9 +20,14 @@ import (
 func (r *Repairer) MayRefer(id wire.GroupID) bool {
 	view := r.cfg.Catalog.View()
 	entry := r.cfg.Catalog.Entry(id)
-	return r.cfg.Catalog.IsKeyspace(id) && len(entry.Voters) > 1 &&
-		// Doubtful returns the nodes that may not be upgraded.
-		(view.Upgraded || len(view.Doubtful(func(n catalog.Node) bool { return n.Upgraded })) == 0)
+	if !r.cfg.Catalog.IsKeyspace(id) || len(entry.Voters) <= 1 {
+		return false
+	}
+	if view.Upgraded { // the cluster admits no node of version 0.2
+		return true
+	}
+	oldNodes := view.Doubtful(func(n catalog.Node) bool { return n.Upgraded })
+	return len(oldNodes) == 0
 }
 
 // Fetching returns, sorted, the groups whose replica on this node has lost its state and expects to
@@ -56,7 +61,7 @@ func (r *Repairer) ownCopy(id wire.GroupID) (at wire.Index, continued bool) {
 // continue. It asks the other members in turn. If none sends one, attempt says how far the
 // fetch came.
 func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt failedFetch, _ error) {
-	// The snapshot arrived after the last attempt had ended.
+	// A usable snapshot is here already, because it arrived after the last attempt had ended.
 	if at, ok := r.ownCopy(id); ok && at > 0 {
 		r.stateTransfers.expect(id)
 		return attempt, nil
@@ -64,12 +69,15 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 
 	began := time.Now()
 	first, _ := r.cfg.LogBounds(id)
+	// Note how much of a snapshot has arrived so far, to tell afterwards whether this attempt made
+	// progress.
 	partBefore, bytesBefore, _ := r.cfg.Staged(id)
 	failures := []error{errors.New("no other replica has sent its state")}
 	for _, peer := range r.cfg.Catalog.Entry(id).Members.Members() {
 		if peer == r.cfg.Self {
 			continue
 		}
+		// The log begins at first, so the snapshot must reach at least the entry before that.
 		peerHasState := r.hasApplied(ctx, peer, id, first-1)
 		if peerHasState { // A peer that lacks the state is asked too, because its refusal says why.
 			r.stateTransfers.recordRequest(id, r.cfg.ElectionTimeout)
@@ -86,6 +94,8 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 			return attempt, nil
 		}
 		r.stateTransfers.recordRefusal(id)
+		// CodeConflict means that the peer withholds its state, because that was found to differ
+		// from another replica's.
 		attempt.found = attempt.found || peerHasState && wire.CodeOf(err) != wire.CodeConflict
 		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
 	}
@@ -114,13 +124,14 @@ func adviceAfterFailedFetch(disk error, peerHasState bool) string {
 
 // fetchStateFrom asks one peer for its state, and waits until the snapshot has arrived.
 func (r *Repairer) fetchStateFrom(ctx context.Context, transfer *stateTransfer) error {
-	defer r.stateTransfers.add(transfer)()
-	request := stateRequest{transfer.group, transfer.minIndex}
+	unregister := r.stateTransfers.add(transfer)
+	defer unregister()
+	request := stateRequest{Group: transfer.group, MinIndex: transfer.minIndex}
 	if _, err := stateService.Call(ctx, r.cfg.Peers, transfer.peer, request); err != nil {
 		return err
 	}
-	// The courier reports the end of a transfer to the sender first, so the reply can come just
-	// before InstallSnapshot is called here.
+	// The peer replies when it has sent the snapshot. That can be just before InstallSnapshot is
+	// called on this node, so wait briefly for that call.
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.ElectionTimeout)
 	defer cancel()
 	select {

@@ -34,6 +34,7 @@ const (
 // while peers can still repair it.
 func (r *Repairer) PrepareLastVoter(ctx context.Context, id wire.GroupID, set wire.ChangeSet) error {
 	s, _ := r.cfg.Replicas.GroupStatus(id)
+	// Work out the voters after the change.
 	voters := slices.Clone(s.Members.Voters)
 	for _, c := range set.Changes {
 		voters = slices.DeleteFunc(voters, func(n wire.NodeID) bool { return n == c.Node })
@@ -125,6 +126,7 @@ func (r *Repairer) beginCopyCheck(id wire.GroupID) *copyCheck {
 			return err
 		})
 		close(check.done)
+		// Keep a successful check in the map for a while, so that repeated calls reuse it.
 		if check.err == nil {
 			_ = syncutil.Sleep(r.ctx, copyCheckTTL) // it fails only if the node closes
 		}
@@ -149,16 +151,18 @@ func (c *copyChecks) close() {
 // check goes on without it.
 func (r *Repairer) checkCopy(ctx context.Context, id wire.GroupID, pacer *throttle.Pacer) (wire.Index, error) {
 	at, ok := r.ownCopy(id)
-	// A newer snapshot that is a reference is about to shorten the log, which will then not
-	// continue from this copy.
+	// Write a new copy if the log does not continue from the present one. Do so too if there is a
+	// newer snapshot that is only a reference, because that is about to shorten the log.
 	if _, newer := r.cfg.SnapshotReader.Referred(id); !ok || newer != nil {
 		s, err := r.cfg.Snapshots.MakeSnapshot(ctx, id)
 		return s.Index, err
 	}
+	// There is no snapshot, but the log is complete from its start and so can rebuild the state.
 	if at == 0 {
 		return 0, nil
 	}
 
+	// Read the copy to its end at a limited rate. Reading verifies its checksums.
 	err := r.cfg.SnapshotReader.Load(id, at, func(state io.Reader) (err error) {
 		for err == nil {
 			var n int64

@@ -74,6 +74,7 @@ func (r *reopener) recoverState(ctx context.Context, id wire.GroupID) (attempt f
 	if rebuildErr == nil {
 		return attempt, nil
 	}
+	// Back off in proportion to the time that the two repairs of the file have spent.
 	attempt.backoff = max(attempt.backoff, min(backoffFactor*(patchTime+rebuildTime), maxFetchBackoff))
 	return attempt, errors.Join(fetchErr, rebuildErr)
 }
@@ -92,13 +93,16 @@ func (r *reopener) repairFile(
 	began := time.Now()
 	unpacedBytes := 0
 	first, _ := r.cfg.LogBounds(id)
+	// Record the repair for readiness and status, but only once it really reads data.
 	announce := sync.OnceFunc(func() { r.stateTransfers.beginRepair(id, r.cfg.ElectionTimeout) })
 	defer r.stateTransfers.endRepair(id)
 
 	job := repairapi.Job{
 		Group: id,
+		// The state must reach the entry before the first one in the log.
 		Least: max(first, 1) - 1,
 		Since: entry.ReplicaSince(r.cfg.Self),
+		// Collect small reads, and call the pacer once for every repairStep bytes.
 		Wait: func(bytes int) error {
 			announce()
 			unpacedBytes += bytes

@@ -79,6 +79,7 @@ func (r *reopener) run(ctx context.Context) {
 	defer feed.Close()
 
 	for {
+		// Poll only while some replica has a record. A nil channel never fires.
 		var ticks <-chan time.Time
 		if len(r.records) > 0 {
 			ticks = poll.C
@@ -152,6 +153,8 @@ func (r *reopener) startDue(ctx context.Context) {
 			return
 		}
 
+		// Count only I/O errors and missing states towards giving up. Any other cause ends
+		// the series.
 		record.failures++
 		if !errors.Is(s.Err, syscall.EIO) && !errors.Is(s.Err, multiraft.ErrNoState) {
 			record.failures = 0
@@ -159,6 +162,8 @@ func (r *reopener) startDue(ctx context.Context) {
 
 		record.running = true
 		r.running++
+		// After too many failures the attempt may give the replica up, provided that the connected
+		// voters are a quorum without it.
 		markDamaged := record.failures > maxFailedAttempts &&
 			r.cfg.Catalog.View().DecidesWithout(r.cfg.Catalog.Entry(id), r.cfg.Self, r.cfg.Peers.Connected)
 		r.attempts.Go(func() {
@@ -179,11 +184,14 @@ func (r *reopener) startDue(ctx context.Context) {
 // markDamaged allows attempt to give up if that fails. The restarted replica is then out of service
 // as damaged, so the steward replaces it with one that is filled from its peers.
 func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, markDamaged bool) reopenResult {
-	// Giving up is final, and connected peers may have the same problem. So both branches give up
-	// only if another node is seen to lead the group.
+	// Giving up is final, and connected peers may have the same problem. So both branches below
+	// give up only if their repair has failed and another node is seen to lead the group.
+	//
+	// newMachine says that the restart must not reuse the replica's present state machine.
 	var patchTime time.Duration
 	newMachine := errors.Is(why, multiraft.ErrNoState)
 	if newMachine {
+		// The replica has no state to restart from. Repair its file, or fetch a peer's state.
 		fetch, err := r.recoverState(ctx, id)
 		markDamaged = markDamaged && err != nil && r.ledElsewhere(ctx, id)
 		if err != nil && !markDamaged {
@@ -201,15 +209,19 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 		// it may need the space that the damaged file takes.
 		var err error
 		patchTime, err = r.repairFile(ctx, id, repairapi.FileRepairer.Patch)
+		// The fault is not transient, so a restart is useless without a successful patch.
 		if err != nil && !multiraft.Passing(why) {
 			return reopenResult{id: id, backoff: backoffFactor * patchTime}
 		}
+		// After Patch has worked on a file, even in vain, the replica needs a new machine.
 		newMachine = err != repairapi.ErrNoUsableFile
 		markDamaged = markDamaged && err != nil && r.ledElsewhere(ctx, id)
 	}
 
 	began := time.Now()
 	err := r.cfg.Replicas.RestartGroup(ctx, id, multiraft.Restart{
+		// intact is the replica's present configuration, or nil if its machine cannot be
+		// used again.
 		Config: func(intact *multiraft.GroupConfig) (c multiraft.GroupConfig) {
 			if intact != nil && !newMachine {
 				c = *intact

@@ -73,6 +73,8 @@ func (r *Repairer) serveState(ctx context.Context, transfer *stateTransfer) erro
 		}
 	}
 
+	// The snapshot is either a file of its own, or a reference to the keyspace's file, whose size
+	// then counts.
 	_, size, _ := r.cfg.SnapshotReader.Newest(transfer.group)
 	if _, source := r.cfg.SnapshotReader.Referred(transfer.group); source != nil {
 		size = source.Size()
@@ -80,7 +82,8 @@ func (r *Repairer) serveState(ctx context.Context, transfer *stateTransfer) erro
 
 	// Allow more time for a large state, because the receiver verifies all of it at the end.
 	timeout += time.Duration(size/slowestSnapshot) * time.Second
-	defer r.stateTransfers.add(transfer)()
+	unregister := r.stateTransfers.add(transfer)
+	defer unregister()
 	r.cfg.Log.Info("a replica sends its state to a peer, and may first have to read all of it",
 		"group", transfer.group, "peer", transfer.peer, "bytes", size)
 	// No Raft core sees this message, so its term need only be a valid one.
@@ -94,6 +97,8 @@ func (r *Repairer) serveState(ctx context.Context, transfer *stateTransfer) erro
 		LogTerm: snapshot.Term,
 	}
 	sent := make(chan error, 1)
+	// The first callback is called on progress and restarts the timeout. The second gets
+	// the result.
 	r.cfg.Send(ctx, m, transfer.minIndex, func() { silence.Reset(timeout) }, func(err error) {
 		sent <- err
 	})

@@ -12,9 +12,9 @@ const (
 	// An attempt to fetch a state counts as long after longFetchElections election timeouts. A peer
 	// that will not serve the state refuses sooner than that.
 	longFetchElections = 2
-	// maxEmptyWaits is how many attempts in a row may presume that a peer is sending (see
-	// fetchStatus) and yet receive nothing. After that the state counts as expected only during an
-	// actual transfer, because the sender's disk may hang, or this node's disk may be full.
+	// maxEmptyWaits bounds the attempts in a row in which a peer is presumed to be sending (see
+	// fetchStatus) and yet nothing arrives. After that the presumption is no longer made, because
+	// the sender's disk may hang, or this node's disk may be full.
 	maxEmptyWaits = 3
 	// fetchesWithoutBackoff is how many long attempts may fail and be repeated soon, because the
 	// sender may have the only intact replica. Later ones back off to relieve the sender: the
@@ -42,11 +42,13 @@ type stateTransfers struct {
 	fetches map[wire.GroupID]fetchStatus
 }
 
-// fetchStatus says whether the state of a group is on its way to this node. Readiness and status
-// depend on that.
-//
-// A sender reads its whole state before it offers it, which can take minutes. So a peer that has
-// the state is presumed to be sending it once it has gone for longFetchElections without refusing.
+// fetchStatus says whether the state of a group is "expected", that is, on its way to this node.
+// Readiness and status depend on that. The state is expected in three cases:
+//   - A peer has offered it, or part of it has arrived lately (expected).
+//   - A peer is presumed to be sending it (presumedFrom). A sender reads its whole state before it
+//     offers it, which can take minutes. So if a peer that has the state has not refused a request
+//     within longFetchElections, it is presumed to be reading.
+//   - A repair of the local file has been running for that long (repairingFrom).
 type fetchStatus struct {
 	// expected is set when a peer offers the state. An attempt that fails clears it, unless
 	// lastProgress is recent.
@@ -141,6 +143,7 @@ func (t *stateTransfers) fail(id wire.GroupID, attempt failedFetch, election tim
 		status.failures++
 		status.expected = time.Since(status.lastProgress) < transferElections*election
 		status.presumedFrom = time.Time{}
+		// Only long attempts load the sender, so only they lead to a backoff.
 		if attempt.took >= longFetchElections*election {
 			status.longFailures++
 			if status.longFailures > fetchesWithoutBackoff {

@@ -49,7 +49,7 @@ type Config struct {
 	Busy func() bool
 	// Damaged takes a replica out of service whose log has lost something.
 	Damaged func(wire.GroupID, error)
-	// Remake replaces a snapshot that was set aside as damaged.
+	// Remake replaces a snapshot that was set aside as damaged, by taking a new one.
 	Remake func(context.Context, wire.GroupID) error
 	// Events receives each Event. It must not block.
 	Events func(Event)
@@ -110,6 +110,7 @@ type Scrubber struct {
 	cfg   Config
 	pacer *throttle.Pacer
 
+	// These are the counters of Stats. last is Stats.Last in Unix nanoseconds.
 	passes, failed, bytes, logs, snapshots, keyspaces, catalogs atomic.Uint64
 	last                                                        atomic.Int64
 }
@@ -142,12 +143,13 @@ func (s *Scrubber) Pass(ctx context.Context) {
 		s.cfg.Events(LogRenewed{})
 	}
 
+	// These log files were damaged on the disk, and were rewritten from the page cache.
 	for _, path := range log.Refreshed {
 		s.logs.Add(1)
 		s.cfg.Events(FileMended{File: path})
 	}
 
-	catalogs, catalogErr := s.scrubCatalog(ctx)
+	damagedCatalogs, catalogErr := s.scrubCatalog(ctx)
 	snaps, snapshotErr := s.cfg.Snapshots.Scrub(ctx, s.pacer.Wait)
 	for _, d := range snaps.Damaged {
 		s.snapshots.Add(1)
@@ -159,7 +161,7 @@ func (s *Scrubber) Pass(ctx context.Context) {
 		})
 	}
 
-	bytes, files, keyspaceErr := s.scrubKeyspaces(ctx)
+	bytes, damagedKeyspaces, keyspaceErr := s.scrubKeyspaces(ctx)
 	bytes += log.Bytes + snaps.Bytes
 	s.bytes.Add(uint64(bytes))
 	if err := errors.Join(err, catalogErr, snapshotErr, keyspaceErr); err != nil {
@@ -174,7 +176,7 @@ func (s *Scrubber) Pass(ctx context.Context) {
 	s.last.Store(time.Now().UnixNano())
 	s.cfg.Events(Passed{
 		Bytes: bytes, Snapshots: snaps.Snapshots, Took: time.Since(began),
-		Damaged: len(log.Damaged) + len(log.Refreshed) + catalogs + len(snaps.Damaged) + files,
+		Damaged: len(log.Damaged) + len(log.Refreshed) + damagedCatalogs + len(snaps.Damaged) + damagedKeyspaces,
 	})
 }
 

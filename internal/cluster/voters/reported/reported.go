@@ -55,9 +55,11 @@ func (r Running) Count(g *protocol.GroupStatus) voters.Tally {
 		return t
 	}
 	// The group is not healthy, but the survey was too large to list its replicas. g.Short still
-	// says how many voters are missing, but not which, so assume the worst.
+	// says how many working voters the group lacks, but not which, so assume the worst. If it lacks
+	// none, assume that one voter is uncertain.
 	t.SureMargin -= max(g.Short, 1)
 	if g.Short > 0 {
+		// g.Short counts from the number of voters that the group should have.
 		working := cmp.Or(g.VotersDue, len(g.Voters)) - g.Short
 		unnamed := max(t.Working-working, 0) // failures that the tally has not counted
 		t.Working -= unnamed

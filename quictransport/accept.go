@@ -11,8 +11,9 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// handshakeKey is the key of a func() bool in an incoming connection's context. Until accept calls
-// that function, the end of the context counts as a failed handshake.
+// handshakeKey is the key under which an incoming connection's context holds the stop function of a
+// context.AfterFunc. The AfterFunc counts the end of the connection as a failed handshake. accept
+// stops it once the handshake has succeeded.
 type handshakeKey struct{}
 
 // errTooManyHandshakes refuses a handshake before it costs anything.
@@ -29,6 +30,7 @@ func (t *Transport) connContext(ctx context.Context, info *quic.ClientInfo) (con
 		return nil, errTooManyHandshakes
 	}
 	t.handshakes.Add(1)
+	// If the connection ends before accept has called stop, the handshake has failed.
 	stop := context.AfterFunc(ctx, func() {
 		t.handshakes.Add(-1)
 		t.counters.handshakesRefused.Add(1)
@@ -46,6 +48,8 @@ func (t *Transport) accept() {
 		if err != nil {
 			return // only when the transport closes
 		}
+		// The handshake has succeeded, so cancel the failure callback of connContext. If that
+		// callback has already started, it lowers the count instead.
 		if stop, ok := qc.Context().Value(handshakeKey{}).(func() bool); ok && stop() {
 			t.handshakes.Add(-1)
 		}
@@ -72,7 +76,8 @@ func (t *Transport) admitConn(qc *quic.Conn) *CloseError {
 		if name.Node == t.cfg.Self {
 			return &CloseError{Reason: ReasonIdentity, Text: "this is node " + name.Node.String() + " too"}
 		}
-		return t.begin(newConn(t, qc, name.Node, false))
+		const dialedByUs = false
+		return t.begin(newConn(t, qc, name.Node, dialedByUs))
 	}
 	return &CloseError{Reason: ReasonRefused, Text: fmt.Sprintf("protocol %q", state.NegotiatedProtocol)}
 }

@@ -59,6 +59,7 @@ func (c *conn) sendAppends(msgs []wire.Message) error {
 	for i := range msgs {
 		at := laneOf(msgs[i].Group)
 		box := &set.lanes[at].box
+		// Count what the outbox really grows by, which includes any frame header.
 		before := box.Len()
 		box.AddMessage(&msgs[i])
 		set.bytes += box.Len() - before
@@ -81,6 +82,7 @@ func (c *conn) writeAppends(i int) {
 	var out framing.Outbox // owned by this goroutine, swapped with the lane's
 	for c.await(lane.wake) {
 		set.mu.Lock()
+		// Take the queued frames, and leave an empty outbox for the senders to fill meanwhile.
 		out, lane.box = lane.box, out
 		set.mu.Unlock()
 		for f := range out.Frames() {

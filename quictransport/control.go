@@ -11,8 +11,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// minBeaconsToSkip is how many beacon intervals Limits.Silence must span before a beacon may be
-// skipped. Skipping one can double the gap between frames.
+// minBeaconsToSkip is a condition for skipping beacons: Limits.Silence must be at least this many
+// beacon intervals long. Skipping a beacon can double the gap between two frames, and the peer must
+// not take that gap for silence.
 const minBeaconsToSkip = 5
 
 // controlLane is the stream that carries votes, heartbeats, acknowledgements, notices and beacons
@@ -84,6 +85,7 @@ func (c *conn) ping() {
 func (c *conn) flushControl(messages int) error {
 	lane := &c.control
 	defer lane.box.Reset()
+	// Complete the header of each frame in place, with the node's current epochs.
 	stamp := c.t.cfg.Fence.Stamp()
 	for i := range lane.box.Frames() {
 		lane.box.Sealed(i, stamp)
@@ -97,6 +99,7 @@ func (c *conn) flushControl(messages int) error {
 		stats.sentBytes.Add(uint64(lane.box.Len()))
 		return nil
 	case errors.Is(err, quic.ErrWouldBlock):
+		// The dropped frames may have held the commit count, so have it sent again.
 		lane.sentCommits.Store(0)
 		stats.dropped.Add(uint64(messages))
 		return c.overloaded("control lane")

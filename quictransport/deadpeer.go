@@ -27,6 +27,8 @@ func (t *Transport) portClosed(addr netip.AddrPort) {
 // probeSuspectedPeer is the goroutine that checks the reports about this connection's peer.
 func (c *conn) probeSuspectedPeer() {
 	for c.await(c.suspected) {
+		// The peer must answer several probes, because the first packets to arrive may have been
+		// sent before it died.
 		for range probeRounds {
 			if !c.probe() {
 				c.dead.Store(true)
@@ -43,6 +45,8 @@ func (c *conn) probeSuspectedPeer() {
 func (c *conn) probe() bool {
 	before := c.qc.ConnectionStats()
 	c.ping()
+	// Allow the peer some time to acknowledge, which grows with the beacon interval and equals
+	// minProbeTimeout by default. Add two round trips and a margin for their jitter.
 	timeout := max(minProbeTimeout, c.t.limits.Beacon*2/5) + 2*before.SmoothedRTT + 4*before.MeanDeviation
 	began := time.Now()
 	if syncutil.Sleep(c.ctx, timeout) != nil {

@@ -20,6 +20,8 @@ import (
 
 // start starts the dialling goroutine, unless it runs; the transport's mutex is held.
 func (p *peer) start() {
+	// Do nothing if the goroutine runs, the address is unknown, or this node has withdrawn from the
+	// cluster.
 	if p.cancel != nil || p.addr == "" || p.t.withdrawn != nil {
 		return
 	}
@@ -75,6 +77,7 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 			if connectedSince.IsZero() {
 				connectedSince = time.Now()
 			}
+			// Wait until the peer's connection or address changes.
 			sleep(ctx, wake, nil)
 			continue
 		}
@@ -89,6 +92,8 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 		if backoff > 0 {
 			_ = syncutil.Sleep(ctx, backoff) // ctx is checked below
 		}
+		// Let the peer dial first. If this goroutine is woken meanwhile, look at the peer's
+		// state again.
 		if p.waitsForPeer() && sleep(ctx, wake, time.After(dialTimeout)) {
 			continue
 		}
@@ -100,6 +105,7 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 		if errors.Is(err, errConnected) {
 			continue
 		}
+		// After a successful dial, wait until the connection is put to use or ends.
 		if err == nil {
 			select {
 			case <-c.ready:
@@ -134,6 +140,7 @@ func (t *Transport) nextBackoff(last time.Duration) time.Duration {
 	return next/2 + rand.N(next/2+1)
 }
 
+// target returns the peer's address, and whether a connection to the peer is in use.
 func (p *peer) target() (addr string, connected bool) {
 	p.t.mu.Lock()
 	defer p.t.mu.Unlock()
@@ -159,6 +166,7 @@ func (p *peer) dialUnlessConnected(ctx context.Context, addr string) (*conn, err
 	defer cancel(nil)
 	p.t.mu.Lock()
 	connected := p.conn != nil
+	// When a connection to the peer is put to use, cancelDial is called with errConnected.
 	p.cancelDial = cancel
 	p.t.mu.Unlock()
 	if connected {
@@ -179,6 +187,8 @@ func (p *peer) dial(ctx context.Context, addr string) (*conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, t.limits.Dial)
 	defer cancel()
 
+	// The name may resolve to several addresses. The first to answer is used, and closeDuplicate
+	// closes any other connection.
 	qc, err := dnscache.Dial(
 		ctx,
 		t.cfg.Names,
@@ -192,6 +202,7 @@ func (p *peer) dial(ctx context.Context, addr string) (*conn, error) {
 		},
 		closeDuplicate,
 	)
+	// If the peer closed the connection with a reason, report that reason.
 	if errors.As(err, new(*quic.ApplicationError)) {
 		err = closeErrorOf(err)
 	}
@@ -199,7 +210,8 @@ func (p *peer) dial(ctx context.Context, addr string) (*conn, error) {
 		return nil, fmt.Errorf("dial %s: %w", addr, err)
 	}
 
-	c := newConn(t, qc, p.id, true)
+	const dialedByUs = true
+	c := newConn(t, qc, p.id, dialedByUs)
 	if err := t.begin(c); err != nil {
 		closeWithReason(qc, err.Reason, err.Text)
 		return nil, err

@@ -14,7 +14,9 @@ type errorThrottle struct {
 	last  time.Time
 }
 
-// allow reports whether text should be logged, and if so records it.
+// allow reports whether text should be logged, and if so records it. A remembered text is never
+// logged again. The first maxReportedErrors texts are logged immediately. After that, one new text
+// is logged per errorReportInterval, and replaces the oldest.
 func (e *errorThrottle) allow(text string, now time.Time) bool {
 	switch {
 	case slices.Contains(e.texts, text):

@@ -29,6 +29,8 @@ func (c *conn) admit(stamp epoch.Stamp, lane *laneReader) (bool, error) {
 	}
 
 	c.t.counters.fenceRefused.Add(1)
+	// refusedSince is when the current run of refusals began, or 0 outside such a run. Only the
+	// first refusal of a run emits an event.
 	if c.refusedSince.CompareAndSwap(0, max(1, int64(c.t.now()))) {
 		c.emit(EventStale, err)
 	}
@@ -52,11 +54,13 @@ func (c *conn) handleNotice(n framing.Notice) {
 		// peer's epoch, when it admitted the notice. Raft repeats its messages automatically.
 		// Forwarded requests and replies are written again, with a new stamp.
 		c.t.counters.refusalsReceived.Add(1)
+		// The refused frame may have held this node's commit count, so have it sent again.
 		c.control.sentCommits.Store(0)
 		if n.Lane == framing.LaneForward {
 			c.resend(n.Seq)
 		}
 	case framing.NoticeCommits:
+		// In this kind of notice, Seq is the peer's count of durable log commits.
 		c.recordStart(n.Seq)
 	case framing.NoticeGoodbye:
 		c.t.notifyGoodbye(c)

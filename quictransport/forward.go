@@ -24,7 +24,8 @@ type forwardLane struct {
 	stream *quic.SendStream
 	wake   chan struct{}
 	stall  stallWatch
-	// callers lets the writer gather the next requests of callers that were answered together.
+	// callers counts the callers that have just received a reply. They are likely to send their
+	// next request soon, so the writer waits briefly in order to put those requests into one frame.
 	callers syncutil.Coalescer
 	// idle holds calls for reuse, once their result was read. An abandoned call is not reused,
 	// because its result may still come.
@@ -68,23 +69,28 @@ type result struct {
 
 // request queues one request and returns its id and the call that will receive the reply.
 func (c *conn) request(ctx context.Context, body []byte) (uint64, *call, error) {
-	timeout := uint64(0)
+	// The peer is told the remaining time in milliseconds. 0 means no deadline, so a real one is at
+	// least 1.
+	timeoutMillis := uint64(0)
 	if deadline, ok := ctx.Deadline(); ok {
-		timeout = uint64(max(1, time.Until(deadline).Milliseconds()))
+		timeoutMillis = uint64(max(1, time.Until(deadline).Milliseconds()))
 	}
 
 	lane, limits := &c.forward, &c.t.limits
 	lane.mu.Lock()
 	defer lane.mu.Unlock()
-	item := framing.Item{Kind: framing.ItemRequest, Number: timeout, Body: body}
+	item := framing.Item{Kind: framing.ItemRequest, Number: timeoutMillis, Body: body}
 	switch {
 	case lane.calls == nil:
 		return 0, nil, c.unreachable()
 	case len(lane.calls) >= limits.Forwards, lane.callBytes > 0 && lane.callBytes+len(body) > limits.ForwardBytes:
+		// Too many requests, or too many bytes of them, await a reply. Here and below, a single
+		// request may exceed the byte limit if nothing else counts against that limit.
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
 		return 0, nil, c.peerError(wire.CodeOverloaded, "%d requests of %d bytes are under way",
 			len(lane.calls), lane.callBytes)
 	case lane.bytes > 0 && lane.bytes+item.Size() > limits.LaneBytes:
+		// Too many bytes wait for the writer.
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
 		return 0, nil, c.overloaded("forward lane")
 	}
@@ -148,6 +154,7 @@ func (c *conn) complete(id uint64, r result) {
 	pending, ok := c.removeCall(id)
 	c.forward.mu.Unlock()
 	if ok {
+		// Tell the writer that this caller may soon send another request.
 		c.forward.callers.Expect(1)
 		pending.done <- r
 	}
@@ -163,7 +170,8 @@ func (c *conn) abandon(id uint64) {
 	}
 }
 
-// reply waits for the reply to a call. If ctx or until ends first, it abandons the call.
+// reply waits for the reply to a call. until is a second context that limits the wait. If either
+// context ends first, reply abandons the call.
 func (c *conn) reply(ctx, until context.Context, id uint64, pending *call) ([]byte, error) {
 	select {
 	case r := <-pending.done:
@@ -174,6 +182,7 @@ func (c *conn) reply(ctx, until context.Context, id uint64, pending *call) ([]by
 		return r.reply, nil
 	case <-ctx.Done():
 	case <-until.Done():
+		// Report the cause of the context that has ended.
 		ctx = until
 	}
 	c.abandon(id)
@@ -201,12 +210,14 @@ func (c *conn) writeForwards() {
 	lane := &c.forward
 	var out framing.Outbox // owned by this goroutine, swapped with the lane's
 	for c.await(lane.wake) {
+		// Give further items a moment to arrive, so that they share a frame.
 		lane.callers.Gather(lane.queued)
 		if lane.expectsMore() {
 			runtime.Gosched()
 		}
 
 		lane.mu.Lock()
+		// Take the queued frames, and leave an empty outbox for the senders to fill meanwhile.
 		out, lane.box = lane.box, out
 		lane.items = 0
 		lane.mu.Unlock()

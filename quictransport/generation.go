@@ -21,6 +21,8 @@ type peerRequirements struct {
 // requirementsFor asks the catalog about a peer. It reads the applied index last, so that a change
 // of the catalog in between can only make the check stricter.
 func (t *Transport) requirementsFor(peer wire.NodeID) peerRequirements {
+	// Without Config.Registration, applied stays at the maximum, so no peer's catalog counts
+	// as newer.
 	req := peerRequirements{own: t.cfg.Generation, applied: math.MaxUint64}
 	if t.cfg.Generations != nil {
 		req.registered = t.cfg.Generations(peer)
@@ -35,7 +37,8 @@ func (t *Transport) requirementsFor(peer wire.NodeID) peerRequirements {
 	return req
 }
 
-// refuse returns why the sender of p is not accepted, or nil.
+// refuse returns why the sender of p is not accepted, or nil. p is the preface, the first message
+// on a stream, in which the peer describes itself.
 //
 // A peer with another generation than the registered one is accepted only if its catalog is newer
 // than this node's, which may have missed the replacement of the peer's directory.
@@ -51,6 +54,8 @@ func (req peerRequirements) refuse(p *framing.Preface) *CloseError {
 		return &CloseError{Reason: ReasonVersion, Text: fmt.Sprintf(
 			"the cluster uses what flotilla 0.2 and older do not know: upgrade the program of node %d", p.Node)}
 	}
+	// Accept the peer if no generation is registered for it, if it has the registered one, or if
+	// its newer catalog overrules this node's.
 	if req.registered == 0 || req.registered == p.Generation || p.Registration.Overrules(req.applied, req.own) {
 		return nil
 	}

@@ -87,6 +87,7 @@ func withICMPErrors(conn net.PacketConn, closed func(netip.AddrPort)) net.Packet
 		v4 = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_RECVERR, 1)
 		v6 = unix.SetsockoptInt(int(fd), unix.IPPROTO_IPV6, unix.IPV6_RECVERR, 1)
 	})
+	// One option is enough: a socket of a single family may refuse the other.
 	if err != nil || v4 != nil && v6 != nil {
 		return conn
 	}
@@ -95,6 +96,7 @@ func withICMPErrors(conn net.PacketConn, closed func(netip.AddrPort)) net.Packet
 
 // ReadBatch is how QUIC reads.
 func (s *icmpSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
+	// unexplained counts the consecutive failed reads for which no ICMP report was found.
 	for unexplained := 0; ; {
 		before := s.reports.Load()
 		n, err := s.batches.ReadBatch(ms, flags)
@@ -138,6 +140,7 @@ func (s *icmpSocket) WriteMsgUDP(b, oob []byte, to *net.UDPAddr) (n, oobn int, e
 		}
 		s.drainErrorQueue()
 	}
+	// Every try has failed. If ICMP reports were the cause, pretend that the datagram was sent.
 	if s.reports.Load() != before || errors.Is(err, unix.ECONNREFUSED) {
 		return len(b), len(oob), nil // lost in a flood of reports; QUIC repeats it
 	}
@@ -160,6 +163,8 @@ func (s *icmpSocket) drainErrorQueue() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_ = s.raw.Control(func(fd uintptr) { // if the socket is closed, the caller's next try says so
+		// A report quotes the datagram that caused it, which is not needed here. The error is in
+		// the control messages (oob), and the datagram's destination is returned as the address.
 		var quoted [1]byte
 		var oob [512]byte
 		for range maxReportsPerDrain {

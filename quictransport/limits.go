@@ -21,8 +21,9 @@ const (
 	// maxUniStreams is how many one-way streams a peer may open: control, forward, the
 	// append lanes.
 	maxUniStreams = 2 + appendLanes
-	// maxBidiStreams is twice the number of snapshots served, so a refused or closing stream does
-	// not block a new one. Clients and joiners use one stream.
+	// maxBidiStreams is how many two-way streams a peer may open. It is twice the number of
+	// snapshots served, so that a refused or closing stream does not block a new one. Clients and
+	// joiners use one stream.
 	maxBidiStreams = 2 * maxSnapshotsOfPeer
 	// maxSnapshotsOfPeer and maxSnapshots bound the incoming snapshots per peer and in total. Each
 	// costs a goroutine, a chunk of memory and disk work.
@@ -78,7 +79,8 @@ const (
 	// allows for several elections.
 	anonymousJoinTimeout = 10 * time.Second
 	joinTimeout          = 30 * time.Second
-	// stallTimeout is how long a lane may be stuck on one writeStep, about 50 KB/s.
+	// stallTimeout is how long a lane may take to write one writeStep. That amounts to a minimum
+	// rate of about 50 KB/s.
 	stallTimeout = 5 * time.Second
 	// refuseTimeout is how long a peer may keep sending stale frames despite refusals. An honest
 	// peer stops after a round trip.

@@ -18,6 +18,7 @@ import (
 // frame's stamp.
 func (l *laneReader) handleForwards(stamp epoch.Stamp) error {
 	r := &l.reader
+	// The reader keeps its first decoding error, which Done returns below.
 	for range r.ArrayLen(wire.MaxBatchMessages) {
 		item := framing.ReadItem(r)
 		if r.Err() != nil {
@@ -71,8 +72,8 @@ type ForwardStarter interface {
 	StartForward(from wire.NodeID, request []byte, done func(reply []byte, err error)) (cancelRequest func(cause error))
 }
 
-// maxStarted bounds the lifetime of a request in a ForwardStarter, so that a group without progress
-// cannot use up Limits.Forwards.
+// maxStarted is the longest time for which a ForwardStarter may hold a request. Without it, the
+// requests to a group that makes no progress could use up Limits.Forwards.
 const maxStarted = 30 * time.Second
 
 // inboundRequest is a request of the peer that is in flight.
@@ -90,6 +91,7 @@ func (c *conn) serve(item framing.Item) error {
 	req := &inboundRequest{c: c, id: item.ID, bytes: len(item.Body)}
 	lane.mu.Lock()
 	_, duplicate := lane.serving[item.ID]
+	// A single request may exceed the byte limit if no other is being served.
 	full := len(lane.serving) >= limits.Forwards ||
 		lane.servingBytes > 0 && lane.servingBytes+req.bytes > limits.ForwardBytes
 	if !duplicate && !full {
@@ -108,6 +110,7 @@ func (c *conn) serve(item framing.Item) error {
 		})
 	default:
 		c.t.counters.forwardsIn.Add(1)
+		// The Number of a request is its timeout in milliseconds.
 		req.start(item.Body, time.Duration(item.Number)*time.Millisecond)
 	}
 	return nil
@@ -122,6 +125,7 @@ func (req *inboundRequest) start(request []byte, timeout time.Duration) {
 		if req.cancelRequest != nil {
 			// Read the exact time. The coarse clock lags, which would end the request early.
 			now := time.Since(c.t.created)
+			// The request expires after its timeout, and after maxStarted at the latest.
 			req.expires.Store(int64(now + min(cmp.Or(timeout, maxStarted), maxStarted)))
 			return
 		}
@@ -177,8 +181,9 @@ func (c *conn) respond(id uint64, reply []byte, err error) {
 	lane := &c.forward
 	lane.mu.Lock()
 	if lane.bytes > 2*c.t.limits.LaneBytes {
-		// Errors may exceed the lane's limit, because a caller waits for each. At twice the limit,
-		// disconnect a peer that keeps asking and never reads.
+		// Error replies are queued even beyond the lane's limit, because a caller waits for each. A
+		// peer that keeps asking and never reads would make the queue grow without end, so it is
+		// disconnected at twice the limit.
 		lane.mu.Unlock()
 		c.fail(ReasonOverload, "replies are not read")
 		return

@@ -82,7 +82,9 @@ func (t *Transport) OpenSnapshot(ctx context.Context, to wire.NodeID) (*Stream, 
 		return nil, c.unreachable()
 	}
 
-	qs.SetPriority(snapshotUrgency, true)
+	const incremental = true // streams of equal urgency take turns
+	qs.SetPriority(snapshotUrgency, incremental)
+	// Like every stream, this one begins with a preface that identifies the sender and the lane.
 	p := c.preface
 	p.Lane = framing.LaneSnapshot
 	// This write does not wait, because a new stream has enough flow control credit for a preface.
@@ -111,6 +113,8 @@ func (c *conn) acceptSnapshots() {
 func (c *conn) serveSnapshot(qs *quic.Stream) {
 	s := &Stream{c: c, qs: qs, incoming: true}
 	if err := c.checkPreface(qs); err != nil || c.ctx.Err() != nil {
+		// failFor closes the connection if err refuses the peer or is a breach of the protocol.
+		// Otherwise only this stream is given up.
 		if !c.failFor(err) {
 			s.Reset(ReasonBadFrame)
 		}
@@ -146,6 +150,7 @@ func (c *conn) checkPreface(qs *quic.Stream) error {
 	if err := c.waitForGate(c.ready); err != nil { // this stream may have overtaken the lanes
 		return err
 	}
+	// The preface must agree with hello, the one with which the peer began the connection.
 	return c.hello.Confirms(&p)
 }
 
@@ -153,11 +158,12 @@ func (c *conn) checkPreface(qs *quic.Stream) error {
 func (t *Transport) registerStream(s *Stream) Reason {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	// Count the incoming streams, in total and from this stream's peer.
 	all, ofPeer := 0, 0
-	for o := range t.streams {
-		if o.incoming {
+	for other := range t.streams {
+		if other.incoming {
 			all++
-			if o.c.peer == s.c.peer {
+			if other.c.peer == s.c.peer {
 				ofPeer++
 			}
 		}

@@ -45,6 +45,9 @@ func (t *Transport) Withdraw(why string) (dialed <-chan struct{}) {
 // by its incarnation (its count of starts), which is no higher than one that this node has seen
 // from the newer program. A peer that was merely downgraded passes, because its count goes on.
 func (c *conn) refuseOlderImage(p *framing.Preface) error {
+	// seen is the latest start of the peer that this node knows of. The peer passes if it checks
+	// itself, if no start of it is known, if it has another data directory, or if its count
+	// has risen.
 	seen := c.preface.Seen
 	if p.KeepsStarts || seen.Incarnation == 0 || p.Generation != seen.Generation || p.Incarnation > seen.Incarnation {
 		return nil
@@ -78,6 +81,7 @@ func (c *conn) queueCommitCount() {
 	if c.t.cfg.Starts == nil || !c.hello.KeepsStarts {
 		return
 	}
+	// Record the count as sent, and queue a notice if it differs from the one sent before.
 	if n := c.t.cfg.Starts.Own().Commits; c.control.sentCommits.Swap(n) != n {
 		c.control.box.AddNotice(framing.Notice{Kind: framing.NoticeCommits, Seq: n})
 	}
@@ -96,6 +100,7 @@ type rejectedProcess struct {
 // If the old process is dead, its connection soon ends with ReasonSilence, and a later attempt of
 // the new process succeeds. If the old process keeps sending frames, the new one is a clone.
 func (t *Transport) refuseSecondProcess(old, c *conn) *CloseError {
+	// Boot is a random number that identifies a process. Note when this process was first refused.
 	if old.rejectedProcess.since == never || old.rejectedProcess.boot != c.hello.Boot {
 		old.rejectedProcess = rejectedProcess{boot: c.hello.Boot, since: t.now()}
 	}
@@ -104,6 +109,8 @@ func (t *Transport) refuseSecondProcess(old, c *conn) *CloseError {
 		Text: fmt.Sprintf("another process with the same identity is connected from %s: was the data directory copied?",
 			old.qc.RemoteAddr()),
 	}
+	// The old process has sent frames for this long since the new one first appeared. A dead
+	// process would have been disconnected after one Limits.Silence.
 	bothAliveFor := clock(old.lastFrame.Load()).since(old.rejectedProcess.since)
 	if bothAliveFor > 2*t.limits.Silence {
 		why.Reason = ReasonClone

@@ -56,6 +56,7 @@ func (t *tail) recordWrite() {
 // writeTails is the goroutine that sends the empty frames.
 func (c *conn) writeTails() {
 	for c.await(c.tail.wrote) {
+		// Send a frame after each tailDelay. A new write in between begins the tail again.
 		for left := tailFrames; left > 0 && syncutil.Sleep(c.ctx, tailDelay) == nil; {
 			select {
 			case <-c.tail.wrote:

@@ -108,6 +108,7 @@ func New(cfg Config) (*Transport, error) {
 		t.preface.KeepsStarts, t.preface.Boot = true, cfg.Starts.Own().Boot
 	}
 
+	// The clock starts at 1, because 0 stands for "never".
 	t.coarse.Store(1)
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
 	t.routes.Store(&map[wire.NodeID]*conn{})
@@ -116,6 +117,7 @@ func New(cfg Config) (*Transport, error) {
 	t.qt = &quic.Transport{
 		Conn:        withICMPErrors(cfg.Conn, t.portClosed),
 		ConnContext: t.connContext,
+		// Above a certain rate of handshakes, make callers prove their address with a QUIC Retry.
 		VerifySourceAddress: func(net.Addr) bool {
 			return unvalidated.over(t.limits.UnvalidatedPerSecond)
 		},
@@ -142,12 +144,12 @@ func (t *Transport) listen(h Handler) error {
 		return fmt.Errorf("start transport: started before, or closed: %w", errClosing)
 	}
 
-	admission := t.cfg.TLS.ServerConfig()
+	tlsConfig := t.cfg.TLS.ServerConfig()
 	if t.cfg.RestrictedClients {
-		admission = t.cfg.TLS.ServerConfigWithRights()
+		tlsConfig = t.cfg.TLS.ServerConfigWithRights()
 	}
 
-	ln, err := t.qt.Listen(admission, t.peerConfig())
+	ln, err := t.qt.Listen(tlsConfig, t.peerConfig())
 	if err != nil {
 		return fmt.Errorf("listen on %s: %w", t.cfg.Conn.LocalAddr(), err)
 	}

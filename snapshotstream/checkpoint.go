@@ -34,6 +34,8 @@ type checkpoint struct {
 	state  checkpointState
 }
 
+// appendCheckpoint appends one slot, in big-endian order: magic (4 bytes), version (4), id (16),
+// seq (8), offset (8), state (4) and checksum (4).
 func appendCheckpoint(dst []byte, cp *checkpoint) []byte {
 	start := len(dst)
 	dst = binary.BigEndian.AppendUint32(dst, checkpointMagic)
@@ -45,6 +47,7 @@ func appendCheckpoint(dst []byte, cp *checkpoint) []byte {
 	return AppendChecksum(dst, start)
 }
 
+// parseCheckpoint decodes one slot, and reports whether it is valid.
 func parseCheckpoint(b []byte) (checkpoint, bool) {
 	if len(b) != checkpointSize ||
 		binary.BigEndian.Uint32(b) != checkpointMagic ||
@@ -61,7 +64,7 @@ func parseCheckpoint(b []byte) (checkpoint, bool) {
 	return cp, cp.state == receiving || cp.state == sealed
 }
 
-// writeCheckpoint puts m into its slot and makes it durable.
+// writeCheckpoint puts cp into its slot and makes it durable.
 func writeCheckpoint(f File, cp *checkpoint) error {
 	if _, err := f.WriteAt(appendCheckpoint(nil, cp), int64(cp.seq%2)*checkpointStride); err != nil {
 		return fmt.Errorf("write mark at byte %d: %w", cp.offset, err)

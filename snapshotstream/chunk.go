@@ -7,13 +7,15 @@ import (
 )
 
 const (
-	// ChunkLead is the size of the prefix before a chunk's data: offset, length and checksum.
+	// ChunkLead is the size of the prefix before a chunk's data: its offset in the body (8 bytes),
+	// its length (4) and a checksum (4). The prefix and the data together are called a record.
 	ChunkLead = 16
 	// chunkCovered is how many bytes of the prefix the checksum covers, in addition to the data.
 	chunkCovered = 12
 
 	trailerMagic = 0x464c5445 // "FLTE"
-	// TrailerSize is the size of the record after the last chunk.
+	// TrailerSize is the size of the record after the last chunk: magic, body length, the body's
+	// SHA-256 and a checksum of the trailer.
 	TrailerSize = 4 + 8 + sha256.Size + 4
 )
 
@@ -59,6 +61,7 @@ func appendTrailer(dst []byte, length uint64, sum [sha256.Size]byte) []byte {
 
 // parseTrailer checks that b is the trailer of h, and returns the checksum of the body.
 func parseTrailer(b []byte, h *Header) ([sha256.Size]byte, error) {
+	// at is the trailer's position in the file, for error messages.
 	at := uint64(h.at(h.BodyLength))
 	var sum [sha256.Size]byte
 	switch {
@@ -70,6 +73,8 @@ func parseTrailer(b []byte, h *Header) ([sha256.Size]byte, error) {
 		return sum, corrupt("trailer", at, ErrPlace)
 	}
 	sum = [sha256.Size]byte(b[12:])
+	// The snapshot's ID is derived from the header and the body's checksum, so it ties the two
+	// together.
 	if h.idOf(sum) != h.ID {
 		return sum, corrupt("trailer", at, errID)
 	}

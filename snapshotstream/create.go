@@ -20,7 +20,10 @@ type Writer struct {
 // system errors.
 func (s *Store) Create(state State) (*Writer, error) {
 	h := Header{State: state, ChunkSize: s.cfg.ChunkSize}
-	w := &Writer{draft{s: s, header: h, path: s.paths.file(&h, tmpSuffix)}, s.group(state.Group)}
+	w := &Writer{
+		draft: draft{s: s, header: h, path: s.paths.file(&h, tmpSuffix)},
+		g:     s.group(state.Group),
+	}
 	err := h.Validate()
 	if err == nil {
 		err = w.begin()
@@ -31,6 +34,7 @@ func (s *Store) Create(state State) (*Writer, error) {
 	return w, nil
 }
 
+// begin creates the temporary file and registers w as the group's only Writer.
 func (w *Writer) begin() error {
 	w.g.mu.Lock()
 	defer w.g.mu.Unlock()
@@ -41,6 +45,8 @@ func (w *Writer) begin() error {
 		return err
 	}
 
+	// The size of the body is not known yet. Require space for one chunk; Write checks again as the
+	// body grows.
 	if err := w.s.checkSpace(int64(w.header.ChunkSize), 0); err != nil {
 		return err
 	}

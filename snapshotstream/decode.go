@@ -80,6 +80,7 @@ func (d *Decoder) next() error {
 // end verifies the trailer, and that no bytes follow it.
 func (d *Decoder) end() error {
 	b := make([]byte, TrailerSize)
+	// at is the trailer's position in the file, for error messages.
 	at := uint64(d.header.at(d.header.BodyLength))
 	if err := readFull(d.r, b, "trailer", at); err != nil {
 		return err
@@ -93,6 +94,7 @@ func (d *Decoder) end() error {
 		return corrupt("body", d.header.BodyLength, ErrWhole)
 	}
 
+	// Try to read one more byte. The input must end here.
 	switch n, err := io.ReadFull(d.r, b[:1]); {
 	case n > 0:
 		return corrupt("end", at+TrailerSize, ErrTrailing)

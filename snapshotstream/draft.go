@@ -27,6 +27,7 @@ type draft struct {
 
 var errBodyLength = fmt.Errorf("%w: body length", ErrHeader)
 
+// create creates the file. The body is written behind the space that is left for the header.
 func (d *draft) create() (err error) {
 	d.file, err = d.s.files.Create(d.path)
 	d.body = newChunker(io.NewOffsetWriter(d.file, d.header.at(0)), d.header.ChunkSize)
@@ -35,8 +36,10 @@ func (d *draft) create() (err error) {
 
 // Write appends to the body. After an error all further writes fail.
 func (d *draft) Write(p []byte) (int, error) {
+	// A failed check is stored in d.body.err, which makes the write below and all later ones fail.
 	switch length := d.body.length() + uint64(len(p)); {
 	case d.body.err != nil:
+		// Keep the first error.
 	case length > MaxBody, d.sized && length > d.header.BodyLength:
 		d.body.err = errBodyLength
 	case !d.sized && length > d.spaceCheckedAt+spaceCheckBytes:
@@ -44,6 +47,7 @@ func (d *draft) Write(p []byte) (int, error) {
 		d.body.err = d.s.checkSpace(int64(len(p)), length)
 	}
 	n, err := d.body.Write(p)
+	// Sync at intervals, so that little is left for the final sync.
 	if err == nil && d.body.length() > d.synced+syncIntervalBytes {
 		d.synced = d.body.length()
 		d.body.err = d.file.Sync()
@@ -82,6 +86,7 @@ func (d *draft) publish(ready func() error) error {
 	g := d.s.group(h.Group)
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	// Give up if ready fails, or if the group has meanwhile got a snapshot that is at least as new.
 	if err := cmp.Or(ready(), g.checkIsNewer(&h.State)); err != nil {
 		return err
 	}

@@ -104,6 +104,7 @@ func (h *Header) FileSize() int64 { return h.at(h.BodyLength) + TrailerSize }
 // returns the trailer's position.
 func (h *Header) at(offset uint64) int64 {
 	size := uint64(h.ChunkSize)
+	// Each chunk before offset adds its prefix. Round up, because the last chunk may be short.
 	chunks := (offset + size - 1) / size
 	return int64(uint64(h.size()) + chunks*ChunkLead + offset)
 }
@@ -147,12 +148,18 @@ func (h *Header) sameContent(o *Header) bool {
 }
 
 // AppendHeader appends the encoding of h, which starts a file and is also the payload of an offer.
+// The fields are big-endian, at these offsets:
+//
+//	 0 magic      28 group    52 epoch          72 membership
+//	 4 version    36 index    60 body length       checksum, in the last 4 bytes
+//	 8 length     44 term     68 chunk size
+//	12 ID
 func AppendHeader(dst []byte, h *Header) []byte {
 	start := len(dst)
 	dst = slices.Grow(dst, 256)
 	dst = binary.BigEndian.AppendUint32(dst, headerMagic)
 	dst = binary.BigEndian.AppendUint32(dst, formatVersion)
-	dst = binary.BigEndian.AppendUint32(dst, 0)
+	dst = binary.BigEndian.AppendUint32(dst, 0) // the length, filled in below
 	dst = append(dst, h.ID[:]...)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.Group))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.Index))
@@ -162,7 +169,7 @@ func AppendHeader(dst []byte, h *Header) []byte {
 	dst = binary.BigEndian.AppendUint32(dst, h.ChunkSize)
 	dst = wire.AppendMembership(dst, &h.Membership)
 	b := dst[start:]
-	binary.BigEndian.PutUint32(b[8:], uint32(len(b)+4))
+	binary.BigEndian.PutUint32(b[8:], uint32(len(b)+crc32.Size))
 	return AppendChecksum(dst, start)
 }
 
@@ -173,7 +180,7 @@ func headerLength(prefix []byte) (int, error) {
 		return 0, corrupt("header", 0, errMagic)
 	}
 	n := binary.BigEndian.Uint32(prefix[8:])
-	if n < HeaderLead+4 || n > MaxHeader {
+	if n < HeaderLead+crc32.Size || n > MaxHeader {
 		return 0, corrupt("header", 8, ErrLength)
 	}
 	return int(n), nil
@@ -197,12 +204,14 @@ func ParseHeader(b []byte) (Header, error) {
 		return Header{}, corrupt("header", 0, ErrChecksum)
 	case binary.BigEndian.Uint32(b[4:]) != formatVersion:
 		return Header{}, &VersionError{What: "snapshot", Version: binary.BigEndian.Uint32(b[4:])}
-	case n < headerFixed+4:
+	case n < headerFixed+crc32.Size:
 		return Header{}, corrupt("header", 8, ErrLength)
 	}
 	return parseFields(b)
 }
 
+// parseFields decodes a header whose length, checksum and version have been checked. AppendHeader
+// lists the offsets.
 func parseFields(b []byte) (Header, error) {
 	h := Header{
 		ID: ID(b[12:28]),
@@ -214,7 +223,7 @@ func parseFields(b []byte) (Header, error) {
 		},
 		BodyLength: binary.BigEndian.Uint64(b[60:]), ChunkSize: binary.BigEndian.Uint32(b[68:]),
 	}
-	r := wire.NewReader(b[headerFixed : len(b)-4])
+	r := wire.NewReader(b[headerFixed : len(b)-crc32.Size])
 	h.Membership = wire.ReadMembership(r)
 	if err := r.Done(); err != nil {
 		return Header{}, corrupt("header", headerFixed, err)
@@ -223,6 +232,7 @@ func parseFields(b []byte) (Header, error) {
 	if err := h.Validate(); err != nil {
 		return Header{}, corrupt("header", HeaderLead, err)
 	}
+	// Accept only the one encoding that AppendHeader produces.
 	if !bytes.Equal(AppendHeader(nil, &h), b) {
 		return Header{}, corrupt("header", headerFixed, ErrCanonical)
 	}

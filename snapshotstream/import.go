@@ -23,8 +23,9 @@ func (s *Store) Stage(state State, length uint64) (*Staged, error) {
 	st.header.Group = 0
 	err := st.header.Validate()
 	if err == nil {
-		// An import frees no space, so it must leave the whole reserve, as the largest
-		// snapshot would.
+		// checkSpace lets small snapshots use part of the disk's reserve, because they allow a log
+		// to be removed. An import frees no space. Passing MaxBody as its length makes it leave the
+		// whole reserve.
 		err = s.checkSpace(st.header.FileSize(), MaxBody)
 	}
 	if err == nil {

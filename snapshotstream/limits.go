@@ -9,8 +9,8 @@ const (
 	MinChunk = 1 << 10
 	// MaxChunk bounds the memory that either side of a transfer needs, even with a hostile header.
 	MaxChunk = 4 << 20
-	// DefaultChunk is some 2 ms of a 1 Gbit/s link: pacing stays fine-grained, framing costs
-	// 0.01 %.
+	// DefaultChunk takes about 2 ms on a 1 Gbit/s link. That is small enough for smooth pacing, and
+	// large enough that framing costs only 0.01 %.
 	DefaultChunk = 256 << 10
 
 	// MaxHeader bounds an encoded header, in later versions too. The largest one today, with 256
@@ -35,12 +35,12 @@ const (
 	// maxWindow bounds the bytes received between two checkpoints, and so the progress that a crash
 	// can lose. At 80 MB/s it gives 20 checkpoints a second, of two fsyncs each.
 	maxWindow = 4 << 20
-	// windowsPerBody sets the window of a small snapshot to this fraction of its body, so that
-	// twenty broken connections resend less than a fifth of it.
+	// windowsPerBody is how many windows a small snapshot is divided into. A broken connection
+	// loses at most one window, so even twenty of them resend less than a fifth of the body.
 	windowsPerBody = 128
 
-	// recheckBytes before the checkpoint are read again when a transfer resumes after a restart.
-	// Finish verifies the whole file.
+	// recheckBytes is how many bytes before the checkpoint are read again when a transfer resumes
+	// after a restart. Finish verifies the whole file.
 	recheckBytes = 16 << 20
 
 	// corruptionsAllowed is how many corrupt transfers in a row a snapshot may have. The next one

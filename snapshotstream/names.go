@@ -38,12 +38,14 @@ func (l layout) snaps() string               { return filepath.Join(l.dir, snapD
 func (l layout) received() string            { return filepath.Join(l.dir, recvDir) }
 func (l layout) group(g wire.GroupID) string { return filepath.Join(l.dir, snapDir, g.String()) }
 
-func (l layout) file(h *Header, as string) string {
-	return filepath.Join(l.group(h.Group), stem(h)+as)
+// file returns the path of h's file in snap/, with the given suffix.
+func (l layout) file(h *Header, suffix string) string {
+	return filepath.Join(l.group(h.Group), stem(h)+suffix)
 }
 
-func (l layout) staged(h *Header, as string) string {
-	return filepath.Join(l.dir, recvDir, h.Group.String()+"-"+h.ID.String()+as)
+// staged returns the path of h's file in recv/, with the given suffix.
+func (l layout) staged(h *Header, suffix string) string {
+	return filepath.Join(l.dir, recvDir, h.Group.String()+"-"+h.ID.String()+suffix)
 }
 
 func stem(h *Header) string { return fmt.Sprintf("%020d-%020d", uint64(h.Index), uint64(h.Term)) }
@@ -59,5 +61,6 @@ func groupNumber(name string) (wire.GroupID, bool) {
 func isStagedName(name string) bool {
 	number, id, _ := strings.Cut(name, "-")
 	_, ok := groupNumber(number)
+	// The ID must consist of lower-case hex digits, two for each byte.
 	return ok && len(id) == 2*len(ID{}) && strings.Trim(id, "0123456789abcdef") == ""
 }

@@ -66,6 +66,7 @@ func plan(contents *dirContents, paths layout) []Step {
 	for _, path := range contents.orphans {
 		remove(path, "received in part, and its beginning or its mark is missing")
 	}
+	// stored collects the intact, complete snapshots of each group.
 	stored := map[wire.GroupID][]Header{}
 	for _, f := range contents.snaps {
 		if f.Err == nil {
@@ -141,20 +142,21 @@ func planStaged(s *dirContents, paths layout, stored map[wire.GroupID][]Header) 
 		stored[f.header.Group] = append(stored[f.header.Group], f.header)
 	}
 
-	kept := map[wire.GroupID]*stagedFile{}
+	// Of the partial snapshots that remain, keep the newest of each group.
+	newestPartial := map[wire.GroupID]*stagedFile{}
 	for i := range s.staged {
 		f := &s.staged[i]
 		g := f.header.Group
-		switch other := kept[g]; {
+		switch other := newestPartial[g]; {
 		case slices.ContainsFunc(steps, func(s Step) bool { return s.Path == f.partPath }):
 			// The file is published by a step above.
 		case superseded(f):
 			drop(f, "a newer one is here")
 		case other == nil:
-			kept[g] = f
+			newestPartial[g] = f
 		case newerFirst(&f.header, &other.header) < 0:
 			drop(other, "a newer one is being received")
-			kept[g] = f
+			newestPartial[g] = f
 		default:
 			drop(f, "a newer one is being received")
 		}
@@ -164,8 +166,10 @@ func planStaged(s *dirContents, paths layout, stored map[wire.GroupID][]Header) 
 
 // execute runs the steps in order. Removing a file that is already gone succeeds.
 func execute(files Files, steps []Step) error {
-	var dirs []string
-	for _, step := range steps { // make each rename durable before its marker file is removed
+	var changedDirs []string
+	// A file with namingSuffix marks a snapshot whose rename may not be durable yet. Sync its
+	// directory before a step removes the marker.
+	for _, step := range steps {
 		if strings.HasSuffix(step.Path, namingSuffix) {
 			if err := files.SyncDir(filepath.Dir(step.Path)); err != nil {
 				return fmt.Errorf("sync %s: %w", filepath.Dir(step.Path), err)
@@ -189,12 +193,12 @@ func execute(files Files, steps []Step) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", step, err)
 		}
-		if dir := filepath.Dir(step.Path); !slices.Contains(dirs, dir) {
-			dirs = append(dirs, dir)
+		if dir := filepath.Dir(step.Path); !slices.Contains(changedDirs, dir) {
+			changedDirs = append(changedDirs, dir)
 		}
 	}
 
-	for _, dir := range dirs {
+	for _, dir := range changedDirs {
 		if err := files.SyncDir(dir); err != nil {
 			return fmt.Errorf("sync %s: %w", dir, err)
 		}

@@ -38,6 +38,8 @@ func (r *Receiver) Offset() uint64 { return r.written }
 // Window is how many bytes of the body there are between two checkpoints.
 func (r *Receiver) Window() uint64 {
 	size := uint64(r.header.ChunkSize)
+	// Take a fixed fraction of the body, or more after Widen, but at most maxWindow. Then round
+	// down to whole chunks, of which there is at least one.
 	n := min(max(r.header.BodyLength/windowsPerBody, size, r.widened), maxWindow)
 	return max(n-n%size, size)
 }
@@ -77,11 +79,13 @@ func (r *Receiver) Chunk(record []byte) error {
 			return err
 		}
 		r.written += uint64(len(record) - ChunkLead)
+		// No checkpoint is due before the window is full or the body is complete.
 		if r.written-st.checkpoint.offset < r.Window() && r.written < r.header.BodyLength {
 			crashpoint.Here(crashpoint.ReceiveChunk)
 			return nil
 		}
 
+		// Check that the rest of the file still fits on the disk.
 		err := r.s.checkSpace(r.header.FileSize()-r.header.at(r.written), r.header.BodyLength)
 		if err != nil {
 			return err
@@ -132,7 +136,7 @@ func (r *Receiver) FinishPaced(trailer []byte, onRead func(bytes int)) (Header, 
 
 	// Verifying takes long, so it runs without the group's lock. A session that takes over
 	// meanwhile wins.
-	verifyErr := verify(pacedReader{fromDisk(part, &r.header), onRead}, &r.header)
+	verifyErr := verify(pacedReader{from: fromDisk(part, &r.header), onRead: onRead}, &r.header)
 	err = r.do("install", func(st *staging) error {
 		if verifyErr != nil {
 			return r.fail(st, verifyErr)
@@ -197,6 +201,7 @@ func (r *Receiver) fail(st *staging, verifyErr error) error {
 	}
 	err := r.recordCorruption(verifyErr) // a quarantine deletes the part
 	damage, ok := errors.AsType[*CorruptError](verifyErr)
+	// Go back to the damaged chunk, unless a quarantine has just deleted the part.
 	if ok && damage.What == "chunk" && r.header.Boundary(damage.Offset) && r.g.staged == st {
 		r.written = damage.Offset
 		return errors.Join(err, r.advance(st))
@@ -233,8 +238,9 @@ func (r *Receiver) Close() error {
 	return err
 }
 
-// do runs f under the group's lock. If this session no longer owns the transfer, it returns
-// ErrTakenOver instead.
+// do runs f under the group's lock, and passes it the group's staging: the shared record of the
+// part, its checkpoint and the session that owns it. If this session no longer owns the transfer,
+// do returns ErrTakenOver instead. what names the step in the error.
 func (r *Receiver) do(what string, f func(*staging) error) error {
 	r.g.mu.Lock()
 	defer r.g.mu.Unlock()

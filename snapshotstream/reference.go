@@ -65,6 +65,7 @@ type segment struct {
 func (s *Store) addReference(state State, source Source) {
 	g := s.group(state.Group)
 	g.latest.Store(&reference{state: state, source: source})
+	// Forget the reference that was last sent, if the machine has discarded its state.
 	if sent := g.sent.Load(); sent != nil && sent.source.Lapsed() {
 		g.sent.CompareAndSwap(sent, nil)
 	}
@@ -80,6 +81,7 @@ func (s *Store) newestReference(id wire.GroupID) *reference {
 	if g == nil {
 		return nil
 	}
+	// g.newest is the header of the group's newest file, and g.latest is its newest reference.
 	if file, r := g.newest.Load(), g.latest.Load(); r != nil && (file == nil || file.Index < r.state.Index) {
 		return r
 	}
@@ -99,6 +101,8 @@ func (s *Store) OpenReferences(
 	wait func(bytes int) error,
 ) (all []*Snapshot, _ error) {
 	g := s.group(id)
+	// A group has at most two references: the newest, and the one that was last sent. They may be
+	// the same.
 	for _, r := range slices.Compact([]*reference{g.latest.Load(), g.sent.Load()}) {
 		if r == nil || r.state.Index < minIndex || r.state.Index > maxIndex {
 			continue
@@ -107,6 +111,7 @@ func (s *Store) OpenReferences(
 		case err == nil:
 			all = append(all, snap)
 		case !errors.Is(err, ErrNotHeld):
+			// A reference whose state was discarded is skipped. Any other error ends the call.
 			for _, snap := range all {
 				err = errors.Join(err, snap.Close())
 			}
@@ -116,6 +121,8 @@ func (s *Store) OpenReferences(
 	return all, nil
 }
 
+// openReference pins the state of r, and returns it as a Snapshot that reads from a virtualFile.
+// Closing the Snapshot releases the state.
 func (s *Store) openReference(r *reference, wait func(bytes int) error) (_ *Snapshot, err error) {
 	defer func() {
 		if err != nil {
@@ -161,6 +168,7 @@ func (r *reference) scanSource(chunkSize uint32, wait func(bytes int) error) (*s
 	index := &sourceIndex{header: Header{State: r.state, ChunkSize: chunkSize}}
 	sum := sha256.New()
 	var data, cursor []byte
+	// The cursor is nil both before the first segment and after the last.
 	for more := true; more; more = cursor != nil {
 		at := segment{offset: index.header.BodyLength, cursor: cursor}
 		var err error
@@ -243,6 +251,8 @@ func (f *virtualFile) from(at int64) ([]byte, error) {
 func (f *virtualFile) readChunk(offset uint64) error {
 	f.chunk = append(f.chunk[:0], make([]byte, ChunkLead)...)
 	f.chunkAt = offset
+	// Copy the body's bytes from at to end, and load the next segment whenever at leaves the
+	// cached one.
 	for at, end := offset, offset+uint64(f.header.ChunkAt(offset)); at < end; {
 		if at < f.dataAt || at >= f.dataAt+uint64(len(f.data)) {
 			if err := f.readSegment(at); err != nil {
@@ -260,6 +270,7 @@ func (f *virtualFile) readChunk(offset uint64) error {
 
 // readSegment reads the segment that contains an offset of the body.
 func (f *virtualFile) readSegment(offset uint64) error {
+	// i is the first segment that begins after offset, so the one before it contains offset.
 	i := sort.Search(len(f.segments), func(i int) bool { return f.segments[i].offset > offset })
 	seg := f.segments[i-1]
 	end := f.header.BodyLength
@@ -267,6 +278,7 @@ func (f *virtualFile) readSegment(offset uint64) error {
 		end = f.segments[i].offset
 	}
 	data, _, err := f.source.AppendPiece(f.data[:0], seg.cursor)
+	// The segment must have the same length as when the Source was scanned.
 	if err == nil && uint64(len(data)) != end-seg.offset {
 		err = corrupt("body", seg.offset, ErrLength)
 	}

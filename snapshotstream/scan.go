@@ -73,6 +73,7 @@ func (s *dirContents) scanGroup(files Files, paths layout, g wire.GroupID) error
 				// set aside.
 				return fmt.Errorf("%s: %w", path, err)
 			}
+			// The header must name the same group, index and term as the file's path.
 			if err == nil && paths.file(&h, snapSuffix) != path {
 				err = corrupt("header", HeaderLead, errors.New("of another file: "+stem(&h)))
 			}
@@ -128,6 +129,7 @@ func (s *dirContents) scanReceived(files Files, paths layout) error {
 		case !slices.Contains(names, base+partSuffix) || !slices.Contains(names, base+checkpointSuffix):
 			s.orphans = append(s.orphans, path)
 		case suffix == partSuffix:
+			// Both files exist. Handle the pair once, when the loop reaches the part.
 			pair := stagedFile{partPath: path, checkpointPath: filepath.Join(paths.received(), base+checkpointSuffix)}
 			switch usable, err := pair.read(files); {
 			case unreadable(err):
@@ -170,6 +172,8 @@ func (s *stagedFile) read(files Files) (bool, error) {
 	}
 
 	s.checkpoint = cp
+	// The checkpoint must be of this snapshot and lie on a chunk boundary. A sealed checkpoint must
+	// cover the whole body.
 	return cp.id == s.header.ID &&
 		s.header.Boundary(cp.offset) &&
 		(cp.state == receiving || cp.offset == s.header.BodyLength), nil

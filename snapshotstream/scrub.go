@@ -39,11 +39,12 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 			switch {
 			case errors.Is(err, ErrNotHeld): // it was pruned meanwhile
 			case errors.Is(err, ErrCorrupt):
-				out.Damaged = append(out.Damaged, Damaged{h, err})
+				out.Damaged = append(out.Damaged, Damaged{Header: h, Err: err})
 				if err := s.SetAside(h); err != nil && !errors.Is(err, ErrNotHeld) {
 					return out, err
 				}
 			case errors.As(err, new(*fs.PathError)):
+				// Remember the first file that could not be read, and go on with the others.
 				readErr = cmp.Or(readErr, fmt.Errorf("scrub snapshots: %w", err))
 			case err != nil:
 				return out, fmt.Errorf("scrub snapshots: %w", err)
@@ -65,6 +66,7 @@ func (s *Store) check(ctx context.Context, h *Header, pace func(context.Context,
 	if err != nil {
 		return err
 	}
+	// Reading the body verifies it. The bytes are only counted for pacing.
 	discard := writer(func(p []byte) (int, error) { return len(p), pace(ctx, len(p)) })
 	n, err := io.Copy(discard, body)
 	out.Bytes += n
@@ -106,6 +108,7 @@ func VerifyDir(dir string, report func(Finding)) error {
 
 	for _, f := range found.snaps {
 		if f.Err == nil {
+			// Passing a sealed checkpoint has the whole file verified.
 			f.Err = verifyFile(f.Path, &f.Header, checkpoint{state: sealed})
 		}
 		switch {
@@ -125,6 +128,8 @@ func VerifyDir(dir string, report func(Finding)) error {
 		})
 	}
 
+	// Damage to a partly received snapshot is harmless, because the transfer repeats those chunks.
+	// A sealed one, however, would be published at the next start.
 	for _, f := range found.staged {
 		if err := verifyFile(f.partPath, &f.header, f.checkpoint); errors.Is(err, ErrCorrupt) {
 			report(Finding{

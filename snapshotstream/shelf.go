@@ -28,9 +28,11 @@ type ShelfConfig struct {
 // and imports states. It paces writes, sets damaged snapshots aside and reports low disk space as
 // wire.ErrNoSpace. It is safe for concurrent use.
 type Shelf struct {
-	store         *Store
-	cfg           ShelfConfig
-	pacer, urgent *throttle.Pacer // nil does not limit
+	store *Store
+	cfg   ShelfConfig
+	// pacer always limits to cfg.Rate. urgent is for work that a caller waits for, and goes faster
+	// while the disk is not busy. A nil Pacer does not limit.
+	pacer, urgent *throttle.Pacer
 }
 
 // NewShelf returns a Shelf on store. The caller may keep using the store.
@@ -160,6 +162,8 @@ func paced(ctx context.Context, p *throttle.Pacer, w io.Writer) io.Writer {
 // is older than minIndex, Export returns ErrNotHeld. A damaged snapshot is set aside; Export then
 // returns an ErrCorrupt and the output is incomplete.
 func (s *Shelf) Export(ctx context.Context, g wire.GroupID, minIndex wire.Index, w io.Writer) (Header, error) {
+	// Opening a snapshot that has no file may read the machine's whole state. The callback paces
+	// that pass, and stops it when ctx ends.
 	snap, err := s.store.openNewest(g, minIndex, func(bytes int) error {
 		return cmp.Or(context.Cause(ctx), s.urgent.Wait(ctx, bytes))
 	})
@@ -178,7 +182,7 @@ func (s *Shelf) Export(ctx context.Context, g wire.GroupID, minIndex wire.Index,
 	return h, nil
 }
 
-// copyOut copies x to w. It writes the trailer only if the whole body has verified.
+// copyOut copies snap to w. It writes the trailer only if the whole body has verified.
 func copyOut(snap *Snapshot, w io.Writer) error {
 	body, err := snap.Body()
 	if err != nil {
@@ -232,6 +236,7 @@ func (s *Shelf) StageState(ctx context.Context, r io.Reader, members wire.Member
 	if err != nil {
 		return nil, markNoSpace(err)
 	}
+	// The length of a bare state is not known in advance, so the 0 above is not a limit.
 	st.sized = false
 	return fill(ctx, st, paced(ctx, s.urgent, st), r)
 }

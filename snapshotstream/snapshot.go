@@ -17,7 +17,8 @@ type Snapshot struct {
 	stored *storedSnapshot
 	file   readCloserAt
 	closer sync.Once
-	// reference is nil if the snapshot has a file.
+	// reference is set if the snapshot has no file, and is read from the machine's own state.
+	// Otherwise it is nil.
 	reference *reference
 }
 
@@ -83,6 +84,8 @@ func (x *Snapshot) Body() (*Decoder, error) {
 // Chunk appends the chunk at the body offset to dst, with its prefix, and verifies it.
 func (x *Snapshot) Chunk(dst []byte, offset uint64) ([]byte, error) {
 	if x.reference != nil {
+		// Remember that this reference is being sent, so that a broken transfer can find it again
+		// after a newer one was made.
 		x.g.sent.Store(x.reference)
 	}
 	return chunkIn(dst, x.file, &x.stored.header, offset)
@@ -100,6 +103,7 @@ func (x *Snapshot) Close() error {
 		defer x.g.mu.Unlock()
 		x.stored.readers--
 		assert.That(x.stored.readers >= 0, "snapshot %s has %d readers", x.stored.header.ID, x.stored.readers)
+		// The file may have been kept only because it was open.
 		x.s.prune(x.g, Kept)
 	})
 	return err

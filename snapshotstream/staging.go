@@ -58,6 +58,8 @@ func (r *Receiver) open() error {
 		offered := r.header
 		r.header = st.header // use the header in the file: the offer's may have another epoch
 		err := r.resume(st)
+		// Return the result of resuming, success included. Only if the files are gone,
+		// start afresh.
 		if !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -75,6 +77,7 @@ func (r *Receiver) open() error {
 // start creates the part and the checkpoint. A crash before their names are durable leaves at most
 // orphaned files, which Open removes.
 func (r *Receiver) start() (err error) {
+	// Require space for the whole part, and for the two slots of the checkpoint file.
 	if err := r.s.checkSpace(r.header.FileSize()+checkpointStride+checkpointSize, r.header.BodyLength); err != nil {
 		return err
 	}
@@ -131,6 +134,7 @@ func (r *Receiver) start() (err error) {
 
 // resume opens the part and the checkpoint. After a restart or a takeover it rechecks the chunks.
 func (r *Receiver) resume(st *staging) (err error) {
+	// Require space for the rest of the part.
 	if err := r.s.checkSpace(r.header.FileSize()-r.header.at(st.checkpoint.offset), r.header.BodyLength); err != nil {
 		return err
 	}
@@ -180,12 +184,14 @@ func (r *Receiver) recheck(st *staging) error {
 // first of those chunks is bad, it searches further back.
 func (r *Receiver) goodUpTo(offset uint64) (uint64, error) {
 	for start := offset; ; {
+		// Step back by recheckBytes, but not below 0, and round down to the start of a chunk.
 		start = max(start, recheckBytes) - recheckBytes
 		start -= start % uint64(r.header.ChunkSize)
 		switch end, err := intactIn(r.part, &r.header, start, r.header.BodyLength); {
 		case unreadable(err):
 			return 0, err
 		case end > start || start == 0:
+			// At least one chunk was intact, or there is nothing further back.
 			return end, nil
 		}
 	}
@@ -259,6 +265,7 @@ func (g *group) checkQuarantine(h *Header) error {
 	if s.refused <= refusalsBeforeRetry {
 		return &QuarantinedError{Header: *h, Err: s.err}
 	}
+	// Lift the quarantine, but leave the count so high that one more corruption renews it.
 	s.count, s.refused = corruptionsAllowed, 0
 	return nil
 }

@@ -130,6 +130,7 @@ func (s *Store) recover() error {
 		return err
 	}
 
+	// Scan again to see what remains. A second plan must find nothing left to do.
 	after, err := scanDir(s.files, s.paths)
 	if err != nil {
 		return err
@@ -254,6 +255,7 @@ func (s *Store) Forget(deleted func(wire.GroupID) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.groups, func(id wire.GroupID, g *group) bool {
+		// Do not wait for a group that is busy with the disk; its record stays for a later call.
 		if !deleted(id) || !g.mu.TryLock() {
 			return false
 		}
@@ -359,16 +361,19 @@ func (s *Store) Trim(id wire.GroupID, minIndex wire.Index) {
 // can find it again. A removal that fails is retried by the next call. The caller holds the
 // group's lock.
 func (s *Store) prune(g *group, keep int) {
-	var referred wire.Index
+	var referenceIndex wire.Index
 	// A reference whose state the machine has discarded does not count, because the machine may
 	// then need an older file.
 	if r := g.latest.Load(); r != nil && !r.source.Lapsed() {
-		referred = r.state.Index
+		referenceIndex = r.state.Index
 	}
 	for i := len(g.stored) - 1; i >= 0; i-- {
 		stored := g.stored[i]
-		outdated := i >= keep || stored.header.Index < referred
-		if outdated && stored.readers == 0 && removeIfExists(s.files, s.paths.file(&stored.header, snapSuffix)) == nil {
+		outdated := i >= keep || stored.header.Index < referenceIndex
+		if !outdated || stored.readers != 0 {
+			continue
+		}
+		if err := removeIfExists(s.files, s.paths.file(&stored.header, snapSuffix)); err == nil {
 			g.stored = slices.Delete(g.stored, i, i+1)
 			g.updateNewest()
 		}
@@ -390,6 +395,8 @@ func makeDir(files Files, dir string) error {
 // checkSpace checks that need bytes are free in addition to the reserve for a body of length bytes.
 // Errors: *fileutil.LowSpaceError.
 func (s *Store) checkSpace(need int64, length uint64) error {
+	// A small snapshot may use part of the reserve, because it may allow a long log to be removed.
+	// It must leave three eighths of the reserve plus its own length.
 	reserve := min(s.cfg.ReserveBytes, s.cfg.ReserveBytes/8*3+int64(length))
 	_, err := fileutil.CheckSpace(s.cfg.Free, s.cfg.Dir, need+reserve)
 	return err

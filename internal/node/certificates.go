@@ -34,6 +34,8 @@ func (n *Node) ReloadCertificates() error {
 // file would otherwise show only at the next restart of a peer. The reload is not refused, because
 // it is the right answer to a stolen key.
 func (n *Node) compareTrust(before *pki.Credentials) {
+	// If an earlier reload has already replaced all CAs, compare with the CAs from before that one.
+	// The warning then ends when one of those is back.
 	before = cmp.Or(n.formerTrust.Load(), before)
 	for _, now := range n.Host.TLS().Current().CAs {
 		for _, was := range before.CAs {

@@ -18,11 +18,13 @@ import (
 
 // Limits of the HTTP side, with the reason of each.
 const (
-	maxHTTPConns      = 1024             // a flood of connections stays below the file limit
-	maxHeaderBytes    = 64 << 10         // the key is in the path: 4 KiB of it, percent-encoded
-	readHeaderTimeout = 5 * time.Second  // slow headers hold no connection
-	readTimeout       = 30 * time.Second // 1 MiB at 35 kB/s
-	writeTimeout      = 60 * time.Second // a profile of 30 s, a large answer to a slow reader
+	// keeps a flood of connections below the limit on open files
+	maxHTTPConns   = 1024
+	maxHeaderBytes = 64 << 10 // a path may hold a key of 4 KiB, percent-encoded
+	// a client cannot hold a connection by sending headers slowly
+	readHeaderTimeout = 5 * time.Second
+	readTimeout       = 30 * time.Second // enough for a body of 1 MiB at 35 kB/s
+	writeTimeout      = 60 * time.Second // enough for a profile of 30 s, or a large answer
 	idleTimeout       = 2 * time.Minute
 	// handshakeLogInterval keeps unauthenticated callers from filling the log with failed
 	// handshakes.
@@ -46,12 +48,15 @@ func (n *Node) serveHTTP(cfg Config) (stop func(context.Context) error) {
 		MaxHeaderBytes:    maxHeaderBytes,
 		ErrorLog:          log.New(&httpErrors{handshakes: rate.Sometimes{Interval: handshakeLogInterval}}, "", 0),
 	}
+	// HTTP may use at most an eighth of the process's file descriptors. Apply counts connections in
+	// server.ConnState, so the hook below must call that one too.
 	httplimit.Apply(server, min(maxHTTPConns, runtimeutil.OpenFiles()/8))
 	limit := server.ConnState
 	server.ConnState = func(c net.Conn, state http.ConnState) {
 		limit(c, state)
 		if secure, ok := c.(*tls.Conn); ok && state == http.StateClosed {
-			// The connection is closed, so Handshake only returns the earlier result.
+			// Audit a failed TLS handshake. The connection is closed, so Handshake only returns the
+			// earlier result, and HandshakeFailed ignores nil.
 			n.audit.HandshakeFailed("http", c.RemoteAddr(), secure.Handshake())
 		}
 	}

@@ -22,8 +22,9 @@ const goneFile = "gone"
 // recovery raises the cluster to that level.
 func goneFormat() uint64 { return level.Numbered.Format(goneFile) }
 
-// goneRecord is the content of goneFile, after its checksum. The list is valid for one data
-// directory: a node that has rejoined learns from the catalog who is shut out.
+// goneRecord is the content of goneFile, after a 4-byte checksum. Generation identifies the data
+// directory for which the list was written. A node that has rejoined has a new generation. It
+// ignores the list, and learns from the catalog who is shut out.
 type goneRecord struct {
 	Generation wire.Generation
 	Nodes      []wire.NodeID

@@ -38,8 +38,9 @@ var (
 	barrierService = peerrpc.NewService("flotilla.recovery.barrier", peerrpc.GroupID, peerrpc.Empty)
 )
 
-// replicasRequest asks for a report on each group. Describe adds the revision and the link of
-// keyspaces that know no leader.
+// replicasRequest asks a node for a report on its replica of each group. If Describe is set, the
+// report on a leaderless keyspace also has the keyspace's revision, and the state of its link to a
+// source that it follows.
 type replicasRequest struct {
 	Groups   []wire.GroupID
 	Describe bool
@@ -83,6 +84,7 @@ func (s *Survivor) describeKeyspace(ctx context.Context, id wire.GroupID, r *Rep
 	}
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
+	// A failed query leaves response empty, which ReadAnswer then rejects.
 	response, _ := s.Engine.QueryStale(ctx, id, mvccwire.Request(mvccwire.OpLinkInfo, nil))
 	if answer, err := mvccwire.ReadAnswer(response); err == nil {
 		link, _ := linkwire.Read(answer.Message)
@@ -103,6 +105,8 @@ func askReplicas(ctx context.Context, at Node, nodes []wire.NodeID, q replicasRe
 		answers[i] = map[wire.NodeID]ReplicaReport{}
 	}
 
+	// Ask each node about all groups in one call. The nodes that give no complete reply stay
+	// in rest.
 	rest := slices.Clone(nodes)
 	for n, reply := range gather(ctx, at, replicasService, nodes, q) {
 		if len(reply.Reports) == len(answers) {
@@ -117,6 +121,7 @@ func askReplicas(ctx context.Context, at Node, nodes []wire.NodeID, q replicasRe
 	// that fails once is not asked again.
 	for i := 0; i < len(answers) && len(rest) > 0; i++ {
 		replies := gather(ctx, at, replicaService, rest, q.Groups[i])
+		// Keep only the nodes that have replied.
 		rest = rest[:0]
 		for n, r := range replies {
 			answers[i][n] = r

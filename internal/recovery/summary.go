@@ -23,6 +23,8 @@ type group struct {
 	Lost    []wire.NodeID
 }
 
+// groups lists the data groups in this node's catalog, each with the newest membership that the
+// node knows.
 func (s *Survivor) groups() (list groupList) {
 	for g := range s.View().Live() {
 		members := g.Members
@@ -36,13 +38,17 @@ func (s *Survivor) groups() (list groupList) {
 	return list
 }
 
-// summarize describes a planned or finished recovery of group 0 for the operator: whose log is
-// kept, and which data groups have no quorum among the survivors.
+// summarize describes a planned or finished (done) recovery of group 0 for the operator: whose log
+// is kept, and which data groups have no quorum among the survivors. q names the lost nodes, and
+// reports has one report from each survivor.
 func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, done bool) (ops.Recovery, error) {
+	// all combines the reports. Its Node and its catalog fields are those of the survivor with the
+	// newest catalog.
 	all, survivors := merge(reports)
 	source := mostUpToDate(reports)
-	// The catalog lists the nodes that are shut out, but not whether a forced election was needed.
-	// So if it lists these nodes, assume that group 0 may have lost its last changes.
+	// The catalog records which nodes a recovery has shut out, but not whether that recovery had to
+	// force an election. If the record covers all nodes of q, assume that it had to, and thus that
+	// group 0 may have lost its last changes.
 	wasRescued := all.Recovery.Index > 0 && len(without(q.Nodes, all.Recovery.Gone)) == 0
 	keptQuorum := q.WithQuorum && isMajority(survivors, &all.Members) && !wasRescued
 	summary := ops.Recovery{
@@ -56,6 +62,8 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 		Unknown:    all.Unknown,
 		KeptQuorum: keptQuorum,
 	}
+	// After the recovery, the logs do not tell whose was kept. But the catalog has the index of the
+	// recovery's own entry, and what was kept ends just before that entry.
 	if done && !keptQuorum && all.Recovery.Index > 0 {
 		summary.Source = wire.NoNode
 		summary.KeptUpTo = all.Recovery.Index - 1
@@ -70,6 +78,7 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 		}
 	}
 
+	// Find the newest membership of each group that any survivor knows.
 	newest := map[wire.GroupID]wire.Membership{}
 	for _, list := range lists {
 		for _, g := range list.Groups {
@@ -79,10 +88,13 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 		}
 	}
 
+	// Go through the groups of the newest catalog, by rising id, and see which still have a quorum.
 	for _, g := range lists[all.Node].Groups {
+		// Only keyspaces have names. Ids from FirstFree on were given out after the recovery.
 		if g.Name != "" && (summary.FirstFree == 0 || g.ID < summary.FirstFree) {
 			summary.NewestKeyspace = g.Name
 		}
+		// A survivor does not count for the quorum if the catalog lists its replica as lost.
 		switch members, working := newest[g.ID], without(survivors, g.Lost); {
 		case isMajority(working, &members):
 			summary.Serving++

@@ -56,11 +56,14 @@ func logTenants(log *slog.Logger, before, now *catalog.View) {
 	}
 }
 
+// logRevocations logs the revocations that were added or removed. The catalog keeps them in two
+// lists: Revoked is searched in full, and of RevokedNames only the difference is.
 func logRevocations(log *slog.Logger, before, now *catalog.View) {
 	old := before.ClusterAccess()
 	current := now.ClusterAccess()
 	dropped, added := current.RevokedNames.Diff(old.RevokedNames)
 	for _, r := range slices.AppendSeq(slices.Clip(current.Revoked), added.All()) {
+		// The revocation is new if the old catalog did not have it with the same time.
 		if was, _ := before.FindRevocation(r.Kind, r.Name); was.At != r.At {
 			log.Info("a revocation was added", "revoked", r.String(), "note", r.Note)
 		}

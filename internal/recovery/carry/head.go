@@ -43,42 +43,52 @@ func Peek(r io.Reader) (_ state.Head, whole io.Reader, _ error) {
 	return saved.Head(), whole, nil
 }
 
-// Head turns a saved head into the one that a path gives the keyspace. live is the head of the
-// keyspace that is replaced, or nil if that is not known. raise sets the revision. It is not called
-// for a keyspace that follows a source, whose revisions are the source's.
+// Head edits h, the head of a saved keyspace, into the head that the keyspace has after it was
+// brought back by path. live is the head of the keyspace that is replaced, or nil if that is
+// not known.
+//
+// As its last step, Head calls raise to set the revision in h. It skips that step for a keyspace
+// that follows a source, because such a keyspace has the source's revisions.
 func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error) (outcome Outcome, _ error) {
 	saved := *h
-	was, err := linkwire.Read([]byte(saved.Link))
+	oldLink, err := linkwire.Read([]byte(saved.Link))
 	if err != nil {
 		return outcome, state.ErrInvalid
 	}
 
-	h.Link = "" // The saved link must not stand in for a live link that is unknown.
+	// Carry takes each property from saved or from live, as the rules of path say. If live is nil,
+	// it leaves the fields that would come from live as they are. So clear the link first, or the
+	// saved link would stand in for the unknown live one.
+	h.Link = ""
 	property.Tenant.Carry(path, h, &saved, live)
 	switch {
 	case path == property.FromBackup:
-		h.Link = string(was.Recovered().Append(nil))
+		// The rules leave these cases to the caller: the saved link in an adjusted form, and the
+		// fences of the live keyspace.
+		h.Link = string(oldLink.Recovered().Append(nil))
 	case path == property.WholeCluster:
-		h.Link = string(was.Inherit().Append(nil))
+		h.Link = string(oldLink.Inherit().Append(nil))
 	case path == property.OverLive && live != nil:
 		h.Alarms = withFences(saved.Alarms, live.Alarms)
 	}
 
-	now, err := linkwire.Read([]byte(h.Link))
+	newLink, err := linkwire.Read([]byte(h.Link))
 	if err != nil {
 		return outcome, err
 	}
 
-	outcome.Follows, outcome.Notes = now.Follows(), linkNotes(path, was, now)
-	// Only a running link replaces a lease's placeholder TTL by the real one.
-	if hadLeases := saved.Stamp > 0; hadLeases && was.Follows() && !now.Follows() {
+	outcome.Follows, outcome.Notes = newLink.Follows(), linkNotes(path, oldLink, newLink)
+	// A keyspace that follows a source gives a new lease a placeholder TTL until the link has
+	// fetched the real one. If the link ends here, the placeholder stays, so warn about it.
+	if hadLeases := saved.Stamp > 0; hadLeases && oldLink.Follows() && !newLink.Follows() {
 		outcome.Notes = append(outcome.Notes, "the original was following a source: "+
 			linkwire.LeaseWarning("a lease that was granted there in the last seconds"))
 	}
 
-	// A live keyspace without a link has ended the saved one on purpose.
-	if was.State != linkwire.None && now.State == linkwire.None && path != property.Copy && live == nil {
-		outcome.LostSource = strings.Join(was.Endpoints, ",")
+	// Report a link that was lost on the way. A copy is not meant to have a link. And if there is a
+	// live keyspace without a link, somebody has ended the saved link on purpose.
+	if oldLink.State != linkwire.None && newLink.State == linkwire.None && path != property.Copy && live == nil {
+		outcome.LostSource = strings.Join(oldLink.Endpoints, ",")
 	}
 	if h.Fenced() {
 		outcome.Notes = append(outcome.Notes, "the keyspace is fenced by the alarm CORRUPT of a switch, and takes no writes: "+
@@ -93,8 +103,9 @@ func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error
 	return outcome, raise(h)
 }
 
-// withFences returns the saved alarms plus each live alarm that is a fence, which stops writes
-// after a switch to another keyspace. If there are too many alarms, the fences are kept.
+// withFences returns the saved alarms plus each live alarm that is a fence. A fence stops writes
+// after a switch to another keyspace. The fences come first, so that they survive when the list is
+// cut to state.MaxAlarms.
 func withFences(saved, live []state.Alarm) (all []state.Alarm) {
 	for _, a := range live {
 		if a.IsFence() && !slices.Contains(saved, a) {
@@ -105,21 +116,22 @@ func withFences(saved, live []state.Alarm) (all []state.Alarm) {
 	return all[:min(len(all), state.MaxAlarms)]
 }
 
-// linkNotes tells the operator how the keyspace's link differs from the saved link was.
-func linkNotes(path property.Path, was, now linkwire.Link) (notes []string) {
+// linkNotes tells the operator how the keyspace's new link differs from the saved link.
+func linkNotes(path property.Path, oldLink, newLink linkwire.Link) (notes []string) {
 	switch {
-	case was.State == linkwire.None:
-	case now.State == linkwire.None:
+	case oldLink.State == linkwire.None:
+		// The original had no link, so there is nothing to tell.
+	case newLink.State == linkwire.None:
 		notes = append(notes, "the original was linked to a source; this keyspace is not, and takes writes of its own")
-	case now.State == linkwire.Diverged:
-		notes = append(notes, "the keyspace does not serve, because its link has diverged: "+now.Reason)
-	case now.Follows() && path == property.WholeCluster:
+	case newLink.State == linkwire.Diverged:
+		notes = append(notes, "the keyspace does not serve, because its link has diverged: "+newLink.Reason)
+	case newLink.Follows() && path == property.WholeCluster:
 		notes = append(notes, "the keyspace goes on following its source, with the source's revisions; "+
 			"this may be a drill, so `keyspace switch --source-lost` will not fence that source")
-	case now.Follows():
+	case newLink.Follows():
 		notes = append(notes, "the keyspace goes on following its source, with the source's revisions")
 	}
-	if was.Forward && now.Follows() && !now.Forward {
+	if oldLink.Forward && newLink.Follows() && !newLink.Forward {
 		notes = append(notes, "the keyspace no longer forwards writes to its source: `flotilla keyspace follow NAME --forward` turns that on again")
 	}
 	return notes

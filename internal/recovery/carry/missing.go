@@ -31,7 +31,8 @@ func ClusterMissing(path property.Path, v *catalog.View) (missing []catalog.Miss
 	return missing
 }
 
-// hint returns the value with which an operator brings back a property of the cluster v.
+// hint returns the value that the property p has in the cluster v, in the form in which an operator
+// passes it to the command that brings the property back.
 func hint(p *property.Property, v *catalog.View) string {
 	switch p.Name {
 	case property.Backup:
@@ -42,7 +43,7 @@ func hint(p *property.Property, v *catalog.View) string {
 	return ""
 }
 
-// standbyHint returns a declaration as one line of YAML.
+// standbyHint returns the standby settings of a cluster as one line of YAML.
 func standbyHint(s catalog.Standby) string {
 	list := func(items []string) string { return `["` + strings.Join(items, `", "`) + `"]` }
 	text := "{of: " + list(s.Of)
@@ -58,9 +59,11 @@ func standbyHint(s catalog.Standby) string {
 	return text + "}"
 }
 
+// backupHint returns the location and the flags of a command that sets up the backup b again.
 func backupHint(b catalog.Backup) string {
 	keys := strings.Join(b.Recipients, ",")
-	// Use a placeholder. Without the flag, the advice would lead to an unencrypted backup.
+	// If the keys are too long to print, show a placeholder. Leaving out --encrypt-to instead would
+	// lead the operator to an unencrypted backup.
 	if len(keys) > maxKeyBytes {
 		keys = "KEYS"
 	}
@@ -77,6 +80,8 @@ func backupHint(b catalog.Backup) string {
 	return strings.Join(words, " ")
 }
 
+// withValue puts value in the place of the word VALUE in command. If value is empty, the
+// word stays.
 func withValue(command, value string) string {
 	return strings.Replace(command, "VALUE", cmp.Or(value, "VALUE"), 1)
 }
@@ -89,22 +94,26 @@ type Report struct {
 
 // Reports has a Report for each property that the cluster or any of its keyspaces is missing.
 func Reports(v *catalog.View) (reports []Report) {
-	tenants := map[string][]catalog.Missing{}
+	// Report the cluster's own properties, and collect those of keyspaces by the name of the
+	// property.
+	byProperty := map[string][]catalog.Missing{}
 	for _, m := range v.Missing() {
 		if m.Keyspace != "" {
-			tenants[m.Name] = append(tenants[m.Name], m)
+			byProperty[m.Name] = append(byProperty[m.Name], m)
 		} else if p := property.Cluster.Find(m.Name); p != nil {
 			reports = append(reports, report(p, phrase.Words("the cluster"), m))
 		}
 	}
 
+	// Make one report for all keyspaces that miss the same property. If there are several, the
+	// advice keeps the placeholder NAME.
 	for _, p := range property.Tenant {
 		var names []string
-		for _, m := range tenants[p.Name] {
+		for _, m := range byProperty[p.Name] {
 			names = append(names, m.Keyspace)
 		}
 		if len(names) == 1 {
-			reports = append(reports, report(p, keyspaceList(names), tenants[p.Name][0]))
+			reports = append(reports, report(p, keyspaceList(names), byProperty[p.Name][0]))
 		} else if len(names) > 1 {
 			reports = append(reports, report(p, keyspaceList(names), catalog.Missing{Keyspace: "NAME"}))
 		}
@@ -112,8 +121,13 @@ func Reports(v *catalog.View) (reports []Report) {
 	return reports
 }
 
+// report describes m, a missing property p of the owner whose. p.Back is the command that brings
+// the property back, and p.Dismiss the command that silences the report. Both are templates, in
+// which NAME stands for the keyspace and VALUE for m.Value.
 func report(p *property.Property, whose phrase.Phrase, m catalog.Missing) Report {
 	text := phrase.Of("missing since a restore: the %s of %s", p.Name, whose)
+	// targets are the arguments of the advice. A value that the command does not take is shown in
+	// the text instead.
 	var targets []string
 	if m.Keyspace != "" {
 		targets = append(targets, m.Keyspace)
@@ -129,7 +143,8 @@ func report(p *property.Property, whose phrase.Phrase, m catalog.Missing) Report
 	return Report{text, phrase.Next(p.Name, next, targets...)}
 }
 
-// keyspaceList is the phrase whose long form is that of Keyspaces. It keeps the order of names.
+// keyspaceList returns a phrase that names the keyspaces in the given order. Its long form is the
+// text of Keyspaces.
 func keyspaceList(names []string) phrase.Phrase {
 	p := phrase.Keyspaces(names)
 	p.Long = Keyspaces(names)

@@ -15,13 +15,17 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// archiveFile is an archive as a source. It is read once to check it and find its groups, and once
-// more for the states that are used.
+// archiveFile is an archive file as a source of a restore. The file is read twice. The first pass,
+// in openFile, checks it and lists its groups. The second pass reads the states that the plan
+// has chosen.
 type archiveFile struct {
-	file   *os.File
+	file *os.File
+	// second is the reader of the second pass, or nil until that pass begins. It only moves
+	// forward, so groups must be opened by rising id.
 	second *archive.Reader
 }
 
+// openFile checks the archive at path, and describes what it offers for each group.
 func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -50,7 +54,9 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 			Position: saved.Position{Index: h.Index, Term: h.Term, Committed: h.Index}, From: path,
 			Lacks: "writes after " + m.Saved.Format(time.RFC3339) + ", and what its own source lacked then",
 		}
-		if h.Term == 1 { // An assembled archive has 1 in place of an unknown term.
+		// An archive that was assembled from data directories has term 1 where the term is unknown.
+		// A saved.Position says that with 0.
+		if h.Term == 1 {
 			g.Term = 0
 		}
 		g.Open = func(ctx context.Context) (saved.State, error) { return a.open(ctx, h) }
@@ -60,9 +66,12 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 	c.Partial = strings.HasSuffix(m.Program, saved.PartialSuffix)
 	if c.Partial {
 		c.Notes = append(c.Notes, path+" was saved with --partial, and lacks the groups that had no leader")
+		// Until is set for a keyspace that a restore has set aside. Those are skipped.
 		for g := range c.Catalog.Live() {
 			if g.Until == 0 {
-				c.Groups[g.ID].NewName = g.Name // The name is needed if an older catalog is used.
+				// A partial archive's catalog is used only if there is no other. The other one may
+				// be older and lack this keyspace, so offer the name too.
+				c.Groups[g.ID].NewName = g.Name
 			}
 		}
 	}
@@ -93,6 +102,7 @@ func (a *archiveFile) open(ctx context.Context, want snapshotstream.Header) (_ s
 	}, nil
 }
 
+// fromStart returns a new reader of the whole file. Its limit of 1<<62 bytes means no limit.
 func (a *archiveFile) fromStart(ctx context.Context) io.Reader {
 	return contextReader{ctx, io.NewSectionReader(a.file, 0, 1<<62)}
 }

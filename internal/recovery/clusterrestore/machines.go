@@ -32,13 +32,15 @@ func (m *Machines) Next(id flotilla.GroupID, kind string) (_ flotilla.StateMachi
 	m.Discard()
 	switch kind {
 	case "":
+		// The empty kind is the key-value store of package kv.
 		return kv.New(), nil
 	case mvccwire.Kind:
 		m.dir, err = os.MkdirTemp(m.Parent, "flotilla-scratch-")
 		if err != nil {
 			return nil, err
 		}
-		// A Store keeps a reserve for its node's log. Here that would refuse a save that fits.
+		// An mvcc.Store refuses to use the last of the disk, which it keeps for its node's log.
+		// There is no log here, so report unlimited space.
 		unlimited := func(string) (int64, error) { return 1 << 60, nil }
 		m.store, err = mvcc.Open(m.dir, mvcc.Options{NoSync: true, FreeSpace: unlimited})
 		if err != nil {
@@ -65,6 +67,8 @@ func KeyspaceFiles(dir string, cluster wire.ClusterID) (states []salvage.Kept, e
 	for _, f := range files {
 		k := salvage.Kept{Path: f.Path, Group: f.Group, Doubtful: f.Aside}
 		k.Index, k.Term, k.Err = f.Applied()
+		// Tie f to the index that was just read, so that Write and Rescue produce the state of
+		// that index.
 		f = f.At(k.Index)
 		k.Write = f.WriteState
 		k.Rescue = func(w io.Writer, others []string) (salvage.Loss, error) {

@@ -31,12 +31,15 @@ type plan struct {
 
 // choice holds the states that the sources offer for one group.
 type choice struct {
-	group  catalog.Group
+	group catalog.Group
+	// offers has one entry for each source that knows the group. An offer whose Open is nil has no
+	// usable state, and its Fault says why.
 	offers []*saved.Group
-	// remark is set for a keyspace that is newer than the catalog, and is added to Group.Lacks.
-	// replaces says that such a keyspace replaces one of the same name, whose properties are
-	// then lost.
-	remark   string
+	// remark is set only for a keyspace that is newer than the catalog. It is a text for the
+	// operator, and says what such a keyspace lacks.
+	remark string
+	// replaces says that such a keyspace takes the place of an older one of the same name, whose
+	// properties are then lost.
 	replaces bool
 }
 
@@ -64,8 +67,8 @@ func newPlan(ctx context.Context, s *sources) (*plan, error) {
 }
 
 // adoptNewKeyspaces adds to the catalog the keyspaces that a source has, but that were created or
-// restored after the catalog was saved. They get no trust or settings, because an earlier keyspace
-// of that name may have been another tenant's.
+// restored after the catalog was saved, and returns a choice for each. They get no trust or
+// settings, because an earlier keyspace of that name may have been another tenant's.
 func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
 	adopted := map[wire.GroupID]*choice{}
 	groupByName := map[string]wire.GroupID{}
@@ -75,8 +78,12 @@ func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
 
 	for _, source := range p.all {
 		for _, id := range slices.Sorted(maps.Keys(source.Groups)) {
+			// NewName is set only for a keyspace that the catalog may not know.
 			name := source.Groups[id].NewName
 			g, _ := p.view.FindGroup(id)
+			// Skip a group that the catalog has deleted or set aside, and one whose name the
+			// catalog gives to the same or a newer group (ids only rise). If the new group has no
+			// usable state, keep the older group of that name, and record the loss.
 			if name == "" || g.Deleted || g.FormerName != "" || groupByName[name] >= id {
 				continue
 			} else if source.Groups[id].Open == nil && groupByName[name] != 0 {
@@ -129,6 +136,9 @@ func (p *plan) dropLeftOut() (err error) {
 		if c.leftOut() {
 			p.put(catalog.Group{ID: c.group.ID, Deleted: true})
 		}
+		// Record a keyspace that is left out as missing its keys, and an adopted keyspace as
+		// missing its policy. Groups that are no keyspaces, or that nobody will miss, get
+		// no record.
 		switch _, listed := c.describe(); {
 		case c.group.Name == "" || !listed:
 		case c.leftOut():
@@ -159,12 +169,14 @@ func (p *plan) dropLeftOut() (err error) {
 // adds. Raising the level is harmless, because no node of an earlier version runs in the new
 // cluster.
 func (p *plan) recordMissing(missing []catalog.Missing) {
+	// Leave the catalog alone if it was never upgraded, or if nothing is missing.
 	if !p.view.Upgraded || len(missing)+len(carry.ClusterMissing(property.WholeCluster, p.view)) == 0 {
 		return
 	}
 	meta, _ := p.view.FindGroup(wire.MetadataGroup)
 	if was := p.view.Level(); was < level.Version05 {
 		p.view.Finalized = level.Version05
+		// The new level stores the access in packed form.
 		meta.Access = meta.Access.Packed()
 		p.notes = append(p.notes, fmt.Sprintf(
 			"the upgrade level rises from %d to %d, so that status can report what is missing: all nodes need this version",
@@ -176,8 +188,9 @@ func (p *plan) recordMissing(missing []catalog.Missing) {
 	p.put(meta)
 }
 
-// position returns where the catalog ends. A log has no index 0 or term 0, and only terms after
-// EpochTerm raise the epoch.
+// position returns the Raft index and term of the restored catalog. Both are at least 1, as in any
+// log. The term is also at least the catalog's EpochTerm, because only a leader of a later term
+// than that raises the epoch.
 func (p *plan) position() saved.Position {
 	at := p.base.Groups[wire.MetadataGroup]
 	return saved.Position{Index: max(at.Index, 1), Term: max(at.Term, p.base.Catalog.EpochTerm, 1)}
@@ -198,6 +211,7 @@ func (c *choice) best() (best *saved.Group) {
 	for _, g := range c.offers {
 		switch {
 		case g.Open == nil:
+			// This source has no usable state.
 		case best == nil, best.Damaged && !g.Damaged, best.Damaged == g.Damaged && g.Newer(best.Position):
 			best = g
 		}
@@ -205,8 +219,9 @@ func (c *choice) best() (best *saved.Group) {
 	return best
 }
 
-// leftOut reports whether the new cluster lacks the group. A group of kv without a state is kept,
-// empty, because keys are routed to it.
+// leftOut reports whether the new cluster lacks the group, because no source has a usable state. A
+// group of package kv (its Kind is empty) is never left out: keys are routed to it, so it comes
+// back empty.
 func (c *choice) leftOut() bool { return c.best() == nil && c.group.Kind != "" }
 
 // describe says which source the group comes back from, and what it lacks. listed is false for a
@@ -218,14 +233,19 @@ func (c *choice) describe() (_ Group, listed bool) {
 		for _, offer := range c.offers {
 			g.Lacks = join(g.Lacks, offer.Fault)
 		}
+		// A keyspace that no source reports a fault for was never saved, which does not count as a
+		// loss. A group of kv without a state always does.
 		g.Lost = g.Lacks != "" || c.group.Kind == ""
 		g.Lacks = "everything: " + cmp.Or(g.Lacks, "it was never saved")
+		// Until is set for a keyspace that a restore has set aside.
 		return g, g.Lost && c.group.Until == 0
 	}
 
 	g.From = best.From
 	g.Lacks = cmp.Or(best.Fault, best.Lacks)
 	g.Lost = best.Fault != "" || c.replaces
+	// Compare the chosen state with the other offers. Entries beyond it that may be uncommitted are
+	// only mentioned. Entries beyond it that any source knows to be committed are a loss.
 	var committed wire.Index
 	for _, offer := range c.offers {
 		committed = max(committed, offer.Committed)
@@ -249,6 +269,7 @@ func join(a, b string) string {
 	return a + "; " + b
 }
 
+// result reports what the plan restores, from where, and what is lost.
 func (p *plan) result() Result {
 	r := Result{
 		Cluster:        p.base.Name,

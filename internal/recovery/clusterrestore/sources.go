@@ -20,7 +20,8 @@ type sources struct {
 	// all has the directories, then the archives, then the backup. Of two states that are equally
 	// new, the earlier one is used.
 	all []*saved.Cluster
-	// backup and life identify the backup among the sources. history maps each keyspace name to its
+	// backup is the location of the backup among the sources, if there is one, and life names the
+	// history of the cluster in it that is restored. history maps each keyspace name to its
 	// revisions in that backup.
 	backup, life string
 	history      map[string][]revisions.Seen
@@ -33,9 +34,12 @@ func (s *sources) close() {
 	}
 }
 
-// places are the sources by their kind.
+// places are the paths and URLs that the operator has given, sorted into data directories, archive
+// files and backups.
 type places struct{ dirs, files, backups []string }
 
+// sortPlaces finds out what kind of source each path or URL is. A directory that does not look like
+// a data directory is taken for a backup.
 func sortPlaces(from []string) (p places, _ error) {
 	for _, place := range from {
 		if bucket.IsS3(place) {
@@ -72,7 +76,8 @@ func sortPlaces(from []string) (p places, _ error) {
 	return p, nil
 }
 
-// openSources returns sources that must be closed, also after an error.
+// openSources opens the sources that q names. The caller must close the result, also after
+// an error.
 func openSources(ctx context.Context, q *Request) (*sources, error) {
 	s := &sources{}
 	p, err := sortPlaces(q.From)
@@ -98,6 +103,7 @@ func openSources(ctx context.Context, q *Request) (*sources, error) {
 	if len(p.backups) > 0 {
 		return s, s.addBackup(ctx, q, p.backups[0])
 	}
+	// No backup was given, so look for the one that the catalog of the other sources names.
 	return s, s.addNamedBackup(ctx, q)
 }
 
@@ -114,6 +120,8 @@ func openDirectories(ctx context.Context, dirs []string) (*saved.Cluster, error)
 		return nil, err
 	}
 
+	// Wrap the source's callbacks, so that the scratch files go into the directory that the restore
+	// provides, and are removed after each group and at the end.
 	closeFiles := c.Close
 	c.Begin = func(scratch string) { machines.Parent = scratch }
 	c.Close = func() {
@@ -135,22 +143,23 @@ func openDirectories(ctx context.Context, dirs []string) (*saved.Cluster, error)
 	return c, nil
 }
 
-// add takes a source that was just opened, and checks that it is of the same cluster as the others.
+// add appends a source, and checks that it belongs to the same cluster as the first one. It takes
+// the two results of a function that opens a source.
 func (s *sources) add(c *saved.Cluster, err error) error {
 	if err != nil {
 		return err
 	}
 	s.all = append(s.all, c)
 	first := s.all[0]
-	a := first.Groups[wire.MetadataGroup].From
-	b := c.Groups[wire.MetadataGroup].From
+	firstName := first.Groups[wire.MetadataGroup].From
+	name := c.Groups[wire.MetadataGroup].From
 	switch {
 	case c == first:
 	case c.ID != first.ID:
-		return fmt.Errorf("%w: %s is of cluster %s, and %s of cluster %s", ErrMismatch, a, first.ID, b, c.ID)
+		return fmt.Errorf("%w: %s is of cluster %s, and %s of cluster %s", ErrMismatch, firstName, first.ID, name, c.ID)
 	case !shareDisk(first.Catalog, c.Catalog):
 		return fmt.Errorf("%w: %s and %s have no node's disk in common, so the cluster may have been bootstrapped again between them",
-			ErrMismatch, a, b)
+			ErrMismatch, firstName, name)
 	}
 	return nil
 }
@@ -173,6 +182,7 @@ func (s *sources) newest() *saved.Cluster {
 	for _, c := range s.all[1:] {
 		at := c.Groups[wire.MetadataGroup].Position
 		bestAt := best.Groups[wire.MetadataGroup].Position
+		// c also wins if best is an archive and neither of the two is newer.
 		isNewer := at.Newer(bestAt) || best.Archive && !bestAt.Newer(at)
 		if best.Partial && !c.Partial || best.Partial == c.Partial && isNewer {
 			best = c

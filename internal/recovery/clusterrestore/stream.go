@@ -55,8 +55,9 @@ func (s *stream) Sum() [32]byte { return s.sum }
 // Bytes implements saved.Stream.
 func (s *stream) Bytes() uint64 { return s.bytes }
 
-// Each implements saved.Stream. After a loss that was not accepted it goes on reading, so that one
-// run finds all of them.
+// Each implements saved.Stream. It passes the chosen state of each group to write. If data is lost
+// and the request does not accept that, Each returns ErrLoss, but only after it has read all
+// groups, so that one run reports all losses.
 func (s *stream) Each(scratch string, write func(saved.Snapshot) error) error {
 	defer s.close()
 	for _, source := range s.all {
@@ -86,11 +87,14 @@ func (s *stream) Each(scratch string, write func(saved.Snapshot) error) error {
 	if r := s.result(); r.HasLoss() && !s.request.AcceptLoss {
 		return ErrLoss
 	}
+	// Reading may have ruled out more groups than the plan had expected.
 	return s.dropLeftOut()
 }
 
-// open returns the best state of a group. If a source turns out to have less than it has listed,
-// the choice is made again.
+// open returns the best state of a group. Opening a state may show that it is unusable, or ends
+// earlier than its source has listed. open then corrects the offer, and chooses again. If no offer
+// is left, it returns the state of an empty group of package kv, which the caller ignores for other
+// kinds of groups.
 func (s *stream) open(c *choice) (saved.State, error) {
 	for best := c.best(); best != nil; best = c.best() {
 		state, err := best.Open(s.ctx)
@@ -127,8 +131,10 @@ func (s *stream) pass(c *choice, state saved.State, write func(saved.Snapshot) e
 	return byteio.Pipe(func(w io.Writer) error {
 		counted := &byteio.CountingWriter{To: w}
 		defer func() { s.bytes += uint64(counted.N) }()
+		// Catch turns a panic of the state machine into an error.
 		return guard.Catch(func() error { return state.Write(counted) })
 	}, func(body io.Reader) error {
+		// An index or term of 0 means empty or unknown, but a snapshot needs at least 1.
 		return write(saved.Snapshot{
 			Group:   c.group.ID,
 			Index:   max(state.Index, 1),

@@ -13,8 +13,8 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// Source is what is known of a saved keyspace besides its data. The zero value knows nothing, as
-// for a snapshot of etcd.
+// Source is what a restore knows about a saved keyspace besides its keys. The zero value stands for
+// a source that has nothing but keys, such as a snapshot of etcd.
 type Source struct {
 	// policy reads the saved access, settings and revocations.
 	policy func(context.Context) (backup.Terms, error)
@@ -28,6 +28,8 @@ func Locate(source backup.Source, b catalog.Backup) backup.Source {
 	source.URL = b.To
 	source.Endpoint = cmp.Or(source.Endpoint, b.Endpoint)
 	source.Region = cmp.Or(source.Region, b.Region)
+	// bucket.Metadata is not a file name, but a keyword for the credentials of the machine's
+	// metadata service.
 	if _, err := os.Stat(b.Credentials); err == nil && b.Credentials != bucket.Metadata {
 		source.Credentials = cmp.Or(source.Credentials, b.Credentials)
 	}
@@ -40,9 +42,12 @@ type Backup interface {
 	RevisionBump(ctx context.Context, name string, saved, live int64) (int64, error)
 }
 
-// FromBackup returns the source of a state of the keyspace name in a continuous backup. own says
-// that the cluster ships to that backup. The cluster's revocations are then newer than the saved
-// ones, so one that was taken back does not return.
+// FromBackup returns the Source for state, a saved state of the keyspace name in the continuous
+// backup b.
+//
+// own says that b is the backup to which this cluster writes. The saved revocations of certificates
+// are then dropped: the cluster's own list is newer, and a revocation that an operator has
+// withdrawn must not come back.
 func FromBackup(b Backup, name string, state *backup.State, own bool) Source {
 	return Source{
 		policy: func(ctx context.Context) (backup.Terms, error) {
@@ -58,8 +63,8 @@ func FromBackup(b Backup, name string, state *backup.State, own bool) Source {
 	}
 }
 
-// FromArchive returns the source of the group id in an archive. An archive has one moment, so it
-// knows of no later revisions.
+// FromArchive returns the Source for the group id in an archive. It has no bump function, because
+// an archive shows a single point in time and does not know which revisions came later.
 func FromArchive(saved *archive.Reader, id wire.GroupID) Source {
 	return Source{policy: func(context.Context) (backup.Terms, error) {
 		g, _ := saved.Catalog().FindGroup(id)

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// partBytes is as much of a compressed file as fits one reply.
+	// partBytes is how much of a compressed file is sent in one reply. It leaves 4 KiB for the
+	// other fields of the reply.
 	partBytes = ops.MaxReplyBytes - 4<<10
 	// MaxCachedBytes limits the total size of the compressed files that wait at a node to be
 	// fetched in parts. No single file can be larger.
@@ -33,7 +34,8 @@ type cachedFile struct {
 	expiry     *time.Timer
 }
 
-// first puts the first part of compressed into f, and caches the file if there are more.
+// first puts the first part of compressed into f. If there are more parts, it caches the file and
+// sets f.Handle, with which the client asks for them. A reply whose Handle is 0 has the last part.
 func (l *largeFiles) first(f *ops.BundleFile, compressed []byte) {
 	if len(compressed) <= partBytes {
 		f.Gzip = compressed

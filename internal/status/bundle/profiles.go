@@ -36,6 +36,7 @@ func recordCPU(ctx context.Context, length time.Duration) ([]byte, error) {
 }
 
 func recordMutex(ctx context.Context, length time.Duration) ([]byte, error) {
+	// Turn the sampling of mutexes on now, and off again on return.
 	defer runtimeutil.SampleMutexes()()
 	if err := syncutil.Sleep(ctx, length); err != nil {
 		return nil, err

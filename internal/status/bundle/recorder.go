@@ -68,13 +68,17 @@ func (r *Recorder) Lines() []Line {
 	return all
 }
 
+// add keeps l, and drops the oldest lines of its level until they fit into maxLevelBytes.
 func (r *Recorder) add(l Line) {
+	// Estimate the memory of the line: the struct, the string headers and the text.
 	l.bytes = int(reflect.TypeFor[Line]().Size()) + len(l.Message)
 	for _, a := range l.Attributes {
 		l.bytes += int(reflect.TypeFor[string]().Size()) + len(a)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	// The levels Info, Warn and Error are 0, 4 and 8, so dividing by Warn gives the index 0, 1
+	// or 2.
 	kept := &r.levels[min(max(l.Level, slog.LevelInfo), slog.LevelError)/slog.LevelWarn]
 	kept.lines = append(kept.lines, l)
 	kept.bytes = kept.bytes + l.bytes
@@ -119,6 +123,8 @@ func (h recording) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
+// appendAttributes appends each attribute as name=value. The value is replaced by textutil.Redacted
+// unless it is a stack trace, a time, a number, or one of textAttributes.
 func appendAttributes(list []string, group string, attrs ...slog.Attr) []string {
 	for _, a := range attrs {
 		text := textutil.Redacted

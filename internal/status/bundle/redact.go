@@ -27,7 +27,8 @@ func RedactedJSON(v any) ([]byte, error) {
 		}
 
 		literal := rest[start : end+1]
-		// Most strings are names of fields, which cannot match a redaction.
+		// Everything that textutil.Redact removes contains one of these characters. Most strings
+		// are names of fields and have none, so they are copied without being decoded.
 		if bytes.ContainsAny(literal, ` :\-`) {
 			var text string
 			err = json.Unmarshal(literal, &text)

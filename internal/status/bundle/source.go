@@ -96,6 +96,8 @@ func (s *Source) Answer(ctx context.Context, q ops.BundleRequest) ops.BundleFile
 	return f
 }
 
+// answerLocally answers one of three requests about this node: for the next part of a large file
+// (q.Handle is set), for the list of files and nodes (q.File is empty), or for a file.
 func (s *Source) answerLocally(ctx context.Context, q ops.BundleRequest) ops.BundleFile {
 	f := ops.BundleFile{Node: s.host.NodeID()}
 	if q.Handle != 0 {
@@ -113,6 +115,8 @@ func (s *Source) answerLocally(ctx context.Context, q ops.BundleRequest) ops.Bun
 		return f
 	}
 
+	// Find the function that makes the file. Concurrent requests for a file share one call of it:
+	// within this node for a plain file, and within the whole process for a profiler's recording.
 	write, shared := s.files[q.File], &s.inFlight
 	if record := recorded[q.File]; record != nil {
 		length := min(time.Duration(q.ProfileMS)*time.Millisecond, MaxProfile)

@@ -83,6 +83,8 @@ func Of(st *protocol.Status) Overview {
 		f.describe(d)
 	}
 
+	// Sort by level, then by the number of groups that the cause has stopped, and then by the order
+	// of the table of findings.
 	slices.SortStableFunc(f.drafts, func(a, b *draft) int {
 		return cmp.Or(
 			urgency(a.Level)-urgency(b.Level),
@@ -99,6 +101,8 @@ func Of(st *protocol.Status) Overview {
 		o.Causes = append(o.Causes, d.Cause)
 	}
 
+	// Both counts start at the total. Subtract the keyspaces that a restore has replaced from both,
+	// and those with a lasting obstacle from the available ones.
 	for _, k := range st.Keyspaces {
 		switch obstacle := serving.Check(k); {
 		case catalog.IsReplaced(k.Name, k.Group):
@@ -155,7 +159,9 @@ func (f *folder) begin(c Cause) *draft {
 	return d
 }
 
-// report makes x a cause. Findings of one kind share a cause if they have the same next step.
+// report records x as a finding that reports a cause itself, and not a consequence of one. It
+// returns the draft of that cause. x joins an existing draft of its kind that has the same next
+// step, and otherwise begins a new one.
 func (f *folder) report(x protocol.Finding) *draft {
 	d := f.find(func(d *draft) bool { return d.reports > 0 && sharesStep(d.first, x) })
 	if d == nil {
@@ -210,7 +216,8 @@ func (d *draft) stopped() []*protocol.GroupStatus {
 	return slices.Concat(d.groups[protocol.GroupLeaderless], d.groups[protocol.GroupStuck])
 }
 
-// foldOthers gives a cause to the findings that are left.
+// foldOthers gives a cause to the findings that are left. A finding that the table consequences
+// explains is folded under its cause, and any other becomes a cause itself.
 func (f *folder) foldOthers() {
 	for _, c := range consequences {
 		for _, x := range f.take(c.of) {
@@ -227,9 +234,9 @@ func (f *folder) foldOthers() {
 	}
 }
 
-// consequences has the findings that follow from a cause, whichever node reports them. The kinds in
-// are follow from the kind in of. With inOutage, they do so only if that cause has stopped
-// some group.
+// consequences lists the findings that follow from another finding, whichever node reports them. In
+// each row, the kinds in the field "are" follow from the kind in the field "of". If inOutage is
+// set, they do so only if that cause has stopped some group.
 var consequences = []struct {
 	of       *findings.Kind
 	are      kinds

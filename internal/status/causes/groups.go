@@ -11,7 +11,9 @@ import (
 	"flotilla/server/survey"
 )
 
-// effect is what a state of groups means for their clients.
+// effect describes what one state of a group, such as leaderless, means for its clients. kind is
+// the finding that reports the groups in that state. Each sentence has a singular and a
+// plural form.
 type effect struct {
 	state string
 	kind  *findings.Kind
@@ -48,8 +50,9 @@ var effects = []effect{
 	},
 }
 
-// affected is a key in draft.groups. It has the groups that have a replica with the fault, whether
-// or not their state is due to it.
+// affected is an extra key in draft.groups, whose other keys are states of groups. Under it are all
+// troubled groups that have a replica with the draft's fault, even if their state has
+// another cause.
 const affected = "affected"
 
 // kindOfReplica has the finding that reports a replica in each state.
@@ -62,9 +65,11 @@ var kindOfReplica = map[string]*findings.Kind{
 	protocol.ReplicaLagging:      findings.ReplicaLagging,
 }
 
-// foldGroups finds the cause of each group that is in trouble. It then folds the findings about
-// groups under those causes.
+// foldGroups finds the cause of each group that is in trouble, among the drafts (the causes found
+// so far). It then folds the findings about groups, that is, lists them under those causes.
 func (f *folder) foldGroups() {
+	// A new cluster that waits for its founders has no working groups yet, and that cause covers
+	// them all.
 	if f.ofKind(findings.FoundersAwaited) != nil {
 		return
 	}
@@ -86,6 +91,8 @@ func (f *folder) foldGroups() {
 			unexplained[g.State] = append(unexplained[g.State], g)
 		}
 		for _, r := range replicas {
+			// endsWith keeps g from being added twice if several of its replicas have the
+			// same fault.
 			if d := f.explainReplica(r); d != nil && !endsWith(d.groups[affected], g) {
 				d.groups[affected] = append(d.groups[affected], g)
 			}
@@ -95,17 +102,19 @@ func (f *folder) foldGroups() {
 	for _, e := range effects {
 		f.foldState(e, unexplained[e.state])
 	}
+	// Whatever has stopped the metadata group also explains the finding that the catalog has no
+	// majority.
 	if d := f.find(func(d *draft) bool { return slices.ContainsFunc(d.stopped(), isMetadata) }); d != nil {
 		d.fold(f.take(findings.CatalogWithoutMajority)...)
 	}
 
 	// If the replicas that are out of service are exactly those of the groups without a quorum, the
 	// two findings have one cause.
-	lost := f.ofKind(findings.MajorityOutOfService)
+	majorityOut := f.ofKind(findings.MajorityOutOfService)
 	replicas := f.ofKind(findings.ReplicaOutOfService)
-	if lost != nil && replicas != nil && slices.Equal(lost.stopped(), replicas.groups[affected]) {
-		lost.Detail = replicas.detail()
-		lost.fold(replicas.Findings...)
+	if majorityOut != nil && replicas != nil && slices.Equal(majorityOut.stopped(), replicas.groups[affected]) {
+		majorityOut.Detail = replicas.detail()
+		majorityOut.fold(replicas.Findings...)
 		f.drafts = slices.DeleteFunc(f.drafts, func(d *draft) bool { return d == replicas })
 	}
 }
@@ -140,9 +149,12 @@ func (f *folder) foldState(e effect, unexplained []*protocol.GroupStatus) {
 
 	switch {
 	case e.state == protocol.GroupLeaderless && explained != nil:
-		// The finding's own step is for the groups that have a cause.
+		// Some leaderless groups have a cause, and the next step of the finding is meant for those.
+		// The unexplained groups need a step of their own.
 		d.Next = "check the logs of their nodes, and the network between them"
 	case e.state != protocol.GroupShort:
+		// Keep the finding's step. The cases below are for under-replicated groups: either all of
+		// them are being moved, or some node is being drained.
 	case !slices.ContainsFunc(unexplained, func(g *protocol.GroupStatus) bool { return !g.Moving }):
 		d.Next = "wait until the new replicas have caught up, and stop no node meanwhile"
 	case slices.ContainsFunc(f.st.Nodes, func(n protocol.NodeStatus) bool {
@@ -167,7 +179,7 @@ func (f *folder) replicasOf(g *protocol.GroupStatus) []protocol.ReplicaStatus {
 	return down
 }
 
-// explainReplica returns the cause of the state of r, or nil.
+// explainReplica returns the fault of r's node that accounts for the state of r, or nil.
 func (f *folder) explainReplica(r protocol.ReplicaStatus) *draft {
 	kind := kindOfReplica[r.State]
 	if r.Reason == protocol.ReasonLeftClosed {
@@ -181,7 +193,7 @@ func (f *folder) explainReplica(r protocol.ReplicaStatus) *draft {
 
 // causeOf returns the cause of the state of g, or nil.
 func (f *folder) causeOf(g *protocol.GroupStatus, replicas []protocol.ReplicaStatus) *draft {
-	// blame returns the first cause of a voter in one of the states.
+	// blame returns the first draft that explains why a voter of g is in one of the states, or nil.
 	blame := func(states ...string) *draft {
 		var found []*draft
 		for _, r := range replicas {
@@ -191,6 +203,7 @@ func (f *folder) causeOf(g *protocol.GroupStatus, replicas []protocol.ReplicaSta
 		}
 		return f.find(func(d *draft) bool { return slices.Contains(found, d) })
 	}
+	// quorumWithout reports whether g has a quorum if the voters in the given states do not count.
 	quorumWithout := func(states ...string) bool {
 		return voters.Count(g.Voters, func(id wire.NodeID) voters.Facts {
 			out := func(r protocol.ReplicaStatus) bool {
@@ -202,19 +215,24 @@ func (f *folder) causeOf(g *protocol.GroupStatus, replicas []protocol.ReplicaSta
 	const down, out, empty = protocol.ReplicaDown, protocol.ReplicaOutOfService, protocol.ReplicaEmpty
 	switch g.State {
 	case protocol.GroupLeaderless:
+		// Find out which of the missing voters cost the group its quorum.
 		switch d := blame(down, out); {
 		case survey.MajorityRemoved(f.st, g):
 			return f.ofKind(findings.MajorityRemoved)
+		// The replicas that are out of service are enough to lose the quorum, and no fault of their
+		// nodes explains them.
 		case !quorumWithout(out) &&
 			f.ofKind(findings.MajorityOutOfService) != nil &&
 			blame(out) == f.ofKind(findings.ReplicaOutOfService):
 			return f.ofKind(findings.MajorityOutOfService)
 		case !quorumWithout(empty):
-			// A quorum was wiped, and the step of no other cause brings it back.
+			// So many voters were wiped that the others are no quorum. Repairing another cause
+			// would not help, so the group stays unexplained.
 			return nil
 		case !quorumWithout(down, out, empty):
 			return d
 		}
+		// Enough voters are up, so look for a broken link between them.
 		return f.explain(findings.LinkDown.Code, slices.DeleteFunc(slices.Clone(g.Voters), f.isDown)...)
 	case protocol.GroupStuck:
 		return f.explain(findings.ReplicaStuck.Code, g.Leader)

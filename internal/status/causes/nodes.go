@@ -15,8 +15,8 @@ import (
 // same nodes.
 type nodeFault struct {
 	kind *findings.Kind
-	// says takes the place of the findings' texts, so that one sentence names all the nodes. If it
-	// is empty, the first text stays.
+	// says is a sentence, in singular and plural, that names all nodes with the fault. It replaces
+	// the texts of the single findings. If it is empty, the text of the first finding is used.
 	says sentence
 	// explains has the kinds of findings that follow from the fault, if they are about the
 	// same node.
@@ -58,7 +58,8 @@ var nodeFaults = []nodeFault{
 	{findings.BackupFailing, sentence{"the backup fails on %s", "the backup fails on %s"}, nil},
 }
 
-// foldNodeFaults makes causes of the faults of nodes, unless an earlier one explains them.
+// foldNodeFaults makes a cause of each fault of nodes. A finding that an earlier fault of the same
+// node explains is folded (listed) under that fault instead.
 func (f *folder) foldNodeFaults() {
 	if f.foldFirstStart() {
 		return
@@ -77,6 +78,7 @@ func (f *folder) foldNodeFaults() {
 		}
 	}
 
+	// Fold the remaining findings, of any kind, that a fault of their node explains.
 	f.left = slices.DeleteFunc(f.left, func(x protocol.Finding) bool {
 		d := f.explain(x.Code, nodesOf(x)...)
 		if d != nil {
@@ -89,7 +91,8 @@ func (f *folder) foldNodeFaults() {
 // foldFirstStart reports whether a new cluster waits for its founders. If so, it folds all findings
 // about absent nodes and groups without a leader under that cause.
 func (f *folder) foldFirstStart() bool {
-	// A cluster that runs may have troubles that are not due to a node that waits.
+	// If any group has a leader, the cluster is past its first start, and its troubles may have
+	// other causes than a node that waits.
 	if f.st.Summary.GroupsLed > 0 {
 		return false
 	}
@@ -102,7 +105,9 @@ func (f *folder) foldFirstStart() bool {
 		return false
 	}
 
-	d.nodes, d.reports = nil, 1 // The nodes that wait are not at fault.
+	// The findings come from the nodes that wait, which are not at fault. So name no nodes, and
+	// count the findings as one report.
+	d.nodes, d.reports = nil, 1
 	for _, kind := range slices.Concat(ofAbsence, kinds{
 		findings.NodeListed, findings.CatalogWithoutMajority, findings.UpgradePending,
 	}) {
@@ -123,6 +128,8 @@ func (f *folder) foldFirstStart() bool {
 func (f *folder) foldDown(fault *nodeFault) {
 	var down []wire.NodeID
 	for _, n := range f.st.Nodes {
+		// A node is down if it was not reached, should be running (a listed node has not joined
+		// yet), and no earlier fault explains its absence.
 		if !n.Reached && n.State != "removed" && n.State != "listed" && f.explain(fault.kind.Code, n.ID) == nil {
 			down = append(down, n.ID)
 		}
@@ -153,14 +160,14 @@ func (f *folder) foldDown(fault *nodeFault) {
 // or nil.
 func (f *folder) explain(code string, nodes ...wire.NodeID) *draft {
 	return f.find(func(d *draft) bool {
-		return d.fault != nil &&
-			slices.ContainsFunc(nodes, func(id wire.NodeID) bool {
-				return slices.Contains(d.nodes, id)
-			}) &&
-			(d.Code == code ||
-				slices.ContainsFunc(d.fault.explains, func(k *findings.Kind) bool {
-					return k.Code == code
-				}))
+		if d.fault == nil {
+			return false
+		}
+		hasFault := func(id wire.NodeID) bool { return slices.Contains(d.nodes, id) }
+		hasCode := func(k *findings.Kind) bool { return k.Code == code }
+		// The finding either reports the fault itself, or is one that follows from it.
+		accountsForCode := d.Code == code || slices.ContainsFunc(d.fault.explains, hasCode)
+		return accountsForCode && slices.ContainsFunc(nodes, hasFault)
 	})
 }
 

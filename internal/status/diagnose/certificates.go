@@ -18,9 +18,10 @@ type Use struct {
 // expiresSoon reports whether a certificate that expires at ends is close enough to be listed.
 func expiresSoon(ends time.Time) bool { return time.Until(ends) < expiryHorizon }
 
-// WarningBegins returns when u is both listed and in the last quarter of its lifetime. Automatic
-// renewal usually comes after two thirds, so a short-lived certificate that is renewed in time is
-// never overdue.
+// WarningBegins returns the time from which the certificate is overdue: the start of the last
+// quarter of its lifetime, but at most expiryHorizon before it expires. Automatic renewal usually
+// comes after two thirds of the lifetime, so a certificate that is renewed in time is never
+// overdue.
 func (u *Use) WarningBegins() time.Time {
 	return u.Ends.Add(-min(u.Ends.Sub(u.Issued)/4, expiryHorizon))
 }
@@ -59,8 +60,9 @@ type Certificates struct {
 type closedUse struct {
 	Use
 	lastSeen time.Time
-	// renewed is when a successor connected, or zero. shared says that this certificate has
-	// connected since.
+	// renewed is when the host connected with a newer certificate of the same name, or zero. shared
+	// says that the old certificate has connected again after that, so that another client must be
+	// using it.
 	renewed time.Time
 	shared  bool
 }
@@ -123,6 +125,7 @@ func (c *Certificates) Expiring(open []Use) (list []Certificate) {
 	defer c.mu.Unlock()
 	for _, u := range open {
 		soon := expiresSoon(u.Ends)
+		// Even a certificate that is not listed may be the renewal of a remembered one.
 		if soon || c.closed[u.Keyspace] != nil {
 			u.makePrintable()
 			c.recordRenewal(&u)
@@ -143,7 +146,8 @@ func (c *Certificates) Expiring(open []Use) (list []Certificate) {
 	return mergeCertificates(list)
 }
 
-// recordRenewal marks the remembered certificates that u succeeds as renewed.
+// recordRenewal marks each remembered certificate as renewed if u replaces it: u has the same name
+// and host, expires later, and has connected later.
 func (c *Certificates) recordRenewal(u *Use) {
 	for _, old := range c.closed[u.Keyspace] {
 		if old.renewed.IsZero() &&
@@ -156,6 +160,7 @@ func (c *Certificates) recordRenewal(u *Use) {
 	}
 }
 
+// expire forgets the keyspace's certificates that have not been seen for closedRetention.
 func (c *Certificates) expire(keyspace string) {
 	was := c.closed[keyspace]
 	left := slices.DeleteFunc(was, func(old *closedUse) bool {

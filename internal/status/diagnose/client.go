@@ -47,8 +47,11 @@ func (m *majority) vote(port uint16, load int64) {
 	}
 }
 
-// rangeCount counts the reads of one range, by minute. weight is their load, and decides which
-// range a new one replaces. As in a Table, the new one inherits the weight.
+// rangeCount counts the reads of one range or key. times is the number of reads and keys the number
+// of keys returned, each with a slot for each minute.
+//
+// weight is the estimated cost of the reads. When all slots are taken, a new range replaces the one
+// with the lowest weight and inherits that weight, so that it is not the next to be replaced.
 type rangeCount struct {
 	key, end    text
 	times, keys [minutes]int64
@@ -63,6 +66,8 @@ func (c *client) reset(r *Request) {
 	c.login.size = uint8(copy(c.login.data[:], r.Login))
 }
 
+// count adds the request r to the given minute's slot of the rings. load is the estimated cost
+// of r.
 func (c *client) count(r *Request, slot int, load int64) {
 	c.counts[slot].add(&r.Counts)
 	c.port.vote(r.Peer.port, load)
@@ -88,6 +93,7 @@ func findRange(ranges []rangeCount, key, end []byte) *rangeCount {
 	for i := range ranges {
 		r := &ranges[i]
 		order := bytes.Compare(key, r.key.bytes())
+		// Ranges match by their end. Single keys have no end, and must be equal.
 		if bytes.Equal(end, r.end.bytes()) && (len(end) > 0 || order == 0) {
 			if order < 0 {
 				r.key.set(key)
@@ -105,6 +111,7 @@ func findRange(ranges []rangeCount, key, end []byte) *rangeCount {
 	return lightest
 }
 
+// ranges iterates over all slots for lists and gets, including the empty ones.
 func (c *client) ranges(yield func(*rangeCount) bool) {
 	for i := range c.lists {
 		if !yield(&c.lists[i]) {
@@ -152,9 +159,12 @@ func (c *client) report(now time.Time, window time.Duration) Client {
 		Counts:   total(&c.counts),
 		Port:     c.port.port,
 	}
+	// The counts cover the window, or less for a client that is newer than that.
 	out.Seconds = max(1, int64(min(window, now.Sub(c.since)).Round(time.Second)/time.Second))
 	for r := range c.ranges {
-		// Skip a key that was read once among many gets. It is merely the latest one.
+		// Report a range or key that was read repeatedly. After a single read, report it only if it
+		// is a range, or the client's only get. A key that was read once among many gets is merely
+		// the latest one.
 		if times, keys := r.totals(); times > 1 || times == 1 && (r.end.size > 0 || out.Gets == 1) {
 			out.Reads = append(out.Reads, Read{
 				Range: rangeText(r.key.bytes(), r.end.bytes()),

@@ -53,7 +53,9 @@ func Gather(ctx context.Context, via peerrpc.Caller, nodes []wire.NodeID, q Quer
 	return all
 }
 
+// merge adds the report of one node to r.
 func (r *Report) merge(node wire.NodeID, part *Report) {
+	// Keep the lowest threshold of any node. 0 means that none is known.
 	if part.ThresholdUS > 0 {
 		r.ThresholdUS = min(cmp.Or(r.ThresholdUS, part.ThresholdUS), part.ThresholdUS)
 	}
@@ -76,6 +78,8 @@ func (r *Report) merge(node wire.NodeID, part *Report) {
 	r.Certificates = append(r.Certificates, part.Certificates...)
 }
 
+// merge adds what one node knows of a client to c. Ports cannot be added up, so the port of the
+// busier side wins.
 func (c *Client) merge(node wire.NodeID, part *Client) {
 	if part.load() >= c.load() {
 		c.Port = part.Port
@@ -102,7 +106,8 @@ func (c *Client) merge(node wire.NodeID, part *Client) {
 func (r *Report) trim() {
 	byLoad := func(a, b Client) int { return cmp.Compare(b.load(), a.load()) }
 	if len(r.Clients) > shownClients {
-		// Keep the clients with the most lists, and then those with the highest load.
+		// The first shownListers places go to the clients with the most lists. The second sort
+		// gives the remaining places to those with the highest load.
 		slices.SortStableFunc(r.Clients, func(a, b Client) int {
 			return cmp.Or(cmp.Compare(b.Lists, a.Lists), byLoad(a, b))
 		})
@@ -124,7 +129,8 @@ func (r *Report) trim() {
 
 	newestFirst := func(a, b SlowRequest) int { return cmp.Compare(b.UnixMS, a.UnixMS) }
 	if len(r.Slow) > maxSlow {
-		// Keep the slowest requests, and then the newest.
+		// The first keptSlowest places go to the slowest requests. The second sort gives the
+		// remaining places to the newest.
 		slices.SortStableFunc(r.Slow, func(a, b SlowRequest) int {
 			return cmp.Compare(b.TookUS, a.TookUS)
 		})
@@ -135,6 +141,7 @@ func (r *Report) trim() {
 	r.trimCertificates()
 }
 
+// trimCertificates merges duplicates and keeps shownCertificates of them, the overdue ones first.
 func (r *Report) trimCertificates() {
 	var overdue, rest []Certificate
 	for _, c := range mergeCertificates(r.Certificates) {
@@ -148,6 +155,7 @@ func (r *Report) trimCertificates() {
 	r.Certificates = r.Certificates[:min(len(r.Certificates), shownCertificates)]
 }
 
+// readLoad estimates the cost of reading a range that many times, with that many keys in all.
 func readLoad(times, keys int64) int64 { return (&Counts{Gets: times, Keys: keys}).load() }
 
 // mergeCertificates lists each certificate once for each keyspace, the earliest to expire first.
@@ -159,6 +167,8 @@ func mergeCertificates(list []Certificate) (merged []Certificate) {
 			cmp.Compare(a.Serial, b.Serial),
 		)
 	}
+	// Among the entries of one certificate, the host with the most connections comes first, and is
+	// the one that is shown.
 	slices.SortFunc(list, func(a, b Certificate) int {
 		return cmp.Or(order(a, b), cmp.Compare(b.Connections, a.Connections), cmp.Compare(a.Host, b.Host))
 	})

@@ -88,8 +88,9 @@ type PrefixFinder struct {
 	path  []prefixNode // from the root to last, by rising length
 }
 
-// prefixNode stands for the keys that begin with last[:length]. With a length of len(last)+1, it
-// stands for that key alone.
+// prefixNode is a node of the radix tree. It stands for the keys that begin with last[:length],
+// where last is PrefixFinder.last. The special length len(last)+1 marks a leaf, which stands for
+// the key last alone.
 type prefixNode struct {
 	length int
 	Usage
@@ -128,11 +129,14 @@ func (f *PrefixFinder) leave(length int) {
 	for f.path[len(f.path)-1].length > length {
 		n := f.path[len(f.path)-1]
 		f.path = f.path[:len(f.path)-1]
+		// The new key branches off between n and its parent, so insert a node for the
+		// shared prefix.
 		if f.path[len(f.path)-1].length < length {
 			f.path = append(f.path, prefixNode{length: length})
 		}
 		parent := &f.path[len(f.path)-1]
 		parent.Add(n.Usage)
+		// Only a node with at least 1 % of the total can become a row.
 		if n.Bytes() > 0 && n.Bytes()*100 >= f.total {
 			parent.parts = append(parent.parts, f.partsOf(n, parent.length)...)
 		}
@@ -144,6 +148,7 @@ func (f *PrefixFinder) leave(length int) {
 // Otherwise its own candidates take its place. The name must be longer than the parent's prefix, or
 // it would cover other keys too.
 func (f *PrefixFinder) partsOf(n prefixNode, parentLength int) []part {
+	// A leaf is a single key, unless the key was cut at MaxLength.
 	if n.length > len(f.last) {
 		return []part{{
 			PrefixRow: PrefixRow{
@@ -164,8 +169,9 @@ func (f *PrefixFinder) partsOf(n prefixNode, parentLength int) []part {
 	return []part{{PrefixRow{Prefix: bytes.Clone(f.last[:end]), Usage: n.Usage}, n.parts}}
 }
 
-// wordEnd returns the length of the name of a node without a separator, such as "user" for user0001
-// to user0999, or 0 if it has none.
+// wordEnd finds a name for a node whose prefix has no separator, by cutting off the digits at its
+// end: "user" for user0001 to user0999. It returns the length of that name, or 0 if the node should
+// not be a row.
 func (f *PrefixFinder) wordEnd(n prefixNode, parentLength int) int {
 	var named int64
 	for _, p := range n.parts {
@@ -173,15 +179,20 @@ func (f *PrefixFinder) wordEnd(n prefixNode, parentLength int) int {
 			named += p.Bytes()
 		}
 	}
-	if named*2 > n.Bytes() { // "/re" adds nothing to /registry/ and /reports/
+	// If more than half of the node is already under named prefixes, it needs no name: "/re" adds
+	// nothing to /registry/ and /reports/.
+	if named*2 > n.Bytes() {
 		return 0
 	}
 
+	// Cut off the trailing digits, unless the prefix has nothing else. Then back up to the start of
+	// a UTF-8 character.
 	end := cmp.Or(len(bytes.TrimRight(f.last[:n.length], "0123456789")), n.length)
 	for end < len(f.last) && !utf8.RuneStart(f.last[end]) && utf8.Valid(f.last) {
 		end--
 	}
-	// The node only adds the next digit of a number or a hash.
+	// A name that is only one byte longer than the parent's prefix is just the next digit of a
+	// number or a hash.
 	if parentLength > 0 && end <= parentLength+1 {
 		return 0
 	}
@@ -196,7 +207,8 @@ func (f *PrefixFinder) Rows() []PrefixRow {
 	for len(rows) > maxRows {
 		smallest := 0
 		for i, r := range rows {
-			// Among equal rows, the last has no row within it.
+			// Among rows of equal size take the last, so that a row is never removed before the
+			// rows within it.
 			if r.Bytes() <= rows[smallest].Bytes() {
 				smallest = i
 			}
@@ -206,16 +218,16 @@ func (f *PrefixFinder) Rows() []PrefixRow {
 	return rows
 }
 
-// choose returns the candidates that stand out among their siblings, which have together bytes in
-// all. A candidate stands out if it has over 5 % of the keyspace, or over a tenth of what its
-// larger siblings leave.
-func (f *PrefixFinder) choose(parts []part, together int64) (chosen []part) {
+// choose returns the candidates that stand out among their siblings. remaining starts as the bytes
+// of their parent, and shrinks by each candidate that is chosen, the largest first. A candidate
+// stands out if it has over 5 % of the keyspace, or over a tenth of remaining.
+func (f *PrefixFinder) choose(parts []part, remaining int64) (chosen []part) {
 	slices.SortStableFunc(parts, largerFirst)
 	for _, p := range parts {
-		if p.Bytes()*20 <= f.total && p.Bytes()*10 <= together {
+		if p.Bytes()*20 <= f.total && p.Bytes()*10 <= remaining {
 			break
 		}
-		together -= p.Bytes()
+		remaining -= p.Bytes()
 		p.parts = f.choose(p.parts, p.Bytes())
 		if f.redundant(p) {
 			chosen = append(chosen, p.parts...)
@@ -227,8 +239,9 @@ func (f *PrefixFinder) choose(parts []part, together int64) (chosen []part) {
 	return chosen
 }
 
-// redundant reports whether p adds nothing to the candidates below it: one of them has 95 % of p,
-// or p is the common root of the keyspace and they account for 80 % of it.
+// redundant reports whether p adds nothing to the candidates below it. That is so in two cases:
+//   - One of them has 95 % of p.
+//   - p has 99 % of the keyspace, and they have 80 % of p and are not all single keys.
 func (f *PrefixFinder) redundant(p part) bool {
 	var listed int64
 	onlyKeys := true

@@ -112,11 +112,13 @@ func (r *Recorder) minuteOf(t time.Time) int64 {
 	return int64(max(t.Sub(r.started), 0) / time.Minute)
 }
 
-// take reserves more bytes for a table that already has reserved bytes, and reports whether they
-// fit MaxBytes. The node's memory budget counts them but cannot refuse them, because the records
-// are needed most when a client has used it up.
+// take reserves bytes more for a table, and reports whether they fit into MaxBytes. reserved is
+// what the table already has. The node's memory budget counts the bytes but cannot refuse them,
+// because the records are needed most when a client has used up that budget.
 func (r *Recorder) take(bytes, reserved int64) bool {
 	limit := r.cfg.MaxBytes
+	// A large table may grow only while half of MaxBytes is free, which leaves memory for other
+	// keyspaces.
 	if reserved+bytes > smallTableMemory {
 		limit /= 2
 	}
@@ -131,6 +133,7 @@ func (r *Recorder) take(bytes, reserved int64) bool {
 
 func (r *Recorder) release(bytes int64) {
 	if bytes > 0 {
+		// Split the bytes off the reservation, and return them to the budget.
 		r.cfg.Memory.Split(bytes).Close()
 		r.used.Add(-bytes)
 	}

@@ -91,6 +91,8 @@ func (c *Counts) Requests() int64 { return c.Gets + c.Lists + c.Writes + c.Watch
 // load estimates the CPU time of the requests in microseconds. Their duration would rank badly:
 // cheap writes that wait for a disk together take longer than the list that keeps a core busy.
 func (c *Counts) load() int64 {
+	// The estimate is 25 µs for a request, 75 µs more for a list, 500 µs for a new connection, and
+	// 1 µs for each 256 bytes. Reads add their measured time, but at least 1 µs for each key.
 	return 25*c.Requests() + 75*c.Lists + 500*c.Connects + max(c.Keys, c.ExecutionUS) +
 		(c.SentBytes+c.ReceivedBytes)/256
 }
@@ -196,6 +198,7 @@ func rangeText(key, end []byte) string {
 	case string(end) == "\x00":
 		return "from " + keyText(key)
 	case len(key) == len(end) && bytes.Equal(key[:last], end[:last]) && key[last]+1 == end[last]:
+		// In etcd, the range of a prefix ends at the prefix with its last byte raised by one.
 		return "prefix " + keyText(key)
 	}
 	return keyText(key) + " to " + keyText(end)

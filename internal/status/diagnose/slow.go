@@ -15,8 +15,8 @@ type slowRecord struct {
 	SlowRequest
 }
 
-// slowKey groups similar slow requests. It has the end of a range but not a single key, so a
-// stalled disk gives one record for each writer.
+// slowKey groups similar slow requests. client and rangeEnd are hashes. The request's key is left
+// out on purpose: when a disk stalls, all puts of one client then share one record.
 type slowKey struct {
 	minute           int64
 	client, rangeEnd uint64
@@ -46,7 +46,8 @@ func (t *Table) keepSlow(r *Request, timing *Timing, failure string) (skipped in
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.open(r.Ended) {
-		// Under overload every request comes here, so only one that is kept is formatted.
+		// Under overload every request comes here, so format a request only if it will be kept: if
+		// its record is new (Method is still empty), or if it is slower than the recorded one.
 		if s := t.findSlow(key); s != nil && (s.Method == "" || took.Microseconds() > s.TookUS) {
 			similar := s.Similar
 			s.SlowRequest = describe(r, timing, failure)
@@ -75,6 +76,7 @@ func (t *Table) findSlow(key slowKey) *slowRecord {
 		slices.SortFunc(slowest, func(a, b *slowRecord) int {
 			return cmp.Compare(b.TookUS, a.TookUS)
 		})
+		// all.slow has the oldest first. At most n-1 records are protected, so one is always found.
 		oldest := slices.IndexFunc(all.slow, func(s *slowRecord) bool {
 			return !slices.Contains(slowest[:min(keptSlowest, n-1)], s)
 		})
@@ -143,12 +145,16 @@ func (l *logLimit) allow(node *rate.Limiter, now time.Time, took time.Duration) 
 	}
 	tokens := l.lines.TokensAt(now)
 	quiet := now.Sub(l.last) > time.Minute
-	withinOwn := tokens >= 1 || took > 4*l.lastTook && tokens > -keyspaceLogBurst
+	// A much slower request may go into debt, by at most one burst.
+	mayBorrow := took > 4*l.lastTook && tokens > -keyspaceLogBurst
+	withinOwn := tokens >= 1 || mayBorrow
 	if !withinOwn || !quiet && node.Tokens() < nodeLogBurst/2 || !node.Allow() {
 		l.skipped++
 		return 0, false
 	}
-	l.lines.ReserveN(now, 1) // A line beyond the limit makes the tokens negative.
+	// ReserveN takes a token even if there is none, so a line beyond the limit is a debt that
+	// delays later lines.
+	l.lines.ReserveN(now, 1)
 	skipped = l.skipped
 	l.last, l.lastTook, l.skipped = now, took, 0
 	return skipped, true

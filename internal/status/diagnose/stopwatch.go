@@ -67,7 +67,10 @@ func (s *Stopwatch) Enter(p Phase) (was Phase) {
 	return s.enterAt(p, time.Since(s.began))
 }
 
+// enterAt is Enter at the time elapsed since Start.
 func (s *Stopwatch) enterAt(p Phase, elapsed time.Duration) (was Phase) {
+	// Swap in the new phase and its start as one word. Then unpack the old word, and add the time
+	// since its start to its phase.
 	old := s.current.Swap(int64(elapsed)<<phaseBits | int64(p))
 	was = Phase(old & (1<<phaseBits - 1))
 	s.spent[was].Add(int64(elapsed) - old>>phaseBits)
@@ -91,6 +94,8 @@ func (s *Stopwatch) Timing(replica *ApplyClock) (t Timing) {
 	for p := range t {
 		t[p] = time.Duration(s.spent[p].Load())
 	}
+	// Move the time that the replica has spent applying since AwaitQuorum from Quorum to Apply, but
+	// no more than Quorum has. The 1 cancels the one in appliedBefore.
 	if before := s.appliedBefore.Load(); before != 0 {
 		t[Apply] = max(0, min(t[Quorum], time.Duration(1+replica.at(s.began.Add(elapsed))-before)))
 		t[Quorum] -= t[Apply]

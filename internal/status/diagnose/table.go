@@ -53,6 +53,8 @@ type ranked struct {
 // Count adds a request to its client. It allocates, and takes a lock of the node, only when the
 // table grows.
 func (t *Table) Count(r *Request) {
+	// The first request on a connection also counts the connection. The Load spares later requests
+	// a write.
 	if p := r.Peer; !p.counted.Load() && !p.counted.Swap(true) {
 		r.Connects = 1
 	}
@@ -85,7 +87,9 @@ func (t *Table) open(now time.Time) bool {
 	return true
 }
 
-// find returns the record of a client, or nil if the node has no memory even for one.
+// find returns the record of the client with this hash. A new client gets a new record if there is
+// room, and otherwise takes over that of the lightest client. find returns nil if the node has no
+// memory even for one record.
 func (t *Table) find(hash uint64, r *Request) *ranked {
 	all := t.records
 	var lightest *ranked
@@ -100,6 +104,8 @@ func (t *Table) find(hash uint64, r *Request) *ranked {
 		all.clients = append(all.clients, ranked{client: new(client)})
 		lightest = &all.clients[len(all.clients)-1]
 	}
+	// Hand the record over to the new client. The old client's counts move to others, and its
+	// weight stays.
 	if lightest != nil {
 		for i := range minutes {
 			all.others[i].add(&lightest.counts[i])
@@ -110,6 +116,7 @@ func (t *Table) find(hash uint64, r *Request) *ranked {
 	return lightest
 }
 
+// grow reserves more memory for the records, and reports whether it was granted.
 func (t *Table) grow(bytes int64) bool {
 	if !t.recorder.take(bytes, t.reserved) {
 		return false
@@ -130,6 +137,8 @@ func (t *Table) advance(now time.Time) {
 		return
 	}
 
+	// Empty the slot of each minute that has begun since the last call, going at most once around
+	// the ring.
 	for m := max(all.minute, minute-minutes) + 1; m <= minute; m++ {
 		all.others[m%minutes] = Counts{}
 		for _, c := range all.clients {
@@ -137,6 +146,8 @@ func (t *Table) advance(now time.Time) {
 		}
 	}
 
+	// Compute the weights again from the counts that are left. Then drop the idle clients and the
+	// old slow requests.
 	all.minute = minute
 	for i := range all.clients {
 		sum := total(&all.clients[i].counts)
@@ -184,6 +195,7 @@ func (t *Table) Report() (r Report) {
 		return r
 	}
 	t.advance(now)
+	// The rings cover the full minutes before this one, and the part of this one that has passed.
 	window := (minutes-1)*time.Minute + now.Sub(t.recorder.started)%time.Minute
 	for _, c := range all.clients {
 		r.Clients = append(r.Clients, c.report(now, window))

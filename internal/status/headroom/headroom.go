@@ -34,10 +34,12 @@ type Limit struct {
 	next phrase.Step
 }
 
+// count returns a limit on a number of things.
 func count(label string, f catalog.Fill, things phrase.Phrase, next phrase.Step) Limit {
 	return Limit{label, f, phrase.Of("%d %s", f.Limit, things), next}
 }
 
+// size returns a limit on the bytes that things take.
 func size(label string, f catalog.Fill, things phrase.Phrase, next phrase.Step) Limit {
 	return Limit{label, f, phrase.Of("%d MiB for %s", f.Limit>>20, things), next}
 }
@@ -67,6 +69,7 @@ func OfCluster(v *catalog.View, now time.Time) []Limit {
 		}
 	}
 
+	// The limit on CAs applies to each keyspace, so report the keyspace that trusts the most.
 	cas := catalog.Fill{Limit: catalog.MaxAuthorities}
 	trusting := ""
 	for g := range v.Live() {

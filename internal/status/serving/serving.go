@@ -146,6 +146,8 @@ func Check(k protocol.KeyspaceStatus) Obstacle {
 		return Alarmed
 	}
 
+	// A lasting obstacle of the link comes before those below. A brief one is returned only if
+	// nothing else is wrong.
 	link := checkLink(k.Link)
 	switch {
 	case link != None && !link.Brief:
@@ -162,6 +164,8 @@ func Check(k protocol.KeyspaceStatus) Obstacle {
 	return link
 }
 
+// checkLink returns the obstacle that a keyspace's link to a source causes, or None. A keyspace
+// that follows a source takes writes only by forwarding them to it.
 func checkLink(l *protocol.KeyspaceLink) Obstacle {
 	stops := func(p protocol.LinkProblem) bool {
 		return slices.ContainsFunc(stopForwarding, func(kind *findings.Kind) bool {
@@ -185,8 +189,8 @@ func checkLink(l *protocol.KeyspaceLink) Obstacle {
 	return None
 }
 
-// IsFull reports whether k has reached its quota. After the quota was lowered, only the next put
-// raises the alarm.
+// IsFull reports whether k has reached its quota. It compares the sizes too, because the alarm
+// alone is not enough: after the quota was lowered, the alarm is raised only by the next put.
 func IsFull(k protocol.KeyspaceStatus) bool {
 	return k.Alarm != "" || k.QuotaBytes > 0 && k.SizeBytes >= k.QuotaBytes
 }

@@ -13,12 +13,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Finding returns a finding about the cluster. text says what is wrong, and next what to do about
-// it. Findings of one kind are taken for the same unless they differ in the values of text or in
-// the name of next.
+// Finding returns a finding about the cluster. text says what is wrong, and next what to do
+// about it.
+//
+// The finding's ID is a hash of the name of next and of the values that were formatted into text.
+// Two findings of one kind with the same ID count as the same finding, however they are worded.
 func Finding(kind *findings.Kind, text phrase.Phrase, next phrase.Step) protocol.Finding {
 	digest := sha256.Sum256([]byte(next.Name + "\x00" + text.Values))
 	f := protocol.Finding{Level: kind.Level, Code: kind.Code, Text: text.Long}
+	// Set the lowest bit, because an ID of 0 means that a finding has no facts.
 	f.Facts.ID = binary.BigEndian.Uint64(digest[:]) | 1
 	f.Facts.Detail = text.Detail
 	if text.Short != text.Long {

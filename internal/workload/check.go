@@ -61,7 +61,8 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 	for _, r := range t.mix.Requests {
 		largest = max(largest, r.Bytes)
 	}
-	prefix := t.prefix // a digit follows it in every key
+	// In every key a digit follows the prefix, and ':' is the character after '9'.
+	prefix := t.prefix
 	all := &pb.RangeRequest{
 		Key:      []byte(prefix + "0"),
 		RangeEnd: []byte(prefix + ":"),
@@ -69,6 +70,9 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 	}
 	err := pages(ctx, t.readAnywhere, all, func(page *pb.RangeResponse) error {
 		for _, kv := range page.Kvs {
+			// A key ends in its number, by which its last acknowledged write is found. For a
+			// foreign key, want stays zero. want.uncertain says that a write of the key has failed,
+			// and may have been applied later.
 			var want version
 			number := kv.Key[bytes.LastIndexByte(kv.Key, '/')+1:]
 			n, err := strconv.ParseUint(string(number), 10, 31)
@@ -134,6 +138,8 @@ func (t *tenant) checkWatches(ctx context.Context, checked *atomic.Int64) error 
 // failed write may have added one event.
 func (s *stream) checkWatch(ctx context.Context, i int, checked *atomic.Int64) error {
 	t, resource := s.tenant, s.watches[i].resource
+	// want and seen each have a count, the latest revision and a digest. The digests can be
+	// compared only if no failed write has added an event.
 	want := t.written[resource]
 	uncertain := t.uncertain[resource]
 	seen, err := s.await(ctx, i, want.latest)

@@ -59,6 +59,8 @@ func (h *histogram) atRank(rank int64) time.Duration {
 	for i := range h.buckets {
 		rank -= h.buckets[i].Load()
 		if rank < 0 {
+			// Undo the computation of add: recover the shift and the leading bits from the index.
+			// The bucket ends just before the next value of those bits.
 			shift := max(i>>stepBits-1, 0)
 			micros := time.Duration(i-shift<<stepBits+1)<<shift - 1
 			return min(micros*time.Microsecond, time.Duration(h.longest.Load()))

@@ -56,7 +56,8 @@ func (t *tenant) renew(id int64) (err error) {
 	if l.stream == nil {
 		streamCtx, l.cancel = context.WithCancel(streamCtx)
 	}
-	// Send and Recv take no context, so a timer cancels the whole stream.
+	// Send and Recv take no context. So start a timer that cancels the whole stream, and stop it
+	// on return.
 	defer time.AfterFunc(t.load.cfg.Timeout, l.cancel).Stop()
 	if l.stream == nil {
 		l.stream, err = pb.NewLeaseClient(t.Conns[0]).LeaseKeepAlive(streamCtx)

@@ -162,6 +162,9 @@ type round struct {
 	clients sync.WaitGroup
 }
 
+// atFullSpeed plays one round without a schedule. Each client picks a random request, weighted by
+// the rates of the mix, and sends it as soon as it has the answer to the last one. The clients go
+// through the tenants in turn.
 func (r *round) atFullSpeed(ctx context.Context) Result {
 	rate := r.cfg.Mix.Rate()
 	for client := range r.cfg.Clients {
@@ -179,7 +182,8 @@ func (r *round) atFullSpeed(ctx context.Context) Result {
 	return r.counts.result(time.Since(r.began))
 }
 
-// send makes one request, counts it, and reports whether it succeeded.
+// send makes one request, counts it, and reports whether it succeeded. Its latency is measured from
+// due. The request is not cancelled with ctx, so that its outcome is known when Play returns.
 func (r *round) send(ctx context.Context, t *tenant, request *Request, due time.Time) bool {
 	kind, err := t.send(context.WithoutCancel(ctx), request)
 	switch {

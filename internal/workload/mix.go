@@ -149,7 +149,8 @@ func (m Mix) Validate() error {
 	return errors.Join(errs...)
 }
 
-// pick returns the line in which x falls if the rates are laid end to end.
+// pick chooses a request with a probability in proportion to its rate. x must be a random number
+// between 0 and m.Rate().
 func (m Mix) pick(x float64) *Request {
 	for i := range m.Requests {
 		x -= m.Requests[i].Rate

@@ -55,7 +55,9 @@ func (s schedule) Pop() any           { panic("a schedule does not shrink") }
 // no other.
 type pacer struct {
 	*round
-	backlogs     []backlog // by tenant
+	backlogs []backlog // by tenant
+	// open counts the requests that are queued or under way. missed counts those that were dropped,
+	// because the queue was full or they had waited too long.
 	open, missed atomic.Int64
 }
 
@@ -75,6 +77,8 @@ type dueRequest struct {
 func (r *round) paced(ctx context.Context) Result {
 	p := pacer{round: r, backlogs: make([]backlog, len(r.tenants))}
 	var due int64
+	// Take the earliest timer, sleep until it is due, queue its request, and set it again. due
+	// counts the requests.
 	for ; len(r.schedule) > 0 && r.schedule[0].next < r.length; due++ {
 		first := &r.schedule[0]
 		at := r.began.Add(first.next)

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 )
 
+// anySize lifts gRPC's limit on the size of an answer.
 var anySize = []grpc.CallOption{grpc.MaxCallRecvMsgSize(math.MaxInt32)}
 
 // call calls a method of a generated client, such as pb.KVClient.Put, over the tenant's next
@@ -53,6 +54,7 @@ func (t *tenant) send(ctx context.Context, r *Request) (_ Kind, err error) {
 		}
 		fallthrough
 	case Create:
+		// Created keys are numbered on from the stored ones.
 		return Create, t.write(ctx, Create, t.mix.Keys+int(t.creates.Add(1))-1, size)
 	case List:
 		from, to := t.bounds(rand.IntN(t.mix.Resources))
@@ -104,8 +106,9 @@ func (t *tenant) write(ctx context.Context, kind Kind, n, size int) error {
 	return nil
 }
 
-// change sends a write to a key whose revision is thought to be expected, and returns the new
-// revision.
+// change sends one write and returns the key's new revision. Except for a Put, the write is
+// conditional on the key having the revision expected. An Update that finds a later revision has
+// raced with another client, and tries again. Any other mismatch is a wrong answer.
 func (t *tenant) change(ctx context.Context, kind Kind, key, value []byte, expected int64) (int64, error) {
 	if kind == Put {
 		r, err := call(ctx, t, pb.NewKVClient, pb.KVClient.Put, &pb.PutRequest{Key: key, Value: value})
@@ -154,6 +157,8 @@ func (t *tenant) read(ctx context.Context, request *pb.RangeRequest) (*pb.RangeR
 	return call(ctx, t, pb.NewKVClient, pb.KVClient.Range, request)
 }
 
+// get reads a random stored key, or q.Span adjacent ones. Unless the read is serializable, the
+// first key must be at least as new as the last write that was acknowledged before the read began.
 func (t *tenant) get(ctx context.Context, q *Request) error {
 	span := max(q.Span, 1)
 	n := rand.IntN(t.mix.Keys - span + 1)
@@ -209,10 +214,12 @@ func pages(
 		if err != nil || !page.More || len(page.Kvs) == 0 {
 			return err
 		}
+		// The next page begins just after the last key, which is that key plus a zero byte.
 		request.Key = append(slices.Clip(page.Kvs[len(page.Kvs)-1].Key), 0)
 	}
 }
 
+// compact discards the history up to the revision that the tenant had at the previous call.
 func (t *tenant) compact(ctx context.Context) error {
 	t.mu.Lock()
 	revision := t.compactAt

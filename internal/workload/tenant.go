@@ -88,7 +88,8 @@ func newTenant(l *Load, given Tenant) *tenant {
 // prepare uses each connection once, stores the keys, and starts the watches.
 func (t *tenant) prepare(ctx context.Context) error {
 	for i := range t.Conns {
-		// Only the last revision is kept, so the other reads need no quorum.
+		// Reads take the connections in turn. Only the revision from the last read is used, so the
+		// others can be serializable.
 		r, err := t.read(ctx, &pb.RangeRequest{Key: t.key(0), Serializable: i < len(t.Conns)-1})
 		if err != nil {
 			return err
@@ -96,6 +97,7 @@ func (t *tenant) prepare(ctx context.Context) error {
 		t.revision = r.GetHeader().GetRevision()
 	}
 
+	// Store as many keys in one transaction as fit into batchBytes, from 1 to batchKeys.
 	batch := min(max(batchBytes/(t.mix.ValueBytes+1), 1), batchKeys)
 	for from := 0; from < t.mix.Keys && ctx.Err() == nil; from += batch {
 		if err := t.store(context.WithoutCancel(ctx), from, min(from+batch, t.mix.Keys)); err != nil {
@@ -136,11 +138,12 @@ func (t *tenant) key(n int) []byte {
 	return fmt.Appendf(nil, "%s%03d/%08d", t.prefix, n%t.mix.Resources, n)
 }
 
-// bounds returns the range of the keys of a resource.
+// bounds returns the range of the keys of a resource. '0' is the character after '/'.
 func (t *tenant) bounds(resource int) (from, to []byte) {
 	return fmt.Appendf(nil, "%s%03d/", t.prefix, resource), fmt.Appendf(nil, "%s%03d0", t.prefix, resource)
 }
 
+// value returns size bytes: the time since the load was created, and then random bytes.
 func (t *tenant) value(size int) []byte {
 	value := binary.LittleEndian.AppendUint64(make([]byte, 0, size+stampBytes), uint64(time.Since(t.load.created)))
 	for len(value) < size {

@@ -39,6 +39,8 @@ type watch struct {
 	seen     summary
 }
 
+// newStream returns the stream of the tenant's connection number conn. The watches are dealt out to
+// the connections in turn.
 func newStream(t *tenant, conn int) *stream {
 	s := &stream{tenant: t, conn: t.Conns[conn], progress: make(chan struct{}, t.load.cfg.Clients)}
 	for w := conn; w < t.mix.Watches; w += len(t.Conns) {
@@ -52,6 +54,8 @@ func (s *stream) start(ctx context.Context) error {
 	l := s.tenant.load
 	first := make(chan error, 1)
 	var once sync.Once
+	// setBroken records that the stream has broken, or with nil that it works. The first call
+	// decides the result of start. A failure is counted only when a working stream breaks.
 	setBroken := func(err error) {
 		once.Do(func() { first <- err })
 		s.mu.Lock()
@@ -62,6 +66,7 @@ func (s *stream) start(ctx context.Context) error {
 			l.counters.Load().fail("watch: " + causeOf(err))
 		}
 	}
+	// Reopen the stream after each failure, unless the server has cancelled a watch.
 	l.watching.Go(func() {
 		for {
 			err := s.run(l.ctx, func() { setBroken(nil) })
@@ -81,7 +86,8 @@ func (s *stream) start(ctx context.Context) error {
 	}
 }
 
-// run opens the stream, and receives until it breaks.
+// run opens the stream, creates its watches, and receives until it breaks. It calls allCreated once
+// the server has confirmed every watch.
 func (s *stream) run(ctx context.Context, allCreated func()) error {
 	var sender sync.WaitGroup
 	defer sender.Wait()

@@ -98,10 +98,13 @@ func (t Table) Find(name string) *Property {
 func (t Table) Carry(path Path, to, saved, live any) {
 	for _, p := range t {
 		for _, name := range p.Fields {
+			// Skip the fields that belong to another type than that of to.
 			target := field(to, name)
 			if !target.IsValid() {
 				continue
 			}
+			// from starts as the live value, which is right for Live and usually for Newest. It is
+			// not valid if live is nil.
 			from, rule := field(live, name), p.Rules[path]
 			switch {
 			case rule == Dropped:

@@ -2,10 +2,14 @@ package record
 
 import "flotilla/raft/wire"
 
-// check validates bytes from outside before the msgpack library decodes them. It reads one value of
-// shape s from r, and appends it to dst in the form that the library needs: with nil for each
-// missing optional field and for each empty list. It also reports whether the value is zero. Errors
-// are recorded in r.
+// check validates untrusted bytes before the msgpack library decodes them. A shape describes how
+// one Go type is encoded: its kind, its limit, and its fields or its element. A struct is an array
+// of its fields, of which the first s.required must be present and the rest are optional. If s.open
+// is set, unknown fields may follow.
+//
+// check reads one value of shape s from r, and appends it to dst in the form that the library
+// needs: with nil for each missing optional field and for each empty list. It also reports whether
+// the value is zero. Errors are recorded in r.
 //
 // If r has not failed afterwards, every element that a count declares is there, has the right kind
 // and all its required fields, and is within its limits. So a short input cannot make the library
@@ -65,6 +69,7 @@ func (s *shape) checkElements(dst []byte, r *wire.Reader, n int) (_ []byte, zero
 // the number of elements, such as a version, that come before the fields.
 func (s *shape) countFields(r *wire.Reader, head int) int {
 	if s.open {
+		// Any number of fields may come, but each takes at least one of the remaining bytes.
 		return r.ArrayLen(r.Len()) - head
 	}
 	if s.required < len(s.fields) {
@@ -91,6 +96,7 @@ func (s *shape) checkFields(dst []byte, r *wire.Reader, n int) (_ []byte, zero b
 		zero = zero && lastZero
 	}
 	if n > len(s.fields) {
+		// The writer is newer, and has sent fields that this program does not know.
 		skip(r, n-len(s.fields))
 		return dst, false
 	}
@@ -107,7 +113,8 @@ func (s *shape) checkFields(dst []byte, r *wire.Reader, n int) (_ []byte, zero b
 // skip reads n values of any kind. It counts the elements of nested arrays and does not recurse, so
 // deep nesting costs no stack.
 func skip(r *wire.Reader, n int) {
-	// A Reader cannot peek, so each kind is tried on a copy.
+	// A Reader cannot peek. So consumes runs read on a copy of r, and moves r forward only if the
+	// read succeeds.
 	var try wire.Reader
 	consumes := func(read func()) bool {
 		try = *r
@@ -124,6 +131,8 @@ func skip(r *wire.Reader, n int) {
 			consumes(func() { try.Bytes() }) ||
 			consumes(func() { _ = try.String(try.Len()) })
 		if !scalar {
+			// The value must be an array. Add its elements to the values that are left to skip.
+			// Each of those takes at least a byte, which bounds the length.
 			n += r.ArrayLen(max(r.Len()-n, 0))
 		}
 	}

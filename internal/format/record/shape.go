@@ -66,6 +66,7 @@ func (c *Codec) describe(t reflect.Type, tag reflect.StructTag) *shape {
 	}
 	s := c.describeType(t)
 	s.name = t.String()
+	// A field has at most one of these two tags. Its value is the name of a limit.
 	if name := tag.Get("max") + tag.Get("cut"); name != "" {
 		s.limit = c.limit(name)
 		s.cut = tag.Get("cut") != ""
@@ -122,11 +123,13 @@ func (c *Codec) addFields(s *shape, t reflect.Type) *shape {
 	for f := range t.Fields() {
 		switch option := f.Tag.Get(tagKey); {
 		case option == "-" || !f.IsExported() && !f.Anonymous:
+			// The field is not encoded.
 		case f.Anonymous && f.Type.Kind() == reflect.Struct:
 			c.addFields(s, f.Type)
 		case option == ",optional":
 			s.fields = append(s.fields, c.describe(f.Type, f.Tag))
 		case option == "" && s.required == len(s.fields):
+			// A required field is allowed only while all fields before it are required too.
 			s.fields = append(s.fields, c.describe(f.Type, f.Tag))
 			s.required++
 		default:

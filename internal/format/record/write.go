@@ -69,12 +69,12 @@ func (e *encoded) write(dst []byte, s *shape) (_ []byte, zero bool) {
 	return e.writeStruct(dst, s, nil)
 }
 
-// writeStruct is write for a struct whose array begins with head. It leaves out the optional fields
-// at the end that are zero.
+// writeStruct is write for a struct. The numbers in head, such as a version, come first in the
+// struct's array. Optional fields at the end that are zero are left out.
 func (e *encoded) writeStruct(dst []byte, s *shape, head []uint64) (_ []byte, zero bool) {
-	start := len(dst)
+	headerStart := len(dst)
 	dst = wire.AppendArray(dst, len(head)+e.arrayLen())
-	body := len(dst)
+	headerEnd := len(dst)
 	for _, v := range head {
 		dst = wire.AppendUint(dst, v)
 	}
@@ -96,7 +96,7 @@ func (e *encoded) writeStruct(dst []byte, s *shape, head []uint64) (_ []byte, ze
 	// Cut off the other fields, and correct the length in the array's header.
 	if kept < len(s.fields) {
 		var header [5]byte
-		dst = slices.Replace(dst[:end], start, body, wire.AppendArray(header[:0], len(head)+kept)...)
+		dst = slices.Replace(dst[:end], headerStart, headerEnd, wire.AppendArray(header[:0], len(head)+kept)...)
 	}
 	return dst, zero
 }

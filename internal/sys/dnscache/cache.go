@@ -102,6 +102,7 @@ func (cache *Cache) edit(name string, change func(*record)) {
 		cache.records = map[string]*record{}
 	}
 	if cache.records[name] == nil {
+		// Make room by evicting arbitrary records that have no look-up under way.
 		for other, rec := range cache.records {
 			if len(cache.records) < maxNames {
 				break
@@ -163,6 +164,8 @@ func (cache *Cache) candidates(name string) (addrs []*net.UDPAddr, fromDNS int) 
 		}
 	}
 	cache.edit(name, func(rec *record) {
+		// Among the name servers' addresses, try the one that worked last time first. add skips
+		// duplicates and empty strings.
 		if slices.Contains(rec.Answer, rec.Reached) {
 			add(rec.Reached)
 		}

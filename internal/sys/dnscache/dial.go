@@ -33,10 +33,12 @@ func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 		return Race(ctx, addrs, dial, discard)
 	}
 
-	// Give the look-up a short time, and then go on with the addresses that are known.
+	// Give the look-up a short time, and then go on with the addresses that are known. The first
+	// fromDNS of them are from the name servers, and the rest are only remembered.
 	lookup := cache.startLookUp(local, addr)
 	lookup.wait(ctx, cache.Patience)
 	addrs, fromDNS := cache.candidates(addr)
+	// hasMoved reports whether the name servers have since given an address that is not in addrs.
 	hasMoved := func() bool {
 		now, n := cache.candidates(addr)
 		return slices.ContainsFunc(now[:n], func(a *net.UDPAddr) bool {
@@ -54,6 +56,7 @@ func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 	c, err = raceKnown(early, addrs, fromDNS, dial, discard)
 	cancel()
 	watching.Wait()
+	// A refusal from the peer itself is final too, unless the name has moved.
 	if err == nil || answered(err) && !hasMoved() {
 		return c, err
 	}
@@ -65,6 +68,7 @@ func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 		addrs, fromDNS = cache.candidates(addr)
 		return raceKnown(ctx, addrs, fromDNS, dial, discard)
 	case fromDNS > 0:
+		// The name had addresses, so the error of the dial says more than that of the look-up.
 		return c, err
 	case ended:
 		return c, cmp.Or(lookup.err, err)
@@ -100,6 +104,8 @@ func Listen[L any](
 		return listen(network, addr)
 	}
 	q := cache.startLookUp(nil, addr)
+	// If the look-up is slow or has failed, try the remembered address. If that fails too, go on
+	// waiting for the look-up.
 	if !q.wait(ctx, listenTimeout) || q.err != nil {
 		if last := cache.Entries(addr); len(last) > 0 && last[0].Reached != "" {
 			l, err = listen(network, last[0].Reached)

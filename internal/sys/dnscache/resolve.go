@@ -42,6 +42,7 @@ func Resolve(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, 
 		}
 	}
 
+	// IPv4 addresses have fewer bits, and so sort first.
 	slices.SortStableFunc(ips, func(a, b netip.Addr) int {
 		return a.Unmap().BitLen() - b.Unmap().BitLen()
 	})
@@ -86,7 +87,9 @@ func Race[C any](
 	errs := make([]error, len(addrs))
 	ended := make(chan int)
 	winner, begun := -1, 0
-	// Loop while an attempt is running, or none has won and addresses remain.
+	// Each turn starts the next attempt, if one is needed, and then waits until an attempt ends or
+	// gap has passed. The loop goes on while an attempt is running, or while none has won and
+	// addresses remain. begun and done count attempts.
 	for done := 0; done < begun || winner < 0 && begun < len(addrs); {
 		var next <-chan time.Time
 		if i := begun; winner < 0 && i < len(addrs) {
@@ -111,6 +114,7 @@ func Race[C any](
 		}
 	}
 
+	// All have failed. Return the first error that came from a peer, or else the first error.
 	if winner < 0 {
 		winner = max(0, slices.IndexFunc(errs, answered))
 	}

@@ -128,6 +128,8 @@ func (l *limiter) setWaiting(c net.Conn, since time.Time) (full bool) {
 func (l *limiter) watch(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c, _ := r.Context().Value(connKey{}).(net.Conn)
+		// A request without a body is busy from now on, which a zero time stands for. One with a
+		// body counts as waiting for its client until the body has been read.
 		var since time.Time
 		if r.ContentLength != 0 {
 			since = time.Now()
@@ -135,6 +137,7 @@ func (l *limiter) watch(next http.Handler) http.Handler {
 			r = r.WithContext(r.Context())
 			r.Body = &body{r.Body, func() { l.setWaiting(c, time.Time{}) }}
 		}
+		// If all slots are taken, free this one after the answer.
 		if l.setWaiting(c, since) {
 			w.Header().Set("Connection", "close")
 		}

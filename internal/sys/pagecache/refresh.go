@@ -39,6 +39,8 @@ func RefreshFile(
 	cached := make([]byte, min(size, chunkBytes))
 	for at := int64(0); at < size; at += chunkBytes {
 		n := int(min(size-at, chunkBytes))
+		// Compare without excluding the writers first. A concurrent write can look like a
+		// difference, so Refresh compares again with the writers kept out.
 		differs, err := r.differs(cached[:n], at)
 		if differs {
 			release := func() {}
@@ -79,6 +81,8 @@ func (r *UncachedReader) Refresh(offset int64, n int) (rewritten bool, _ error) 
 	}
 	defer file.Close()
 
+	// Go through the range block by block, and rewrite only the blocks that differ. cached is
+	// reused as the buffer.
 	for at, end := offset, offset+int64(n); at < end; {
 		block := cached[:min(end-at, blockBytes-at%blockBytes)]
 		differs, err := r.differs(block, at)

@@ -20,6 +20,7 @@ var mutexes, blocks sampler
 // SampleMutexes fills the mutex profile until stop is called.
 func SampleMutexes() (stop func()) {
 	return mutexes.join(func() func() {
+		// A negative argument only reads the rate. Keep a rate that the program has set.
 		before := runtime.SetMutexProfileFraction(-1)
 		if before == 0 {
 			runtime.SetMutexProfileFraction(mutexFraction)

@@ -30,7 +30,8 @@ type reading struct {
 func NewCPU() *CPU {
 	c := &CPU{root: os.DirFS("/")}
 	c.quotas = slices.DeleteFunc(cgroups(c.root, "cpu"), func(dir string) bool {
-		// Only one of the two files exists, depending on the version of cgroups.
+		// Keep only the cgroups that have a quota. Only one of the two files exists, depending on
+		// the version of cgroups. Without a quota, it begins with "max" or -1.
 		quota, _, _ := strings.Cut(read(c.root, dir+"/cpu.max")+read(c.root, dir+"/cpu.cfs_quota_us"), " ")
 		return number(quota) <= 0
 	})

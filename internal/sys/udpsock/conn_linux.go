@@ -94,6 +94,8 @@ func (c *Conn) takeOver(udp *net.UDPConn) (ok bool) {
 			return
 		}
 		c.family, err = unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
+		// Register the duplicate for input only, edge-triggered. Then put it into blocking mode, so
+		// that newDescriptor does not add it to Go's poller.
 		input := unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLET}
 		ok = err == nil &&
 			unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, fd, &input) == nil &&

@@ -50,6 +50,8 @@ func (c *Conn) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	for i := range r.wanted {
 		r.headers[i].Msghdr = header(&r.senders[i], &r.buffers[i], ms[i].Buffers[0], ms[i].OOB)
 	}
+	// Read calls tryRead until it returns true, and waits for the epoll instance in between.
+	// tryRead leaves its results in r.got and r.err.
 	if err := cmp.Or(c.epollFile.raw.Read(r.try), r.err); err != nil {
 		return 0, c.failure("read", nil, err)
 	}
@@ -70,7 +72,9 @@ func (c *Conn) tryRead(epoll uintptr) bool {
 	r := &c.reader
 	for {
 		if r.drained && !takeEvent(epoll) {
-			r.drained = false // the next call follows a wake-up
+			// The next call comes after the poller has woken the reader, so it should read
+			// immediately.
+			r.drained = false
 			return false
 		}
 

@@ -75,8 +75,9 @@ func (b *Budget) Used() int64 {
 // shared returns the size of the budget without the reserve.
 func (b *Budget) shared() int64 { return b.limit - b.limit/reservePart }
 
-// smallAccountLimit returns the size up to which an account may use the reserve. Even on a small
-// node it is enough for a few calls.
+// smallAccountLimit returns the size up to which an account may use the reserve. On a small node
+// 1/smallAccountPart of the reserve would be too little for a few calls. So the limit is at least
+// Small, or 1/128 of the budget if that is less.
 func (b *Budget) smallAccountLimit() int64 {
 	return max(b.limit/reservePart/smallAccountPart, min(Small, b.parts(1)/4))
 }
@@ -129,12 +130,18 @@ func (a *Account) StarvesOthers() bool {
 
 // fits reports whether the rules in the package comment let r grow by n bytes. The caller holds
 // the lock.
+//
+// b.parts(beforeCallParts) is 31/32 of the budget. The last 1/32 is only for the purpose Call, the
+// fixed cost of serving a call.
 func (r *Reservation) fits(n int64) bool {
 	a, b := r.account, r.account.budget
 	own := a.inFlight() + n         // what the account would hold
 	free := b.shared() - b.used - n // what would remain free outside the reserve
 	switch p := r.purpose; {
 	case p.isLongLived():
+		// Long-lived memory is counted by purpose, apart from the account's requests. It must fit
+		// under the limit of its purpose, and also either leave enough free or be allowed into the
+		// reserve.
 		own = a.usedFor[p] + n
 		mayUseReserve := p == Operator || own <= b.smallAccountLimit()
 		return a.fitsLongLived(p, n) &&
@@ -151,9 +158,10 @@ func (r *Reservation) fits(n int64) bool {
 	return own <= free
 }
 
-// mayOverdraw reports whether a may take n bytes beyond its share. The package's rule is then
-// applied to the overdrawn bytes alone, as if they were an account of their own. The overdrawn
-// bytes and the whole account each have an upper limit too. The caller holds the lock.
+// mayOverdraw reports whether a may take n bytes beyond its share. The rules of the package comment
+// are applied to the overdrawn bytes (the debt) alone, as if they were an account of their own. In
+// addition, the account's requests may never hold more than three quarters of the shared budget,
+// and the debt has the limit overdraftPart. The caller holds the lock.
 func (a *Account) mayOverdraw(n int64) bool {
 	b, debt := a.budget, a.overdrawn+n
 	switch {
@@ -168,6 +176,7 @@ func (a *Account) mayOverdraw(n int64) bool {
 	return debt <= free && withinLimit
 }
 
+// small reports whether r is still a small reservation after it has grown by more bytes.
 func (r *Reservation) small(more int64) bool { return r.size+more <= Small }
 
 // add changes the size of r by n, which may be negative. The caller holds the lock.
@@ -183,6 +192,7 @@ func (r *Reservation) add(n int64) {
 	if r.purpose.isLongLived() {
 		b.longLived += n
 	}
+	// A reservation that shrinks cannot be overdrawn by more than it holds.
 	r.setOverdrawn(min(r.overdrawn, r.size))
 }
 

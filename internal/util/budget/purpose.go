@@ -32,8 +32,8 @@ const (
 	waitingParts  = 26
 	operatorParts = 27
 	sessionParts  = 28
-	// The last lateParts below each of those limits are kept for latecomers: accounts that hold at
-	// most 1/lateFactor of what is left.
+	// The last lateParts below each of those limits are kept for accounts that come late and hold
+	// little. An account may use them only while it holds at most 1/lateFactor of what is left.
 	lateParts  = 4
 	lateFactor = 16
 	// Only a reservation for Call may take the sum of all reservations beyond beforeCallParts.
@@ -68,10 +68,13 @@ func (a *Account) fitsLongLived(p Purpose, n int64) bool {
 	own := a.usedFor[p] + n                          // what the account would hold for p
 	free := b.parts(limitParts[p]) - b.longLived - n // what would remain below p's limit
 
-	// Operators and an account's first sessions need not leave room for other accounts.
+	// Operators, up to two thirds of the shared budget, and an account's first sessions need not
+	// leave room for other accounts.
 	if p == Operator && own <= b.shared()/3*2 || p == Session && own <= firstSession {
 		return free >= 0
 	}
+	// Any other account may hold smallFactor times what stays free outside the lateParts. An
+	// account that holds very little may go into the lateParts too.
 	return own <= max(smallFactor*(free-b.parts(lateParts)), free/lateFactor)
 }
 

@@ -64,7 +64,8 @@ func (r *Reservation) TryTake(n int64) error {
 	if r.takeNow(n) {
 		return nil
 	}
-	// a refusal of Work is no shortage yet: it may wait, or do without
+	// Only a refused Call counts as a shortage. A caller that is refused Work may still wait for
+	// the memory, or do without it.
 	if r.purpose == Call && r.open() {
 		r.account.recordRefusal(n)
 	}
@@ -77,6 +78,7 @@ func (r *Reservation) TryTakeOptional(n int64) bool {
 	a, b := r.account, r.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	// The account must stay small, or hold no more than remains free afterwards.
 	return a.inFlight()+n <= max(b.smallAccountLimit(), b.shared()-b.used-n) && r.takeNow(n)
 }
 
@@ -137,7 +139,8 @@ func (r *Reservation) refusal(n int64) *Error {
 		Used:     a.used,
 		NodeFull: a.cause(n) == NodeFull,
 	}
-	if r.purpose.isLongLived() { // the reservation is the sum of many requests
+	// A long-lived reservation is the sum of many requests, so report only this one.
+	if r.purpose.isLongLived() {
 		e.Needed = n
 	}
 	return e
@@ -228,6 +231,7 @@ func (r *Reservation) Split(n int64) *Reservation {
 
 // Close gives everything back. It may be called again, and on a nil Reservation.
 func (r *Reservation) Close() {
+	// Mark r as closed. If it never asked for memory, there is nothing to give back.
 	if r == nil || r.state.Or(closed)&everUsed == 0 {
 		return
 	}

@@ -60,7 +60,9 @@ func (b *Bursts) admit(log *slog.Logger, level slog.Level, source string, group 
 	return w.named[group]
 }
 
-// begin opens a window. The caller holds the lock.
+// begin opens a window for events of one type. When the window ends, by its timer or by Flush, sum
+// is called with the number of events that were not logged individually, if there were any. The
+// caller holds the lock.
 func (b *Bursts) begin(kind reflect.Type, sum func(more int)) *burst {
 	w := &burst{named: map[uint64]bool{}}
 	timer := time.AfterFunc(burstWindow, func() {

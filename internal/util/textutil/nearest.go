@@ -8,7 +8,8 @@ import (
 // Nearest returns the known word that given was probably meant to be, or "": one that differs by a
 // typo, else one that shares a part with it, like --port and --base-port.
 func Nearest(given string, known []string) string {
-	// The limit keeps at least one letter of given unchanged.
+	// A typo may have up to two changes, or one for every three letters, but must leave at least
+	// one letter of given unchanged. limit is exclusive.
 	limit := min(max(2, len(given)/3)+1, len(given))
 	likely := slices.DeleteFunc(slices.Clone(known), func(k string) bool {
 		return tooDistant(given, k)
@@ -22,8 +23,8 @@ func Nearest(given string, known []string) string {
 	return closest(given, related, len(given)+maxWord)
 }
 
-// tooDistant reports whether given is too short to be a typo of word. In up to three letters, two
-// changes count as a typo only if letters were swapped.
+// tooDistant reports whether given, if it has at most three letters, differs too much from word to
+// be a typo of it. Such a short word may have one change, or the same letters in another order.
 func tooDistant(given, word string) bool {
 	sorted := func(s string) []byte { return slices.Sorted(slices.Values([]byte(s))) }
 	return len(given) <= 3 && distance(given, word) > 1 && !slices.Equal(sorted(given), sorted(word))
@@ -50,6 +51,8 @@ func partOf(part, whole string) bool {
 
 // distance is the number of letters to add, drop or change to get from a to b (Levenshtein).
 func distance(a, b string) int {
+	// After i turns of the outer loop, row[j] is the distance from a[:i] to b[:j]. diagonal keeps
+	// the value that row[j] had in the previous turn.
 	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j

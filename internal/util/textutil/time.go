@@ -8,8 +8,11 @@ import (
 )
 
 var (
-	// unixTime matches seconds with ten digits, so from 2001 to 2033, or milli-, micro- or
-	// nanoseconds. Later ones need the @ of date(1), because 2026030112 may be a date and an hour.
+	// unixTime matches a Unix time. Group 1 has the ten digits of the seconds. Group 2 has a
+	// decimal fraction, or group 3 the further digits of a time in milli-, micro- or nanoseconds.
+	//
+	// The seconds must begin with 1, which covers 2001 to 2033. Other times need the @ of date(1),
+	// because 2026030112 may be a date and an hour.
 	unixTime = regexp.MustCompile(`^(1\d{9}|@\d{10})(?:\.(\d{1,9})|((?:\d{3}){0,3}))$`)
 	// namedOffset matches the end of a time as Go prints it, where the name of the zone adds
 	// nothing to the offset.
@@ -26,18 +29,20 @@ var (
 // duration before now like "10 minutes ago". A time without a zone is in that of now. The names of
 // other zones than that one and UTC are refused, because they are ambiguous.
 func ParseTime(text string, now time.Time) (time.Time, bool) {
+	// Strip the quotes around the text, collapse its white space, and make it upper case.
 	text = strings.ToUpper(strings.Join(strings.Fields(strings.Trim(text, " \t\r\n\"'“”‘’")), " "))
 	if before, relative := strings.CutSuffix(text, "AGO"); relative {
 		d, ok := ParseDuration(strings.ToLower(before))
 		return now.Add(-d), ok && d >= 0
 	}
 	if m := unixTime.FindStringSubmatch(text); m != nil {
-		// the pattern has checked both numbers
+		// The pattern has checked that both are numbers. The fraction is padded to nine digits.
 		seconds, _ := strconv.ParseInt(strings.TrimPrefix(m[1], "@"), 10, 64)
 		nanoseconds, _ := strconv.ParseInt((m[2] + m[3] + "000000000")[:9], 10, 64)
 		return time.Unix(seconds, nanoseconds), true
 	}
 
+	// Drop a zone name that follows an offset, and treat GMT as UTC. Then try every layout.
 	text = strings.Replace(namedOffset.ReplaceAllString(text, "$1"), " GMT", " UTC", 1)
 	layouts := []string{time.DateOnly, time.UnixDate}
 	for _, layout := range zonedLayouts {
@@ -48,7 +53,8 @@ func ParseTime(text string, now time.Time) (time.Time, bool) {
 
 	for _, layout := range layouts {
 		if t, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
-			// For a name that it does not know, package time makes up a zone with the offset 0.
+			// Refuse a zone name other than UTC and that of now. Package time would accept it, with
+			// a made-up offset of 0.
 			return t, !strings.Contains(layout, "MST") || t.Location() == time.UTC || t.Location() == now.Location()
 		}
 	}

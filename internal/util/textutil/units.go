@@ -11,6 +11,8 @@ import (
 )
 
 var (
+	// sizeForm matches a size. Its groups are the number including any exponent, the exponent
+	// alone, and the unit.
 	sizeForm = regexp.MustCompile(`^\+?((?:\d{1,30}(?:\.\d{0,30})?|\.\d{1,30})([eE][-+]?\d{1,2})?)\pZ*([A-Za-z]*)$`)
 	// sizeUnits may be written in any case.
 	sizeUnits = map[string]int64{
@@ -58,6 +60,8 @@ func ParseSize(text string) (int64, bool) {
 		return 0, false
 	}
 
+	// Multiply exactly. FloatString(0) rounds to a whole number, and ParseInt fails if that
+	// overflows.
 	bytes, err := strconv.ParseInt(n.Mul(n, big.NewRat(unit, 1)).FloatString(0), 10, 64)
 	if err != nil {
 		return 0, false
@@ -95,16 +99,20 @@ func inLargestUnit(n, step int64, names ...string) (count int64, unit string) {
 }
 
 var (
+	// durationPart matches one number and its unit, with any spaces around the unit.
 	durationPart = regexp.MustCompile(`([\d.]+)\pZ*(\pL+)\pZ*`)
-	unitWord     = regexp.MustCompile(`^(?:(s)ec(?:ond)?|(m)in(?:ute)?|(h)(?:ou)?r|(d)ay|(w)eek|(y)ear)s?$`)
-	hoursIn      = map[string]float64{"d": 24, "w": 7 * 24, "y": 365 * 24}
+	// unitWord matches a unit that is written as a word, and captures its first letter.
+	unitWord = regexp.MustCompile(`^(?:(s)ec(?:ond)?|(m)in(?:ute)?|(h)(?:ou)?r|(d)ay|(w)eek|(y)ear)s?$`)
+	hoursIn  = map[string]float64{"d": 24, "w": 7 * 24, "y": 365 * 24}
 )
 
 // ParseDuration is time.ParseDuration with spaces around units, and with the units d (24h), w (7d)
 // and y (365d). A unit may be a word, as in "10 minutes".
 func ParseDuration(text string) (time.Duration, bool) {
+	// Rewrite each number and unit into a form that time.ParseDuration knows.
 	d, err := time.ParseDuration(durationPart.ReplaceAllStringFunc(strings.TrimSpace(text), func(part string) string {
 		m := durationPart.FindStringSubmatch(part)
+		// Shorten a word to its letter. Only one of the six groups matches.
 		m[2] = unitWord.ReplaceAllString(m[2], "$1$2$3$4$5$6")
 		if n, err := strconv.ParseFloat(m[1], 64); err == nil && hoursIn[m[2]] != 0 {
 			return strconv.FormatFloat(n*hoursIn[m[2]], 'f', -1, 64) + "h"

@@ -62,10 +62,13 @@ func (d *Duty) Record(ctx context.Context, n int) {
 		return
 	}
 
-	// Never owe more sleep than the lead, so that the pass keeps at least minRate.
+	// Update the lead: add the time that n bytes would take at minRate, and subtract the time that
+	// they took. Then add the sleep that this work has earned, but never owe more than the lead, so
+	// that the pass stays at or above minRate.
 	timeAtMinRate := time.Duration(n) * time.Second / minRate
 	d.lead = min(max(d.lead+timeAtMinRate-worked, -maxLead), maxLead)
 	d.owed = min(d.owed+sleepFactor*worked, max(d.lead, 0))
+	// Sleep only once a whole slice of work has been done.
 	if d.owed < sleepFactor*slice {
 		return
 	}
@@ -73,6 +76,7 @@ func (d *Duty) Record(ctx context.Context, n int) {
 	_ = syncutil.Sleep(ctx, d.owed) // the caller checks ctx itself
 	d.since = time.Now()
 	slept := d.since.Sub(now)
+	// A timer that fires late earns a credit, of at most one slice.
 	d.owed = max(d.owed-slept, -slice)
 	d.lead -= slept
 }

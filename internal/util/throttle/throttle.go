@@ -72,12 +72,14 @@ func (p *Pacer) Wait(ctx context.Context, n int) error {
 	return context.Cause(ctx)
 }
 
-// reserve charges n bytes and returns the time until all earlier bytes are paid for. A lone chunk
-// therefore never waits.
+// reserve adjusts the rate, charges n bytes, and returns how long the caller must wait. The caller
+// waits only for the bytes before its own, so a single chunk never waits. The result is negative
+// after an idle time.
 func (p *Pacer) reserve(n int, busy bool) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
+	// Regain one step for each recovery interval since the rate last changed.
 	if regained := int(min(now.Sub(p.changed)/recovery, steps)); regained > 0 {
 		p.share = min(p.share+regained, steps)
 		p.changed = now
@@ -92,6 +94,8 @@ func (p *Pacer) reserve(n int, busy bool) time.Duration {
 		p.share = max(p.share/2, 1)
 		p.changed = now
 	}
+	// If next is in the past, the idle time is a credit of at most burst. Then move next on by the
+	// time that n bytes take at the current rate.
 	wait := max(p.next.Sub(now), -burst)
 	p.next = now.Add(wait + time.Duration(float64(n)/p.rate()*float64(time.Second)))
 	return wait

@@ -50,8 +50,10 @@ func (t *Ticker) Wait(ctx context.Context) error {
 
 // Advance schedules the tick after the one that was received from C.
 func (t *Ticker) Advance() {
+	// Skip the whole periods that have passed since this tick was due.
 	missed := max(time.Since(t.aligned)+t.early, 0).Truncate(t.period)
 	t.aligned = t.aligned.Add(missed + t.period)
+	// Once the jitter has run out, move back towards the aligned instants a little with each tick.
 	t.jitterTicks = max(t.jitterTicks-1, 0)
 	if t.jitterTicks == 0 {
 		t.early = max(t.early-t.period/returnTicks, 0)
@@ -59,14 +61,15 @@ func (t *Ticker) Advance() {
 	t.timer.Reset(time.Until(t.aligned) - t.early)
 }
 
-// Jitter keeps the given number of ticks, at least one, off the aligned instants. They come early
-// by share of the period; the caller draws share at random from [0, 1). A Ticker that is shifted
-// already keeps its phase.
+// Jitter moves the next ticks, at least one, off the aligned instants. They come early by share
+// times the period, where share is a random number from [0, 1) that the caller draws. If an earlier
+// Jitter is still in effect, the shift stays as it is, and is only extended.
 func (t *Ticker) Jitter(ticks int, share float64) {
 	if t.jitterTicks == 0 {
 		t.early = max(t.early, time.Duration(share*float64(t.period)))
-		// Subtracting early could put the next tick in the past, and nodes that shift their ticks
-		// for the same reason would all tick now. So the remaining wait is shortened in proportion.
+		// Set the timer again. Simply subtracting early could put the next tick in the past, and
+		// all nodes that call Jitter for the same event would then tick at the same moment. So
+		// shorten the remaining wait by the fraction early/period instead.
 		left := float64(time.Until(t.aligned))
 		t.timer.Reset(time.Duration(left - left*float64(t.early)/float64(t.period)))
 	}

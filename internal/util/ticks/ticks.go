@@ -26,6 +26,9 @@ func last(t time.Time, period time.Duration) time.Time {
 	if period%Interval == 0 {
 		period = Interval
 	}
+	// Convert t to the wall clock as it was at the start (Round(0) drops the monotonic reading).
+	// Then move t back by the distance to the aligned instant, so that it keeps its own monotonic
+	// reading.
 	wall := origin.Round(0).Add(t.Sub(origin))
 	return t.Add(wall.Truncate(period).Sub(wall))
 }

@@ -87,6 +87,7 @@ func sanitize(r rune) rune {
 var quotedOrList = regexp.MustCompile(`(?:[\[,{]|[:-]\s)\s*(?:"(?:[^"\\]|\\.)*"|'(?:[^']|'')*')|\[[^\[\]"'#]*\]|\{[^{}"'#]*\}`)
 
 var (
+	// barePort matches an unquoted address without a host, such as :7400, inside brackets.
 	barePort    = regexp.MustCompile(`([\[,]\s*|:\s+)(:\d+)`)
 	dashAndTab  = regexp.MustCompile(`(?m)^( *-) *\t[ \t]*`)
 	documentEnd = regexp.MustCompile(`(?m)^\.\.\.(\s)`)
@@ -97,8 +98,11 @@ var (
 func respell(text string) string {
 	text = dashAndTab.ReplaceAllString(text, "$1 ")
 	text = documentEnd.ReplaceAllString(text, "---$1")
+	// Replacing an escaped backslash by itself keeps its second half from being taken as the start
+	// of \/.
 	slashes := strings.NewReplacer(`\\`, `\\`, `\/`, `/`)
 	return quotedOrList.ReplaceAllStringFunc(text, func(s string) string {
+		// The last character tells which alternative of quotedOrList has matched.
 		switch s[len(s)-1] {
 		case '"':
 			return slashes.Replace(s)
@@ -109,6 +113,7 @@ func respell(text string) string {
 	})
 }
 
+// parse checks that text is not too complex, decodes it, and explains a syntax error.
 func parse(name, text string) ([]*yaml.Node, error) {
 	if err := checkComplexity(text); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
@@ -220,6 +225,7 @@ func (r *reader) document(body *yaml.Node) (line int, err error) {
 	}
 
 	seen := map[string]int{}
+	// The content of a mapping alternates between keys and values.
 	for pair := range slices.Chunk(body.Content, 2) {
 		key, value := pair[0], pair[1]
 		e := Entry{Key: key.Value, Line: key.Line}
@@ -278,6 +284,7 @@ func (r *reader) flatten(e *Entry, n *yaml.Node, depth int) (string, error) {
 		if err != nil {
 			return "", err
 		}
+		// In a mapping, the children at odd positions are the values.
 		if n.Kind == yaml.MappingNode && i%2 == 1 {
 			b.WriteByte('=')
 		} else if i > 0 {

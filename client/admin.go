@@ -63,6 +63,7 @@ func (c *Client) JoinToken(ctx context.Context) (string, error) {
 	for _, addr := range c.routes.Load().allAddrs {
 		attempt, cancel := context.WithTimeoutCause(ctx, tokenTimeout, protocol.NoAnswer(tokenTimeout))
 		q := &protocol.Request{Kind: protocol.KindAdmin, Admin: request}
+		// If this node may have made a token, report that unless a later node succeeds.
 		r, uncertain, refused := c.try(attempt, c.peer(addr), wire.MetadataGroup, q)
 		cancel()
 		if refused == nil && r.Kind == protocol.ReplyAdmin {
@@ -117,12 +118,14 @@ func (c *Client) adminChange(ctx context.Context, a protocol.Admin) error {
 	return err
 }
 
-// change sends q by the rules of Administer, and expects a reply of the kind want.
+// change sends q until a node answers with a reply of the kind want, by the rules of Administer.
+// Once a try has had an unknown outcome, every later failure is reported as an unknown outcome too.
+// A command that only reads has no effect, and is exempt from that.
 func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.Kind) (protocol.Reply, error) {
 	operation := requestop.Of(q)
 	delay := newBackoff()
 	op := operation.Action
-	reads := q.Kind == protocol.KindCommand && operation.Retry == ops.Read
+	readOnly := q.Kind == protocol.KindCommand && operation.Retry == ops.Read
 	var uncertain error // the error of the first try that may have been carried out
 	for {
 		peer := c.adminPeer(&q.Admin)
@@ -133,17 +136,18 @@ func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.
 
 		switch {
 		case err == nil && r.Kind == want:
-			if !reads {
+			if !readOnly {
+				// The next Status asks this node, which is sure to have applied the change.
 				c.changedAt.Store(peer)
 			}
 			return r, nil
-		case err == nil && reads:
+		case err == nil && readOnly:
 			return protocol.Reply{}, noEffectError(op, nil, errUnexpected)
 		case err == nil:
 			return protocol.Reply{}, uncertainChange(op, errUnexpected)
 		case unknown && !operation.Repeatable():
 			return protocol.Reply{}, uncertainChange(op, err)
-		case unknown && !reads && uncertain == nil:
+		case unknown && !readOnly && uncertain == nil:
 			uncertain = err
 		}
 
@@ -158,9 +162,11 @@ func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.
 
 		switch {
 		case giveUp == nil:
+			// Try again.
 		case uncertain == nil:
 			return protocol.Reply{}, noEffectError(op, nil, giveUp)
 		case errors.Is(giveUp, uncertain):
+			// The final error already includes that of the uncertain try.
 			return protocol.Reply{}, uncertainChange(op, giveUp)
 		default:
 			return protocol.Reply{}, uncertainChange(op, fmt.Errorf("%w; a later try: %w", uncertain, giveUp))

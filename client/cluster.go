@@ -17,8 +17,8 @@ import (
 // ErrOtherCluster is among the causes of an *Error if the client has met nodes of two clusters.
 var ErrOtherCluster = errors.New("two clusters")
 
-// restoreVersionGap is the gap in the routes' version that indicates a restored cluster. A restore
-// adds at least twice as much.
+// restoreVersionGap is by how much the version of a cluster's routes must exceed the client's for
+// that cluster to count as a later restore. A restore raises the version by at least twice as much.
 const restoreVersionGap = 500_000
 
 // clusterID returns the id of the client's cluster, "" until a node has named one.
@@ -32,6 +32,7 @@ func (c *Client) checkCluster(addr, cluster string) error {
 	if c.anyCluster || cluster == "" || cluster == c.clusterID() {
 		return nil
 	}
+	// The first node that names its cluster decides which one is the client's.
 	c.cluster.CompareAndSwap(nil, cluster)
 	if cluster == c.clusterID() {
 		return nil
@@ -126,7 +127,7 @@ func (c *Client) probe(addr string) probeResult {
 	defer l.close()
 	// Ignore an error: a node that gives no routes still shows that its cluster runs.
 	r, _ := l.roundTrip(ctx, protocol.KindRoutes)
-	return probeResult{l.cluster, r.Routes}
+	return probeResult{cluster: l.cluster, routes: r.Routes}
 }
 
 // identify learns the cluster of a node whose handshake reply does not name it. If the node refuses
@@ -145,6 +146,7 @@ func (l *link) identify(ctx context.Context) error {
 // roundTrip makes one request on a link that nobody else reads. If ctx ends first, the link
 // is closed.
 func (l *link) roundTrip(ctx context.Context, kind protocol.Kind) (protocol.Reply, error) {
+	// Close the link if ctx ends before this function returns.
 	defer context.AfterFunc(ctx, l.close)()
 	if err := l.send(ctx, &protocol.Request{Kind: kind, ID: 1, Timeout: dialTimeout}); err != nil {
 		return protocol.Reply{}, err

@@ -138,7 +138,8 @@ func (c *conn) deliver(body []byte, reply *protocol.Reply) {
 		return
 	}
 
-	// Copy the bytes that alias the frame, because the next frame overwrites them.
+	// Copy the bytes that alias the frame, because the next frame overwrites them. A page has many
+	// such slices, so it is decoded again from a copy of the whole frame.
 	if reply.Kind == protocol.ReplyPage {
 		pending.err = protocol.DecodeReply(bytes.Clone(body), &pending.reply)
 	} else {
@@ -146,7 +147,7 @@ func (c *conn) deliver(body []byte, reply *protocol.Reply) {
 		pending.reply.Items = nil
 		pending.reply.Value = bytes.Clone(reply.Value)
 	}
-	pending.done <- struct{}{} // from here on the caller owns w
+	pending.done <- struct{}{} // From here on the caller owns pending.
 }
 
 // fail ends the connection and fails all pending calls with errLost.
@@ -203,15 +204,15 @@ func (c *conn) call(ctx context.Context, g wire.GroupID, q *protocol.Request) (_
 	return pending.reply, true, pending.err
 }
 
-// abandon removes w from the table and reports whether it was answered first. Afterwards no other
-// goroutine touches w.
+// abandon removes pending from the table and reports whether it was answered first. Afterwards no
+// other goroutine touches pending.
 func (c *conn) abandon(id uint64, pending *call) (answered bool) {
 	c.mu.Lock()
 	_, waiting := c.mu.calls[id]
 	delete(c.mu.calls, id)
 	c.mu.Unlock()
 	if !waiting {
-		<-pending.done // the goroutine that removed w is about to send
+		<-pending.done // The goroutine that removed the call is about to send.
 	}
 	return !waiting
 }

@@ -142,8 +142,8 @@ func noEffectError(op string, key []byte, err error) *Error {
 			"if several nodes were each restored alone, keep one, and let the others join it with empty data directories"
 	case errors.As(err, &w):
 		e.Problem = protocol.ProblemOf(w)
-		// The unknown outcome is harmless: this was a read, or opened a session that will not
-		// be used.
+		// The node does not know the outcome, but that is harmless here. The request was a read, or
+		// it opened a session that will not be used.
 		if w.Ambiguous() {
 			e.Class = protocol.ClassUnavailable
 		}

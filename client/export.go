@@ -58,6 +58,8 @@ func (c *Client) export(
 	defer end()
 
 	delay := newBackoff()
+	// interrupted counts the tries that broke after data had begun to arrive. In each round, err is
+	// still the error of the previous try.
 	for interrupted := 0; ; {
 		at := c.exporter(g, likely, err)
 		gotData := false
@@ -95,6 +97,8 @@ func (c *Client) exporter(g wire.GroupID, likely wire.NodeID, last error) *peer 
 	if ok && refused.Code == wire.CodeNotLeader && c.knowsAddr(refused.Leader) {
 		return c.peerOf(refused.Leader)
 	}
+	// On the first try, if the routes know no leader, use the caller's guess if that node is
+	// connected.
 	if last == nil && c.routes.Load().leaders[g] == wire.NoNode {
 		if p := c.peerOf(likely); c.ensureDialing(p) {
 			return p
@@ -107,6 +111,7 @@ func (c *Client) exporter(g wire.GroupID, likely wire.NodeID, last error) *peer 
 // called for exportTimeout. Close waits until end is called.
 func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, onData, end func(), _ error) {
 	ended := make(chan struct{})
+	// Close joins this goroutine, and so waits for the transfer.
 	if !c.spawn(func() { <-ended }) {
 		return nil, nil, nil, ErrClosed
 	}
@@ -132,6 +137,7 @@ func (c *Client) exportOnce(
 	onData func(),
 	consume func(io.Reader) error,
 ) (final bool, err error) {
+	// Reuse the idle connection to p, if there is one.
 	l := links[p]
 	delete(links, p)
 	if l == nil {
@@ -144,7 +150,8 @@ func (c *Client) exportOnce(
 	chunks := &chunkReader{ctx: ctx, link: l, onData: onData}
 	detach := context.AfterFunc(ctx, l.close)
 	defer func() {
-		// Keep the connection for the next export only if the node has finished its reply.
+		// Keep the connection for the next export only if ctx has not closed it, and the node has
+		// finished its reply.
 		if detach() && chunks.last {
 			links[p] = l
 		} else {

@@ -19,8 +19,10 @@ import (
 const (
 	// minPrefetchGroups is the number of groups from which a Save prefetches.
 	minPrefetchGroups = 64
-	prefetchGroups    = 256
-	prefetchBytes     = 64 << 10
+	// prefetchGroups is how many groups one round of prefetching covers, and prefetchBytes is the
+	// largest snapshot that it keeps.
+	prefetchGroups = 256
+	prefetchBytes  = 64 << 10
 	// prefetchWorkers bounds the exports that run at once. The groups of one leader share two
 	// workers: while the node writes one snapshot, it commits the barrier for the next.
 	prefetchWorkers = 2 * prefetchLeaders
@@ -84,6 +86,8 @@ func (f *fetcher) prefetch(ctx context.Context, groups []catalog.Group) {
 			for i := 0; i < len(groups) && err == nil; i++ {
 				g := &groups[i]
 				wanted := !g.Deleted && g.ID != f.skipped
+				// Groups are divided among the workers by their preferred leader. Two workers share
+				// each part, and started decides which of them takes a group.
 				ownLeader := int(g.Leader%prefetchLeaders) == worker%prefetchLeaders
 				if wanted && ownLeader && !started[i].Swap(true) {
 					err = f.c.export(ctx, f.workers[worker], g.ID, g.Leader, func(r io.Reader) error {

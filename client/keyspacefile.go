@@ -43,7 +43,7 @@ func (c *Client) makeKeyspace(ctx context.Context, op *longOp) (Imported, error)
 		return Imported{}, err
 	}
 	notes := strings.FieldsFunc(op.reply.Text, func(r rune) bool { return r == '\n' })
-	return Imported{op.reply.Group, int64(op.reply.Revision), notes}, nil
+	return Imported{Group: op.reply.Group, Revision: int64(op.reply.Revision), Notes: notes}, nil
 }
 
 // ExportKeyspace writes a file for `etcdutl snapshot restore` to w, and returns its revision. The
@@ -60,8 +60,8 @@ func (c *Client) ExportKeyspace(ctx context.Context, name string, w io.Writer) (
 
 // longOp is an import or an export of a keyspace, or another operation that may take long. It runs
 // on a connection of its own. The client sends one request. For an import, the node then asks for
-// the file, and the client uploads from. For an export, the node sends chunks, which the client
-// writes to to. A last reply has the outcome.
+// the file, and the client uploads what it reads from op.from. For an export, the node sends
+// chunks, which the client writes to op.to. A last reply has the outcome.
 type longOp struct {
 	keyspaceOp protocol.Keyspace
 	// command names an ops.Untimed command, which is sent in place of keyspaceOp.
@@ -131,6 +131,7 @@ func (c *Client) runLongOp(ctx context.Context, op *longOp) error {
 		case err == nil:
 			return keyspaceOutcome(action, op.keyspaceOp.Name, &op.reply)
 		case op.sent && (refusal == nil || refusal.Ambiguous()):
+			// The node may have had all that it needs, and has not clearly refused.
 			return aboutKeyspace(op.keyspaceOp.Name, uncertainChange(action, err))
 		case at != nil:
 			at.avoid()
@@ -140,6 +141,8 @@ func (c *Client) runLongOp(ctx context.Context, op *longOp) error {
 			diskFaults[at]++
 		}
 		mayRetry := !op.begun && !op.isFinal(refusal) && diskFaults[at] < maxDiskFaults
+		// awaitRetry returns nil if another try is due. Without a retry, err stays set and ends
+		// the loop.
 		if mayRetry && time.Since(began) < exportTimeout {
 			err = c.awaitRetry(ctx, wire.MetadataGroup, &delay, err)
 		}
@@ -159,12 +162,14 @@ func (c *Client) tryLongOp(ctx context.Context, p *peer, op *longOp, onData func
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	defer l.close()
+	// Close the link if ctx ends before this function returns.
 	defer context.AfterFunc(ctx, l.close)()
 	if !op.operation().AllowedIn(uint16(l.version)) {
 		return tooOld(p, 0)
 	}
 
-	op.sent = op.operation().Retry == ops.Once // the request alone makes the change
+	// For such an operation the request alone makes the change; no file has to follow.
+	op.sent = op.operation().Retry == ops.Once
 	if err := l.send(ctx, op.request()); err != nil {
 		return err
 	}
@@ -180,6 +185,7 @@ func (c *Client) tryLongOp(ctx context.Context, p *peer, op *longOp, onData func
 			op.sent = false
 			return tooOld(p, 0)
 		case r.Kind == protocol.ReplyKeyspace && !r.More, r.Kind == protocol.ReplyCommand && op.command != "":
+			// This is the last reply.
 			return nil
 		case r.Kind == protocol.ReplyKeyspace && op.from != nil && !op.begun:
 			// The node is ready for the file.
@@ -188,6 +194,7 @@ func (c *Client) tryLongOp(ctx context.Context, p *peer, op *longOp, onData func
 		case r.Kind != protocol.ReplyExport:
 			return errUnexpected
 		case len(r.Value) > 0:
+			// This is a chunk of the export. An empty one is only a keep-alive.
 			op.begun = true
 			if _, err := op.to.Write(r.Value); err != nil {
 				op.localErr = err

@@ -95,9 +95,9 @@ func checkKey(op string, key []byte) error {
 }
 
 func tooLarge(op string, key []byte, detail string) *Error {
-	delay := protocol.ProblemOf(&wire.Error{Code: wire.CodeTooLarge})
-	delay.Message = detail
-	return &Error{Op: op, Key: string(key[:min(len(key), 64)]), Problem: delay}
+	problem := protocol.ProblemOf(&wire.Error{Code: wire.CodeTooLarge})
+	problem.Message = detail
+	return &Error{Op: op, Key: string(key[:min(len(key), 64)]), Problem: problem}
 }
 
 // write applies q exactly once, or returns an error that says whether it may have been applied. It
@@ -124,6 +124,7 @@ func (c *Client) write(ctx context.Context, op string, q protocol.Request) (Resu
 		if err != errNewTicket {
 			return result, err
 		}
+		// Forget the last refusal, which was about the old ticket.
 		delay.refusal = nil
 	}
 }
@@ -147,6 +148,7 @@ func (c *Client) writeOnce(
 	for {
 		q.Session = t.id
 		q.Sequence = t.seq
+		// Tell the group which earlier results it may forget.
 		q.Acked = s.ackedBelow(t)
 		r, uncertain, err := c.try(ctx, c.target(q.Group), q.Group, q)
 		switch {
@@ -158,7 +160,9 @@ func (c *Client) writeOnce(
 			return Result{Revision: r.Revision, Group: r.Group, Epoch: r.Epoch}, nil
 		case r.Outcome == protocol.OutcomeSessionExpired, r.Outcome == protocol.OutcomeAcknowledged,
 			r.Outcome == protocol.OutcomeWindow:
-			s.expire(t) // the session is gone, or another client has it
+			// The group does not know the session, or the sequence is outside of its window, which
+			// means that another client uses the same id.
+			s.expire(t)
 			if unknown {
 				return Result{}, uncertainWrite(op, q.Key, errors.New("the session expired meanwhile"))
 			}
@@ -166,6 +170,8 @@ func (c *Client) writeOnce(
 		default:
 			return Result{}, refused(op, q.Key, r.Outcome, r.Revision, q.Require)
 		}
+		// The key may have moved to another group. Follow it only if no try can have been
+		// applied here.
 		if wire.CodeOf(err) == wire.CodeUnknownGroup {
 			c.requestRefresh()
 			if !unknown && c.groupOf(q.Key) != q.Group {

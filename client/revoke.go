@@ -118,13 +118,16 @@ func (c *Client) revokedNames(ctx context.Context) (list []catalog.Revocation, _
 		if err != nil {
 			return nil, err
 		}
+		// The first page may begin with names that an earlier reply had. Skip those, and the
+		// revocations that have expired.
 		for r := range part.Pages.All() {
 			if r.Name > after && r.Until >= part.Now {
-				r.Origin = 0 // as in the other reply
+				r.Origin = 0 // The reply to OpRevocations has no Origin either.
 				list = append(list, r)
 			}
 			after = max(after, r.Name)
 		}
+		// Stop at the end, or if this reply has brought no progress.
 		if !part.More || after == q.After {
 			return list, nil
 		}

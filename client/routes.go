@@ -97,6 +97,8 @@ func (c *Client) anyPeer() *peer {
 	start := c.cursor.Add(1)
 	now := time.Now()
 	var best, fallback *peer
+	// A lower rank is better. Start with one that is worse than any. fallback is the first peer
+	// that could be dialled.
 	bestRank, bestSince := rankBackingOff+1, now
 	for i := range uint64(len(allAddrs)) {
 		p := c.peer(allAddrs[(start+i)%uint64(len(allAddrs))])

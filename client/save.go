@@ -82,8 +82,10 @@ func (c *Client) SaveWithout(
 			err = fetch.export(ctx, f.Catalog(), g, s.addSnapshot)
 			hasData = hasData || g != wire.MetadataGroup
 		case g == wire.MetadataGroup:
+			// Group 0 cannot be saved as usual, so take the newest catalog that a node can reach.
 			err = fetch.export(ctx, nil, ops.NewestReachableCatalog, s.addSnapshot)
 		default:
+			// Of the other groups in ids, the archive asks only for the one that is saved empty.
 			err = s.addEmpty(g)
 		}
 		if err != nil {
@@ -113,6 +115,8 @@ type saveRun struct {
 
 // addSnapshot streams the next group's snapshot into the file. The file discards an incomplete one.
 func (s *saveRun) addSnapshot(r io.Reader) (err error) {
+	// The first snapshot is the catalog. Rewrite it so that it has the groups that are left out as
+	// deleted.
 	if len(s.groups) == 0 && len(s.without) > 0 {
 		r, err = archive.Without(r, s.without)
 		if err != nil {
@@ -121,7 +125,9 @@ func (s *saveRun) addSnapshot(r io.Reader) (err error) {
 	}
 
 	var headerBytes bytes.Buffer
-	d, err := snapshotstream.NewDecoder(io.TeeReader(r, &headerBytes)) // the header gives the size
+	// Decode only the header, which gives the size. Keep the bytes that this consumes, so that the
+	// file gets them too.
+	d, err := snapshotstream.NewDecoder(io.TeeReader(r, &headerBytes))
 	if err != nil {
 		return err
 	}
@@ -131,6 +137,7 @@ func (s *saveRun) addSnapshot(r io.Reader) (err error) {
 	size := current.Header.FileSize()
 	// The estimate assumes groups of similar size.
 	current.Total = (s.done + size) * int64(current.Of) / int64(current.Nth)
+	// Pass on the header and the rest. The copy that goes to s counts the bytes for the progress.
 	h, err := s.file.Add(io.TeeReader(io.MultiReader(&headerBytes, r), s))
 	if err != nil {
 		return err

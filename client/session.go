@@ -136,6 +136,7 @@ func (s *session) ackedBelow(t ticket) protocol.Sequence {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.id != t.id {
+		// The session was replaced meanwhile, and s.mu.low belongs to the new one.
 		return t.low
 	}
 	return s.mu.low
@@ -148,13 +149,15 @@ func (s *session) finish(t ticket) {
 	if s.mu.id != t.id {
 		return
 	}
+	// finished is a ring, indexed by sequence. Move low past all the sequences that are finished.
 	s.mu.finished[t.seq%window] = true
 	low := s.mu.low
 	for s.mu.finished[s.mu.low%window] {
 		s.mu.finished[s.mu.low%window] = false
 		s.mu.low++
 	}
-	if low != s.mu.low && s.mu.next-low >= window { // somebody may be waiting for a free slot
+	// The window was full and now has a free slot, for which a write may be waiting.
+	if low != s.mu.low && s.mu.next-low >= window {
 		s.broadcast()
 	}
 }

@@ -33,16 +33,18 @@ func StatusOf(ctx context.Context, cfg Config) (Status, error) {
 // Status asks one node for its plain status. If that node knows no leader of group 0, an endpoint
 // that does is preferred. Errors are *Error.
 func (c *Client) Status(ctx context.Context) (Status, error) {
+	// Prefer the node that confirmed this client's last change, because others may not have applied
+	// it yet.
 	peer := c.changedAt.Swap(nil)
 	if !c.ensureDialing(peer) {
 		peer = c.target(wire.MetadataGroup)
 	}
-	for p := newBackoff(); ; peer = c.target(wire.MetadataGroup) {
+	for delay := newBackoff(); ; peer = c.target(wire.MetadataGroup) {
 		r, err := c.view(ctx, peer, protocol.KindStatus)
 		if err == nil {
 			return *c.bestView(ctx, protocol.KindStatus, r).Status, nil
 		}
-		if err := c.awaitRetry(ctx, wire.MetadataGroup, &p, err); err != nil {
+		if err := c.awaitRetry(ctx, wire.MetadataGroup, &delay, err); err != nil {
 			return Status{}, noEffectError("status", nil, err)
 		}
 	}
@@ -63,6 +65,7 @@ func (c *Client) view(ctx context.Context, p *peer, kind protocol.Kind) (protoco
 	if err != nil {
 		return protocol.Reply{}, err
 	}
+	// The reply must hold what was asked for.
 	if kind == protocol.KindRoutes && r.Routes == nil || kind != protocol.KindRoutes && r.Status == nil {
 		return protocol.Reply{}, errUnexpected
 	}

@@ -37,6 +37,7 @@ func (c *Client) watch() {
 			delay = 0
 			continue
 		}
+		// While calls stay slow, refresh the routes at growing intervals.
 		if now.Before(next) {
 			continue
 		}
@@ -97,6 +98,7 @@ func (c *conn) slow(now time.Time) bool {
 	for _, pending := range c.mu.calls {
 		slow = slow || now.Sub(pending.since) >= slowAfter
 	}
+	// The quiet period begins again whenever a reply has arrived, or no call is overdue.
 	if c.mu.replies != c.mu.seen || !slow {
 		c.mu.seen, c.mu.quietSince = c.mu.replies, now
 	}

@@ -50,6 +50,7 @@ func moveClients(ctx context.Context, t *task, q ops.TrustRequest) (ops.None, er
 	return ops.None{}, t.host().Admin().MoveClients(ctx, q.Keyspace, ca)
 }
 
+// trustingText names the CA by the first eight bytes of its fingerprint.
 func trustingText(q ops.TrustRequest) (keyspace, target string) {
 	return q.Keyspace, fmt.Sprintf("%.8x", sha256.Sum256(q.Authority))
 }
@@ -84,6 +85,8 @@ func setTenant(ctx context.Context, t *task, q ops.TenantRequest) (ops.None, err
 	return ops.None{}, t.host().Admin().SetTenant(ctx, id, q.Tenant)
 }
 
+// distrust removes CAs from those that the keyspace trusts. The payload is their SHA-256
+// fingerprints, one after the other.
 func distrust(ctx context.Context, t *task) error {
 	if len(t.payload)%sha256.Size != 0 {
 		return badRequest("a fingerprint has 32 bytes")
@@ -111,6 +114,8 @@ func resumeKeyspace(ctx context.Context, t *task) error {
 	return t.host().Admin().SetKeyspaceSuspended(ctx, t.keyspace.Name, false)
 }
 
+// readAccess replies with the keyspace's access. The reply's Value is the trusted CAs in DER, one
+// after the other.
 func readAccess(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	access, err := t.host().Admin().KeyspaceAccess(ctx, t.keyspace.Name)
 	if err != nil {

@@ -90,16 +90,18 @@ func createGroup(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wi
 	return g, "", err
 }
 
-// deleteGroup refuses a keyspace, so that a mistyped number destroys no data.
+// deleteGroup returns the operation that deletes a group with remove. It refuses to delete a
+// keyspace, so that a mistyped number destroys no data.
 func deleteGroup(remove func(*flotilla.Admin, context.Context, wire.GroupID) error) adminFunc {
 	return func(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
 		id := a.Group
 		if _, known := host.View().FindGroup(id); !known {
-			// This catches up with group 0.
+			// This node's catalog may be behind. An empty query of group 0 brings it up to date.
 			if _, err := host.Group(wire.MetadataGroup).Query(ctx, nil); err != nil {
 				return id, "", queryError(id, err)
 			}
 		}
+		// Only keyspaces have names.
 		if g, _ := host.View().FindGroup(id); g.Name != "" && !g.Deleted {
 			return id, "", &wire.Error{
 				Code:   wire.CodeUnsafe,
@@ -115,6 +117,8 @@ func transferLeader(ctx context.Context, host *flotilla.Host, a protocol.Admin) 
 	return a.Group, "", host.Admin().TransferLeader(ctx, a.Group, a.Node)
 }
 
+// writeSnapshot has this node's replica write a snapshot, and returns its index as the text. The
+// client has found node a.Node by its address, so the request is refused if this is another node.
 func writeSnapshot(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
 	if a.Node != host.NodeID() {
 		return 0, "", &wire.Error{

@@ -14,12 +14,12 @@ func (s *Server) enter(c *clientConn) (displaced *clientConn, refusal *closeReas
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.closed {
-		return nil, &closeReason{protocol.CloseShutdown, "node is stopping"}
+		return nil, &closeReason{code: protocol.CloseShutdown, text: "node is stopping"}
 	}
 	if len(s.mu.conns) >= s.limits.conns {
 		displaced = s.idlest()
 		if displaced == nil {
-			return nil, &closeReason{protocol.CloseOverload, s.describeHolders()}
+			return nil, &closeReason{code: protocol.CloseOverload, text: s.describeHolders()}
 		}
 		delete(s.mu.conns, displaced)
 	}
@@ -44,6 +44,8 @@ func (c *clientConn) touch() { c.used.Store(int64(time.Since(c.server.startedAt)
 
 // idlest returns the connection that has been idle longest, or nil if none is idle; s.mu is held.
 func (s *Server) idlest() (found *clientConn) {
+	// Times are nanoseconds since the server's start. A connection is idle if it was last used over
+	// idleAfter ago, and has no request in progress and no unsent reply.
 	oldest := int64(time.Since(s.startedAt) - idleAfter)
 	for c := range s.mu.conns {
 		if used := c.used.Load(); used < oldest && c.inFlight.Load() == 0 && c.out.Backlog() == 0 {

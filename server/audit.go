@@ -52,6 +52,7 @@ func backupText(t *task) string {
 	if json.Unmarshal(t.payload, &b) != nil || b.IsZero() {
 		return "none"
 	}
+	// Without an @, LastIndex gives -1 and the whole URL is kept.
 	host := func(url string) string { return url[strings.LastIndex(url, "@")+1:] }
 	return strings.TrimSpace(fmt.Sprintf("%.512s %.512s", host(b.To), host(b.Endpoint)))
 }
@@ -112,21 +113,24 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 		e.Kind = audit.Export
 	}
 
-	var named []string
+	// named lists what the request was aimed at. The group comes from the request, or from the
+	// reply if the request has created it. 0 means that there is none, except in an export, which
+	// may be of group 0.
+	var targets []string
 	if g := cmp.Or(t.group, reply.Group); g != 0 || t.kind == protocol.KindExport {
-		named = append(named, "group "+g.String())
+		targets = append(targets, "group "+g.String())
 		e.Keyspace = cmp.Or(e.Keyspace, s.view().NameOf(g))
 	}
 	if t.admin.Node != wire.NoNode {
-		named = append(named, "node "+t.admin.Node.String())
+		targets = append(targets, "node "+t.admin.Node.String())
 	}
 	if subject := handlers[t.op].subject; subject != nil {
 		keyspace, target := subject(t)
-		named = append(named, target)
+		targets = append(targets, target)
 		e.Keyspace = cmp.Or(e.Keyspace, keyspace)
 	}
 
-	e.Target = strings.TrimSpace(strings.Join(named, " "))
+	e.Target = strings.TrimSpace(strings.Join(targets, " "))
 	switch {
 	case err != nil && err.Ambiguous():
 		e.Outcome, e.Error = audit.Unknown, err.Error()
@@ -135,6 +139,7 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 	case t.failure != nil:
 		e.Outcome, e.Error = audit.Failed, t.failure.Error()
 	case reply.Kind == protocol.ReplyCommand && reply.Outcome == protocol.OutcomeInvalid:
+		// This is how a node says that it is too old for the request.
 		e.Outcome, e.Error = audit.Failed, ops.ErrNewerRequest.Error()
 	case (reply.Kind == protocol.ReplyKeyspace || reply.Kind == protocol.ReplyCommand) &&
 		reply.Outcome != protocol.OutcomeOK:
@@ -193,6 +198,8 @@ func (s *Server) auditFindings(self wire.NodeID) []protocol.Finding {
 		}
 	}
 
+	// Without an audit log, warn about the keyspaces whose settings ask for their writes to be
+	// audited.
 	var asking []string
 	for g := range s.view().Live() {
 		if s.cfg.Audit == nil && g.Wishes.AuditWrites {

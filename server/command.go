@@ -39,6 +39,7 @@ func bindCommand[Request, Reply any](
 	do func(context.Context, *task, Request) (Reply, error),
 	subject func(Request) (keyspace, target string),
 ) handler {
+	// An untyped error of a change is an unknown outcome. That of a read is a plain failure.
 	toWireError := commandError
 	if op.Retry == ops.Read {
 		toWireError = queryError
@@ -57,6 +58,7 @@ func bindCommand[Request, Reply any](
 			if err != nil {
 				return nil, err
 			}
+			// A reply may itself describe a failure. Keep that for the audit log.
 			if result, ok := any(r).(ops.FailureReporter); ok {
 				t.failure = result.Failure()
 			}
@@ -66,6 +68,8 @@ func bindCommand[Request, Reply any](
 		reply.Kind = protocol.ReplyCommand
 		return reply, refusal
 	}
+	// An untimed command runs without the request's timeout, and the client gets keep-alives
+	// meanwhile.
 	h := direct(op, serve)
 	if op.Has(ops.Untimed) {
 		h = longRunning(op, func(t *task, out *chunkWriter) (protocol.Reply, *wire.Error) {

@@ -25,7 +25,8 @@ type clientConn struct {
 	qc     *quic.Conn
 	out    *protocol.Writer
 	// ctx ends with the connection or the server.
-	ctx      context.Context
+	ctx context.Context
+	// bytes limits the total payload of the requests in progress, and inFlight counts them.
 	bytes    *semaphore.Weighted
 	inFlight atomic.Int64
 	// version is the protocol version agreed on in the hellos.
@@ -76,9 +77,11 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 	if c.leaf != nil {
 		c.serial = c.leaf.SerialNumber.Text(16)
 		end := certauth.Expiry(state.PeerCertificates)
-		defer time.AfterFunc(time.Until(end), func() {
+		// Disconnect the client at the moment when its certificate expires.
+		expiryTimer := time.AfterFunc(time.Until(end), func() {
 			c.reject(certauth.ExpiredError(end).Error())
-		}).Stop()
+		})
+		defer expiryTimer.Stop()
 	}
 
 	displaced, refusal := s.enter(c)
@@ -88,7 +91,10 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 	}
 	defer s.leave(c)
 	if displaced != nil {
-		displaced.close(&closeReason{protocol.CloseOverload, "idle, and the node needed room for another client"})
+		displaced.close(&closeReason{
+			code: protocol.CloseOverload,
+			text: "idle, and the node needed room for another client",
+		})
 	}
 	// Check again, because disconnectRevoked may have run just before enter.
 	if c.rejectIfRevoked() {
@@ -99,8 +105,9 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 	err := c.serve(&helpers)
 	why := &closeReason{code: protocol.CloseDone}
 	if s.ctx.Err() != nil {
-		why = &closeReason{protocol.CloseShutdown, "node is stopping"}
+		why = &closeReason{code: protocol.CloseShutdown, text: "node is stopping"}
 	} else {
+		// If serve returned a *closeReason, it replaces the default.
 		errors.As(err, &why)
 	}
 	c.close(why)
@@ -125,17 +132,18 @@ func (c *clientConn) serve(helpers *sync.WaitGroup) error {
 
 	helpers.Go(func() {
 		if c.out.Run(stream) != nil {
-			c.close(&closeReason{protocol.CloseOverload, "replies are not read"})
+			c.close(&closeReason{code: protocol.CloseOverload, text: "replies are not read"})
 		}
 	})
+	// A client uses one stream. Disconnect it if it opens another, of either kind.
 	helpers.Go(func() {
 		if _, err := c.qc.AcceptStream(c.ctx); err == nil {
-			c.close(&closeReason{protocol.CloseBadFrame, "one stream a connection"})
+			c.close(&closeReason{code: protocol.CloseBadFrame, text: "one stream a connection"})
 		}
 	})
 	helpers.Go(func() { // Nobody reads such streams, so each would hold a window's worth of memory.
 		if _, err := c.qc.AcceptUniStream(c.ctx); err == nil {
-			c.close(&closeReason{protocol.CloseBadFrame, "one stream a connection"})
+			c.close(&closeReason{code: protocol.CloseBadFrame, text: "one stream a connection"})
 		}
 	})
 	return c.read(frames)
@@ -145,7 +153,7 @@ func (c *clientConn) serve(helpers *sync.WaitGroup) error {
 func (c *clientConn) exchangeHellos() (*quic.Stream, *protocol.FrameReader, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.limits.helloTimeout)
 	defer cancel()
-	late := &closeReason{protocol.CloseTimeout, "no hello in time"}
+	late := &closeReason{code: protocol.CloseTimeout, text: "no hello in time"}
 	stream, err := c.qc.AcceptStream(ctx)
 	if err != nil {
 		return nil, nil, late
@@ -168,6 +176,7 @@ func (c *clientConn) exchangeHellos() (*quic.Stream, *protocol.FrameReader, erro
 	}
 
 	welcome := c.server.identity()
+	// Choose returns 0 if there is no common version. The client gets the welcome even then.
 	welcome.Version = hello.Choose()
 	frame := protocol.AppendFrame(nil, func(dst []byte) []byte {
 		return protocol.AppendWelcome(dst, welcome)
@@ -176,13 +185,13 @@ func (c *clientConn) exchangeHellos() (*quic.Stream, *protocol.FrameReader, erro
 		return nil, nil, err
 	}
 	if welcome.Version == 0 {
-		return nil, nil, &closeReason{protocol.CloseVersion, "no version in common"}
+		return nil, nil, &closeReason{code: protocol.CloseVersion, text: "no version in common"}
 	}
 	c.version = welcome.Version
 	return stream, frames, stream.SetDeadline(time.Time{})
 }
 
-func badFrame(err error) error { return &closeReason{protocol.CloseBadFrame, err.Error()} }
+func badFrame(err error) error { return &closeReason{code: protocol.CloseBadFrame, text: err.Error()} }
 
 // read reads requests until the connection ends or the client breaks the protocol.
 func (c *clientConn) read(frames *protocol.FrameReader) error {
@@ -198,6 +207,8 @@ func (c *clientConn) read(frames *protocol.FrameReader) error {
 		if err := protocol.DecodeRequest(body, &q); err != nil {
 			return badFrame(err)
 		}
+		// A piece is a chunk of a file that the client uploads. receiveChunk copies it, so the
+		// frame's buffer can be reused.
 		if q.Kind == protocol.KindPiece {
 			c.receiveChunk(&q)
 			frames.Reuse(body)
@@ -220,6 +231,7 @@ func (c *clientConn) dispatch(q *protocol.Request) error {
 		return c.refuse(q.ID, refusal)
 	}
 
+	// A node that is cut off from the cluster cannot learn of revocations, so it serves no data.
 	if refusal := s.requireContact(); refusal != nil && c.needsContact(q) {
 		return c.refuse(q.ID, refusal)
 	}
@@ -242,6 +254,8 @@ func (c *clientConn) dispatch(q *protocol.Request) error {
 		})
 	}
 
+	// Wait until the connection's budget has room for the payload. The cost is capped at the whole
+	// budget, or an oversized request would wait forever.
 	t.cost = min(int64(len(t.payload)), s.limits.requestBytes)
 	if err := c.bytes.Acquire(c.ctx, t.cost); err != nil {
 		return err
@@ -270,7 +284,7 @@ func (c *clientConn) refuse(id uint64, e *wire.Error) error {
 func (c *clientConn) reply(p *protocol.Reply) error {
 	c.touch()
 	if errors.Is(c.out.Reply(p), protocol.ErrBacklog) {
-		why := &closeReason{protocol.CloseOverload, "replies are not read"}
+		why := &closeReason{code: protocol.CloseOverload, text: "replies are not read"}
 		c.close(why)
 		return why
 	}

@@ -43,6 +43,7 @@ func (s *Server) instructions(ctx context.Context, q ops.ConnectRequest) (ops.In
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	lines, err := ops.ConnectService.Call(ctx, host, host.NodeID(), q)
+	// If this node has an etcd port, its answer stands, even if that is an error.
 	if err == nil || host.EtcdAddr(host.NodeID()) != "" {
 		return lines, err
 	}

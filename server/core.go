@@ -95,7 +95,7 @@ func commandError(g wire.GroupID, err error) *wire.Error {
 // untyped error becomes a timeout or an internal error.
 func queryError(g wire.GroupID, err error) *wire.Error {
 	switch e, typed := errors.AsType[*wire.Error](err); {
-	case typed, err == nil:
+	case typed, err == nil: // e is nil if err is
 		return e
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled), errors.Is(err, errClosed):
 		return &wire.Error{

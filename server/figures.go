@@ -23,7 +23,9 @@ import (
 // labelledKeyspaces bounds the keyspaces that have series of their own in one scrape.
 const labelledKeyspaces = 100
 
-// forVersion returns a copy of st without the fields that a client of version v cannot decode.
+// forVersion returns a copy of st without the fields that a client of version v cannot decode. st
+// may be shared, so each slice is cloned before it is changed. The blocks go from newer versions to
+// older ones, and an old client passes through all of them.
 func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
 	if v < protocol.VersionFacts {
 		st.Findings = slices.Clone(st.Findings)
@@ -52,6 +54,7 @@ func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
 
 	if v < protocol.VersionAccess {
 		st.Nodes = slices.Clone(st.Nodes)
+		// Findings and Keyspaces have been cloned above.
 		for i := range st.Nodes {
 			st.Nodes[i].Zone = ""
 		}
@@ -97,8 +100,10 @@ func groupNamesIn(st *protocol.Status) (names map[wire.GroupID]string) {
 	return names
 }
 
-// chooseKeyspaces applies the parameters of /v1/status to a list, which it does not change. matches
-// is 0 without ?name.
+// chooseKeyspaces applies the parameters of /v1/status to a list, which it does not change. It
+// filters by ?name, orders by ?sort, skips ?offset entries and keeps ?keyspaces of them. Without
+// ?sort, a limited list has the troubled keyspaces first. matches is how many passed the filter,
+// and 0 without ?name.
 func chooseKeyspaces(
 	list []protocol.KeyspaceStatus,
 	query url.Values,
@@ -167,8 +172,8 @@ func (s *Server) narrowToKeyspace(ctx context.Context, st protocol.Status, name 
 	return st
 }
 
-// withSuspensions returns a copy of list in which a suspended keyspace with a leader has
-// that state.
+// withSuspensions returns a copy of list in which suspended keyspaces have the state
+// GroupSuspended. A keyspace without a leader keeps its state, so that the fault still shows.
 func (s *Server) withSuspensions(list []protocol.KeyspaceStatus) []protocol.KeyspaceStatus {
 	list, view := slices.Clone(list), s.view()
 	for i := range list {
@@ -203,7 +208,8 @@ type keyspaceCollector struct {
 	guard    *guard.Guard
 }
 
-// Describe implements prometheus.Collector.
+// Describe implements prometheus.Collector. It derives the descriptions by collecting from a
+// made-up keyspace.
 func (keyspaceCollector) Describe(ch chan<- *prometheus.Desc) {
 	example := func() []protocol.KeyspaceStatus { // This keyspace has every metric.
 		usage := protocol.KeyspaceUsage{Refused: protocol.Refusals{Space: 1}}
@@ -220,6 +226,7 @@ func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 		return
 	}
 
+	// gauge sends one value. If a keyspace's name is given, the series gets it as a label.
 	gauge := func(name, help string, value float64, keyspace ...string) {
 		var labels []string
 		if len(keyspace) > 0 {
@@ -252,6 +259,7 @@ func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge("keyspace_watches", "The keyspace's watches at this node.", float64(k.Watches), k.Name)
 		gauge("keyspace_connections", "The keyspace's connections at this node.", float64(k.Usage.Connections), k.Name)
 		collectUsage(ch, &k)
+		// These figures are known only if this node has a replica of the keyspace.
 		if k.Measured {
 			gauge("keyspace_leases", "The keyspace's leases.", float64(k.Leases), k.Name)
 			gauge("keyspace_size_bytes", "The keyspace's size.", float64(k.SizeBytes), k.Name)
@@ -280,8 +288,9 @@ func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// collectUsage sends what this node's clients have asked of one keyspace. A limit has a series from
-// its first refusal on.
+// collectUsage sends the metrics of the requests that this node's clients have made to one
+// keyspace. The series that counts the refusals by a limit appears only once that limit has refused
+// something.
 func collectUsage(ch chan<- prometheus.Metric, k *protocol.KeyspaceStatus) {
 	counter := func(name, help, label, value string, n int64) {
 		d := prometheus.NewDesc("flotilla_keyspace_"+name, help, []string{"keyspace", label}, nil)

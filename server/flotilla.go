@@ -18,7 +18,14 @@ import (
 // New returns a Server in front of a node.
 func New(host *flotilla.Host, cfg Config) *Server {
 	started := newStartCheck(host.Replicas(), host.Replica)
-	n := node{host, cfg.Version.Version, new(kvGroups), started, new(newReplicas), cfg.clientSocket}
+	n := node{
+		host:         host,
+		version:      cfg.Version.Version,
+		kv:           new(kvGroups),
+		started:      started,
+		added:        new(newReplicas),
+		clientSocket: cfg.clientSocket,
+	}
 	s := Over(n, cfg)
 	s.bundle = s.newBundleSource(host)
 	s.tasks.Go(func() { started.run(s.ctx, host.Ready()) })
@@ -85,7 +92,9 @@ func (n node) Serving() error {
 	return whyNotServing(n.host.Err(), n.host.Reverted(), n.host.Ready())
 }
 
-// whyNotServing returns the refusal of a node that does not serve.
+// whyNotServing returns the refusal of a node that does not serve. failure is the node's fatal
+// error, and disk is the result of checking whether its data directory was reverted. ready is
+// closed once the node has begun to serve; if it no longer does, it is stopping.
 func whyNotServing(failure, disk error, ready <-chan struct{}) error {
 	switch {
 	case failure != nil:
@@ -122,6 +131,7 @@ func (n node) statusOf(from flotilla.Status) *protocol.Status {
 		Epoch:     uint64(from.Epoch),
 		Node:      from.Node,
 	}
+	// Count, for each node, the replicas that it holds and the groups that it leads.
 	replicas := map[wire.NodeID]int{}
 	leads := map[wire.NodeID]int{}
 	for _, g := range from.Groups {
@@ -134,6 +144,7 @@ func (n node) statusOf(from flotilla.Status) *protocol.Status {
 			Voters:   g.Voters,
 			Learners: g.Learners,
 		}
+		// The catalog says where the replicas and the leader should be.
 		if entry, found := n.host.View().FindGroup(g.ID); found {
 			to.Kind = entry.Kind
 			to.WantedVoters = entry.Voters
@@ -232,9 +243,10 @@ func (n node) Health() Health {
 		if c.Name == replicasCheck && c.Err == nil && !health.Frozen {
 			c.Err = n.started.err(replicas)
 		}
+		// Add the names of keyspaces to the group numbers in the texts.
 		c.Note = survey.NameGroups(c.Note, nameOf)
 		if c.Err != nil {
-			c.Err = rewordedError{c.Err, survey.NameGroups(c.Err.Error(), nameOf)}
+			c.Err = rewordedError{cause: c.Err, text: survey.NameGroups(c.Err.Error(), nameOf)}
 		}
 	}
 	return h

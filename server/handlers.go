@@ -97,7 +97,8 @@ var handlers = byRow(append(partHandlers(),
 func showUpgrade(ctx context.Context, t *task, _ ops.None) (ops.Upgrade, error) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout/2)
 	defer cancel()
-	_, behind := t.host().Group(wire.MetadataGroup).Query(ctx, nil)
+	// An empty query of group 0 brings this node's catalog up to date.
+	_, catchUpErr := t.host().Group(wire.MetadataGroup).Query(ctx, nil)
 	u := t.host().Admin().UpgradeStatus()
 	reply := ops.Upgrade{
 		Level:         u.Level,
@@ -105,7 +106,7 @@ func showUpgrade(ctx context.Context, t *task, _ ops.None) (ops.Upgrade, error) 
 		OldestVersion: u.Level.Release(),
 		Blocker:       u.Obstacle(),
 	}
-	if behind != nil {
+	if catchUpErr != nil {
 		reply.Blocker = "group 0 does not answer, so this may be out of date: start the nodes that are down"
 	}
 

@@ -89,6 +89,8 @@ type wholeChecks struct {
 // checkWhole returns nil if a survey that begins after the call finds no node or replica missing.
 // With others, the local replicas do not count.
 func (s *Server) checkWhole(others bool) error {
+	// After each survey, pause for four times as long as it took, but at most a second.
+	// Unauthorized callers then cannot keep the nodes busy with surveys.
 	const idlePerWork, maxIdle = 4, time.Second
 	st := s.wholeChecks.share(func() *protocol.Status {
 		// If the server is closing, another check fails.
@@ -104,7 +106,8 @@ func (s *Server) checkWhole(others bool) error {
 	return whyNotWhole(st, wire.NoNode)
 }
 
-// missingParts are the codes of the findings which say that a node or a link is missing, or may be.
+// missingParts are the codes of the findings which say that a node, or a connection between nodes,
+// is missing or may be.
 var missingParts = []string{
 	findings.FoundersAwaited.Code, findings.NodeForeign.Code, findings.NodeReverted.Code,
 	findings.NodeSilent.Code, findings.NodeFailed.Code,
@@ -127,11 +130,15 @@ func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 		}
 		switch {
 		case g.State == "", g.State == protocol.GroupOK:
+			// The empty cases are the states that do not stand in the way of stopping a node.
 		case g.State == protocol.GroupLagging && !slices.ContainsFunc(g.Replicas, unhealthyVoter):
+			// Only learners are behind.
 		case lacksOnly(&g, stopping):
-		case survey.MajorityRemoved(st, &g): // Waiting does not repair it.
+		case survey.MajorityRemoved(st, &g):
+			// A majority of the voters was removed from the cluster. Waiting does not repair that.
 		case slices.ContainsFunc(g.Replicas, leftClosed):
-			// Otherwise --leave-closed could not be given to one node after the other.
+			// The operator has taken a replica out of service with --leave-closed. If that blocked
+			// a restart, the flag could not be given to one node after the other.
 		default:
 			return errors.New(survey.NameGroups(fmt.Sprintf("group %d is %s", g.ID, g.State), st.Names()))
 		}
@@ -156,6 +163,7 @@ func voterDown(st *protocol.Status) bool {
 
 // lacksOnly reports whether node is the one voter of g that is not in service.
 func lacksOnly(g *protocol.GroupStatus, node wire.NodeID) bool {
+	// lacking are the voters without a healthy replica.
 	lacking := slices.DeleteFunc(slices.Clone(g.Voters), func(voter wire.NodeID) bool {
 		return slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool {
 			return r.Node == voter && r.State == protocol.ReplicaOK

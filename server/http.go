@@ -64,14 +64,16 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("OPTIONS /readyz", s.readyz)
 	mux.Handle("/", unrouted(mux))
 	keys := s.withErrors(s.kv)
-	token := sha256.Sum256(s.cfg.Token)
+	// Tokens are compared by their hashes.
+	tokenHash := sha256.Sum256(s.cfg.Token)
 	var first sync.Once
+	// Every request passes here first: limits, headers, authorization, and then the routes above.
 	root := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		first.Do(func() { s.warnOfDefaultMux(r) })
 		r.Body = http.MaxBytesReader(w, r.Body, maxBody)
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
-		if !isPublic(r) && !s.authorize(w, r, token) {
+		if !isPublic(r) && !s.authorize(w, r, tokenHash) {
 			return
 		}
 		if err := s.requireContact(); err != nil && showsData(r) {
@@ -113,6 +115,8 @@ func (s *Server) withErrors(serve func(http.ResponseWriter, *http.Request) *wire
 // wrong method.
 func unrouted(mux *http.ServeMux) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
+		// Ask whether a GET of the same path would have a route. "/" is the pattern of this very
+		// handler.
 		_, pattern := mux.Handler(&http.Request{Method: http.MethodGet, Host: r.Host, URL: r.URL})
 		if pattern != "/" {
 			otherMethod(w, r, "GET, HEAD, OPTIONS")
@@ -153,7 +157,7 @@ func isPublic(r *http.Request) bool {
 // authorize requires the bearer token of this hash, a client certificate or a local Host header, as
 // configured. A restricted certificate restricts its holder in every case. If authorize returns
 // false, it has answered with a refusal.
-func (s *Server) authorize(w http.ResponseWriter, r *http.Request, token [sha256.Size]byte) bool {
+func (s *Server) authorize(w http.ResponseWriter, r *http.Request, tokenHash [sha256.Size]byte) bool {
 	if err := cmp.Or(s.permitCertificate(r), permitHTTP(r)); err != nil {
 		s.auditHTTP(r, err.Detail)
 		s.writeError(w, err)
@@ -172,7 +176,7 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, token [sha256
 	}
 	switch {
 	case len(s.cfg.Token) > 0:
-		if !bearer(r, token) {
+		if !bearer(r, tokenHash) {
 			w.Header().Set("WWW-Authenticate", `Bearer realm="flotilla"`)
 			return refuse("missing or wrong bearer token", "send the header: Authorization: Bearer TOKEN")
 		}
@@ -208,9 +212,10 @@ func writeJSON(w http.ResponseWriter, code int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
 	e := json.NewEncoder(w)
+	// A listing holds the URL of its next page. Leave its & unescaped, so that it can be copied.
 	_, listing := v.(*httpListing)
-	e.SetEscapeHTML(!listing) // so that the address of a next page can be copied
-	_ = e.Encode(v)           // a client that is gone is the only error
+	e.SetEscapeHTML(!listing)
+	_ = e.Encode(v) // a client that is gone is the only error
 }
 
 // writeProblem answers with a JSON error. Clients obey Retry-After blindly, so it is never set for

@@ -48,9 +48,12 @@ func (b *bodyReservation) release() {
 // body before it reads on, so that half-read bodies never wait for each other.
 func (s *Server) readValue(r *http.Request, memory *bodyReservation) ([]byte, *wire.Error) {
 	size := r.ContentLength
-	if size < 0 || size > maxBody { // MaxBytesReader ends it there
+	// If the length is unknown or too large, reserve maxBody. The router's MaxBytesReader ends
+	// every body there.
+	if size < 0 || size > maxBody {
 		size = maxBody
 	}
+	// Read one byte more than smallBody, to learn whether the body is small.
 	head, err := io.ReadAll(io.LimitReader(r.Body, smallBody+1))
 	if err != nil || len(head) <= smallBody {
 		return head, bodyError(err)
@@ -60,6 +63,7 @@ func (s *Server) readValue(r *http.Request, memory *bodyReservation) ([]byte, *w
 	if err := memory.wait(ctx, size); err != nil {
 		return nil, err
 	}
+	// With MinRead spare bytes, ReadFrom never has to grow the buffer.
 	value := bytes.NewBuffer(append(make([]byte, 0, size+bytes.MinRead), head...))
 	_, err = value.ReadFrom(r.Body)
 	return value.Bytes(), bodyError(err)
@@ -71,6 +75,7 @@ func bodyError(err error) *wire.Error {
 	case err == nil:
 		return nil
 	case errors.As(err, &large):
+		// Return the usual error for a value that is too large.
 		return checkValue(maxBody + 1)
 	}
 	return &wire.Error{Code: wire.CodeBadRequest, Detail: "truncated body", Cause: err}

@@ -17,7 +17,8 @@ import (
 // because shells remove them.
 var entityTag = regexp.MustCompile(`^(\*|(?:W/)?"[^"]*"|[1-9][0-9]*)[ \t]*(?:,|$)`)
 
-// tags is the value of If-Match or If-None-Match. A key's entity tag is its revision.
+// tags is the value of If-Match or If-None-Match. A key's entity tag is its revision. given says
+// that the header is present, and any that it is "*", which matches every existing key.
 type tags struct {
 	given, any bool
 	revisions  []kv.Revision
@@ -28,6 +29,7 @@ type tags struct {
 func parseTags(h http.Header, name string, weak bool) (tags, *wire.Error) {
 	t := tags{given: len(h[name]) > 0}
 	rest := strings.Trim(strings.Join(h[name], ","), ", \t")
+	// Take one tag off the front in each round. A header that is present must hold at least one.
 	for more := t.given; more; more = rest != "" {
 		m := entityTag.FindStringSubmatch(rest)
 		if m == nil {
@@ -37,6 +39,7 @@ func parseTags(h http.Header, name string, weak bool) (tags, *wire.Error) {
 		tag, isWeak := strings.CutPrefix(m[1], "W/")
 		t.any = t.any || tag == "*"
 		tag = strings.Trim(tag, `"`)
+		// Tags are compared as text, so a number with a leading zero is not a revision.
 		if n, err := strconv.ParseUint(tag, 10, 64); err == nil && tag[0] != '0' && (weak || !isWeak) {
 			t.revisions = append(t.revisions, kv.Revision(n))
 		}
@@ -70,11 +73,15 @@ func (s *Server) proposeIf(ctx context.Context, g wire.GroupID, cmd kv.Command, 
 	if !c.ifMatch.given && !c.ifNoneMatch.given {
 		return s.propose(ctx, g, redirectsWaited, kv.AppendCommand(nil, &cmd))
 	}
+	// exact says that cmd itself requires the key to be at the revision expected.
 	expected, exact := cmd.Require.Revision()
 	satisfied := func(r kv.Revision) bool {
 		return !c.mismatch(r) && !c.ifNoneMatch.match(r) && (!exact || r == expected)
 	}
-	var at kv.Revision // Guess the key's revision, which saves a read for the usual conditions.
+	// at is the revision that the key is assumed to have. Guess it first, which saves a read for
+	// the usual conditions: the first revision in If-Match, or else 0 for a key that does
+	// not exist.
+	var at kv.Revision
 	if len(c.ifMatch.revisions) > 0 {
 		at = c.ifMatch.revisions[0]
 	}
@@ -95,6 +102,7 @@ func (s *Server) proposeIf(ctx context.Context, g wire.GroupID, cmd kv.Command, 
 		if err != nil || result.Status != kv.StatusConflict {
 			return result, err
 		}
+		// The guess was wrong. The conflict reports the key's real revision.
 		at = result.Revision
 	}
 	return kv.Result{Status: kv.StatusConflict, Revision: at}, nil

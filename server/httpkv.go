@@ -31,6 +31,7 @@ type keyRequest struct {
 
 // kv serves a request for one key.
 func (s *Server) kv(w http.ResponseWriter, r *http.Request) *wire.Error {
+	// parameter is the only query parameter that the method accepts.
 	serve, parameter := s.httpGet, "consistency"
 	switch r.Method {
 	case http.MethodGet, http.MethodHead:
@@ -92,6 +93,7 @@ func parseKey(r *http.Request) ([]byte, *wire.Error) {
 		return nil, badRequest("the key is empty; keys are listed at " + listPath)
 	}
 	if len(escaped) > maxPath {
+		// Return the usual error for a key that is too long.
 		return nil, checkKey(make([]byte, protocol.MaxKeyBytes+1))
 	}
 	key := []byte(r.URL.Path[len(kvPrefix):])
@@ -136,6 +138,7 @@ func (s *Server) httpGet(w http.ResponseWriter, r *http.Request, q keyRequest) *
 
 	g, query := s.groupOf(q.key), kv.AppendGet(nil, q.key)
 	it, found, err := s.get(ctx, g, redirectsWaited, query, consistency)
+	// Large answers share a memory budget, and a value's size is known only after reading it.
 	if !memory.try(int64(len(it.Value))) {
 		it = kv.Item{} // Drop the value while waiting for memory, and read it again afterwards.
 		if err := memory.wait(ctx, maxBody); err != nil {
@@ -228,12 +231,18 @@ func (s *Server) httpWrite(w http.ResponseWriter, r *http.Request, q keyRequest)
 	switch result.Status {
 	case kv.StatusOK:
 		status := http.StatusOK
+		// With "If-None-Match: *", the write has succeeded only because the key did not exist.
 		if q.ifNoneMatch.any {
 			status = http.StatusCreated
 		}
 		setRevision(w, result.Revision, c.Op == kv.OpPut)
 		writeJSON(w, status, httpWritten{
-			protocol.AsText(c.Key), protocol.EncodingOf(c.Key), c.Op == kv.OpDelete, result.Revision, g, s.host.Epoch(),
+			Key:         protocol.AsText(c.Key),
+			KeyEncoding: protocol.EncodingOf(c.Key),
+			Deleted:     c.Op == kv.OpDelete,
+			Revision:    result.Revision,
+			Group:       g,
+			Epoch:       s.host.Epoch(),
 		})
 	case kv.StatusConflict:
 		writeConflict(w, result.Revision)

@@ -52,6 +52,7 @@ func (s *Server) httpList(w http.ResponseWriter, r *http.Request) *wire.Error {
 	defer cancel()
 	memory := bodyReservation{gate: s.downloads}
 	defer memory.release()
+	// Reserve memory for the pages of the groups that are asked at the same time.
 	if err := memory.wait(ctx, listedAtOnce*kv.MaxPageBytes); err != nil {
 		return err
 	}
@@ -127,14 +128,21 @@ type keyMerger struct {
 	last string
 }
 
+// add merges one group's page into m.
 func (m *keyMerger) add(page kv.Page) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, it := range page.Items {
 		m.keys = append(m.keys, listedKey{
-			protocol.AsText(it.Key), protocol.EncodingOf(it.Key), it.Revision, len(it.Value), string(it.Key),
+			Key:         protocol.AsText(it.Key),
+			KeyEncoding: protocol.EncodingOf(it.Key),
+			Revision:    it.Revision,
+			Bytes:       len(it.Value),
+			raw:         string(it.Key),
 		})
 	}
+	// This group has more keys after its page. The merged list is complete only up to the end of
+	// that page.
 	if n := len(page.Items); page.More && n > 0 {
 		if end := string(page.Items[n-1].Key); m.last == "" || end < m.last {
 			m.last = end

@@ -42,6 +42,7 @@ func streaming(op *ops.Op, do func(context.Context, *task, io.Writer) (revision 
 	return longRunning(op, func(t *task, out *chunkWriter) (protocol.Reply, *wire.Error) {
 		revision, err := do(contextFor(out.ctx, op), t, out)
 		if err == nil {
+			// Send what is still buffered.
 			err = out.push()
 		}
 		return keyspaceReply(protocol.Reply{Revision: protocol.Revision(revision)}, err, queryError)
@@ -62,6 +63,8 @@ func importing(op *ops.Op, do func(context.Context, *task, io.Reader) (flotilla.
 			id:     t.id,
 			chunks: make(chan []byte, 1),
 		})
+		// If an earlier keyspace had this name, warn that its certificates may give access to the
+		// new one.
 		if name := t.keyspace.Name; err == nil && !t.restoresInPlace() && t.host().View().HadTenant(name) {
 			imported.Notes = append(imported.Notes, t.host().Admin().NameWarning(name))
 		}
@@ -200,6 +203,8 @@ type upload struct {
 // Read implements io.Reader. The first call asks the client for the file, so a client that is
 // refused earlier can try elsewhere.
 func (u *upload) Read(b []byte) (int, error) {
+	// On the first call, register u for the connection's chunks, and send a reply with More set.
+	// That tells the client to begin.
 	if u.c.upload.Swap(u) != u {
 		u.err = u.c.reply(&protocol.Reply{
 			Kind:    protocol.ReplyKeyspace,
@@ -211,6 +216,7 @@ func (u *upload) Read(b []byte) (int, error) {
 	if len(u.rest) == 0 && u.err == nil {
 		select {
 		case u.rest = <-u.chunks:
+			// An empty chunk ends the file.
 			if len(u.rest) == 0 {
 				u.err = io.EOF
 			}
@@ -229,6 +235,7 @@ func (u *upload) Read(b []byte) (int, error) {
 // import has ended.
 func (c *clientConn) receiveChunk(q *protocol.Request) {
 	if u := c.upload.Load(); u != nil && u.id == q.ID {
+		// Copy the chunk, because the frame's buffer is reused.
 		u.buffers[u.filling] = append(u.buffers[u.filling][:0], q.Value...)
 		select {
 		case u.chunks <- u.buffers[u.filling]:

@@ -28,6 +28,8 @@ func (k *kvGroups) check(ctx context.Context, g *flotilla.Group) error {
 	}
 	answer, err := g.QueryStale(ctx, kv.AppendGet(nil, []byte{0}))
 	e, typed := errors.AsType[*wire.Error](err)
+	// These errors say nothing about the machine, so pass them on. Any other failure means that the
+	// machine did not understand the query.
 	if typed && (e.Retryable() || e.Code == wire.CodeUnknownGroup) {
 		return err
 	}

@@ -62,10 +62,11 @@ func (c *newReplicas) update(
 	behind := map[replicaID]time.Time{}
 	for _, g := range local {
 		for _, node := range g.Behind {
+			// A new replica is one that the catalog wants as a voter, and that is not one yet.
 			if slices.Contains(g.Voters, node) || !slices.Contains(wantedVoters(g.ID), node) {
 				continue
 			}
-			id := replicaID{g.ID, node}
+			id := replicaID{group: g.ID, node: node}
 			behind[id] = c.behindSince[id]
 			if behind[id].IsZero() {
 				behind[id] = now

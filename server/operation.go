@@ -72,7 +72,9 @@ func (t *task) operate(ctx context.Context) (protocol.Reply, *wire.Error) {
 
 	ctx = contextFor(ctx, t.op)
 	h, known := handlers[t.op]
-	_, isNode := s.host.(node) // This is true of a Server that New has made.
+	// isNode says that the Host is a real flotilla node, as in a Server that New has made. The
+	// handlers work only on such a node.
+	_, isNode := s.host.(node)
 	switch {
 	case t.kind == protocol.KindAdmin && (!isNode || !known):
 		// The Host decides which operations it knows.

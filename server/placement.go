@@ -73,6 +73,8 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 		return list
 	}
 
+	// Automatic replacement is on. It is held back for nodes that are down together, since a shared
+	// cause is likely. Warn of those, provided that group 0 has a quorum.
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	if deferred := conditions.Held(v); len(deferred) > 0 && conditions.Decides(meta.Members.Voters) {
 		warn(
@@ -84,11 +86,12 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 	return list
 }
 
-// redundancyFindings warns of groups that a setting or the departure of nodes leaves with few
-// voters. Such groups do not count as under-replicated, since they have as many voters as the
-// setting and the nodes allow. A cluster that never had a second node has lost no redundancy,
-// unless it was restored and its settings ask for more voters.
+// redundancyFindings warns of groups that have few voters, because of their replication setting or
+// because nodes have left. Such groups do not count as under-replicated, since they have as many
+// voters as the setting and the nodes allow.
 func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
+	// eligible counts the nodes that may hold replicas. nodesEver also counts the others that once
+	// had a data directory (a generation).
 	var nodesEver, eligible uint64
 	for _, n := range v.Topology.Nodes {
 		if v.Eligible(n) {
@@ -99,23 +102,29 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 		}
 	}
 
-	lost := func(g *catalog.Group) bool {
+	// Report whether so many of g's voters were removed from the cluster that the rest are
+	// no quorum.
+	lostMajority := func(g *catalog.Group) bool {
 		return len(g.Members.Voters) > 0 && !voters.CountMembers(&g.Members, func(id wire.NodeID) voters.Facts {
 			n, _ := v.Topology.Find(id)
 			return voters.Facts{Removed: n.State == catalog.NodeRemoved}
 		}).HasQuorum()
 	}
+	// Sort the groups by how many voters they can have: one, two, or more but fewer than before
+	// nodes left.
 	var single, pairs, reduced []wire.GroupID
 	for g := range v.Live() {
-		switch due := min(v.ReplicationOf(g), eligible); {
+		switch possibleVoters := min(v.ReplicationOf(g), eligible); {
 		case g.ID == wire.MetadataGroup:
 		case nodesEver < 2 && (!birth.IsRestored(v) || v.ReplicationOf(g) == 1):
-		case lost(g): // A group that has lost its majority has a finding of its own.
-		case due == 1:
+			// A cluster that never had a second node has lost no redundancy, unless it was restored
+			// from a backup and its settings ask for more voters.
+		case lostMajority(g): // A group that has lost its majority has a finding of its own.
+		case possibleVoters == 1:
 			single = append(single, g.ID)
-		case due == 2:
+		case possibleVoters == 2:
 			pairs = append(pairs, g.ID)
-		case due < min(v.ReplicationOf(g), nodesEver):
+		case possibleVoters < min(v.ReplicationOf(g), nodesEver):
 			reduced = append(reduced, g.ID)
 		}
 	}

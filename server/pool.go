@@ -21,6 +21,7 @@ type pool struct {
 func (p *pool) run(t task) bool {
 	select {
 	case p.work <- t:
+		// work is unbuffered, so this succeeds only if an idle worker is waiting.
 		return true
 	default:
 	}
@@ -34,6 +35,7 @@ func (p *pool) run(t task) bool {
 		for {
 			t.run()
 			t = task{} // releases the request while waiting
+			// Wait for the next task, unless enough workers are waiting already.
 			if p.idle.Add(1) > idleWorkers {
 				p.idle.Add(-1)
 				return

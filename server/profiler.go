@@ -29,13 +29,17 @@ const profilerPrefix = "/debug/pprof/"
 // program has imported it, its handlers answer.
 func serveProfile(w http.ResponseWriter, r *http.Request) {
 	name := strings.TrimPrefix(r.URL.Path, profilerPrefix)
-	switch name { // These two are sampled only during a request, which therefore needs ?seconds=.
+	// The mutex and block profiles are sampled only while a request for them runs, so such a
+	// request needs ?seconds=. Each Sample function starts the sampling, and returns the function
+	// that stops it.
+	switch name {
 	case "mutex":
 		defer runtimeutil.SampleMutexes()()
 	case "block":
 		defer runtimeutil.SampleBlocks()()
 	}
 
+	// If the program has imported net/http/pprof, let that package's handler answer.
 	standard, pattern := http.DefaultServeMux.Handler(r)
 	if strings.HasPrefix(pattern, "GET "+profilerPrefix) && !delegated(r) {
 		standard.ServeHTTP(w, delegate(r))
@@ -55,6 +59,7 @@ func serveProfile(w http.ResponseWriter, r *http.Request) {
 		// After an error, answer for the part that has arrived.
 		posted, _ := io.ReadAll(io.LimitReader(r.Body, 1<<20))
 		fmt.Fprintln(w, "num_symbols: 1")
+		// The query and the body list program counters, separated by "+".
 		for word := range strings.SplitSeq(r.URL.RawQuery+"+"+string(posted), "+") {
 			// A bad word gives 0, where there is no function.
 			pc, _ := strconv.ParseUint(word, 0, 64)
@@ -124,6 +129,7 @@ func writeProfile(w http.ResponseWriter, r *http.Request, name string) {
 // recordDelta answers with the change of p during the seconds that r asks for.
 func recordDelta(w http.ResponseWriter, r *http.Request, p *pprof.Profile) {
 	var before bytes.Buffer
+	// To start, take a copy of the profile. To stop, answer with the difference from that copy.
 	recordProfile(w, r, time.Second, func(io.Writer) error { return p.WriteTo(&before, 0) }, func() {
 		if err := writeDelta(w, p, &before); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
@@ -148,6 +154,7 @@ func writeDelta(w io.Writer, p *pprof.Profile, before io.Reader) error {
 		return err
 	}
 
+	// Subtract the earlier samples by merging them with their sign reversed.
 	earlier.Scale(-1)
 	delta, err := profile.Merge([]*profile.Profile{earlier, later})
 	if err != nil {
@@ -163,6 +170,7 @@ func writeDelta(w io.Writer, p *pprof.Profile, before io.Reader) error {
 // neither guard nor remove.
 func (s *Server) warnOfDefaultMux(r *http.Request) {
 	guarded := len(s.cfg.Token) > 0 || s.cfg.ClientCerts
+	// The request has come through the default mux if that mux has the very pattern that routed it.
 	if _, pattern := http.DefaultServeMux.Handler(r); guarded && pattern != "" && pattern == r.Pattern {
 		slog.Warn(
 			"flotilla: the node is mounted on http.DefaultServeMux, where /debug/vars shows the command line and memory statistics " +

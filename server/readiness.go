@@ -29,7 +29,8 @@ func healthOf(
 	isKeyspace func(wire.GroupID) bool,
 ) Health {
 	leaders := leadersKnown(replicas, totals.Asleep)
-	// The node can still forward to the leaders of other groups.
+	// A node that knows no leader of its own groups is still useful unless it is isolated, because
+	// it can forward to the leaders of other groups. Turn the failure into a note.
 	if leaders.Err != nil && !h.Isolated {
 		leaders.Note, leaders.Err = leaders.Err.Error(), nil
 	}
@@ -37,14 +38,16 @@ func healthOf(
 		leaders.Err = fmt.Errorf("the first start waits for every node of the initial cluster; missing: %v", h.Awaited)
 	}
 
-	votes := inService(replicas)
+	replicasResult := inService(replicas)
 	if len(h.Behind) > 0 {
-		votes.Err = fmt.Errorf("this node is behind in %s: keep the other nodes running", groupNames(h.Behind))
+		replicasResult.Err = fmt.Errorf("this node is behind in %s: keep the other nodes running", groupNames(h.Behind))
 	}
+	// Frozen means that group 0 has no leader. Rebuilding cannot finish then, so waiting does
+	// not help.
 	if len(h.Rebuilding) > 0 && h.Frozen {
-		votes.Note = "until group 0 has a leader, this node cannot vote in " + groupNames(h.Rebuilding)
+		replicasResult.Note = "until group 0 has a leader, this node cannot vote in " + groupNames(h.Rebuilding)
 	} else if len(h.Rebuilding) > 0 {
-		votes.Err = fmt.Errorf("this node does not vote yet in %s: keep the other nodes running",
+		replicasResult.Err = fmt.Errorf("this node does not vote yet in %s: keep the other nodes running",
 			groupNames(h.Rebuilding))
 	}
 
@@ -53,7 +56,7 @@ func healthOf(
 		Checks: []Check{
 			leaders,
 			ledProgress(replicas, totals.Led, isKeyspace),
-			votes,
+			replicasResult,
 			{Name: "disk", Err: h.Disk},
 			certificateValid(expiry),
 		},
@@ -69,6 +72,7 @@ func inService(replicas []flotilla.GroupStatus) Check {
 		if outOfService(g.Err) {
 			out = append(out, g.ID)
 		}
+		// LeftBehind means that the replica is out of service while its group continues elsewhere.
 		if g.LeftBehind && g.ID == wire.MetadataGroup {
 			c.Err = errors.New("this node is out of service in group 0, and hears of no change: keep the other nodes running")
 		}

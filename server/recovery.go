@@ -81,10 +81,13 @@ func planGroupRecovery(ctx context.Context, t *task, q ops.LostGroup) (ops.Group
 	return t.groupRecovery().PlanOne(ctx, q.Group)
 }
 
+// recoverGroup recovers one group from a surviving replica. If there is none, it replaces the group
+// by an empty one, provided that the operator has accepted that.
 func recoverGroup(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecovery, error) {
 	plan, err := planGroupRecovery(ctx, t, q)
 	switch {
 	case err != nil, plan.Done:
+		// Planning has failed, or there is nothing left to recover.
 	case plan.From == ops.FromSurvivor:
 		return t.groupRecovery().RecoverOne(ctx, q.Group)
 	case q.AcceptEmpty:

@@ -39,13 +39,13 @@ const (
 // operator should see. A survey merges the reports of all nodes. It reads published state only, so
 // it wakes no group.
 func (n node) report() *protocol.Status {
-	from := n.host.Status()
+	hostStatus := n.host.Status()
 	view := n.host.View()
 	reached := n.host.Reached()
 	health := n.host.Health()
 	disk := n.host.DiskUsage()
 	expiry := n.host.TLS().Current().Expiry()
-	s := n.statusOf(from)
+	s := n.statusOf(hostStatus)
 	s.Findings = findingsOf(s.Node, health, disk.Free, expiry, time.Now(), keyspaceNamesIn(view))
 	s.Findings = slices.Concat(
 		s.Findings,
@@ -60,6 +60,8 @@ func (n node) report() *protocol.Status {
 
 	s.Findings = append(s.Findings, headroom.Findings(headroom.OfCluster(view, time.Now())...)...)
 	s.Verdict = survey.Verdict(s.Findings)
+	// Add what this node knows about each node. Only its own entry gets disk and certificate
+	// figures.
 	for i := range s.Nodes {
 		to := &s.Nodes[i]
 		listed, _ := view.Topology.Find(to.ID)
@@ -74,18 +76,22 @@ func (n node) report() *protocol.Status {
 		}
 	}
 
+	// Add the state of each group and of its replicas. s.Groups and hostStatus.Groups have the
+	// same order.
 	slices.Sort(health.Leaderless)
-	due, reasons := view.VotersDue(), 0
+	votersDue, reasons := view.VotersDue(), 0
 	for i := range s.Groups {
 		to := &s.Groups[i]
 		if entry, found := view.FindGroup(to.ID); found {
-			to.VotersDue = due(&entry)
+			to.VotersDue = votersDue(&entry)
 		}
 		if _, overdue := slices.BinarySearch(health.Leaderless, to.ID); overdue {
 			to.State = protocol.GroupLeaderless
 		}
 
-		to.Replicas = unhealthyReplicas(s.Node, &from.Groups[i], health.Borrowing)
+		to.Replicas = unhealthyReplicas(s.Node, &hostStatus.Groups[i], health.Borrowing)
+		// Drop the reasons beyond maxReasons, except for the two on which a survey's advice
+		// depends.
 		for j := range to.Replicas {
 			reason := to.Replicas[j].Reason
 			reasons++
@@ -94,7 +100,9 @@ func (n node) report() *protocol.Status {
 			}
 		}
 
-		for _, id := range from.Groups[i].Behind {
+		// Add the replicas that are behind, unless they are listed already or their node is out
+		// of reach.
+		for _, id := range hostStatus.Groups[i].Behind {
 			listed := slices.ContainsFunc(to.Replicas, func(r protocol.ReplicaStatus) bool {
 				return r.Node == id
 			})
@@ -187,6 +195,7 @@ func findingsOf(
 			phrase.Next("see_log", "see its log"))
 	}
 
+	// free is in bytes, and negative if it is unknown.
 	low := 0 <= free && free < lowDiskBytes
 	if h.Disk != nil {
 		report(findings.Disk, phrase.Of("node %d: %v", self, phrase.Detail(h.Disk)), diskRemedy(h.Disk))
@@ -232,6 +241,7 @@ func findingsOf(
 			phrase.Next("start_or_choose", "start the members that are down; if all run, choose a replica to keep"),
 		)
 	}
+	// A spared replica differs from the majority, but cannot safely be discarded.
 	if len(h.Spared) > 0 {
 		report(
 			findings.ReplicaOutvoted,
@@ -279,6 +289,7 @@ func upgradeFindings(at level.Level) []protocol.Finding {
 // diskRemedy returns the next step for the fault of a disk, as flotilla.Health.Disk gives it.
 func diskRemedy(fault error) phrase.Step {
 	if errors.Is(fault, flotilla.ErrReverted) {
+		// Use the advice that a survey gives for any reverted node.
 		return phrase.Next("wait", survey.Reverted(wire.NoNode).Next)
 	}
 	return phrase.Next("free_or_check_disk",
@@ -296,6 +307,7 @@ func httpAddress(listener, peer string) string {
 	case err != nil, local(host) && !local(peerHost):
 		return ""
 	case host == "", net.ParseIP(host).IsUnspecified():
+		// The listener is on all interfaces, so it is reachable at the node's own address.
 		return net.JoinHostPort(peerHost, port)
 	}
 	return listener

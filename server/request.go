@@ -81,6 +81,7 @@ func (c *clientConn) prepare(q *protocol.Request) (task, *wire.Error) {
 		return t, nil
 	}
 
+	// In scans and session requests the client names the group, which must be one that holds keys.
 	if q.Kind != protocol.KindGet && !c.server.storesKeys(t.group) {
 		return t, &wire.Error{
 			Code:   wire.CodeUnknownGroup,
@@ -109,7 +110,9 @@ func (c *clientConn) prepareWrite(t *task, q *protocol.Request) *wire.Error {
 	if q.Kind == protocol.KindDelete {
 		op = kv.OpDelete
 	}
-	const head = 3 // array, version, operation
+	// The command's head takes one byte each for the array, the version and the operation. The rest
+	// is reused as the client encoded it.
+	const head = 3
 	t.payload = kv.AppendEncodedWrite(make([]byte, 0, head+len(q.Encoded)), op, q.Encoded)
 	return nil
 }
@@ -154,6 +157,7 @@ func (t *task) withKeyspaceName(e *wire.Error) *wire.Error {
 		return &copied
 	}
 	name := nameOf(e.Group)
+	// Add nothing if the group is no keyspace, or if the request or the error names it already.
 	if name == "" || name == t.keyspace.Name || strings.HasSuffix(e.Detail, " "+name) {
 		return e
 	}
@@ -165,7 +169,8 @@ func (t *task) withKeyspaceName(e *wire.Error) *wire.Error {
 // checkBacklog refuses a get or a scan while the client has too many unread replies.
 func (t *task) checkBacklog() *wire.Error {
 	c := t.conn
-	if t.kind != protocol.KindGet && t.kind != protocol.KindScan || c.out.Backlog() <= c.server.limits.replyBytes {
+	isRead := t.kind == protocol.KindGet || t.kind == protocol.KindScan
+	if !isRead || c.out.Backlog() <= c.server.limits.replyBytes {
 		return nil
 	}
 	return &wire.Error{
@@ -179,6 +184,7 @@ func (t *task) checkBacklog() *wire.Error {
 // have had its effect.
 func (t *task) executeGuarded(ctx context.Context) (reply protocol.Reply, refusal *wire.Error) {
 	s, group := t.conn.server, t.group
+	// Find the group to which a panic is to be attributed.
 	if t.keyspace.Name != "" && s.view != nil {
 		group, _ = s.view().Keyspace(t.keyspace.Name)
 	}

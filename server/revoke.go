@@ -38,7 +38,8 @@ func (s *Server) watchAccess(host *flotilla.Host) {
 		View:  host.View,
 		Relax: catalogsync.BestEffort,
 		CatchUp: func(ctx context.Context) error {
-			// Unlike Group.Query, this is never answered by another node.
+			// Reading the settings brings this node's own catalog up to date. Group.Query would not
+			// do, because another node may answer it.
 			_, err := host.Admin().Settings(ctx)
 			return err
 		},
@@ -46,6 +47,8 @@ func (s *Server) watchAccess(host *flotilla.Host) {
 	s.contact.Provisional = host.Provisional
 	s.tasks.Go(func() { s.contact.Run(s.ctx) })
 	s.tasks.Go(func() {
+		// Whenever the cluster's revocations or other access settings change, check the open
+		// connections again.
 		var checked catalog.Access
 		for view := range host.Topology(s.ctx) {
 			if now := view.ClusterAccess(); !now.Equal(checked) {
@@ -82,7 +85,7 @@ func (c *clientConn) reject(why string) {
 		refusal := &wire.Error{Code: wire.CodeForbidden, Detail: why}
 		c.server.metrics.request(refusal)
 		c.auditRefusal("connect", refusal)
-		c.close(&closeReason{protocol.CloseForbidden, why})
+		c.close(&closeReason{code: protocol.CloseForbidden, text: why})
 	})
 }
 
@@ -182,6 +185,8 @@ func (t *task) revokesItself() bool {
 func listRevocations(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	var list []catalog.Revocation
 	var err error
+	// The text "only NAME..." allows the revocations of deleted keyspaces to be left out, except
+	// for those named.
 	if words := strings.Fields(t.admin.Text); len(words) > 0 && words[0] == "only" {
 		list, err = t.host().Admin().RevocationsInUse(ctx, words[1:]...)
 	} else {
@@ -200,14 +205,16 @@ func listRevokedNames(ctx context.Context, t *task, q ops.RevokedNamesRequest) (
 	if err := t.conn.server.contact.CatchUp(ctx); err != nil {
 		return ops.RevokedNames{}, err
 	}
-	rest := t.host().View().ClusterAccess().RevokedNames.From(q.After)
+	// The names are stored in pages. Begin with the page of q.After, and take pages until they fill
+	// a quarter of a reply.
+	pages := t.host().View().ClusterAccess().RevokedNames.From(q.After)
 	n := 0
-	for size := 0; n < len(rest) && size < ops.MaxReplyBytes/4; n++ {
-		size += len(rest[n])
+	for size := 0; n < len(pages) && size < ops.MaxReplyBytes/4; n++ {
+		size += len(pages[n])
 	}
 	return ops.RevokedNames{
-		Pages: rest[:n],
-		More:  n < len(rest),
+		Pages: pages[:n],
+		More:  n < len(pages),
 		Now:   uint64(time.Now().Unix()),
 	}, nil
 }

@@ -42,13 +42,15 @@ func permitConn(rights pki.Rights) *closeReason {
 		return nil
 	}
 	const etcdPort = ", only the etcd port"
+	// Tell the client what its certificate is good for instead.
 	only := map[pki.Scope]string{
 		pki.ScopeKeyspace: etcdPort,
 		pki.ScopeProxy:    etcdPort,
 		pki.ScopeStandby:  etcdPort,
 		pki.ScopeMetrics:  ", only /metrics",
 	}
-	return &closeReason{protocol.CloseForbidden, rights.Refusal("use the native protocol" + only[rights.Scope])}
+	text := rights.Refusal("use the native protocol" + only[rights.Scope])
+	return &closeReason{code: protocol.CloseForbidden, text: text}
 }
 
 // permitRequest refuses a native request that rights do not allow.
@@ -56,6 +58,8 @@ func permitRequest(rights pki.Rights, q *protocol.Request) *wire.Error {
 	if rights.All() {
 		return nil
 	}
+	// A restricted certificate may only read, and only if its scope is the whole cluster. action
+	// describes the request in the refusal.
 	reads, action := false, ""
 	switch q.Kind {
 	case protocol.KindGet, protocol.KindScan, protocol.KindExport,
@@ -86,14 +90,14 @@ func permitHTTP(r *http.Request) *wire.Error {
 		return nil
 	}
 
-	reaches := false
+	pathAllowed := false
 	switch {
 	case path == "/metrics", path == "/version", path == "/readyz":
-		reaches = rights.Scope == pki.ScopeCluster || rights.Scope == pki.ScopeMetrics
+		pathAllowed = rights.Scope == pki.ScopeCluster || rights.Scope == pki.ScopeMetrics
 	case path == "/v1/status", path == listPath, strings.HasPrefix(path, kvPrefix):
-		reaches = rights.Scope == pki.ScopeCluster
+		pathAllowed = rights.Scope == pki.ScopeCluster
 	}
-	if reaches && (r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodOptions) {
+	if pathAllowed && (r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodOptions) {
 		return nil
 	}
 	return forbidden(rights, fmt.Sprintf("%.16s %.80s", r.Method, path))

@@ -65,8 +65,8 @@ type Config struct {
 	// ConfigureBackup carries out `flotilla backup configure`. It is meant for Shipper.Configure of
 	// package server/backup, and may be nil.
 	ConfigureBackup func(context.Context, catalog.Backup) error
-	// PrepareRecovery is called before a group is recovered of which the backup may have more. It
-	// is meant for Shipper.PrepareRecovery, and may be nil.
+	// PrepareRecovery is called before a group is recovered, if the backup may hold writes that the
+	// group's survivors lack. It is meant for Shipper.PrepareRecovery, and may be nil.
 	PrepareRecovery func(ctx context.Context, group wire.GroupID, keptUpTo wire.Index) (newLife bool, _ error)
 	// Backup compares the backup with the survivors of a lost quorum. A Shipper of package
 	// server/backup fits. It may be nil.
@@ -82,9 +82,11 @@ type Config struct {
 	// Audit, if set, records administrative operations, exports and refusals. The caller closes it.
 	Audit *audit.Log
 	// CutOffAfter is how long the node serves data without updates from the cluster, and so without
-	// learning of revocations. A negative value is forever. Zero is five minutes, or forever in a
-	// cluster that version 0.2 has founded and that has not reached upgrade level 3. With zero,
-	// updates may come from any peer. With a positive value, only a leader of group 0 counts.
+	// learning of revocations.
+	//   - A positive value is that time. Only updates from a leader of group 0 count.
+	//   - A negative value means forever.
+	//   - Zero means five minutes, and updates from any peer count. In a cluster that version 0.2
+	//     has founded, zero means forever until upgrade level 3.
 	CutOffAfter time.Duration
 
 	// guard records panics. Open sets it.
@@ -126,10 +128,12 @@ type Server struct {
 	uploads, downloads *fair.Gate
 	// identity returns the node and its cluster, which never change.
 	identity func() protocol.Welcome
-	// view returns the node's catalog. Over any other Host it is empty, and contact is nil.
+	// view returns the node's catalog, and contact tracks whether the node is cut off from the
+	// cluster. If the Host is not a flotilla node (see Over), the catalog is empty and contact
+	// is nil.
 	view    func() *catalog.View
 	contact *certauth.Contact
-	// bundle is nil over any other Host too.
+	// bundle answers requests for a debug bundle. It is nil unless New has made the Server.
 	bundle *bundle.Source
 
 	wholeChecks wholeChecks
@@ -166,7 +170,7 @@ func newServer(host Host, cfg Config, l limits) *Server {
 		}
 	})
 	if cfg.Registerer != nil && cfg.Keyspaces != nil {
-		cfg.Registerer.MustRegister(keyspaceCollector{cfg.Keyspaces, cfg.Findings, cfg.guard})
+		cfg.Registerer.MustRegister(keyspaceCollector{figures: cfg.Keyspaces, findings: cfg.Findings, guard: cfg.guard})
 	}
 
 	if cfg.Registerer != nil && cfg.Audit != nil {
@@ -196,7 +200,7 @@ func (s *Server) Close(ctx context.Context) error {
 	s.mu.Unlock()
 	s.end(errClosed)
 	for c := range conns {
-		c.close(&closeReason{protocol.CloseShutdown, "node is stopping"})
+		c.close(&closeReason{code: protocol.CloseShutdown, text: "node is stopping"})
 	}
 
 	joined := make(chan struct{})

@@ -74,6 +74,8 @@ func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, erro
 	var serving atomic.Pointer[Server]
 	node.RestrictedClients = true
 	cfg.guard = hooks.GuardOf(node.EtcdFiles, node.Logger)
+	// In a node with keyspaces, EtcdFiles is the *keyspaces.Node. Otherwise cfg.keyspaces
+	// stays nil.
 	cfg.keyspaces, _ = node.EtcdFiles.(keyspaceNode)
 	cfg.parts = ops.PartsFrom(ctx)
 	cfg.clientSocket = probe.From(ctx).ClientSocket
@@ -136,6 +138,7 @@ func (s *Service) Backup(ctx context.Context, path string) error {
 		}
 	}
 
+	// Connect to the cluster as a client, with this node's own certificate.
 	cfg, err := node{host: s.Host, clientSocket: s.Server.cfg.clientSocket}.asClient(addrs)
 	if err != nil {
 		return err

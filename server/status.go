@@ -62,13 +62,15 @@ func (s *surveys) share(run func() *protocol.Status) *protocol.Status {
 	s.waiting.Add(1)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// If a run has begun since this call arrived, it has ended by now, and its result is
+	// fresh enough.
 	if s.begun.Load() == before || s.last == nil {
 		s.begun.Add(1)
 		s.last = run()
 	}
 	result := s.last
 	if s.waiting.Add(-1) == 0 {
-		s.last = nil // A survey may take megabytes.
+		s.last = nil // The last waiter drops the result, because a survey may take megabytes.
 	}
 	return result
 }
@@ -119,11 +121,15 @@ func (s *Server) survey() *protocol.Status {
 
 	return s.surveys.share(func() *protocol.Status {
 		began, view := time.Now(), s.collect(host)
+		// If a group is in the middle of a routine change, look once more, unless the first round
+		// was slow.
 		if slices.ContainsFunc(view.Groups, unsettled) &&
 			time.Since(began) < reportTimeout/4 &&
 			syncutil.Sleep(s.ctx, resurveyDelay) == nil {
 			view = s.collect(host)
 		}
+		// Keep looking, for up to settleTime, while there is a finding that may be transient and
+		// that the previous survey did not end with.
 		isNew := func(code string) bool { return !slices.Contains(s.surveys.confirmed, code) }
 		for slices.ContainsFunc(transientFindings(view), isNew) &&
 			time.Since(began)+resurveyDelay < settleTime &&
@@ -160,6 +166,7 @@ func transientFindings(st *protocol.Status) (codes []string) {
 // yet to start.
 func unsettled(g protocol.GroupStatus) bool {
 	empty := func(r protocol.ReplicaStatus) bool { return r.State == protocol.ReplicaEmpty }
+	// g.Short is how many working voters the group lacks.
 	return g.State == protocol.GroupElecting || g.Short > 0 && slices.ContainsFunc(g.Replicas, empty)
 }
 
@@ -172,7 +179,8 @@ func (s *Server) collect(host reporter) *protocol.Status {
 	return survey.Merge(own, others, failures)
 }
 
-// gather asks the peers that own has reached. It returns their reports, and why the rest gave none.
+// gather asks the peers that this node is connected to, according to its own report. It returns
+// their reports, and why the rest gave none.
 func gather(
 	ctx context.Context,
 	host reporter,

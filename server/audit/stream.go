@@ -13,10 +13,11 @@ import (
 )
 
 const (
-	// queueBytes bounds the lines that wait for one file. As many again may be on their way to
-	// the disk.
+	// queueBytes bounds the lines that wait for one file. The batch that is being written may hold
+	// the same amount again.
 	queueBytes = 2 << 20
-	// maxSources bounds the sources that are told apart. Further ones count as one.
+	// maxSources bounds the sources that are counted separately. Further sources share one count
+	// for each Kind.
 	maxSources = 1 << 14
 	// batchDelay lets lines gather between two writes, and retryDelay follows a write that
 	// has failed.
@@ -87,6 +88,7 @@ func (s *stream) add(e Event) {
 		s.second = now.Unix()
 		clear(s.used)
 	}
+	// Drop the event if the queue is full, or if its source has used up its bytes for this second.
 	if len(s.queue) >= queueBytes || rateLimit > 0 && s.used[bounded(s.used, from)] >= rateLimit {
 		s.lost[bounded(s.lost, from)]++
 		s.lostEver.Add(1)
@@ -126,6 +128,8 @@ func (s *stream) run(ctx context.Context) {
 		}
 
 		ending = ctx.Err() != nil
+		// After a failed write, retry the same batch without adding to it, so that memory stays
+		// bounded. Only the last round adds the rest. Losses are reported at most once a second.
 		if len(batch) == 0 || ending {
 			withLosses := ending || time.Since(lossesReportedAt) >= time.Second
 			batch = append(batch, s.take(withLosses)...)
@@ -138,6 +142,7 @@ func (s *stream) run(ctx context.Context) {
 		if s.write(batch) == nil {
 			batch, delay = nil, batchDelay
 		}
+		// If work is left, wake this loop again after the delay.
 		if len(batch) > 0 || s.pending() {
 			syncutil.Notify(s.wake)
 		}
@@ -186,6 +191,8 @@ func (s *stream) write(lines []byte) error {
 	return err
 }
 
+// problem returns why lines are not being stored: a write that hangs, or the failure of the
+// last one.
 func (s *stream) problem() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -219,6 +219,7 @@ func engine(s *multiraft.Stats, ch chan<- prometheus.Metric, gauge, count sendFu
 	}
 	gauge("up", "1 while the loop runs and the log takes commits.", up)
 	count("turns_total", "Passes of the Raft workers over their groups.", float64(s.Turns))
+	// Prometheus wants cumulative counts in its buckets.
 	buckets, sum := map[float64]uint64{}, uint64(0)
 	for i, bound := range s.TurnBounds {
 		sum += s.TurnTimes[i]
@@ -247,8 +248,8 @@ func engine(s *multiraft.Stats, ch chan<- prometheus.Metric, gauge, count sendFu
 	gauge("sleeping_groups", "Groups whose replica here is idle (quiesced).", float64(s.Asleep))
 	gauge("leaderless_groups", "Groups whose replica here is in service and knows no leader.", float64(s.Leaderless))
 	for _, code := range wire.Codes() {
-		// Export every code from the start, because rate() misses the error with which a
-		// series begins.
+		// Export every code from the start, because rate() misses the error with which a series
+		// begins. Adding 0 creates the map entry if it is missing.
 		s.Errors[code] += 0
 	}
 	for code, n := range s.Errors {

@@ -45,6 +45,8 @@ func shortByFaults(
 ) (n int) {
 	due := view.VotersDue()
 	for _, r := range replicas {
+		// out are the nodes whose replica is known to be out of service: this node itself, or the
+		// followers that refuse its messages if it leads.
 		out := r.Refusing
 		if r.Err != nil {
 			out = []flotilla.NodeID{self}
@@ -52,6 +54,7 @@ func shortByFaults(
 			continue
 		}
 		g, found := view.FindGroup(r.ID)
+		// Groups that are short even without these faults are counted by shortGroups.
 		if found && working(view, &g, reached, nil) >= due(&g) && working(view, &g, reached, out) < due(&g) {
 			n++
 		}

@@ -47,7 +47,7 @@ var groupFindings = []struct {
 	format string
 	next   phrase.Step
 }{
-	// see leaderlessAdvice
+	// The next step for this state comes from leaderlessAdvice.
 	{protocol.GroupLeaderless, findings.GroupLeaderless, "no leader in %s", phrase.Step{}},
 	{protocol.GroupStuck, findings.GroupStuck, "no progress in %s", phrase.Next("see_log", "see the leader's log, and check its disk")},
 	{protocol.GroupElecting, findings.GroupElecting, "an election is under way in %s", phrase.Next("wait", "ask again in a few seconds")},
@@ -111,6 +111,8 @@ func (m *merger) evaluate() {
 func (m *merger) checkGroups(nameOf func(wire.GroupID) string) {
 	byState := map[string][]wire.GroupID{}
 	for _, g := range m.view.Groups {
+		// Skip a group that is short of voters only because the operator has left replicas closed
+		// (--leave-closed). That has a finding of its own.
 		if g.State != protocol.GroupShort || g.Short > m.votersLeftClosed(&g) {
 			byState[g.State] = append(byState[g.State], g.ID)
 		}
@@ -176,10 +178,12 @@ func (m *merger) checkNodes() {
 		case m.hasFinding(findings.NodeForeign, n.ID), m.hasFinding(findings.NodeReverted, n.ID):
 			// The node is out of reach, but it has not stopped.
 		case !n.Reached && n.State == "listed":
+			// A listed node was added to the cluster, but has never started.
 			listed = append(listed, n.ID)
 		case !n.Reached:
 			down = append(down, n.ID)
-		case errors.As(m.failures[n.ID], &refused): // its old connections outlive its certificate
+		case errors.As(m.failures[n.ID], &refused):
+			// The node is still connected, but new connections to it fail on a certificate.
 			m.add(emit.About(n.ID, findings.CertificateRefused,
 				phrase.Of("new connections to node %d fail: %v", n.ID, refused),
 				phrase.Next("check_certificate", "check its certificate and its clock; after a renewal, send SIGHUP there")))
@@ -201,6 +205,7 @@ func (m *merger) checkNodes() {
 
 	if len(down) > 0 {
 		next := startOrRemove
+		// If no majority of the nodes is in reach, it may be this node that is cut off.
 		if 2*m.view.Summary.NodesUp <= m.view.Summary.Nodes {
 			next = phrase.Next("start_or_ask_another",
 				"start what has stopped; if all nodes run, this one is cut off, so ask another")
@@ -230,6 +235,7 @@ func (m *merger) checkNodes() {
 
 // LinkOf returns the two nodes of a finding link_down, and reports whether f is one.
 func LinkOf(f protocol.Finding) (a, b wire.NodeID, ok bool) {
+	// Either f is another kind of finding, or it has the two nodes in its fields.
 	if f.Code != findings.LinkDown.Code || f.From != wire.NoNode {
 		return f.From, f.To, f.Code == findings.LinkDown.Code
 	}
@@ -261,13 +267,15 @@ func (m *merger) checkReplicas(nameOf func(wire.GroupID) string) {
 		node  wire.NodeID
 		state string
 	}
+	// For each node and state, collect the groups, the first reason, and whether the node votes in
+	// any of them. order has the keys as they first appeared.
 	var order []key
 	votes := map[key]bool{}
 	groups := map[key][]wire.GroupID{}
 	reasons := map[key]string{}
 	for _, g := range m.view.Groups {
 		for _, r := range g.Replicas {
-			k := key{r.Node, r.State}
+			k := key{node: r.Node, state: r.State}
 			if replicaFindings[r.State].kind != nil && !m.reportedLeftClosed(r) && !isCatchingUp(&g, r) {
 				if groups[k] == nil {
 					order = append(order, k)
@@ -312,9 +320,13 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 	onlyKeyspaces, someDown := true, false
 	for _, g := range m.view.Groups {
 		out, notFetching := m.votersOutOfService(&g)
+		// Skip the group if the operator has closed all of these replicas on purpose, or if the
+		// others are a quorum.
 		if len(out) <= m.votersLeftClosed(&g) || quorumWithout(&g, out) {
 			continue
 		}
+		// A group will repair itself if it has a quorum once the replicas that are fetching a
+		// peer's state are back.
 		if name := nameOf(g.ID); catalog.IsReplaced(name, g.ID) {
 			replaced = append(replaced, name)
 		} else if quorumWithout(&g, notFetching) {
@@ -345,11 +357,12 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 		next = phrase.Next("delete_replaced",
 			"a restore has replaced it; when you no longer need its files, use `flotilla keyspace delete {keyspace}`",
 		).For(replaced[0])
-	case onlyKeyspaces: // the other tenants need not be stopped
+	case onlyKeyspaces: // Keyspaces can be restored one by one, without stopping the other tenants.
 		const repair = "fix what their nodes log, and restart them: one intact replica repairs the others; " +
 			"if none is intact, run `flotilla keyspace restore {keyspace}`, which needs a backup or a saved file"
 		next = phrase.Next("restore_keyspace", repair)
-		if someDown { // a restore would lose writes that the replica there may still have
+		// A restore would lose writes that a replica on a node that is down may still have.
+		if someDown {
 			next = phrase.Next("start_then_restore_keyspace", "first start their nodes that are down; then "+repair)
 		}
 		next = next.For(names...)

@@ -34,12 +34,15 @@ func (m *merger) collectReports(id wire.GroupID) (combined replicaReports) {
 	for _, node := range m.reporters {
 		g := groupIn(m.reports[node], id)
 		combined.overdue = combined.overdue || g.State == protocol.GroupLeaderless
+		// A term of 0 means that the node has no replica, or an empty one.
 		if g.Term == 0 || problemIn(g, node).State == protocol.ReplicaOutOfService {
 			continue
 		}
 		if combined.furthest == nil || g.Applied > combined.furthest.Applied {
 			combined.furthest = g
 		}
+		// Take the leader from the highest term, and from the first replica in that term that
+		// knows one.
 		if g.Term > combined.term || g.Term == combined.term && combined.leader == wire.NoNode {
 			combined.term, combined.leader = g.Term, g.Leader
 		}
@@ -64,22 +67,25 @@ func (m *merger) mergeGroup(g *protocol.GroupStatus) {
 	}
 
 	members := slices.Concat(g.Voters, g.Learners)
+	// If the answering node has a replica, or is to get one, Commit and Applied are its own.
 	if slices.Contains(members, m.own.Node) || slices.Contains(g.WantedVoters, m.own.Node) {
 		g.Commit, g.Applied = own.Commit, own.Applied
 	}
 
 	g.Leader = wire.NoNode
+	// Work out the state of each replica. The reported leader counts only if its replica works.
 	g.Replicas = make([]protocol.ReplicaStatus, len(members))
 	for i, node := range members {
 		g.Replicas[i] = m.replica(g.ID, node, &combined)
 	}
 
-	about := func(node wire.NodeID) voters.Facts { return reported.Replica(g, node) }
-	if slices.Contains(members, combined.leader) && about(combined.leader).Works() {
+	factsAbout := func(node wire.NodeID) voters.Facts { return reported.Replica(g, node) }
+	if slices.Contains(members, combined.leader) && factsAbout(combined.leader).Works() {
 		g.Leader = combined.leader
 	}
 
-	tally := voters.Count(g.Voters, about)
+	// Short is how many working voters the group lacks.
+	tally := voters.Count(g.Voters, factsAbout)
 	g.VotersDue = max(cmp.Or(g.VotersDue, own.VotersDue), len(g.WantedVoters))
 	g.Short = max(g.VotersDue-tally.Working, 0)
 	g.State = stateOf(g, &combined)
@@ -104,6 +110,7 @@ func stateOf(g *protocol.GroupStatus, combined *replicaReports) string {
 	case g.Short > 0:
 		return protocol.GroupShort
 	case slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool {
+		// Some replica is out of service, stuck or lagging, although enough voters work.
 		return replicaFindings[r.State].kind != nil
 	}):
 		return protocol.GroupLagging
@@ -130,10 +137,12 @@ func (m *merger) replica(id wire.GroupID, node wire.NodeID, combined *replicaRep
 	case hasFailed(report):
 		r.State = protocol.ReplicaOutOfService
 	case r.State != "":
+		// Keep the problem that was reported.
 	case report == nil:
 		r.State = protocol.ReplicaUnknown
 	case g.Term == 0:
 		r.State = protocol.ReplicaEmpty
+	// The replica is far behind, or it is behind and its leader reports it as lagging.
 	case r.Lag > maxLag,
 		r.Lag > 0 && problemIn(groupIn(m.reports[combined.leader], id), node).State == protocol.ReplicaLagging:
 		r.State = protocol.ReplicaLagging

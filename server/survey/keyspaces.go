@@ -31,6 +31,8 @@ func (m *merger) mergeKeyspaces() {
 		return
 	}
 
+	// Begin with a row for each keyspace whose group is in the view. position maps a group to
+	// its row.
 	var list []protocol.KeyspaceStatus
 	position := make(map[wire.GroupID]int, len(newest.Keyspaces))
 	for _, k := range newest.Keyspaces {
@@ -72,6 +74,9 @@ func (m *merger) mergeKeyspaces() {
 			// The leader's figures come first, because a replica that catches up counts old writes
 			// as new.
 			leads := groupIn(m.view, k.Group).Leader == id
+			// Take this replica's figures if it leads or has a higher revision, unless the row has
+			// the leader's already. k replaces the row, so first copy the merged state and the sums
+			// into k.
 			if k.Measured && !led[i] && (leads || k.Revision > list[i].Revision) {
 				reported[i] = k.State
 				k.State = sum.State
@@ -151,6 +156,7 @@ func Totals(list []protocol.KeyspaceStatus) protocol.KeyspaceTotals {
 			t.Alarms++
 		}
 	}
+	// Round to one decimal.
 	t.WritesPerSecond = math.Round(10*t.WritesPerSecond) / 10
 	return t
 }

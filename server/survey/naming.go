@@ -15,6 +15,9 @@ import (
 func Names[ID ~uint64 | ~string](noun string, ids []ID) string { return phrase.List(noun, ids).Long }
 
 var (
+	// groupsInText matches "group 7", "groups 3, 4" and "in groups 3". number matches one id in
+	// such a list. Both include a " (" that follows, so that the id then fails to parse and is
+	// left alone.
 	groupsInText = regexp.MustCompile(`\bgroup \d+\b( \()?|\bgroups \d+(, \d+)+\b|\bin groups \d+(, \d+)*\b( \()?`)
 	number       = regexp.MustCompile(`\d+( \()?`)
 )
@@ -26,6 +29,7 @@ var (
 //
 // The result is only for display: nothing in flotilla reads the names back.
 func NameGroups(text string, name func(wire.GroupID) string) string {
+	// bytesLeft is how much the text may still grow.
 	bytesLeft := protocol.MaxTextBytes - len(text)
 	return groupsInText.ReplaceAllStringFunc(text, func(list string) string {
 		named := number.ReplaceAllStringFunc(list, func(digits string) string {
@@ -52,6 +56,7 @@ func NameGroups(text string, name func(wire.GroupID) string) string {
 // group 7 (a)".
 func setLastApart(list string) string {
 	i := strings.LastIndex(list, ", ")
+	// Rewrite only a list of several groups in which the last alone has a name.
 	if i < 0 || strings.Contains(list[:i], "(") || !strings.HasSuffix(list, ")") {
 		return list
 	}

@@ -49,7 +49,8 @@ func (m *merger) recoverCommand() string {
 		}
 	}
 	ids := strings.Join(gone, ",")
-	if len(ids) > maxGoneBytes { // a part of the list would be refused
+	// The command refuses an incomplete list, so show a placeholder instead of cutting it.
+	if len(ids) > maxGoneBytes {
 		ids = "IDS"
 	}
 	return "`flotilla cluster recover --gone " + ids + "`"
@@ -61,7 +62,8 @@ func (m *merger) recoveryStep(name string) phrase.Step {
 	return step
 }
 
-// needsRecovery reports whether absent nodes have the quorum of a group that is still in use.
+// needsRecovery reports whether a group that is still in use cannot have a quorum without the
+// absent nodes. A keyspace that a restore has replaced is no longer in use.
 func (m *merger) needsRecovery(nameOf func(wire.GroupID) string) bool {
 	absent := m.absent()
 	return slices.ContainsFunc(m.view.Groups, func(g protocol.GroupStatus) bool {
@@ -89,6 +91,7 @@ func (m *merger) adviseRecovery(nameOf func(wire.GroupID) string) {
 // leaderlessAdvice returns the most urgent step for the groups without a leader. It suggests a
 // recovery only if absent nodes are the cause.
 func (m *merger) leaderlessAdvice(nameOf func(wire.GroupID) string) phrase.Step {
+	// Note which causes occur: voters on nodes that are down, voters on removed nodes, or neither.
 	var down, removed, unexplained bool
 	var replaced []string
 	absent := m.absent()

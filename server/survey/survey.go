@@ -95,11 +95,13 @@ func (m *merger) addReport(r *protocol.Status) {
 	}
 
 	for _, x := range r.Transfers {
+		// Both ends may report a transfer. List it once, preferably as the receiver sees it.
 		if x.Direction == "in" || !m.receives(x.Peer, r.Node, x.Group) {
 			m.view.AllTransfers = append(m.view.AllTransfers, protocol.NodeTransfer{Node: r.Node, TransferStatus: x})
 		}
 	}
 
+	// Traffic has one entry for each recent second. Add up the entries of all nodes by position.
 	for i, s := range r.Traffic {
 		if i == len(m.view.Traffic) {
 			m.view.Traffic = append(m.view.Traffic, protocol.Second{})
@@ -141,6 +143,7 @@ func (m *merger) count() {
 		for _, r := range g.Replicas {
 			replicas[r.Node]++
 		}
+		// Count the group once, however many voters it lacks.
 		sum.GroupsShort += min(g.Short, 1)
 	}
 

@@ -76,8 +76,8 @@ func (t *timings) add(took time.Duration) {
 	syncutil.StoreMax(&t.slowest, took.Microseconds())
 }
 
-// step is a protocol.Load in half the memory. The seven digits of a float32 are more than any
-// chart shows.
+// step is a protocol.Load in half the memory, with its fields in the order that load shows. The
+// seven digits of a float32 are more than any chart shows.
 type step [9]float32
 
 func (s step) load() protocol.Load {
@@ -135,6 +135,8 @@ func (m *Meter) Refused(by Limit) {
 	m.use()
 }
 
+// use registers the meter with the sampler, unless it is registered. The Load spares most calls the
+// costlier CompareAndSwap.
 func (m *Meter) use() {
 	if !m.inUse.Load() && m.inUse.CompareAndSwap(false, true) {
 		m.sampler.add(m)
@@ -164,6 +166,7 @@ func (m *Meter) Usage() protocol.KeyspaceUsage {
 		Total:       m.Total(),
 	}
 	if m.steps != nil {
+		// Add up the steps of the last LoadSeconds.
 		for _, s := range m.steps[Steps-protocol.LoadSeconds/protocol.StepSeconds:] {
 			u.Recent.Add(s.load())
 		}
@@ -199,6 +202,7 @@ func (m *Meter) sample() bool {
 	if now != was {
 		m.idle = 0
 	}
+	// The whole history is empty, so drop it and stop being sampled.
 	if m.idle >= Steps {
 		m.steps = nil
 		m.inUse.Store(false)
@@ -210,6 +214,7 @@ func (m *Meter) sample() bool {
 		m.steps = new([Steps]step)
 	}
 
+	// Drop the oldest step, and append what was counted since the last sample.
 	copy(m.steps[:], m.steps[1:])
 	m.steps[Steps-1] = step{
 		float32(now.Reads - was.Reads),
@@ -260,6 +265,8 @@ func (s *Sampler) take() []*Meter {
 // Run samples until ctx ends. Steps end at even seconds of the clock, so that those of different
 // nodes can be added up.
 func (s *Sampler) Run(ctx context.Context) {
+	// ended is when the previous step ended. Each call of add signals woken, so the loop goes on
+	// for as long as a meter is in use.
 	for ended := (time.Time{}); ; {
 		select {
 		case <-s.woken:

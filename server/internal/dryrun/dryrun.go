@@ -41,7 +41,8 @@ type dryRun struct {
 
 // Describe carries out ops.Describe.
 func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.Description, error) {
-	if _, err := host.Admin().Settings(ctx); err != nil { // This catches up with group 0.
+	// Reading the settings brings this node's catalog up to date with group 0.
+	if _, err := host.Admin().Settings(ctx); err != nil {
 		return ops.Description{}, err
 	}
 	r := dryRun{admin: host.Admin(), now: host.View()}
@@ -51,9 +52,12 @@ func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.
 		Settings: settingsOf(r.now, &meta),
 		Standby:  meta.Standby,
 	}
+	// meta.Missing lists what a restore of the cluster has not brought back.
 	d.StandbyMissing = slices.ContainsFunc(meta.Missing, func(m catalog.Missing) bool {
 		return m.Name == property.Standby
 	})
+	// A trial is a declared setting that differs from the current one, with the refusal that it
+	// would meet, if any.
 	d.Trials, r.after = tryCluster(r.now, q.Settings)
 	if q.All {
 		q.Keyspaces = keyspacesAfter(r.now, q.After)
@@ -97,6 +101,7 @@ func keyspacesAfter(v *catalog.View, name string) (page []ops.DeclaredKeyspace) 
 // declared settings and CAs would be accepted.
 func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspace {
 	k := ops.DescribedKeyspace{Name: want.Name}
+	// This placeholder stands for a keyspace that does not exist yet.
 	g := catalog.Group{ID: wire.MaxNumber, Name: want.Name}
 	if id, exists := r.now.Keyspace(want.Name); exists {
 		g, _ = r.now.FindGroup(id)
@@ -107,13 +112,15 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 		})
 	} else {
 		r.creates = true
+		// Try the settings on a copy, so that g still has the defaults.
 		k.Trials = tryAll(r.after, new(g), want.Settings)
 		if _, taken := r.now.NameHolder(want.Name); taken {
 			k.NameRefusal = "a keyspace of this name is being imported or restored: apply again when that has ended"
 		} else if warning := r.admin.NameWarning(want.Name); warning != "" {
 			k.Warnings = append(k.Warnings, warning)
 		}
-		// A restore repeats revocations before its data arrives, which would look like a deletion.
+		// A name that is being restored does not count as deleted. A restore repeats the name's
+		// revocations before its data arrives, and WasDeleted would take those for a deletion.
 		k.Deleted = k.NameRefusal == "" && certauth.WasDeleted(r.now, want.Name)
 	}
 
@@ -129,6 +136,8 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 		})
 	}
 
+	// Check each declared CA that would change something: it is not trusted yet, or this keyspace
+	// is to become the home of its clients and is not so far.
 	for _, declared := range want.Trust {
 		ca, err := x509.ParseCertificate(declared.DER)
 		if err == nil {

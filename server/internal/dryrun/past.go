@@ -46,6 +46,7 @@ func Past(
 	}
 
 	view := host.View()
+	// Use the catalog's record for each name of which the backup knows nothing, or nothing certain.
 	recorded := recordedPasts(view)
 	for _, name := range q.Keyspaces {
 		k, found := recorded[name]

@@ -28,14 +28,18 @@ func tryCluster(v *catalog.View, wanted []ops.Setting) ([]ops.Trial, *catalog.Vi
 		return trials, v
 	}
 	after := *v
+	// The cluster's settings are those of group 0, which is the first in the list.
 	after.Groups = slices.Concat([]catalog.Group{meta}, v.Groups[1:])
 	return trials, &after
 }
 
 // tryExisting tries the settings of an existing keyspace. now and after are the catalog before and
-// after the cluster's settings change. The keyspace's own values are set before the cluster's, and
-// it returns to inherited values after them. So it never has a wrong value in between, such as a
-// compaction that the file exempts it from.
+// after the cluster's settings change.
+//
+// The keyspace must never have a wrong value in between, such as a compaction that the declaration
+// exempts it from. So there are two rounds. Values of its own are set before the cluster's change,
+// and are marked Early. The rest, which includes every return to an inherited value, is set
+// afterwards.
 func tryExisting(now, after *catalog.View, g catalog.Group, wanted []ops.Setting) (trials []ops.Trial) {
 	own := slices.DeleteFunc(slices.Clone(wanted), func(s ops.Setting) bool {
 		return retention.Inherits(s.Value)
@@ -66,6 +70,7 @@ func tryAll(v *catalog.View, g *catalog.Group, wanted []ops.Setting) (trials []o
 				refused = append(refused, ops.Trial{Setting: s, Refusal: reason(err)})
 				again = append(again, s)
 			} else {
+				// Read the value back in its normal form. It may turn out to equal the old one.
 				s.Value = steward.SettingsOf(v, &next)[s.Name]
 				if s.Value != was {
 					*g, trials = next, append(trials, ops.Trial{Setting: s})
@@ -73,6 +78,7 @@ func tryAll(v *catalog.View, g *catalog.Group, wanted []ops.Setting) (trials []o
 			}
 		}
 
+		// Stop when nothing is left, or when a whole round has made no progress.
 		if len(again) == len(wanted) {
 			return append(trials, refused...)
 		}
@@ -87,6 +93,8 @@ func try(v *catalog.View, g catalog.Group, s ops.Setting) (catalog.Group, error)
 	if wire.CodeOf(err) != wire.CodeBadRequest {
 		return next, err
 	}
+	// The value was not understood. Respell it and try once more. A single character, such as 1 or
+	// 0, is not taken for a boolean.
 	if on, ok := textutil.ParseBool(s.Value); ok && len(s.Value) > 1 {
 		s.Value = "off"
 		if on {
@@ -98,5 +106,6 @@ func try(v *catalog.View, g catalog.Group, s ops.Setting) (catalog.Group, error)
 	if next, second := steward.TrySetting(v, g, s.Name, s.Value); wire.CodeOf(second) != wire.CodeBadRequest {
 		return next, second
 	}
+	// Report the error for the value as it was written.
 	return g, err
 }

@@ -37,6 +37,7 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 		s.Issuers = append(s.Issuers, catalog.Issuer{Cluster: own.Name.Cluster, CA: catalog.Authority(ca.Raw)})
 	}
 
+	// Leave out the keyspaces that a restore has set aside, which are those with an Until.
 	var all []ops.DescribedKeyspace
 	for _, k := range v.Keyspaces() {
 		if g, _ := v.FindGroup(k.Group); g.Until == 0 {
@@ -61,6 +62,7 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 		return &ops.Site{Digest: known}, nil
 	}
 
+	// With nothing declared, a dry run simply describes each keyspace as it is.
 	r := dryRun{admin: host.Admin(), now: v, after: v}
 	for i, k := range all {
 		all[i] = r.describeKeyspace(ops.DeclaredKeyspace{Name: k.Name})

@@ -50,6 +50,7 @@ func measure(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeysp
 		k := &page[i]
 		s := sizes[k.Group]
 		k.Quota, k.Size = s.Quota, s.Bytes
+		// Group 0 here means that the keyspace does not exist.
 		if k.Group == 0 || s.Leads {
 			continue
 		}
@@ -80,6 +81,7 @@ func gather(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspa
 		}
 	}
 
+	// Ask each node once, and only those that can be reached.
 	slices.Sort(nodes)
 	nodes = slices.DeleteFunc(slices.Compact(nodes), func(n wire.NodeID) bool {
 		return n != host.NodeID() && !slices.Contains(reached, n)
@@ -90,6 +92,8 @@ func gather(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspa
 	sizes := map[wire.GroupID]Size{}
 	for answer := range SizesService.Each(ctx, host, nodes, ids) {
 		for _, s := range answer.Reply {
+			// Keep the figures of the replica that has applied most, and remember whether either of
+			// the two leads.
 			best := sizes[s.Group]
 			if s.Applied >= best.Applied {
 				best, s = s, best

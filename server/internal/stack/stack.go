@@ -4,7 +4,8 @@
 // at the start is much cheaper than growing twice from deep inside a request.
 package stack
 
-// Grow8KiB gives the goroutine a stack of that size at least.
+// Grow8KiB gives the goroutine a stack of that size at least. Stack sizes are powers of two, so a
+// frame of half that size is enough to force it.
 func Grow8KiB() { frame[[4 << 10]byte](false) }
 
 // Grow16KiB gives the goroutine a stack of that size at least.

@@ -58,14 +58,17 @@ func (c *conn) Read(p []byte) (int, error) {
 
 func (c *conn) Write(p []byte) (int, error) { return c.run("write", &c.out, c.raw.Write, p) }
 
-// run calls poll, which repeats t.try until it is done. It returns the same errors as package net,
-// because net/http inspects them.
+// run transfers p. poll is the Read or Write of the syscall.RawConn: it calls t.try, and waits for
+// the socket and calls it again for as long as t.try returns false. run returns the same errors as
+// package net, because net/http inspects them.
 func (c *conn) run(op string, t *transfer, poll func(func(uintptr) bool) error, p []byte) (n int, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.rest, t.errno = p, 0
 	err = poll(t.try)
 	n, t.rest = len(p)-len(t.rest), nil
+	// An error of the poller, such as a timeout, only needs the usual name of the operation. An
+	// errno of the system call is wrapped as package net would do it.
 	if failed, ok := err.(*net.OpError); ok {
 		failed.Op = op
 	} else if t.errno != 0 {
@@ -92,6 +95,8 @@ func (t *transfer) writeAll(fd uintptr) bool {
 	return t.errno != syscall.EAGAIN
 }
 
+// call makes the system call with this number, read or write, and repeats it if a signal interrupts
+// it. It advances t.rest, or leaves the error in t.errno.
 func (t *transfer) call(number, fd uintptr) {
 	var n uintptr
 	for t.errno = syscall.EINTR; t.errno == syscall.EINTR; {

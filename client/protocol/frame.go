@@ -53,6 +53,8 @@ func (f *FrameReader) Next() ([]byte, error) {
 	if n == 0 || n > MaxFrameBytes {
 		return nil, fmt.Errorf("frame of %d bytes: %w", n, ErrFrame)
 	}
+	// A frame that is larger than the read buffer gets memory of its own. A smaller one is returned
+	// from the buffer without a copy, and discarded at the next call.
 	if int(n)+headerBytes > readBufferBytes {
 		_, _ = f.r.Discard(headerBytes)
 		body, err := byteio.ReadFrameBody(f.r, reusable, int(n), growBytes)
@@ -73,6 +75,7 @@ func (f *FrameReader) Next() ([]byte, error) {
 // Reuse lets the next frame have the memory of body, which Next has just returned. Call it if more
 // large frames follow.
 func (f *FrameReader) Reuse(body []byte) {
+	// Otherwise body is part of the read buffer.
 	if f.used == 0 {
 		f.reusable = body
 	}

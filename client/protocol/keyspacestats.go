@@ -125,6 +125,7 @@ func readKeyspaceStats(r *wire.Reader, s *Status) {
 		Watches:         count(),
 		Alarms:          count(),
 	}
+	// The statistics are sent only if there is a keyspace.
 	if s.KeyspaceTotals.Count == 0 || fields < 6 {
 		r.Fail("keyspaces", wire.ErrInvalid)
 	}

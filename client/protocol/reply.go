@@ -129,6 +129,8 @@ func appendError(dst []byte, e *wire.Error) []byte {
 func DecodeReply(body []byte, p *Reply) error {
 	var r wire.Reader
 	r.Reset(body)
+	// The longest reply is a page: kind, id and More, and then three elements for each item. Each
+	// case below sets wantLen to the length that its kind must have.
 	n := r.ArrayLen(3 + 3*MaxPageItems)
 	*p = Reply{Kind: Kind(r.UintMax(math.MaxUint8)), ID: r.Uint(), Items: p.Items[:0]}
 	wantLen := n
@@ -144,6 +146,7 @@ func DecodeReply(body []byte, p *Reply) error {
 		p.Revision = Revision(r.Uint())
 		p.Group, p.Value = wire.GroupID(r.Uint()), r.Bytes()
 	case ReplyPage:
+		// Any multiple of three will do.
 		wantLen = n - n%3
 		p.More = r.Bool()
 		for range n/3 - 1 {
@@ -189,6 +192,7 @@ func DecodeReply(body []byte, p *Reply) error {
 		wantLen = 7
 		p.Err = readError(&r)
 	default:
+		// An unknown kind is invalid at any length.
 		wantLen = -1
 	}
 

@@ -82,7 +82,9 @@ type Request struct {
 
 // AppendRequest appends the body of a frame with q.
 func AppendRequest(dst []byte, q *Request) []byte {
-	dst = wire.AppendArray(dst, cmp.Or(q.length(), 3)) // an unknown kind has only these three
+	// Every request begins with its kind, id and timeout. A request of an unknown kind has
+	// only those.
+	dst = wire.AppendArray(dst, cmp.Or(q.length(), 3))
 	dst = wire.AppendUint(wire.AppendUint(dst, uint64(q.Kind)), q.ID)
 	dst = wire.AppendUint(dst, uint64(max(q.Timeout, 0).Milliseconds()))
 	switch q.Kind {
@@ -157,6 +159,8 @@ func DecodeRequest(body []byte, q *Request) error {
 	n := r.ArrayLen(16)
 	*q = Request{Kind: Kind(r.UintMax(math.MaxUint8)), ID: r.Uint()}
 	q.Timeout = time.Duration(min(r.Uint(), uint64(MaxTimeout.Milliseconds()))) * time.Millisecond
+	// The kind must be known, and have its fixed length. The length of a keyspace request depends
+	// on its operation, and is checked below.
 	if r.Err() == nil && (requestLengths[q.Kind] == 0 || n != requestLengths[q.Kind] && q.Kind != KindKeyspace) {
 		r.Fail("request", wire.ErrInvalid)
 	}

@@ -154,7 +154,7 @@ func (s *Status) Names() func(wire.GroupID) string {
 	for i := range s.Keyspaces {
 		names[s.Keyspaces[i].Group] = s.Keyspaces[i].Name
 	}
-	delete(names, wire.MetadataGroup) // a row without a group names nothing
+	delete(names, wire.MetadataGroup) // A row whose Group is not set must not give group 0 a name.
 	return func(id wire.GroupID) string { return names[id] }
 }
 
@@ -173,21 +173,21 @@ func orEmpty[T any](list []T) []T {
 //	8       the fields of a survey
 //	9       the statistics of keyspaces
 func appendStatus(dst []byte, s *Status) []byte {
-	start, size := len(dst), 6
+	start, elements := len(dst), 6
 	switch {
 	case s.Verdict != "" && s.KeyspaceTotals.Count > 0:
-		size = 9
+		elements = 9
 	case s.Verdict != "":
-		size = 8
+		elements = 8
 	case s.Transfers != nil:
-		size = 7
+		elements = 7
 	}
 
-	dst = codec.AppendFields(wire.AppendArray(dst, size), s)
-	if size > 6 {
+	dst = codec.AppendFields(wire.AppendArray(dst, elements), s)
+	if elements > 6 {
 		dst = codec.Append(dst, new(s.Transfers[:min(len(s.Transfers), MaxTransfers)]))
 	}
-	if size < 8 {
+	if elements < 8 {
 		return dst
 	}
 
@@ -195,39 +195,42 @@ func appendStatus(dst []byte, s *Status) []byte {
 	// Encode again with less until the status fits a frame. Drop the replicas first, then the usage
 	// of the least busy keyspaces, then keyspaces.
 	for withReplicas, keyspaces := true, min(len(s.Keyspaces), MaxGroups); ; withReplicas = false {
-		whole := appendSurvey(dst, s, withReplicas)
-		if size > 8 {
+		// dst is not advanced, so each round overwrites the previous attempt.
+		encoded := appendSurvey(dst, s, withReplicas)
+		if elements > 8 {
 			end := start + MaxFrameBytes - replyHead
 			if withReplicas {
 				// Let the usage overfill the frame, so that the replicas are dropped first.
 				end += MaxFrameBytes
 			}
-			whole = appendKeyspaceStats(whole, s, keyspaces, end)
+			encoded = appendKeyspaceStats(encoded, s, keyspaces, end)
 		}
-		if len(whole)-start+replyHead <= MaxFrameBytes || !withReplicas && keyspaces == 0 {
-			return whole
+		if len(encoded)-start+replyHead <= MaxFrameBytes || !withReplicas && keyspaces == 0 {
+			return encoded
 		}
 		if !withReplicas {
+			// Drop an eighth of the keyspaces in each round.
 			keyspaces = keyspaces * 7 / 8
 		}
 	}
 }
 
+// readStatus reads what appendStatus wrote, which lists the elements.
 func readStatus(r *wire.Reader) *Status {
-	size := r.ArrayLen(9)
-	if size < 6 {
+	elements := r.ArrayLen(9)
+	if elements < 6 {
 		r.Fail("status", wire.ErrInvalid)
 	}
 
 	s := &Status{}
 	codec.ReadFields(r, s, 6)
-	if size > 6 {
+	if elements > 6 {
 		codec.Read(r, record.AtMost(MaxTransfers, &s.Transfers))
 	}
-	if size > 7 {
+	if elements > 7 {
 		readSurvey(r, s)
 	}
-	if size > 8 {
+	if elements > 8 {
 		readKeyspaceStats(r, s)
 	}
 	s.Normalize()
@@ -262,6 +265,7 @@ type NodeAddress struct {
 	Address string
 }
 
+// appendRoutes appends [version, shards, leaders, nodes]. The last two are flat arrays of pairs.
 func appendRoutes(dst []byte, t *Routes) []byte {
 	dst = wire.AppendUint(wire.AppendArray(dst, 4), t.Version)
 	dst = wire.AppendArray(dst, len(t.Shards))

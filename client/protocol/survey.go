@@ -177,9 +177,16 @@ func surveyOf(s *Status) *surveyRecord {
 	return &surveyRecord{&s.Verdict, &s.Summary, &s.Findings, &s.Traffic, &s.AllTransfers}
 }
 
-// appendSurvey appends the fields of s that VersionSurvey has added. Nodes and groups follow the
-// order of the status. Their rows are written by hand, because they hold states and times as
-// numbers and continue structs that the status has begun.
+// appendSurvey appends the fields of s that VersionSurvey has added, as an array of seven: the five
+// fields of surveyRecord, a row for each node, and a row for each group.
+//
+//	node     HTTP, Reached, Report, and Zone if any node has one
+//	group    State, VotersDue, Short, and a row for each replica
+//	replica  Node, State, Applied, Lag, Reason
+//
+// Nodes and groups follow the order of the status. Their rows are written by hand, because they
+// hold states and times as numbers and continue structs that the status has begun. If replicas is
+// false, the groups have no rows for their replicas.
 func appendSurvey(dst []byte, s *Status, replicas bool) []byte {
 	dst = codec.AppendFields(wire.AppendArray(dst, 7), surveyOf(s))
 	zoned := slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return n.Zone != "" })
@@ -197,6 +204,7 @@ func appendSurvey(dst []byte, s *Status, replicas bool) []byte {
 	})
 	limit := 0
 	if replicas {
+		// MaxReplicas bounds voters and learners separately.
 		limit = 2 * MaxReplicas
 	}
 
@@ -212,6 +220,7 @@ func appendSurvey(dst []byte, s *Status, replicas bool) []byte {
 	})
 }
 
+// readSurvey reads what appendSurvey wrote into s, whose nodes and groups have been read already.
 func readSurvey(r *wire.Reader, s *Status) {
 	text := func() string { return r.String(MaxTextBytes) }
 	r.Array(7)
@@ -243,12 +252,18 @@ func readSurvey(r *wire.Reader, s *Status) {
 		g.Short = int(r.UintMax(wire.MaxMembers))
 		g.Replicas = readList(r, 2*MaxReplicas, 5, func() ReplicaStatus {
 			return ReplicaStatus{
-				wire.NodeID(r.Uint()), readState(r, replicaStates), wire.Index(r.Uint()), r.Uint(), text(),
+				Node:    wire.NodeID(r.Uint()),
+				State:   readState(r, replicaStates),
+				Applied: wire.Index(r.Uint()),
+				Lag:     r.Uint(),
+				Reason:  text(),
 			}
 		})
 	}
 }
 
+// appendNodeReport appends [expiry in Unix seconds, bytes used, bytes free + 1], or an empty array
+// for nil. The 1 is added so that -1, for unknown, fits an unsigned number.
 func appendNodeReport(dst []byte, n *NodeReport) []byte {
 	if n == nil {
 		return wire.AppendArray(dst, 0)
@@ -263,7 +278,11 @@ func readNodeReport(r *wire.Reader) *NodeReport {
 	case 0:
 	case 3:
 		expires := time.Unix(int64(r.UintMax(endOfYear9999)), 0).UTC()
-		return &NodeReport{expires, int64(r.UintMax(math.MaxInt64)), int64(r.UintMax(math.MaxInt64+1) - 1)}
+		return &NodeReport{
+			CertificateExpires: expires,
+			DiskUsedBytes:      int64(r.UintMax(math.MaxInt64)),
+			DiskFreeBytes:      int64(r.UintMax(math.MaxInt64+1) - 1),
+		}
 	default:
 		r.Fail("node report", wire.ErrInvalid)
 	}

@@ -53,9 +53,15 @@ type Load struct {
 // Add adds the load of another node or span of time.
 func (l *Load) Add(o Load) {
 	*l = Load{
-		l.Reads + o.Reads, l.Writes + o.Writes, l.ReadUS + o.ReadUS, l.WriteUS + o.WriteUS,
-		max(l.SlowestReadUS, o.SlowestReadUS), max(l.SlowestWriteUS, o.SlowestWriteUS),
-		l.ReceivedBytes + o.ReceivedBytes, l.SentBytes + o.SentBytes, l.Refusals + o.Refusals,
+		Reads:          l.Reads + o.Reads,
+		Writes:         l.Writes + o.Writes,
+		ReadUS:         l.ReadUS + o.ReadUS,
+		WriteUS:        l.WriteUS + o.WriteUS,
+		SlowestReadUS:  max(l.SlowestReadUS, o.SlowestReadUS),
+		SlowestWriteUS: max(l.SlowestWriteUS, o.SlowestWriteUS),
+		ReceivedBytes:  l.ReceivedBytes + o.ReceivedBytes,
+		SentBytes:      l.SentBytes + o.SentBytes,
+		Refusals:       l.Refusals + o.Refusals,
 	}
 }
 
@@ -80,6 +86,7 @@ type Refusals struct {
 // ByLimit yields each counter of r under the name that it has in JSON.
 func (r *Refusals) ByLimit() iter.Seq2[string, *int64] {
 	return func(yield func(string, *int64) bool) {
+		// The chain stops as soon as yield returns false.
 		_ = yield("connections", &r.Connections) &&
 			yield("requests", &r.Requests) &&
 			yield("streams", &r.Streams) &&
@@ -100,9 +107,15 @@ func (r Refusals) Sum() int64 {
 // Add adds the refusals of another node.
 func (r *Refusals) Add(o Refusals) {
 	*r = Refusals{
-		r.Connections + o.Connections, r.Requests + o.Requests, r.Streams + o.Streams, r.Watches + o.Watches,
-		r.Bytes + o.Bytes,
-		r.Size + o.Size, r.Memory + o.Memory, r.Space + o.Space, r.Queue + o.Queue,
+		Connections: r.Connections + o.Connections,
+		Requests:    r.Requests + o.Requests,
+		Streams:     r.Streams + o.Streams,
+		Watches:     r.Watches + o.Watches,
+		Bytes:       r.Bytes + o.Bytes,
+		Size:        r.Size + o.Size,
+		Memory:      r.Memory + o.Memory,
+		Space:       r.Space + o.Space,
+		Queue:       r.Queue + o.Queue,
 	}
 }
 
@@ -164,14 +177,15 @@ func usageRecords(list []KeyspaceStatus) (records []usageRecord) {
 	for i := range list {
 		k := &list[i]
 		u := usageRecord{Row: i, Leases: k.Leases, Usage: k.Usage}
+		// Total is never sent, so it must not make the record count as non-zero.
 		u.Usage.Total = Load{}
 		if b := k.Backup; b != nil {
 			u.Backup = []backupRecord{{
-				max(b.Revision, 0),
-				int64(math.Round(1000 * max(b.BehindSeconds, 0))),
-				max(b.Shipped.UnixMilli(), 0),
-				b.Error,
-				max(b.Whole.UnixMilli(), 0),
+				Revision:      max(b.Revision, 0),
+				BehindMS:      int64(math.Round(1000 * max(b.BehindSeconds, 0))),
+				ShippedUnixMS: max(b.Shipped.UnixMilli(), 0),
+				Error:         b.Error,
+				WholeUnixMS:   max(b.Whole.UnixMilli(), 0),
 			}}
 		}
 		if k.History != nil {
@@ -219,6 +233,7 @@ func readUsage(r *wire.Reader, list []KeyspaceStatus) {
 
 		k := &list[u.Row]
 		k.Leases, k.Usage = u.Leases, u.Usage
+		// Backup, Link and History have at most one element each.
 		for _, b := range u.Backup {
 			const endMS = 253_402_300_799_000 // JSON knows no time after the year 9999
 			k.Backup = &KeyspaceBackup{
@@ -238,7 +253,7 @@ func readUsage(r *wire.Reader, list []KeyspaceStatus) {
 			k.Link = &l
 		}
 		for _, h := range u.History {
-			k.History = &KeyspaceHistory{orEmpty(h.Steps), orEmpty(h.Events)}
+			k.History = &KeyspaceHistory{Steps: orEmpty(h.Steps), Events: orEmpty(h.Events)}
 		}
 	}
 }

@@ -18,7 +18,8 @@ const (
 )
 
 const (
-	// itemBytes bounds an item's encoding without its body or error.
+	// itemBytes bounds an item's encoding without its body or error: array header, kind, id,
+	// number, and the body's length.
 	itemBytes = 1 + 1 + 9 + 9 + 5
 	// errorBytes bounds the encoding of a wire.Error.
 	errorBytes = 1 + 2 + 9 + 9 + 3 + wire.MaxDetail

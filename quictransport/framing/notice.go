@@ -31,6 +31,7 @@ type Notice struct {
 func appendNotice(dst []byte, n Notice) []byte {
 	at := len(dst)
 	dst = appendHead(dst)
+	// The notice is a fourth element of the frame's array, after the two epochs and the empty list.
 	dst[at+LengthBytes] = codeArray4
 	dst = wire.AppendArray(dst, 4)
 	dst = wire.AppendUint(dst, uint64(n.Kind))

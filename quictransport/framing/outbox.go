@@ -29,6 +29,7 @@ func (o *Outbox) open(size, entries int) {
 		fits := len(o.buf)-f.start+size <= frameTarget &&
 			f.count < wire.MaxBatchMessages &&
 			o.entries+entries <= wire.MaxBatchEntries
+			// An element that exceeds the limits on its own still goes into an empty frame.
 		if !f.closed && (fits || f.count == 0) {
 			o.entries += entries
 			return

@@ -20,14 +20,17 @@ const resendKeep = 4 << 10
 
 // Keep remembers frame seq, which must be one more than the last.
 func (r *Ring) Keep(seq uint64, count int, elements []byte) {
+	// This is the first frame. Frames are numbered from 1.
 	if r.next == 0 {
 		r.oldest, r.next = seq, seq
 	}
+	// Drop the oldest frames until a slot is free and the new bytes fit.
 	for r.oldest < r.next && (r.next-r.oldest == resendFrames || r.bytes+len(elements) > resendBytes) {
 		r.drop(r.oldest)
 		r.oldest++
 	}
 	slot := r.slot(seq)
+	// A larger frame is not kept. Its slot stays empty, so Take reports false for it.
 	if len(elements) <= resendBytes {
 		slot.count = count
 		slot.elements = append(slot.elements[:0], elements...)

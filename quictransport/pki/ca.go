@@ -62,7 +62,9 @@ func LoadCA(dir string) (*Authority, error) {
 		return nil, err
 	}
 
-	// A bundle may hold other CAs and expired certificates of this one. The first usable one signs.
+	// A bundle may hold other CAs, and expired certificates of this one. Use the first certificate
+	// that belongs to the key and is usable. If none is, err says why the last such certificate was
+	// refused, or that none belongs to the key.
 	err = &Error{Fault: FaultKeyMismatch, Path: path}
 	for _, c := range certs {
 		if !certifies(c, key) {
@@ -203,6 +205,8 @@ func (a *Authority) issueFor(
 	if rights.All() {
 		tmpl.ExtKeyUsage = usages
 	} else {
+		// A restricted certificate gets a private usage in place of clientAuth. A listener that
+		// does not know of rights then refuses it.
 		tmpl.UnknownExtKeyUsage = append(tmpl.UnknownExtKeyUsage, restrictedUsage)
 	}
 

@@ -64,7 +64,8 @@ func load(dir string, want Name) (*Credentials, error) {
 		return nil, err
 	}
 
-	// Some tools write the root first, but TLS wants the holder's certificate first.
+	// Some tools write the root first, but TLS wants the holder's certificate first. So find the
+	// certificate that belongs to the key, and reverse the chain up to it.
 	if i := slices.IndexFunc(chain, func(c *x509.Certificate) bool { return certifies(c, key) }); i > 0 {
 		slices.Reverse(chain[:i+1])
 	}

@@ -22,6 +22,7 @@ func ParseAuthorities(file []byte) (cas []*x509.Certificate, skipped []error, er
 	if len(file) > maxFile {
 		return nil, nil, fmt.Errorf("the file is larger than %d bytes", maxFile)
 	}
+	// Try DER first, and then PEM.
 	certs, err := x509.ParseCertificates(file)
 	if err != nil || len(certs) == 0 {
 		if _, damage := pemBlocks(file); damage != nil {
@@ -142,7 +143,8 @@ func readKeyPair(certFile, keyFile, side string, usage x509.ExtKeyUsage) (*tls.C
 		return nil, withDamage(&Error{Fault: FaultKeyMismatch, Path: keyFile}, certFile)
 	}
 
-	slices.Reverse(chain[:i+1]) // some tools write the root first
+	// Some tools write the root first, but TLS wants the holder's certificate first.
+	slices.Reverse(chain[:i+1])
 	leaf := chain[0]
 	if err := checkTime(leaf, certFile); err != nil {
 		return nil, err

@@ -72,6 +72,7 @@ func ParseJoinToken(text string) (*JoinToken, error) {
 
 	hash, err := hex.DecodeString(hashText)
 	copy(t.caHash[:], hash)
+	// Accept only the exact text that Text would produce.
 	if err != nil || len(hash) != len(t.caHash) || t.Text() != strings.TrimSpace(text) {
 		return nil, malformed
 	}
@@ -107,6 +108,7 @@ func (t *JoinToken) TLS(cluster string) *tls.Config {
 	}
 	conf.VerifyConnection = func(cs tls.ConnectionState) error {
 		i := slices.IndexFunc(cs.PeerCertificates, t.Names)
+		// The CA must follow the member's own certificate, which is at index 0.
 		if i < 1 {
 			return &Error{Fault: FaultUnknownCA, Detail: "the member does not present the CA that the join token names"}
 		}
@@ -225,7 +227,8 @@ func (a *Authority) SignNode(csr []byte, cluster string, id wire.NodeID) ([]byte
 		return nil, fmt.Errorf("certificate request: %w", err)
 	}
 
-	// before the signature: checking with a huge RSA key takes seconds
+	// Check the kind of key before the signature, because verifying with a huge RSA key takes
+	// seconds.
 	key, ok := request.PublicKey.(*ecdsa.PublicKey)
 	if !ok || key.Curve != elliptic.P256() {
 		return nil, errors.New("certificate request: want a key on curve P-256")

@@ -26,7 +26,8 @@ var toASCII = strings.NewReplacer("\x00", "", "\xef\xbb\xbf", "", "\xff\xfe", ""
 var toLines = strings.NewReplacer("\r\n", "\n", "\r", "\n", "----------BEGIN", "-----\n-----BEGIN")
 
 // pemBlocks returns the intact PEM blocks of a file and ignores the text around them. damage
-// describes the first block that is not intact.
+// describes the first block that is not intact. pem.Decode would skip such a block silently, so the
+// file is cut into blocks here, line by line.
 func pemBlocks(data []byte) (blocks []*pem.Block, damage error) {
 	var (
 		text      []byte
@@ -38,6 +39,7 @@ func pemBlocks(data []byte) (blocks []*pem.Block, damage error) {
 		}
 	}
 	for i, line := range strings.Split(toLines.Replace(toASCII.Replace(string(data))), "\n") {
+		// Remove indentation and repeated spaces.
 		line = strings.Join(strings.Fields(line), " ")
 		if strings.HasPrefix(line, "-----BEGIN") {
 			noteDamage()
@@ -72,6 +74,7 @@ func withDamage(err error, paths ...string) error {
 		return err
 	}
 	for _, path := range paths {
+		// With pemBlocks as the parser, any damage comes back as the cause of readFile's error.
 		_, err := readFile(path, anyMode, pemBlocks)
 		if damage := errors.Unwrap(err); damage != nil {
 			e.Detail = strings.TrimPrefix(fmt.Sprintf("%s; in %s, %v", e.Detail, filepath.Base(path), damage), "; ")
@@ -123,6 +126,7 @@ func parseCertificates(data []byte) ([]*x509.Certificate, error) {
 func parseKey(data []byte) (crypto.Signer, error) {
 	blocks, damage := pemBlocks(data)
 	for _, block := range blocks {
+		// PKCS #8 marks an encrypted key in the block's type, and older formats in a header.
 		if strings.Contains(block.Type+block.Headers["Proc-Type"], "ENCRYPTED") {
 			return nil, errors.New("the key has a passphrase, remove it with `openssl pkey`")
 		}

@@ -94,11 +94,13 @@ func (r Rights) Refusal(action string) string {
 func (r Rights) Validate() error {
 	switch r {
 	case Rights{Scope: ScopeCluster, ReadOnly: r.ReadOnly}, Rights{Scope: ScopeMetrics}, StandbyRights():
+		// These rights name no keyspace. The first matches the whole cluster, read-only or not.
 		return nil
 	}
 	if r.Scope != ScopeKeyspace && r.Scope != ScopeProxy {
 		return errors.New("rights: want the cluster or a keyspace, either perhaps read-only, or metrics alone")
 	}
+	// A keyspace's name follows the rules for a cluster's, but has no dots.
 	if ValidateCluster(r.Keyspace) != nil || strings.Contains(r.Keyspace, ".") {
 		return fmt.Errorf("keyspace name %q: want 1 to 63 of a-z, 0-9 and inner '-'", r.Keyspace)
 	}

@@ -84,12 +84,20 @@ type manifestRecord struct {
 
 var codec = record.Codec{Limits: record.Limits{"name": maxName, "program": maxProgram}}
 
+// appendHeader appends magic, version and length, of four bytes each, then the manifest, and last a
+// checksum of four bytes. The length covers all of that.
 func appendHeader(dst []byte, m *Manifest) []byte {
 	start := len(dst)
 	dst = binary.BigEndian.AppendUint32(dst, headerMagic)
 	dst = binary.BigEndian.AppendUint32(dst, formatVersion)
-	dst = binary.BigEndian.AppendUint32(dst, 0)
-	dst = codec.Append(dst, &manifestRecord{m.ClusterID, m.Cluster, m.Epoch, m.Saved.Unix(), m.Program})
+	dst = binary.BigEndian.AppendUint32(dst, 0) // the length, filled in below
+	dst = codec.Append(dst, &manifestRecord{
+		ClusterID: m.ClusterID,
+		Cluster:   m.Cluster,
+		Epoch:     m.Epoch,
+		Saved:     m.Saved.Unix(),
+		Program:   m.Program,
+	})
 	b := dst[start:]
 	binary.BigEndian.PutUint32(b[8:], uint32(len(b)+4))
 	return snapshotstream.AppendChecksum(dst, start)
@@ -146,7 +154,13 @@ func parseManifest(b []byte) (Manifest, error) {
 	if err := codec.Unmarshal(b, &r); err != nil {
 		return Manifest{}, err
 	}
-	m := Manifest{r.ClusterID, r.Cluster, r.Epoch, time.Unix(r.Saved, 0).UTC(), r.Program}
+	m := Manifest{
+		ClusterID: r.ClusterID,
+		Cluster:   r.Cluster,
+		Epoch:     r.Epoch,
+		Saved:     time.Unix(r.Saved, 0).UTC(),
+		Program:   r.Program,
+	}
 	return m, m.Validate()
 }
 
@@ -166,6 +180,7 @@ func parseGroup(b []byte, at uint64) (length uint64, err error) {
 		return 0, corrupt("group", at, snapshotstream.ErrPlace)
 	}
 	length = binary.BigEndian.Uint64(b[4:])
+	// The length includes the snapshot's framing, for which twice the largest body is ample.
 	if length > 2*snapshotstream.MaxBody {
 		return 0, corrupt("group", at+4, snapshotstream.ErrLength)
 	}

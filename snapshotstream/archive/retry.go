@@ -27,6 +27,7 @@ func (f *File) Add(r io.Reader) (snapshotstream.Header, error) {
 
 	length := f.out.n
 	h, err := f.Writer.Add(r)
+	// The input has failed and not the file, so undo the partial group.
 	if err != nil && f.out.err == nil {
 		if rollbackErr := f.rollBack(length, sum); rollbackErr != nil {
 			f.err = fmt.Errorf("save to %s: %w", f.path, rollbackErr)
@@ -46,6 +47,7 @@ func (f *File) rollBack(length uint64, sum []byte) error {
 		return err
 	}
 	f.out.n, f.err = length, nil
+	// f.left[0] is the group that was being added. If that is group 0, forget its catalog too.
 	if f.left[0] == wire.MetadataGroup {
 		f.catalog = nil
 	}

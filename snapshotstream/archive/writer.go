@@ -107,7 +107,8 @@ func (aw *Writer) Add(r io.Reader) (snapshotstream.Header, error) {
 func (aw *Writer) add(r io.Reader) (snapshotstream.Header, error) {
 	var header bytes.Buffer
 	// The decoder's input is copied to the archive as it is read. The snapshot's header first goes
-	// to a buffer, because the record that precedes it needs the snapshot's length.
+	// to a buffer, because the record that precedes it needs the snapshot's length. copied is a
+	// writer whose target can be switched, from that buffer to the archive.
 	copied := &struct{ io.Writer }{&header}
 	d, err := snapshotstream.NewDecoder(io.TeeReader(r, copied))
 	if err != nil {
@@ -125,6 +126,7 @@ func (aw *Writer) add(r io.Reader) (snapshotstream.Header, error) {
 
 	copied.Writer = aw.out
 	if h.Group != wire.MetadataGroup {
+		// Reading the body verifies it, and copies it to the archive as a side effect.
 		_, err = io.Copy(io.Discard, d)
 		return h, err
 	}

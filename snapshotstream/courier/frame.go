@@ -115,7 +115,8 @@ func parseGreeting(b []byte) (request greetingRequest, err error) {
 
 	request.m = msgs[0]
 	for _, o := range request.offers {
-		if o.index == 0 || o.index > request.m.Index { // the core checks only the message's index
+		// The Raft core checks only the index in the message, so no offer may be newer than that.
+		if o.index == 0 || o.index > request.m.Index {
 			return request, fmt.Errorf("snapshot %d was not announced, %d was: %w", o.index, request.m.Index, errFrame)
 		}
 	}
@@ -157,6 +158,7 @@ func parseReply(b []byte) (reply greetingReply, err error) {
 	if err := frameError(r.Done()); err != nil {
 		return reply, err
 	}
+	// A reply has either an index or a refusal, and never both.
 	if (reply.index == 0) != (reply.refusal != nil) {
 		return reply, fmt.Errorf("neither yes nor no: %w", errFrame)
 	}

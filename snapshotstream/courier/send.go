@@ -43,6 +43,8 @@ func (c *Courier) Send(ctx context.Context, m wire.Message, minIndex wire.Index,
 // send runs one transfer. First, in the greeting, it offers the snapshots that this node has, and
 // the receiver picks one. Then, in the session, it sends the chunks that the receiver lacks.
 func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index, onProgress func()) error {
+	// A Pacer limits the rate, and a Duty sleeps while the node has other work. One of the two is
+	// nil, and its methods then do nothing.
 	pacer, duty := c.pacing(c.urgent, m.Group, m.Index)
 	// A reference is a snapshot without a file, which is read from the machine's own state. The
 	// greeting names each snapshot by its ID, and learning the ID of a reference may take a pass
@@ -80,8 +82,10 @@ func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index,
 		Index:     h.Index,
 		Total:     h.BodyLength,
 	})
+	// count is given the total that this transfer has sent so far, and adds the increase to the
+	// statistics.
 	counted := uint64(0)
-	count := func(bytes uint64) { // bytes is this transfer's total so far
+	count := func(bytes uint64) {
 		c.stats.sent.Add(bytes - counted)
 		counted = bytes
 	}
@@ -98,8 +102,9 @@ func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index,
 			onProgress()
 		},
 	})
-	count(sent.Bytes)                              // includes bytes that were never confirmed
-	if errors.Is(err, snapshotstream.ErrCorrupt) { // it always concerns the local file
+	count(sent.Bytes) // includes bytes that were never confirmed
+	// ErrCorrupt always concerns the local file here, so take that out of use.
+	if errors.Is(err, snapshotstream.ErrCorrupt) {
 		err = errors.Join(err, c.cfg.Store.SetAside(h))
 	} else {
 		err = withCause(ctx, err)
@@ -204,14 +209,14 @@ type sentRange struct {
 	From, Bytes uint64
 }
 
-// sendSnapshot runs the sender's side of a session: it offers x and sends the chunks that the
+// sendSnapshot runs the sender's side of a session: it offers snap and sends the chunks that the
 // receiver lacks. If it returns nil, the receiver holds the complete snapshot durably.
 //
 // Errors: *RefusedError; ErrCorrupt, only if the local file is damaged; ErrPeer; errors of Admit
 // and of the connection. Except after the first two, any node that holds the snapshot can resume on
 // a new connection.
-func sendSnapshot(ctx context.Context, conn link, x *snapshotstream.Snapshot, cfg sessionConfig) (sentRange, error) {
-	s := &sending{session: newSession(ctx, conn, cfg), x: x, h: x.Header()}
+func sendSnapshot(ctx context.Context, conn link, snap *snapshotstream.Snapshot, cfg sessionConfig) (sentRange, error) {
+	s := &sending{session: newSession(ctx, conn, cfg), x: snap, h: snap.Header()}
 	defer s.release()
 	err := s.run()
 	if err != nil {
@@ -298,6 +303,7 @@ func (s *sending) finish() error {
 		return s.preferRefusal(err)
 	}
 
+	// The receiver reads the whole file again before it answers. Allow it time for that.
 	verifying := time.Duration(s.h.BodyLength/verifyBytesPerSecond) * time.Second
 	if verifying > 0 {
 		defer s.keepReporting()()

@@ -54,6 +54,7 @@ func (c *Courier) respondToGreeting(
 		resp := greetingReply{index: want.index, refusal: refusal(request.m.Group, err)}
 		if err != nil {
 			c.stats.refused.Add(1)
+			// The connection has failed, so no reply can be sent.
 			if resp.refusal == nil {
 				return err
 			}
@@ -138,6 +139,8 @@ func retarget(m wire.Message, s snapshotstream.State) wire.Message {
 func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, request *greetingRequest, want offer) {
 	g := request.m.Group
 	transfer := c.track(Transfer{Group: g, Peer: from, Direction: In, Index: want.index})
+	// A Pacer limits the rate, and a Duty sleeps while the node has other work. One of the two is
+	// nil, and its methods then do nothing.
 	pacer, duty := c.pacing(c.in, g, want.index)
 	h, err := receiveSnapshot(ctx, stream, c.cfg.Store, sessionConfig{
 		Pacer:   pacer,
@@ -229,6 +232,7 @@ func receiveSnapshot(
 	h, err := s.receive(store)
 	if err == nil || errors.Is(err, snapshotstream.ErrHeld) {
 		if writeErr := s.sendResponse(response{outcome: outcomeStored}); writeErr != nil {
+			// The error wraps ErrHeld, because the snapshot is stored and can still be installed.
 			err = fmt.Errorf("tell the sender of %s: %w: %w", h.ID, snapshotstream.ErrHeld, writeErr)
 		}
 		return h, err
@@ -287,6 +291,8 @@ func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 	h := r.Header()
 	windowBegan := time.Now()
 	for {
+		// All that has arrived is durable, so this is the boundary of a window. Ask for the
+		// next one.
 		if durable := r.Durable(); durable == r.Offset() {
 			windowBegan = time.Now()
 			s.cfg.Progress(durable)

@@ -81,6 +81,7 @@ func newSession(ctx context.Context, conn link, cfg sessionConfig) *session {
 
 // interruptAfter makes blocked reads and writes on conn fail when ctx ends.
 func interruptAfter(ctx context.Context, conn link) (stop func() bool) {
+	// A deadline in the past wakes them.
 	return context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 }
 
@@ -88,13 +89,14 @@ func interruptAfter(ctx context.Context, conn link) (stop func() bool) {
 // context afterwards, because it may have overwritten the deadline that interruptAfter set.
 func (s *session) extendDeadline(more time.Duration) error {
 	if err := s.conn.SetDeadline(time.Now().Add(cmp.Or(s.cfg.Timeout, defaultTimeout) + more)); err != nil {
-		return &linkError{"set deadline", err}
+		return &linkError{what: "set deadline", err: err}
 	}
 	return context.Cause(s.ctx)
 }
 
 // write sends one frame in a single Write. payload appends the frame's content to dst.
 func (s *session) write(kind frameKind, payload func(dst []byte) ([]byte, error)) error {
+	// Leave space for the prefix, which is filled in once the payload's length is known.
 	b, err := payload(append(s.buf[:0], make([]byte, framePrefix)...))
 	s.buf = b
 	if err != nil {
@@ -105,7 +107,7 @@ func (s *session) write(kind frameKind, payload func(dst []byte) ([]byte, error)
 		return err
 	}
 	if _, err := s.conn.Write(b); err != nil {
-		return &linkError{"write frame", err}
+		return &linkError{what: "write frame", err: err}
 	}
 	return nil
 }
@@ -130,7 +132,7 @@ func (s *session) read(kind frameKind, minSize, maxSize int, more time.Duration)
 
 	s.buf = slices.Grow(s.buf[:0], n)[:n]
 	if _, err := io.ReadFull(s.conn, s.buf); err != nil {
-		return nil, &linkError{"read payload of a frame", err}
+		return nil, &linkError{what: "read payload of a frame", err: err}
 	}
 	return s.buf, nil
 }

@@ -52,7 +52,7 @@ func readPrefix(r io.Reader, kind frameKind) (n int, s epoch.Stamp, err error) {
 	b := make([]byte, framePrefix)
 	switch _, err := io.ReadFull(r, b); {
 	case err != nil:
-		return 0, s, &linkError{"read frame", err}
+		return 0, s, &linkError{what: "read frame", err: err}
 	case !snapshotstream.Intact(b):
 		return 0, s, corrupt("frame", 0, snapshotstream.ErrChecksum)
 	case b[0] != sessionVersion:

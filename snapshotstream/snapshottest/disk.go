@@ -236,6 +236,8 @@ func (t *survivorTree) of(n *node) *node {
 
 	survivor.names, survivor.synced = map[string]*node{}, map[string]*node{}
 	for _, name := range allNames(n) {
+		// then is the node that had this name at the last sync, and now the one that has it at
+		// present. Either may be nil. If the change survives, the name leads to the present node.
 		then, now := n.synced[name], n.names[name]
 		if then != now && t.happened(cmp.Or(now, then)) {
 			then = now
@@ -266,6 +268,7 @@ func allNames(n *node) []string {
 // survivingBytes returns the content of file n after a restart. It decides for each unsynced sector
 // whether that survives.
 func survivingBytes(n *node, survives Survival) []byte {
+	// If each sector were decided separately, a large file would almost never survive whole.
 	if len(n.data) > 8*sector && survives() {
 		return slices.Clone(n.data) // the kernel had written the whole file back
 	}
@@ -293,6 +296,7 @@ func (d *Disk) step(what, name string) error {
 	if d.cut {
 		return ErrCut
 	}
+	// Count the change. -1 means no limit, and stays.
 	d.left = max(d.left-1, -1)
 	return nil
 }

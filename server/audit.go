@@ -113,7 +113,7 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 		e.Kind = audit.Export
 	}
 
-	// named lists what the request was aimed at. The group comes from the request, or from the
+	// targets lists what the request was aimed at. The group comes from the request, or from the
 	// reply if the request has created it. 0 means that there is none, except in an export, which
 	// may be of group 0.
 	var targets []string

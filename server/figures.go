@@ -54,10 +54,10 @@ func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
 
 	if v < protocol.VersionAccess {
 		st.Nodes = slices.Clone(st.Nodes)
-		// Findings and Keyspaces have been cloned above.
 		for i := range st.Nodes {
 			st.Nodes[i].Zone = ""
 		}
+		// Findings and Keyspaces have been cloned above.
 		for i := range st.Findings {
 			st.Findings[i].From = wire.NoNode
 			st.Findings[i].To = wire.NoNode

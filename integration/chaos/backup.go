@@ -45,9 +45,8 @@ type checkpoint struct {
 	revision int64
 	// sum is a hash of all keys with their revisions and leases, of all leases, and of all users.
 	sum [32]byte
-	// byPut is set if the last change was the put that made this revision. Only then does a restore
-	// to the revision give exactly this state, since leases and users change without a new
-	// revision.
+	// byPut is set if the last change was the put that made this revision. Leases and users change
+	// without a new revision, so only then does a restore to the revision give exactly this state.
 	byPut bool
 	// keys is a hash of the keys alone. If keysOnly is set, a restore is judged by keys and not
 	// by sum.
@@ -99,13 +98,15 @@ func (r *run) startRecording(ctx context.Context) error {
 		return err
 	}
 
-	// This command waits until the keyspace's first base is in the bucket.
+	// This command waits until the bucket has the keyspace's first base, which is a full copy.
 	if err := r.retryCommand(ctx, "backup", "verify", recordedName); err != nil {
 		return err
 	}
 
 	r.recording.started = true
 	r.background.Go(func() {
+		// n counts the changes. turn selects the member to ask, and moves on after an error. The
+		// writer pauses while the churn writer does, so that the groups can sleep.
 		for turn, n := 0, 0; testbed.Sleep(ctx, checkpointMargin); n++ {
 			write := func(ctx context.Context, conn *grpc.ClientConn) error {
 				return r.recording.write(ctx, conn, n)
@@ -123,6 +124,9 @@ func (r *run) startRecording(ctx context.Context) error {
 // unknown outcome may still be applied at any time.
 func (rec *recording) write(ctx context.Context, conn *grpc.ClientConn, n int) (err error) {
 	var put *pb.PutResponse
+	// The changes cycle over 17 keys. Of every five, the first grants a lease that outlasts the
+	// run, the second puts a key with that lease, the third deletes a key or now and then adds a
+	// user, and the last two are plain puts.
 	switch key := fmt.Appendf(nil, "key-%d", n%17); n % 5 {
 	case 0:
 		_, err = pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: int64(n + 1), TTL: 1_000_000})
@@ -180,6 +184,8 @@ func readCheckpoint(ctx context.Context, conn *grpc.ClientConn) (checkpoint, err
 		return checkpoint{}, err
 	}
 
+	// Describe each user, lease and key in one line. The keys come last, so that they can also be
+	// hashed alone.
 	lines := slices.Clone(users.Users)
 	for _, l := range leases.Leases {
 		lines = append(lines, fmt.Sprint("lease ", l.ID))
@@ -242,7 +248,7 @@ func (r *run) shippedCheckpoints(ctx context.Context) ([]checkpoint, error) {
 }
 
 // awaitShipping waits until status shows that the backup has the named keyspace up to revision. If
-// that takes too long, the judge by rejects.
+// that takes too long, it records a rejection for the judge named by.
 func (r *run) awaitShipping(ctx context.Context, by judge.Name, name string, revision int64) error {
 	return r.eventually(
 		ctx,
@@ -263,7 +269,8 @@ func (r *run) awaitShipping(ctx context.Context, by judge.Name, name string, rev
 	)
 }
 
-// checkRestores restores the recorded keyspace to random times and revisions.
+// checkRestores restores the recorded keyspace to the given number of random checkpoints, and
+// judges each copy. It does nothing if no checkpoint suits a restore by revision.
 func (r *run) checkRestores(ctx context.Context, restores int) error {
 	checkpoints, err := r.shippedCheckpoints(ctx)
 	if err != nil || !slices.ContainsFunc(checkpoints, func(p checkpoint) bool { return p.byPut }) {
@@ -282,6 +289,8 @@ func (r *run) checkRestores(ctx context.Context, restores int) error {
 	rng := rand.New(rand.NewPCG(r.Seed, uint64(r.recording.restores)))
 	restoring, ctx := errgroup.WithContext(ctx)
 	restoring.SetLimit(restoresAtOnce)
+	// Restores by time and by revision alternate. A checkpoint that does not suit a restore by
+	// revision is skipped without being counted.
 	for i := 0; i < restores; {
 		want := checkpoints[rng.IntN(len(checkpoints))]
 		moment := want.byRevision()
@@ -322,6 +331,7 @@ func (r *run) checkLatest(ctx context.Context, by judge.Name) error {
 	if err != nil {
 		return err
 	}
+	// The small keyspace is the last one to check if the run has no large keyspace.
 	if err := errors.Join(r.checkKeys(ctx, name), r.discard(ctx, name)); err != nil || !r.bulk.exists() {
 		return err
 	}
@@ -334,6 +344,7 @@ func (r *run) checkLatest(ctx context.Context, by judge.Name) error {
 		return err
 	}
 
+	// Note the size of the backup's full copies, for the report.
 	for _, o := range r.listBucket() {
 		if strings.HasPrefix(o.Name(), "base-") {
 			r.sizes.observe(baseSize, o.Size())
@@ -368,7 +379,8 @@ func (r *run) tryRestore(ctx context.Context, source string, flags ...string) (s
 	return name, err
 }
 
-// checkCheckpoint judges a restored copy of the recorded keyspace, and deletes it.
+// checkCheckpoint compares name, a restored copy of the recorded keyspace, with want, and deletes
+// the copy. moment is the flag with which the copy was restored.
 func (r *run) checkCheckpoint(ctx context.Context, name, moment string, want checkpoint) error {
 	var got checkpoint
 	err := r.eventually(ctx, judgeHealing, "keyspace "+name+" answers", func(ctx context.Context) error {

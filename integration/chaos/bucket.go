@@ -32,10 +32,11 @@ func (r *run) listBucket() (objects []object) {
 	_ = filepath.Walk(r.bucketPath(), func(path string, info fs.FileInfo, err error) error {
 		switch {
 		case err != nil:
+		// The file has been removed meanwhile.
 		case info.IsDir() && strings.HasPrefix(info.Name(), "."):
 			return filepath.SkipDir
 		case !info.IsDir():
-			objects = append(objects, object{path, info})
+			objects = append(objects, object{path: path, FileInfo: info})
 		}
 		return nil
 	})
@@ -55,8 +56,11 @@ func (r *run) loseObjects(ctx context.Context, fault *activeFault) error {
 		return err
 	}
 
+	// Remember recent checkpoints, well within the retention. A few of them are tried after
+	// the loss.
 	past := r.recording.since(time.Now().Add(-shortRetention / 2))
 	objects := r.listBucket()
+	// The variant decides what is lost: all objects, a random half, or the older half.
 	lost := objects
 	if fault.Variant == schedule.SomeObjects {
 		fault.rand.Shuffle(len(lost), func(i, j int) { lost[i], lost[j] = lost[j], lost[i] })
@@ -81,8 +85,10 @@ func (r *run) loseObjects(ctx context.Context, fault *activeFault) error {
 		if err := r.checkLostCheckpoints(ctx, past[:min(len(past), 4)]); err != nil {
 			return err
 		}
-		// A check of the bucket that is under way may still make the backup begin a new span.
+		// A check of the bucket may still be under way, and make the backup start over. So only
+		// checkpoints after one more interval between checks must be restorable.
 		r.recording.completeFrom = time.Now().Add(shortRetention / 4)
+		// Configure the backup again as it was, without the short retention.
 		return r.retryCommand(ctx, "backup", "configure", "--to", r.bucketPath())
 	}
 	return nil

@@ -40,6 +40,7 @@ func build(ctx context.Context, o options, dir string) error {
 	}
 
 	commit := releases[o.from]
+	// A shallow clone may lack the release's commit.
 	if exec.CommandContext(ctx, "git", "-C", o.source, "cat-file", "-e", commit+"^{commit}").Run() != nil {
 		return ctx.Err() // The run will find no release, and report that it leaves out the upgrade.
 	}
@@ -55,6 +56,8 @@ func build(ctx context.Context, o options, dir string) error {
 // run, and compiles one otherwise.
 func buildProgram(ctx context.Context, o options, dir string) error {
 	prebuilt := o.program
+	// A planted fault, coverage and clock faults each need a special build. Other runs of flotilla
+	// can use the one that CRASHPOINTS_BIN names.
 	patched := o.plant != "" || o.cover || o.has(schedule.ClockJump) || o.has(schedule.ClockDrift)
 	if !patched && o.subject != cluster.Etcd {
 		prebuilt = cmp.Or(prebuilt, os.Getenv("CRASHPOINTS_BIN"))
@@ -110,6 +113,8 @@ func writeOverlay(ctx context.Context, o options, dir string) (string, error) {
 		return "", err
 	}
 	if o.has(schedule.ClockJump) || o.has(schedule.ClockDrift) {
+		// The clock's patches come with an index of their own. Read it, so that the planted fault
+		// can be added to it.
 		flag, err := clock.Overlay(ctx, dir)
 		if err != nil {
 			return "", fmt.Errorf("%w; or add -clock to --faults", err)

@@ -20,8 +20,9 @@ import (
 
 const (
 	bulkName = "bulk"
-	// bulkValueBytes is the size of each value. It is large enough that each record gets a leaf of
-	// its own, and that a transaction of txnOps values does not fit in a node's memory for batches.
+	// bulkValueBytes is the size of each value. It is large enough that each value gets a leaf of
+	// its own in the keyspace's B-tree, and that a transaction of txnOps values does not fit in a
+	// node's memory for batches.
 	bulkValueBytes = 40 << 10
 	txnOps         = 128
 	// minSizeMiB is the least --size. It holds txnOps values.
@@ -74,6 +75,7 @@ func (r *run) startBulk(ctx context.Context) error {
 	if err := r.retryCommand(ctx, "keyspace", "create", bulkName); err != nil {
 		return err
 	}
+	// There are as many keys as it takes to fill --size.
 	r.bulk.written = make([]int64, r.sizeMiB<<20/bulkValueBytes)
 	return r.overwrite(ctx, len(r.bulk.written))
 }
@@ -103,7 +105,8 @@ func (r *run) bulkTxn(ctx context.Context, what string, txn *pb.TxnRequest) (res
 
 // putBulk writes the keys from first up to end in one transaction, and returns its revision.
 func (r *run) putBulk(ctx context.Context, first, end int, put func(i int) *pb.PutRequest) (int64, error) {
-	// The comparison lets only one try take effect. Otherwise the tries that time out on a slow
+	// callBulk repeats the transaction after an error. The comparison with the first key's last
+	// known revision lets only one try take effect. Otherwise the tries that time out on a slow
 	// node would pile up there.
 	txn := pb.TxnRequest{
 		Compare: []*pb.Compare{{
@@ -146,6 +149,7 @@ func (r *run) putBulk(ctx context.Context, first, end int, put func(i int) *pb.P
 // history.
 func (r *run) overwrite(ctx context.Context, values int) error {
 	for b := &r.bulk; values > 0; {
+		// One write has at most bulkPuts values, and stops at the last key.
 		end := min(b.next+min(values, bulkPuts), len(b.written))
 		_, err := r.putBulk(ctx, b.next, end, func(i int) *pb.PutRequest {
 			return &pb.PutRequest{Key: bulkKey(i), Value: bulkValue(i)}

@@ -43,6 +43,7 @@ func (r *run) catchUp(ctx context.Context, fault *activeFault) error {
 	if err := r.awaitShippedBulk(ctx, judgeBackup); err != nil {
 		return err
 	}
+	// Write some more, once the backup has stopped holding those logs back.
 	if err := r.overwrite(ctx, len(r.bulk.written)/4); err != nil {
 		return err
 	}
@@ -51,6 +52,7 @@ func (r *run) catchUp(ctx context.Context, fault *activeFault) error {
 	}
 
 	began, writes := time.Now(), 0
+	// isNear returns nil if the replica's own state is within nearRevisions of the last write.
 	isNear := func(ctx context.Context, conn *grpc.ClientConn) error {
 		response, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{
 			Key:          bulkKey(0),

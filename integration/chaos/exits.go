@@ -39,11 +39,13 @@ type expectedExit struct {
 // exits tracks which exits of nodes the faults of the current step can explain. Any other exit
 // fails the run.
 type exits struct {
-	mu       sync.Mutex
+	mu sync.Mutex
+	// expected lists the exits that the faults of this step allow.
 	expected []expectedExit
 	// due has the nodes that have exited as expected, and wait for their remedy.
-	due     map[*cluster.Node]expectedExit
-	damaged []*cluster.Node // These nodes may give up their data directories.
+	due map[*cluster.Node]expectedExit
+	// A fault has damaged these nodes' files, so they may report a loss of data.
+	damaged []*cluster.Node
 }
 
 // recordDamage notes that a fault has damaged n's files, so n may report a loss of data.
@@ -63,7 +65,7 @@ func (e *exits) isDamaged(n *cluster.Node) bool {
 func (e *exits) expect(n *cluster.Node, fault *activeFault, then remedy, code int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.expected = append(e.expected, expectedExit{n, code, fault, then})
+	e.expected = append(e.expected, expectedExit{node: n, code: code, fault: fault, remedy: then})
 }
 
 // forget drops the expected exits, once the cluster has healed.
@@ -126,6 +128,7 @@ func (r *run) restartIfDown(n *cluster.Node) error {
 	if n.Running() {
 		return nil
 	}
+	// After a rejection the node stays down, and its files stay as they are.
 	if len(r.board.Violations()) > 0 {
 		return fmt.Errorf("%v is down", n)
 	}

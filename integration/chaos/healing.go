@@ -77,6 +77,7 @@ func (r *run) awaitHealing(ctx context.Context) error {
 // reports. The nodes take turns. If some are upgraded, only those are asked.
 func (r *run) survey(ctx context.Context, nodes []*cluster.Node) (*protocol.Status, error) {
 	upgraded := slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool {
+		// Only a node that still runs a released program has a version.
 		return n.Version() != ""
 	})
 	if len(upgraded) > 0 {
@@ -128,7 +129,8 @@ func describe(status *protocol.Status) string {
 }
 
 // reportTimeout is how long status and health may take to report a fault. The docs give a few
-// election timeouts for each. It grows with --heal, which is raised for a busy machine.
+// election timeouts for each. On a busy machine --heal is raised, and awaitReport then allows a
+// third of it, if that is longer.
 const reportTimeout = 20 * time.Second
 
 // expectedFindings has for each fault the findings that report it correctly, if they name its node.
@@ -150,6 +152,8 @@ func (r *run) awaitReport(ctx context.Context, fault *activeFault) error {
 
 	limit := max(reportTimeout, r.healTimeout/3)
 	err := retry(ctx, limit, func(ctx context.Context) error {
+		// A node that can answer must refuse the check of its readiness. A paused or dead node
+		// cannot answer.
 		if fault.Kind != schedule.Pause && n.Running() {
 			if err := n.Ready(ctx); err == nil {
 				return errors.New("it says that it is ready")
@@ -174,8 +178,8 @@ func (r *run) awaitReport(ctx context.Context, fault *activeFault) error {
 // namedNodes finds "node 3" and "nodes 1, 3" in the text of a finding.
 var namedNodes = regexp.MustCompile(`\bnodes? (\d+(?:, \d+)*)`)
 
-// reports says whether status is not healthy, and has a finding with one of the codes about
-// the node.
+// reports says whether status is not healthy, and has a finding with one of the codes about the
+// node id. A finding names its nodes either in its field Node or in its text.
 func reports(status *protocol.Status, codes []string, id int) bool {
 	return status.Verdict != protocol.Healthy && slices.ContainsFunc(status.Findings, func(f protocol.Finding) bool {
 		named := namedNodes.FindStringSubmatch(f.Text)
@@ -210,6 +214,7 @@ func (r *run) searchLog(n *cluster.Node) error {
 
 	r.board.Count(judgeDataKept, 1)
 	r.board.Count(judgePanics, 1)
+	// logsRead advances by whole lines, so the next search begins where this one ends.
 	for lines := bufio.NewReader(log); ; {
 		line, err := lines.ReadString('\n')
 		if err == io.EOF { // The node has yet to write the rest of this line.
@@ -253,6 +258,7 @@ func (r *run) countChecks(ctx context.Context) error {
 		if agreed == 0 {
 			return errors.New("no comparison has come to an end")
 		}
+		// eventually counts one more check when this function succeeds.
 		r.board.Count(judgeDiverged, int(agreed)-1)
 		return nil
 	})

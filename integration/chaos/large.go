@@ -22,7 +22,9 @@ func (r *run) writeLarge(ctx context.Context, fault *activeFault) (err error) {
 		return r.checkBulkEverywhere(ctx, judgeBulk)
 	}
 	r.bulk.turn++
-	// A compaction keeps the deletions of its own revision, so at least one more write must follow.
+	// values is how many values are overwritten at the end, before the history is compacted. It is
+	// at least one: a compaction keeps the deletions of its own revision, so another write must
+	// follow them.
 	values := 1
 	switch fault.Variant {
 	case schedule.LargeBatch:
@@ -110,11 +112,13 @@ const longKeyBytes = 1 << 10
 // sorted, and deletes them all in one command.
 func (r *run) writeManyKeys(ctx context.Context) error {
 	keys := r.sizeMiB << 20 / 2 / longKeyBytes
+	// The range from first to end has all keys with the prefix "crowd/". counter lies outside it.
 	first := []byte("crowd/")
 	end := []byte("crowd0")
 	counter := []byte("crowds")
-	// The final deletion raises the counter's version. This comparison makes a delayed try that
-	// arrives after the deletion have no effect.
+	// Each call of writeManyKeys is a round, and the version of the key counter is the number of
+	// finished rounds: the final deletion raises it. With this comparison, a delayed try that
+	// arrives after the deletion has no effect.
 	sameRound := []*pb.Compare{{
 		Key:         counter,
 		Target:      pb.Compare_VERSION,
@@ -122,6 +126,7 @@ func (r *run) writeManyKeys(ctx context.Context) error {
 	}}
 	var puts, gets []*pb.RequestOp
 	for i := range keys {
+		// A key is the prefix and a number of seven digits, padded with spaces to longKeyBytes.
 		key := fmt.Appendf(nil, "%s%-*d", first, longKeyBytes-len(first), 1_000_000+i)
 		puts = append(puts, putOp(&pb.PutRequest{Key: key}))
 		gets = append(gets, rangeOp(&pb.RangeRequest{Key: key}))
@@ -139,6 +144,7 @@ func (r *run) writeManyKeys(ctx context.Context) error {
 		}
 	}
 
+	// This read returns only ten keys, but has to sort all of them, and counts all of them.
 	newest := rangeOp(&pb.RangeRequest{
 		Key:        first,
 		RangeEnd:   end,

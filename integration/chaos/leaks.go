@@ -38,7 +38,8 @@ func (o *observer) recordUsage(node int, at time.Duration, u cluster.Usage) {
 	if o.usage == nil {
 		o.usage = map[processID][]usageSample{}
 	}
-	o.usage[processID{node, u.Pid}] = append(o.usage[processID{node, u.Pid}], usageSample{at, u})
+	process := processID{node: node, pid: u.Pid}
+	o.usage[process] = append(o.usage[process], usageSample{at: at, Usage: u})
 }
 
 // judgeLeaks rejects if the resource usage of a process has grown. It judges only processes that
@@ -66,8 +67,9 @@ func (r *run) judgeLeaks() {
 	}
 }
 
-// trend compares the median of the second quarter of a process's samples with that of the last. The
-// first quarter is for warming up.
+// trend compares, for each gauge, the median of the second quarter of a process's samples with the
+// median of the last quarter. The first quarter is for warming up. flat says that no gauge has
+// grown by more than it may.
 func trend(samples []usageSample) (summary string, flat bool) {
 	quarter, flat := len(samples)/4, true
 	for i, g := range gauges {

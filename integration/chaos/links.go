@@ -67,8 +67,11 @@ func (r *run) pauseCut(ctx context.Context, active *activeFault) error {
 	if err != nil {
 		return err
 	}
+	// The clock runs at a hundredth of its rate, so it all but stops during the pause.
 	err = errors.Join(active.nodes[0].Clock.Drift(0.01), r.pause(ctx, active))
 	active.nodes[0].Clock.Heal()
+	// The links stay cut for a while, so that clients can ask the old leader before it hears of the
+	// new one.
 	testbed.Sleep(ctx, 1500*time.Millisecond)
 	return errors.Join(err, heal())
 }
@@ -98,6 +101,7 @@ func (r *run) linksToOtherSite(nodes []*cluster.Node) []network.Link {
 func linkFault(active *activeFault, side, others []int) (network.Fault, []network.Link) {
 	between := func(low, high int) int { return low + active.rand.IntN(high-low+1) }
 	cut := network.Fault{Cut: true}
+	// everywhere is all links among the nodes of side, in both directions.
 	everywhere := network.OneWay(side, side)
 	switch active.Kind {
 	case schedule.OneWay:

@@ -45,6 +45,7 @@ func (r *run) restartUnderLogins(ctx context.Context, fault *activeFault) error 
 		return err
 	}
 
+	// One temporary keyspace stays without passwords, and the others get Auth.
 	plain, guarded := names[:1], names[1:]
 	if err := each(ctx, guarded, r.enableAuth); err != nil {
 		return err
@@ -59,6 +60,8 @@ func (r *run) restartUnderLogins(ctx context.Context, fault *activeFault) error 
 		clients = append(clients, c)
 	}
 
+	// Every client logs in and starts its watch. The watch uses ctx, because it must outlive try,
+	// which ends with this phase.
 	err = each(ctx, clients, func(try context.Context, c *passwordClient) error {
 		err := r.eventually(try, judgeLogins, c.key+" logs in", func(context.Context) (err error) {
 			c.Client, err = r.cluster.Connect([]*cluster.Node{c.node}, c.keyspace, loginUser, loginPassword)
@@ -67,7 +70,8 @@ func (r *run) restartUnderLogins(ctx context.Context, fault *activeFault) error 
 		if err != nil {
 			return err
 		}
-		// Watch blocks until the node answers, so a timer bounds it.
+		// Watch blocks until the node answers. If that takes too long, a timer closes the watcher.
+		// The timer is stopped when this function returns.
 		defer time.AfterFunc(r.healTimeout, func() { _ = c.Watcher.Close() }).Stop()
 		c.watch = c.Watch(ctx, c.key, clientv3.WithRev(1))
 		return r.checkClient(try, c)
@@ -76,6 +80,7 @@ func (r *run) restartUnderLogins(ctx context.Context, fault *activeFault) error 
 		return err
 	}
 
+	// Kill and restart the nodes. Then judge the clients and the plain keyspace at the same time.
 	if err := r.kill(ctx, fault); err != nil {
 		return err
 	}

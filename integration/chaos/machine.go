@@ -49,6 +49,7 @@ func (r *run) hangDisk(ctx context.Context, fault *activeFault) error {
 // at all. Only the second case may halt the node: see docs/reference/limits.md.
 func (r *run) fillDisk(ctx context.Context, fault *activeFault) error {
 	n := fault.nodes[0]
+	// leave is the free space that remains, in bytes.
 	leave := int64(20 << 20)
 	if fault.rand.IntN(2) == 0 {
 		leave = 0
@@ -106,7 +107,9 @@ func (r *run) damage(ctx context.Context, fault *activeFault) error {
 	}
 
 	var damages []string
-	// scrubs has for each node the count of scrub passes that proves a whole pass since the damage.
+	// A scrub is a node's background check of all its files. scrubs has, for each damaged node, the
+	// value that its counter of scrub passes must reach to prove a whole pass since the damage.
+	// That is 1 for a node that is restarted, because it counts from 0.
 	scrubs := map[*cluster.Node]float64{}
 	for _, n := range fault.nodes {
 		corrupt := n.Disk.Flip
@@ -127,7 +130,8 @@ func (r *run) damage(ctx context.Context, fault *activeFault) error {
 		damages = append(damages, fmt.Sprintf("node %d: %s", n.ID, description))
 		scrubs[n] = 1
 		r.exits.recordDamage(n)
-		// The node may give up its directory.
+		// The node may discard its data directory and rejoin. The load's judges allow for that
+		// until the cluster has healed.
 		fault.onHealed = append(fault.onHealed, r.load.DiskMayBeLost(n.ID))
 		if running {
 			// The pass under way may have missed the damage, so wait for two. If the node does not
@@ -148,7 +152,8 @@ const scrubPasses = "flotilla_scrub_passes_total"
 // awaitScrubs waits until each node's count of scrub passes has reached the wanted one.
 func (r *run) awaitScrubs(ctx context.Context, wanted map[*cluster.Node]float64) error {
 	// A scrub yields to commits, and may slow to 0.5 MiB/s. Each of two passes may have to read the
-	// large keyspace three times: in its file, in a snapshot and in the log.
+	// large keyspace three times: in its file, in a snapshot and in the log. That makes 12 seconds
+	// for each MiB.
 	limit := r.healTimeout + time.Duration(r.sizeMiB)*12*time.Second
 	for n, want := range wanted {
 		err := r.eventuallyWithin(
@@ -161,7 +166,9 @@ func (r *run) awaitScrubs(ctx context.Context, wanted map[*cluster.Node]float64)
 					return err
 				}
 				passes, err := n.Metric(ctx, scrubPasses)
-				if err == nil && passes < want-2 { // The node has rejoined, and counts from 0.
+				// want was at most 2 above the counter. A lower counter means that the node has
+				// started again and counts from 0, so one pass is enough.
+				if err == nil && passes < want-2 {
 					want = 1
 				}
 				if err == nil && passes < want {
@@ -181,6 +188,7 @@ func (r *run) awaitScrubs(ctx context.Context, wanted map[*cluster.Node]float64)
 // is set back to before its certificate is valid rightly refuses to start.
 func (r *run) jumpClock(ctx context.Context, fault *activeFault) error {
 	n := fault.nodes[0]
+	// The jump is a power of two, from one second to about nine hours.
 	by := time.Second << fault.rand.IntN(16)
 	if fault.Variant == "back" {
 		by = -by
@@ -200,7 +208,9 @@ func (r *run) driftClock(ctx context.Context, fault *activeFault) error {
 	if fault.Variant == "slow" {
 		rate = 1 / rate
 	} else {
-		defer r.load.FastClock(rate)() // Leases expire sooner by a fast clock.
+		// Leases expire sooner by a fast clock. FastClock tells the load's judges, and returns the
+		// function that ends the allowance.
+		defer r.load.FastClock(rate)()
 	}
 	fault.detail = fmt.Sprintf("at %.2f times the rate", rate)
 	fault.noEffect = n.Clock.Processes() == 0

@@ -71,6 +71,7 @@ func work(o options) (code int, err error) {
 		}
 	}
 
+	// If it can, this replaces the process with a new one, which comes here again without building.
 	isolation := network.Isolate()
 
 	signals := make(chan os.Signal, 2)
@@ -115,5 +116,6 @@ func prepare(o options) (code int, err error) {
 		}
 		return code, errors.Join(err, os.RemoveAll(dir))
 	}
+	// The caller uses the code only if there is an error.
 	return exitBroken, errors.Join(os.Setenv(dirVariable, dir), os.Setenv(seedVariable, strconv.FormatUint(o.Seed, 10)))
 }

@@ -20,6 +20,7 @@ import (
 )
 
 const (
+	// An outage is a fault that threatens all keyspaces together, such as group 0 being down.
 	// canaries is how many temporary keyspaces an outage creates in order to judge them. They have
 	// three voters, whatever the run's replication is, so that they can keep their majority while
 	// group 0 loses its own. They are deleted within the step, because the next step may damage
@@ -48,6 +49,7 @@ func (r *run) makeCanaries(ctx context.Context, fault *activeFault, count int) (
 	fault.afterStep = func(ctx context.Context) error {
 		return each(ctx, names, r.discard)
 	}
+	// Wait until each keyspace has its three voters, and answers at every member.
 	return names, each(ctx, names, func(ctx context.Context, name string) error {
 		return r.eventually(ctx, judgeHealing, "keyspace "+name+" is in its place", func(ctx context.Context) error {
 			groups, err := r.cluster.Members()[0].Groups(ctx)
@@ -94,11 +96,11 @@ func (r *run) groupsAt(
 	return groups, err
 }
 
-// checkMajorities judges the named keyspaces and the churn keyspace, as far as they have a majority
+// checkMajorities judges those of the named keyspaces and the churn keyspace that have a majority
 // among the working nodes. If none has, the fault is marked noEffect.
 //
-// The caller keeps the fault in force meanwhile. A slow machine therefore gets the full time for
-// healing, while a cluster that recovers only when the fault ends never passes.
+// The caller keeps the fault in force until checkMajorities returns. So a slow machine can take the
+// full time for healing, and yet a cluster that recovers only when the fault ends never passes.
 func (r *run) checkMajorities(ctx context.Context, fault *activeFault, working []*cluster.Node, names []string) error {
 	began := time.Now()
 	names = append(slices.Clone(names), churnName)
@@ -127,6 +129,7 @@ func (r *run) checkMajority(
 	g protocol.GroupStatus,
 ) error {
 	name := g.Keyspace
+	// require retries try until it succeeds, and rejects if it does not in time.
 	require := func(what string, try func(context.Context) error) error {
 		return r.eventually(
 			ctx,

@@ -74,7 +74,8 @@ func (r *run) wipe(n *cluster.Node) error {
 }
 
 // retryCommand repeats a command until it succeeds, as an operator would while other faults make it
-// fail. If a try has had an unknown outcome, "exists already" and "not found" count as success.
+// fail. After a try with an unknown outcome, the exit code for a failed precondition ("exists
+// already", "not found") counts as success, because that try may have taken effect.
 func (r *run) retryCommand(ctx context.Context, args ...string) error {
 	return r.retryCommandAt(ctx, r.cluster, args...)
 }

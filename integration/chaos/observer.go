@@ -51,12 +51,13 @@ type observer struct {
 
 // observe follows leaders and samples the processes until ctx ends.
 func (r *run) observe(ctx context.Context) {
-	for sampled := time.Now(); testbed.Sleep(ctx, pollInterval); {
+	for lastUsage := time.Now(); testbed.Sleep(ctx, pollInterval); {
 		members := r.cluster.Members()
+		// termsByNode[i] maps each group that members[i] says it leads to its term.
 		termsByNode := make([]map[uint64]uint64, len(members))
-		sample := time.Since(sampled) >= usageInterval
-		if sample {
-			sampled = time.Now()
+		usageDue := time.Since(lastUsage) >= usageInterval
+		if usageDue {
+			lastUsage = time.Now()
 			r.observer.recordLoadAverage()
 		}
 
@@ -70,7 +71,7 @@ func (r *run) observe(ctx context.Context) {
 				defer cancel()
 				termsByNode[i], _ = n.Leads(ctx) // A node that does not answer leads nothing.
 				r.sizes.observeFiles(n.Disk)
-				if !sample {
+				if !usageDue {
 					return
 				}
 				if u, err := n.Usage(ctx); err == nil {
@@ -89,6 +90,7 @@ func (o *observer) recordLoadAverage() {
 	if unix.Sysinfo(&info) == nil {
 		o.mu.Lock()
 		defer o.mu.Unlock()
+		// The kernel gives the load average of the last minute as a fixed-point number.
 		o.busiest = max(o.busiest, float64(info.Loads[0])/(1<<unix.SI_LOAD_SHIFT))
 	}
 }
@@ -128,6 +130,7 @@ func (o *observer) recordLeaders(
 		}
 	}
 
+	// Add to the history each group whose leader differs from the last one recorded for it.
 	for _, name := range o.targetGroupsLocked() {
 		last := len(o.history) - 1
 		for last >= 0 && o.history[last].Group != name {

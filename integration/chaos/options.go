@@ -85,7 +85,8 @@ func usage() string {
 		}
 		fmt.Fprint(&families, " ", k)
 	}
-	return fmt.Sprintf(help, names(plants), families.String()[1:]+"\n")
+	list := strings.TrimPrefix(families.String(), "\n") + "\n"
+	return fmt.Sprintf(help, names(plants), list)
 }
 
 func names[V any](table map[string]V) string {
@@ -165,12 +166,14 @@ func (o *options) fillDefaults() {
 			return k.Family() == "crash" || k.Family() == "clock" || k == schedule.CrashSwitch
 		})
 	}
+	// This planted bug has a scenario of its own, which runs without faults.
 	if o.plant == divergingApply {
 		o.Kinds, o.faults = nil, "none"
 	}
 
 	switch {
 	case o.Replication != 0:
+		// The user has chosen it.
 	case o.subject == cluster.Etcd:
 		o.Replication = o.Nodes
 	case o.Seed%2 == 0 && o.Nodes >= 5:
@@ -179,15 +182,17 @@ func (o *options) fillDefaults() {
 		o.Replication = 3
 	}
 	if o.from == "" && o.has(schedule.Upgrade) {
+		// The seed chooses the release. It is halved because its lowest bit has chosen the
+		// replication.
 		o.from = slices.Sorted(maps.Keys(releases))[o.Seed/2%uint64(len(releases))]
 	}
 }
 
 func (o *options) validate() error {
-	var faults []error
+	var problems []error
 	refuse := func(wrong bool, format string, args ...any) {
 		if wrong {
-			faults = append(faults, fmt.Errorf(format, args...))
+			problems = append(problems, fmt.Errorf(format, args...))
 		}
 	}
 	isEtcd := o.subject == cluster.Etcd
@@ -214,7 +219,7 @@ func (o *options) validate() error {
 		"--program goes with none of --subject etcd, --plant and --cover",
 	)
 	refuse(o.sizeMiB < minSizeMiB || o.sizeMiB > 256, "--size must be from %d to 256", minSizeMiB)
-	return errors.Join(faults...)
+	return errors.Join(problems...)
 }
 
 func (o *options) has(k schedule.Kind) bool { return slices.Contains(o.Kinds, k) }

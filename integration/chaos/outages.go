@@ -18,8 +18,9 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// takeCatalogDown takes the majority away from group 0, while a canary keyspace keeps its own
-// majority and must go on serving. That is impossible with only three nodes.
+// takeCatalogDown takes the majority away from group 0, while a canary, a temporary keyspace with
+// three voters, keeps its own majority and must go on serving. That is impossible with only
+// three nodes.
 func (r *run) takeCatalogDown(ctx context.Context, fault *activeFault) error {
 	names, err := r.makeCanaries(ctx, fault, canaries)
 	if err != nil {
@@ -31,6 +32,8 @@ func (r *run) takeCatalogDown(ctx context.Context, fault *activeFault) error {
 		return err
 	}
 
+	// The schedule names no nodes for this fault, so fault.others has all members. Find a canary
+	// that can survive the outage.
 	for i := 0; i < len(names) && fault.nodes == nil; i++ {
 		fault.nodes = victims(fault.others, r.killable(fault.others), groups[cluster.Catalog], groups[names[i]])
 	}
@@ -41,6 +44,8 @@ func (r *run) takeCatalogDown(ctx context.Context, fault *activeFault) error {
 	}
 
 	working := r.cluster.Without(fault.nodes...)
+	// The victims are cut off, or stay down while all others restart, or are simply killed. end
+	// brings them back.
 	end := func() error { return cluster.Start(fault.nodes...) }
 	switch {
 	case fault.Variant == schedule.VotersCutOff && r.network.LeftOut() == "":
@@ -67,8 +72,9 @@ func (r *run) takeCatalogDown(ctx context.Context, fault *activeFault) error {
 	return end()
 }
 
-// victims chooses nodes to take down, among killable, such that the group lose loses its majority
-// while the group keep keeps its own. It returns nil if it finds no such nodes.
+// victims chooses nodes to take down, among killable, such that one group (lose) loses its majority
+// while another (keep) keeps its own. It takes the voters of lose one by one, and skips any that
+// keep cannot do without. It returns nil if it finds no such nodes.
 func victims(members, killable []*cluster.Node, lose, keep protocol.GroupStatus) (chosen []*cluster.Node) {
 	for _, n := range cluster.Among(killable, lose.Voters) {
 		others := slices.DeleteFunc(slices.Clone(members), func(m *cluster.Node) bool {
@@ -84,7 +90,8 @@ func victims(members, killable []*cluster.Node, lose, keep protocol.GroupStatus)
 	return nil
 }
 
-// killable returns nodes without the one that --spare protects.
+// killable returns nodes without the one that --spare protects. That is the last founder, whose id
+// equals the number of founders.
 func (r *run) killable(nodes []*cluster.Node) []*cluster.Node {
 	return slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool {
 		return r.Spare && n.ID == r.Nodes
@@ -117,6 +124,7 @@ func (r *run) silenceNameServers(ctx context.Context, fault *activeFault) error 
 		s.Silent.Store(true)
 		defer s.Silent.Store(false)
 	}
+	// Break the nodes' connections, so that they look up each other's names again.
 	if fault.Variant == schedule.FirstServer {
 		var heal func() error
 		heal, err = r.isolate(fault.nodes)
@@ -170,6 +178,8 @@ func (r *run) crashInLoop(ctx context.Context, fault *activeFault) error {
 	n := fault.nodes[0]
 	working := r.cluster.Without(fault.nodes...)
 	kills := 0
+	// One task kills and restarts the node. The other judges the working nodes, and then ends
+	// the loop.
 	tasks, ctx := errgroup.WithContext(ctx)
 	looping, stop := context.WithCancel(ctx)
 	defer stop()
@@ -217,6 +227,7 @@ func (r *run) checkExpiry(ctx context.Context, n *cluster.Node, name string) err
 				}
 			}
 			left, err := leases.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: lease.ID})
+			// An expired lease has the TTL -1.
 			if err == nil && left.TTL >= 0 {
 				err = fmt.Errorf("it has %d of %d s left", left.TTL, lease.TTL)
 			}

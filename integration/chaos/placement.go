@@ -18,6 +18,7 @@ const zones = 3
 // groups must take writes without them.
 func (r *run) killZone(ctx context.Context, fault *activeFault) error {
 	zone := fault.nodes[0].Zone
+	// Take all nodes of the zone, except the last founder if --spare protects it.
 	fault.nodes = slices.DeleteFunc(r.cluster.Members(), func(n *cluster.Node) bool {
 		return n.Zone != zone || r.Spare && n.ID == r.Nodes
 	})
@@ -78,6 +79,7 @@ func (r *run) killForLong(ctx context.Context, fault *activeFault) error {
 		return err
 	}
 	fault.afterStep = func(ctx context.Context) error {
+		// Make the delay long again, so that later faults do not get a node replaced.
 		return r.retryCommand(ctx, "cluster", "set", "replace-after", "15m")
 	}
 	return r.restartLater(ctx, fault)

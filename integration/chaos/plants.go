@@ -70,6 +70,7 @@ func (r *run) plantResult(code int, judges []report.Judge) (int, string) {
 // value first.
 func (r *run) diverge(ctx context.Context) error {
 	var name string
+	// Create keyspaces until one has a replica on divergingNode.
 	for name == "" || !r.observer.votes(divergingNode, name) {
 		name = r.tenants.newName()
 		if err := errors.Join(r.makeTenant(ctx, name), r.awaitHealing(ctx)); err != nil {
@@ -78,12 +79,14 @@ func (r *run) diverge(ctx context.Context) error {
 	}
 
 	r.printf("node %d stores a wrong value in keyspace %s", divergingNode, name)
-	// The planted fault acts at the 50th put of a key that exists.
+	// The planted fault acts at the 50th put of a key that exists. Filling the keyspace a second
+	// time makes that many.
 	if err := r.fill(ctx, name); err != nil {
 		return err
 	}
 
 	err := r.eventually(ctx, judgeDiverged, "the replica is reported and rebuilt", func(ctx context.Context) error {
+		// Ask node 2, which does not have the planted fault.
 		status, err := r.cluster.Members()[1].Survey(ctx)
 		if err != nil {
 			return err

@@ -27,6 +27,7 @@ func (r *run) restartLater(ctx context.Context, fault *activeFault) error {
 	return cluster.Start(fault.nodes...)
 }
 
+// pause stops the process of the fault's node for the duration of the fault.
 func (r *run) pause(ctx context.Context, fault *activeFault) error {
 	n := fault.nodes[0]
 	return errors.Join(n.Signal(syscall.SIGSTOP), r.holdFault(ctx, fault), n.Signal(syscall.SIGCONT))
@@ -80,6 +81,7 @@ func (r *run) crash(ctx context.Context, fault *activeFault) error {
 	switch {
 	case fault.noEffect:
 		fault.detail = "the node did not pass the point"
+		// Remove the crash point.
 		return n.CrashAt("")
 	case n.Disk.Mounted() && fault.rand.IntN(2) == 0:
 		return r.forgetUnsynced(ctx, fault)

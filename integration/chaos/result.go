@@ -130,6 +130,7 @@ func (rec *record) summary() (facts []report.Fact) {
 		if rec.missed[k] > 0 {
 			count += fmt.Sprintf(" (and %d that met nothing)", rec.missed[k])
 		}
+		// The kinds are listed family by family, and each family gets one line.
 		if last := &facts[len(facts)-1]; last.Name == k.Family() {
 			last.Value += ", " + count
 		} else {
@@ -199,7 +200,7 @@ func (r *run) judges() (judges []report.Judge) {
 }
 
 // conclude ends the cluster, writes the page and prints the result. cause is why the run has ended
-// early, if it has.
+// early, if it has. abandoned says that a second interrupt has cut the run short.
 func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 	if uninjected := r.record.neverInjected(r.Kinds); len(uninjected) > 0 {
 		r.record.addFact("not met", strings.Join(uninjected, ", "))
@@ -234,6 +235,7 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 		Samples:      &r.samples,
 		NeverEntered: unentered,
 	}
+	// Decide the result. A rejection by a judge outranks every other reason for the end.
 	result := "PASSED"
 	switch {
 	case slices.ContainsFunc(page.Judges, func(j report.Judge) bool { return !j.Passed }):
@@ -252,6 +254,8 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 		result = "INTERRUPTED, and passed until then"
 	}
 
+	// Shut everything down. The evidence of a failed run is saved first, and the working files of
+	// any other run are removed.
 	keep := code == exitFailed || code == exitBroken
 	if keep {
 		err = r.keepEvidence()
@@ -264,6 +268,7 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 		err = os.RemoveAll(filepath.Join(r.dir, workDir))
 	}
 
+	// Print the result, and write it to the run's folder.
 	text := summarize(page)
 	if r.plant != "" && (code == exitPassed || code == exitFailed) {
 		code, result = r.plantResult(code, page.Judges)

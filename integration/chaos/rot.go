@@ -15,12 +15,14 @@ import (
 	"flotilla/integration/chaos/schedule"
 )
 
-// rot flips a bit on the disk of a running node, below its page cache. After a whole pass of its
-// scrub, the node is stopped and the cache is emptied, and its files must then be intact. The check
-// reads the disk and not a counter of repairs, since the node may have overwritten the damaged
-// bytes without ever seeing them.
+// rot flips a bit on the disk of a running node, below its page cache. The node's scrub, its
+// background check of all files, must find and repair the damage. After a whole pass of the scrub,
+// the node is stopped and the cache is emptied, and its files must then be intact. The check reads
+// the disk and not a counter of repairs, since the node may have overwritten the damaged bytes
+// without ever seeing them.
 func (r *run) rot(ctx context.Context, fault *activeFault) (err error) {
 	n := fault.nodes[0]
+	// If text is set, the bit is flipped where the file contains it.
 	var text []byte
 	switch fault.Variant {
 	case schedule.KeyspaceFile:
@@ -59,6 +61,9 @@ func (r *run) rot(ctx context.Context, fault *activeFault) (err error) {
 // awaitRepair waits until each of the fault's nodes has made a whole pass of its scrub since the
 // damage, and the cluster has healed.
 func (r *run) awaitRepair(ctx context.Context, fault *activeFault) error {
+	// wanted has the value that each node's counter of scrub passes must reach. A node that was
+	// down during the damage counts from 0, so one pass is enough. A running node needs two more,
+	// because the pass under way may have missed the damage.
 	wanted := map[*cluster.Node]float64{}
 	for _, n := range fault.nodes {
 		if fault.Variant == schedule.Down && !r.Spare {
@@ -100,6 +105,7 @@ func (r *run) damageAll(ctx context.Context, fault *activeFault) error {
 		return err
 	}
 	if fault.Variant == schedule.Down {
+		// Kill the replicas, except on the last founder if --spare protects it.
 		cluster.Kill(slices.DeleteFunc(slices.Clone(fault.nodes), func(n *cluster.Node) bool {
 			return r.Spare && n.ID == r.Nodes
 		})...)
@@ -147,6 +153,7 @@ func (r *run) corruptRecords(fault *activeFault) error {
 		if fault.Variant == schedule.Cached {
 			corrupt = n.Disk.Rot
 		}
+		// Each node takes its own part of the shuffled records, so no record is damaged twice.
 		for _, record := range records[i*recordsPerReplica:][:recordsPerReplica] {
 			if _, err := corrupt(disk.Keyspace, bulkValue(record)); err == nil {
 				damages = append(damages, fmt.Sprintf("%s at node %d", bulkKey(record), n.ID))

@@ -95,7 +95,8 @@ type run struct {
 	background sync.WaitGroup
 	// surveys counts the surveys, so that the nodes can take turns.
 	surveys atomic.Int64
-	// logsRead is how much of each node's log has been searched for divergence, by its host.
+	// logsRead is how many bytes of each node's log have been searched for bad news. The key is the
+	// node's host number, which is unique across both sites.
 	logsRead map[int]int64
 }
 
@@ -170,6 +171,8 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 		Seed:        r.Seed,
 		Exited:      r.exited,
 	}
+	// Mount one disk as a trial. Without FUSE the nodes get plain directories, where the only
+	// possible disk faults are those that damage a file.
 	trial, err := disk.Mount(filepath.Join(work, "trial"), 0)
 	switch {
 	case err == nil:
@@ -202,6 +205,7 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 	}
 
 	cfg.Env = r.plantedEnv
+	// The nodes begin with the released version, if one was built for an upgrade.
 	cfg.InitialProgram = cluster.Program{Path: filepath.Join(work, releaseFile), Version: r.from}
 	if _, err := os.Stat(cfg.InitialProgram.Path); err != nil {
 		r.leaveOut("the git history lacks the release; try: git fetch --unshallow", func(k schedule.Kind) bool {
@@ -300,10 +304,12 @@ func (r *run) startLoad(ctx context.Context) error {
 		HTTP:      r.cluster.HTTP,
 		Etcd:      r.cluster.IsEtcd(),
 		Rate:      r.rate,
-		Seed:      r.Seed + uint64(r.loads)<<32,
-		Dir:       filepath.Join(r.dir, "histories", fmt.Sprint("load-", r.loads)),
-		Sample:    r.sample,
+		// Each load of the run gets a range of seeds of its own.
+		Seed:   r.Seed + uint64(r.loads)<<32,
+		Dir:    filepath.Join(r.dir, "histories", fmt.Sprint("load-", r.loads)),
+		Sample: r.sample,
 	}
+	// Old releases support only some workloads. Leaving Workloads nil means all.
 	switch r.oldVersion() {
 	case "0.1":
 		cfg.Workloads = []load.Workload{load.SteadyKV, load.KV, load.Epochs}
@@ -313,10 +319,12 @@ func (r *run) startLoad(ctx context.Context) error {
 		}
 	}
 
+	// With --rate 0, only the writers that measure gaps in service run.
 	if r.rate == 0 && r.oldVersion() != "0.1" {
 		cfg.Workloads = []load.Workload{load.Steady}
 	}
-	// These faults act on files and keyspaces, which the churn writer and the tenants supply.
+	// Faults other than those of processes and the network act on files and keyspaces. The churn
+	// writer and the tenants supply those.
 	needsFiles := slices.ContainsFunc(r.Kinds, func(k schedule.Kind) bool {
 		return k.Family() != "process" && k.Family() != "network"
 	})
@@ -340,6 +348,7 @@ func (r *run) startLoad(ctx context.Context) error {
 	}
 
 	r.onClose(ctx, r.load.Failed(), func() {
+		// The load is the cause only if nothing else has ended the run before.
 		r.loadFailed.Store(ctx.Err() == nil)
 		r.fail()
 	})
@@ -364,9 +373,10 @@ func loadNodes(site *cluster.Cluster) func() []load.Node {
 	}
 }
 
-// sample records a request of the load for the report. Only the steady writers measure gaps in
-// service, because the other clients make pauses of their own. The moving tenant's writer measures
-// none either, because its gaps depend on when the driver moves the tenant.
+// sample records a request of the load for the report. An operation counts toward the gaps in
+// service only if it has a Group, and only the writes of the steady writers get one. The other
+// clients make pauses of their own, and the gaps of the tenant that moves between the sites depend
+// on when the driver moves it.
 func (r *run) sample(s load.Sample) {
 	op := report.Op{
 		Start:  s.Begin.Sub(r.began),

@@ -111,6 +111,7 @@ func mib(bytes int64) string {
 // that gets no processor exceeds it for a moment, so a node may hold one and a half times
 // its limit.
 func (r *run) judgeMemory(n *cluster.Node, u cluster.Usage) {
+	// A node that still runs a released version is not judged.
 	if n.Version() != "" {
 		return
 	}

@@ -65,8 +65,9 @@ type movingTenant struct {
 	// from it.
 	credentials map[*cluster.Cluster]string
 	clients     *load.Tenant
-	// from and forward are the link's current options. With forward, the clients connect to the
-	// standby, which forwards their writes.
+	// from and forward are the current options of the link, through which the standby follows the
+	// source. from lists the source's addresses. With forward, the clients connect to the standby,
+	// which forwards their writes.
 	from    string
 	forward bool
 }
@@ -166,6 +167,8 @@ func (moving *movingTenant) tryFollow(ctx context.Context, forward bool) error {
 	if from == moving.from && forward == moving.forward {
 		return nil
 	}
+	// Without forwarding the standby refuses writes, so the clients leave it before the command.
+	// With forwarding they go to it only after the command.
 	if !forward {
 		moving.clients.MoveTo(loadNodes(moving.source))
 	}
@@ -221,6 +224,7 @@ func (r *run) tryRefusal(ctx context.Context, site *cluster.Cluster, name string
 	case codes.OK:
 		return errWritable
 	case codes.DataLoss, codes.FailedPrecondition:
+		// These are the codes of such a refusal.
 		return nil
 	default:
 		return err
@@ -287,6 +291,7 @@ func (r *run) checkStandby(ctx context.Context) error {
 // keyspace compare.
 func (r *run) compareKeys(ctx context.Context, moving *movingTenant) (revision int64, _ error) {
 	readAll := func(site *cluster.Cluster, request *pb.RangeRequest) (response *pb.RangeResponse, err error) {
+		// In etcd's API this range means all keys.
 		request.Key, request.RangeEnd = []byte{0}, []byte{0}
 		err = r.callSite(ctx, site, moving.name, func(ctx context.Context, kv pb.KVClient) (err error) {
 			response, err = kv.Range(ctx, request)
@@ -344,8 +349,9 @@ func (r *run) linkOf(ctx context.Context, moving *movingTenant) (*protocol.Keysp
 	return nil, fmt.Errorf("no link of %s is shown: %s", moving.name, describe(status))
 }
 
-// discardCopies deletes at both sites the keyspaces whose names begin with prefix, and counts those
-// that a new copy has replaced.
+// discardCopies deletes at both sites the keyspaces whose names begin with prefix. When a standby
+// has to copy its source anew, the old copy stays under a longer name. Those old copies are counted
+// for the report.
 func (r *run) discardCopies(ctx context.Context, moving *movingTenant, prefix string) error {
 	for _, site := range []*cluster.Cluster{moving.standby, moving.source} {
 		err := r.eventually(

@@ -125,6 +125,7 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 		defer r.setSyncTime(0)
 	}
 
+	// Turn the ranks of the schedule into nodes, and run all faults of the step concurrently.
 	ranked := r.rank(s, rng)
 	var active []*activeFault
 	faults, faultsCtx := errgroup.WithContext(ctx)
@@ -151,6 +152,7 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 		return err
 	}
 
+	// All faults have ended. Run their own checks, and wait until the cluster has healed.
 	ended := time.Now()
 	for _, fault := range active {
 		if fault.afterStep != nil {
@@ -180,6 +182,7 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 func (r *run) rank(s schedule.Step, rng *rand.Rand) []*cluster.Node {
 	nodes := r.cluster.Members()
 	rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+	// nodes[:killable] are the members that a fault may kill.
 	killable := len(nodes)
 	if r.Spare {
 		killable--
@@ -193,6 +196,9 @@ func (r *run) rank(s schedule.Step, rng *rand.Rand) []*cluster.Node {
 			nodes[0], nodes[i] = nodes[i], nodes[0]
 		}
 	}
+	// The step's first fault decides whom to aim at: a node that is not upgraded yet, a replica of
+	// the keyspace that the fault needs, or a leader. Of two calls of prefer, the second wins if it
+	// finds a node.
 	switch first := s.Faults[0].Kind; {
 	case first == schedule.Upgrade:
 		prefer(len(nodes), func(n *cluster.Node) bool { return n.Version() != "" })
@@ -212,7 +218,8 @@ func (r *run) rank(s schedule.Step, rng *rand.Rand) []*cluster.Node {
 		})
 	case s.AtLeader:
 		groups := r.observer.targetGroups()
-		// The last group is the catalog's, whose gaps are not measured.
+		// With --alone, the run is there to measure gaps in service. Leave out the last group, the
+		// catalog's, whose gaps are not measured.
 		if r.Alone && len(groups) > 1 {
 			groups = groups[:len(groups)-1]
 		}
@@ -284,6 +291,7 @@ func (r *run) idleUntilAsleep(ctx context.Context, quiet time.Duration) (wake fu
 	}
 
 	r.record.count(schedule.Sleep, err != nil)
+	// The timeout and wake both end this context, so the load resumes exactly once.
 	waiting, stop := context.WithTimeout(ctx, quiet)
 	resumed := make(chan struct{})
 	context.AfterFunc(waiting, func() {

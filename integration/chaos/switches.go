@@ -20,8 +20,9 @@ import (
 )
 
 const (
-	// plannedMoves is the number of switches of each tenant in one step. It is odd, as the planner
-	// expects.
+	// A switch moves a tenant's keyspace from the site that takes its writes, the source, to the
+	// site that follows it, the standby. plannedMoves is the number of switches of each tenant in
+	// one step. It is odd, because the planner expects the step to swap the roles of the sites.
 	plannedMoves = 3
 	// quietPeriod is how long the source must have had no direct writer before a switch with
 	// forwarding.
@@ -31,7 +32,8 @@ const (
 	switchInterval = 5 * time.Minute
 )
 
-// switchResult is the output of keyspace switch.
+// switchResult is the output of keyspace switch. Final is the last revision that was taken over
+// from the old source. Revision is the revision at which the new source goes on.
 type switchResult struct {
 	Switched bool
 	Final    int64 `json:"final_revision"`
@@ -51,6 +53,8 @@ func (r *run) prepareSwitch(ctx context.Context, f schedule.Fault, rng *rand.Ran
 	}
 	steady := r.standby.tenant
 	tenants := []*movingTenant{steady}
+	// With forward, the clients write through the standby. A switch with a crash does so half
+	// the time.
 	forward := f.Variant == schedule.Forwarded || f.Kind == schedule.CrashSwitch && rng.IntN(2) == 0
 	if f.Kind == schedule.Switch || f.Kind == schedule.CrashSwitch {
 		// The suffix keeps the name from being a prefix of another.
@@ -74,6 +78,8 @@ func (r *run) prepareSwitch(ctx context.Context, f schedule.Fault, rng *rand.Ran
 // switchPlanned moves the tenants to the other site, back, and there again. The clients' judges
 // allow no write to be lost.
 func (r *run) switchPlanned(ctx context.Context, fault *activeFault) error {
+	// steady lasts for the whole run. round was made for this step, and is judged and deleted
+	// after it.
 	steady, round := fault.tenants[0], fault.tenants[1]
 	fault.afterStep = func(ctx context.Context) error {
 		judged := round.clients.EndRound()
@@ -191,6 +197,8 @@ func (r *run) checkFailedSwitch(ctx context.Context, tenant *movingTenant) error
 			return errors.Join(err, r.restartDue())
 		},
 	)
+	// If the source still refuses writes, the switch has been committed, and the link needs
+	// no update.
 	if err != nil || refusal != nil {
 		return err
 	}
@@ -200,6 +208,8 @@ func (r *run) checkFailedSwitch(ctx context.Context, tenant *movingTenant) error
 // crashInSwitch is switchPlanned, while the leader of the standby kills itself at a step of the
 // first switch.
 func (r *run) crashInSwitch(ctx context.Context, fault *activeFault) error {
+	// The crash runs as a fault of its own. If the schedule names no node, the standby is the
+	// other site.
 	crash := &activeFault{Fault: fault.Fault, nodes: fault.nodes, rand: fault.rand}
 	if len(crash.nodes) == 0 {
 		crash.nodes = r.standby.site.Members()
@@ -225,6 +235,7 @@ func (r *run) crashInSwitch(ctx context.Context, fault *activeFault) error {
 // those after the final revision that the switch announces.
 func (r *run) loseSource(ctx context.Context, fault *activeFault) error {
 	tenant := fault.tenants[0]
+	// copied is a revision that the standby is known to have before the source is lost.
 	var copied int64
 	err := r.eventually(
 		ctx,
@@ -239,6 +250,7 @@ func (r *run) loseSource(ctx context.Context, fault *activeFault) error {
 		return err
 	}
 
+	// Take the source away. end brings it back.
 	lost := fault.nodes
 	if len(lost) == 0 {
 		lost = tenant.source.Members()
@@ -276,6 +288,7 @@ func (r *run) loseSource(ctx context.Context, fault *activeFault) error {
 	}
 	// Forwarded writes cannot be lost: they are acknowledged only once the standby has them.
 	if !tenant.forward {
+		// Tell the clients' judges which revisions the switch has given up.
 		tenant.clients.Lose(result.Final, result.Revision)
 	}
 

@@ -17,7 +17,8 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// Every tenant's keyspace has the same keys, whether it was made and filled or imported.
+// Every tenant's keyspace has the same tenantKeys keys, whether it was created and filled or
+// imported. originName is the tenant whose export all imports read.
 const (
 	originName = "origin"
 	tenantKeys = 50
@@ -39,6 +40,7 @@ const (
 	uncertain // The keyspace may exist with all its keys, or not at all.
 )
 
+// tenant is a keyspace that the driver has created, imported or deleted.
 type tenant struct {
 	name    string
 	is      presence
@@ -63,7 +65,7 @@ func (t *tenants) setPresence(name string, is presence) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.list = slices.DeleteFunc(t.list, func(old *tenant) bool { return old.name == name })
-	t.list = append(t.list, &tenant{name, is, true})
+	t.list = append(t.list, &tenant{name: name, is: is, changed: true})
 }
 
 // present returns the names of the tenants that exist, oldest first, without the origin.
@@ -200,6 +202,8 @@ func (r *run) importAt(ctx context.Context, nodes []*cluster.Node) string {
 		r.tenants.setPresence(name, present)
 		return name
 	case exitUnknown, -1:
+		// -1 means that the command gave no exit code, for example because it was killed at the
+		// timeout.
 		r.tenants.setPresence(name, uncertain)
 	default:
 		r.tenants.setPresence(name, absent)
@@ -258,12 +262,12 @@ func (r *run) checkKeys(ctx context.Context, name string) error {
 		return err
 	}
 
-	whole := len(response.Kvs) == tenantKeys
+	intact := len(response.Kvs) == tenantKeys
 	for i, got := range response.Kvs {
 		key, value := tenantPair(i)
-		whole = whole && bytes.Equal(got.Key, key) && bytes.Equal(got.Value, value)
+		intact = intact && bytes.Equal(got.Key, key) && bytes.Equal(got.Value, value)
 	}
-	if !whole {
+	if !intact {
 		r.board.Reject(judgeTenants, "the %d keys of %s are not the %d that it was given",
 			len(response.Kvs), name, tenantKeys)
 		return errRejected

@@ -27,8 +27,16 @@ type World struct {
 	Forger bool
 }
 
-// Properties are what every state is checked against; docs/internals/model/fence.pml says what
-// each means.
+// Properties are what every state is checked against, as in docs/internals/model/fence.pml:
+//   - OneHolder: an epoch belongs to one term, and so to one leader.
+//   - RisesByOne: the epoch is the number of terms whose leader has committed its own bump.
+//   - SavedTogether: a restart finds the epoch that belongs to the applied index.
+//   - NeverFalls: a restart never takes back an epoch that the node has shown in a stamp.
+//   - NothingStale: a fence refuses a sender that has not observed the receiver's applied epoch.
+//   - NoStaleAuthority: a fence grants no authority to a sender that has not applied that epoch.
+//   - HealsInOneRoundTrip: a refused node is admitted once it has read one refusal.
+//   - CatchesUp: when crashes end, every node applies all entries and may forward to the leader.
+//   - Administrable: without a forger, every node may then act for the cluster.
 var Properties = []string{
 	"OneHolder", "RisesByOne", "SavedTogether", "NeverFalls", "NothingStale", "NoStaleAuthority", "HealsInOneRoundTrip",
 	"CatchesUp", "Administrable",
@@ -66,6 +74,7 @@ type arrival struct {
 // Explore visits every state of w. It returns the number of states, and the first violation, or nil
 // if all properties hold.
 func (w World) Explore(code Code) (states int, violation *Violation) {
+	// The walk begins at the zero state: no leader, an empty log and empty disks.
 	x := walk{World: w, code: &code, seen: map[state]arrival{{}: {}}, queue: []state{{}}}
 	for len(x.queue) > 0 && x.found == nil {
 		x.at, x.queue = x.queue[0], x.queue[1:]
@@ -85,7 +94,7 @@ func (w World) Explore(code Code) (states int, violation *Violation) {
 func (x *walk) step(s state, format string, args ...any) {
 	s.sort()
 	if _, seen := x.seen[s]; !seen {
-		x.seen[s] = arrival{x.at, fmt.Sprintf(format, args...)}
+		x.seen[s] = arrival{from: x.at, step: fmt.Sprintf(format, args...)}
 		x.queue = append(x.queue, s)
 	}
 }
@@ -97,6 +106,7 @@ func (x *walk) require(property string, ok bool, format string, args ...any) {
 		return
 	}
 	x.found = &Violation{Property: property, Detail: fmt.Sprintf(format, args...)}
+	// Follow the arrivals back to the zero state, to list the steps that led here.
 	for s := x.at; s != (state{}); s = x.seen[s].from {
 		x.found.Steps = append([]string{x.seen[s].step}, x.found.Steps...)
 	}
@@ -128,6 +138,7 @@ func (x *walk) save(n int) {
 	}
 
 	command := s.next(n)
+	// A planted fault: the fence is raised before the entry is on disk.
 	if x.code.FenceFirst {
 		fence := s.fence(x.code, n)
 		fence.Apply(apply(before, command).Epoch)
@@ -146,6 +157,7 @@ func (x *walk) save(n int) {
 			after.Epoch, s.log[i-1].term, command.Term)
 	}
 
+	// There are three successors: a crash in the transaction, a crash after it, and no crash.
 	torn := s
 	torn.nodes[n].disk = x.code.Save(before, command, true)
 	x.crash(torn, n, "node %v crashes while it saves entry %d", before, command.Index)
@@ -178,6 +190,8 @@ func (x *walk) crash(s state, n int, format string, args ...any) {
 // that is under way, or receives a frame with a forged stamp.
 func (x *walk) frames(n int) {
 	s := x.at
+	// The network holds one frame, whose stamp is s.old. It can be delivered at any later time, and
+	// more than once.
 	s.old = s.nodes[n].fence
 	x.step(s, "node %v writes a frame", s.nodes[n].disk)
 	x.deliver(n, x.at.old, "the old frame")
@@ -191,6 +205,8 @@ func (x *walk) frames(n int) {
 // forgedStamps returns the forged stamps that are worth trying on a node with this applied epoch.
 func forgedStamps(applied epoch.Epoch) []epoch.Stamp {
 	var all []epoch.Stamp
+	// Try the next epoch, both sides of the highest claim that a fence finds plausible, and the
+	// largest number.
 	for _, e := range []epoch.Epoch{applied + 1, applied + epoch.MaxJump, applied + epoch.MaxJump + 1, math.MaxUint64} {
 		all = append(
 			all,
@@ -206,15 +222,15 @@ func forgedStamps(applied epoch.Epoch) []epoch.Stamp {
 // also checks whether the fence accepts the sender's authority, as a forwarded request needs.
 func (x *walk) deliver(n int, stamp epoch.Stamp, what string) {
 	s := x.at
-	f, now := s.fence(x.code, n), s.nodes[n].fence.Applied
+	f, applied := s.fence(x.code, n), s.nodes[n].fence.Applied
 	if f.Admit(stamp) == nil {
-		x.require("NothingStale", stamp.Observed >= now, "stamp %+v was admitted at epoch %d", stamp, now)
+		x.require("NothingStale", stamp.Observed >= applied, "stamp %+v was admitted at epoch %d", stamp, applied)
 		x.require(
 			"NoStaleAuthority",
-			f.AdmitAuthority(stamp) != nil || stamp.Applied >= now,
+			f.AdmitAuthority(stamp) != nil || stamp.Applied >= applied,
 			"the authority of stamp %+v was admitted at epoch %d",
 			stamp,
-			now,
+			applied,
 		)
 	}
 	s.nodes[n].fence = f.Stamp()
@@ -243,6 +259,7 @@ func (x *walk) checkResync(n int) {
 // happen. A forger goes on forging. The leader's log has all entries, so the leader may be the node
 // that has applied least or the one that has applied most.
 func (x *walk) quiesce() {
+	// The nodes are sorted by their applied index.
 	for _, lead := range []int{0, nodes - 1} {
 		x.follow(x.at, lead)
 	}
@@ -263,6 +280,7 @@ func (x *walk) follow(s state, leader int) {
 			}
 			leaderAdmits := fences[leader].Admit(f.Stamp()) == nil
 			nodeAdmits := f.Admit(fences[leader].Stamp()) == nil
+			// An entry is replicated only if frames pass in both directions.
 			if leaderAdmits && nodeAdmits && s.nodes[n].disk.Applied < wire.Index(s.last) {
 				s.nodes[n].disk = x.code.Save(s.nodes[n].disk, s.next(n), false)
 			}
@@ -302,7 +320,8 @@ func search[State comparable](
 		}
 		for _, next := range successors(queue[0]) {
 			if !seen[next] {
-				seen[next], queue = true, append(queue, next)
+				seen[next] = true
+				queue = append(queue, next)
 			}
 		}
 	}

@@ -45,13 +45,16 @@ var survivingNodes, lostNodes = []wire.NodeID{1, 2}, []wire.NodeID{3, 4, 5}
 
 // keyspaceLog is a replica's log. It has a fixed size, so that states are comparable.
 type keyspaceLog struct {
+	// Besides the writes, each election can add one Bump and one NewVoters.
 	entries [lostWrites + newWrites + 2*elections]LogEntry
 	size    int
 	term    wire.Term // of the last entry; the lost nodes have the term 0
 }
 
 func (l *keyspaceLog) add(e LogEntry, term wire.Term) {
-	l.entries[l.size], l.size, l.term = e, l.size+1, term
+	l.entries[l.size] = e
+	l.size++
+	l.term = term
 }
 
 func (l *keyspaceLog) count(e LogEntry) (n int) {
@@ -79,8 +82,12 @@ type inPlaceState struct {
 // ExploreInPlace visits every order in which two survivors of a keyspace can hear its lost
 // majority, crash, and take the steps of a recovery. The survivor that the plan chooses wins the
 // election, so a wrong choice breaks a property. ExploreInPlace returns the number of states, and
-// the first property of docs/internals/model/inplace.pml that is broken.
+// the first property of docs/internals/model/inplace.pml that is broken:
+//   - NothingLost: the committed log has every lost write that a survivor had received.
+//   - BumpFirst: no new write is committed before a bump.
+//   - OneContent: no revision is given out twice.
 func ExploreInPlace(code InPlaceCode) (states int, violation *Violation) {
+	// Many states share a committed log, so each log is judged only once.
 	verdicts := map[keyspaceLog]string{}
 	return search(func(s inPlaceState) []inPlaceState { return s.successors(&code) }, func(s inPlaceState) string {
 		if s.committed.size > 0 && s.committed.count(LostWrite) < s.had {
@@ -95,6 +102,7 @@ func ExploreInPlace(code InPlaceCode) (states int, violation *Violation) {
 
 // successors returns the states that one step can lead to.
 func (s inPlaceState) successors(code *InPlaceCode) (all []inPlaceState) {
+	// step adds the successor that change makes of a copy of s, if the step is possible.
 	step := func(possible bool, change func(*inPlaceState)) {
 		next := s
 		if possible {
@@ -124,16 +132,20 @@ func (s inPlaceState) successors(code *InPlaceCode) (all []inPlaceState) {
 				s.logs[n].add(Bump, s.term)
 			}
 		})
-		// The leader appends its bump, a client's write, or the change of voters.
+		// The leader appends its bump, if its log has no entry of its term yet. Only BumpProposed
+		// leads here.
 		step(leads && log.term < s.term, func(s *inPlaceState) { s.logs[n].add(Bump, s.term) })
+		// The leader appends a client's write.
 		step(leads && s.written < newWrites, func(s *inPlaceState) {
 			s.written++
 			s.logs[n].add(NewWrite, s.term)
 		})
+		// The leader appends the change of voters, once its whole log is committed in its term.
 		step(leads && log == s.committed && log.term == s.term && log.count(NewVoters) == 0, func(s *inPlaceState) {
 			s.logs[n].add(NewVoters, s.term)
 		})
-		// The leader copies its log to the other survivor, and commits the log that both have.
+		// The leader copies its log to the other survivor, whose position is 1-n, and commits the
+		// log that both have.
 		step(leads && log.term == s.term, func(s *inPlaceState) { s.logs[1-n] = log })
 		step(leads && s.logs[1-n].term == s.term, func(s *inPlaceState) {
 			s.committed = s.logs[1-n]
@@ -142,6 +154,8 @@ func (s inPlaceState) successors(code *InPlaceCode) (all []inPlaceState) {
 	return all
 }
 
+// keyspaceMembers returns the keyspace's voters: all five nodes, or only the survivors once the
+// recovery has changed the voters.
 func keyspaceMembers(changed bool) wire.Membership {
 	if changed {
 		return wire.Membership{Index: 1, Voters: survivingNodes}
@@ -149,6 +163,7 @@ func keyspaceMembers(changed bool) wire.Membership {
 	return wire.Membership{Voters: slices.Concat(survivingNodes, lostNodes)}
 }
 
+// reports returns what each survivor would tell the recovery about its replica.
 func (s inPlaceState) reports() map[wire.NodeID]recovery.ReplicaReport {
 	reports := map[wire.NodeID]recovery.ReplicaReport{}
 	for n, id := range survivingNodes {
@@ -173,11 +188,14 @@ func (l *keyspaceLog) violation(code *InPlaceCode) string {
 	entries := slices.DeleteFunc(slices.Clone(l.entries[:l.size]), func(e LogEntry) bool {
 		return e == NewVoters
 	})
+	// givenOut is the highest revision that a client may have seen. An empty keyspace has revision
+	// 1, and each lost write has taken one more.
 	givenOut, bumped := int64(1+lostWrites), false
 	for i, revision := range code.Revisions(entries) {
 		bumped = bumped || entries[i] == Bump
 		switch {
 		case entries[i] != NewWrite:
+			// Only new writes are judged.
 		case !bumped:
 			return "BumpFirst"
 		case revision <= givenOut:

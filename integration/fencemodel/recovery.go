@@ -26,14 +26,19 @@ var RealRecovery = RecoveryCode{
 	},
 }
 
-// The lost node is the only voter, and stands for a majority. Each of its entries raises the epoch,
-// so an epoch is also an index.
+// One node, lostNode, stands for the whole lost majority, and is the only voter of group 0. It
+// raises its epoch up to lostEpochs. Each of its entries raises the epoch by one, so in this model
+// the index of an entry equals its epoch.
 const (
 	lostNode   = nodes + 1
 	lostEpochs = 3
 )
 
 // recoveryState is one state of the world of docs/internals/model/recovery.pml.
+//
+// Three survivors have lost the majority of group 0, which may still run and send them frames. The
+// recovery first makes each survivor "shut out" the lost node, that is, refuse its frames. It then
+// keeps the log of one survivor, and raises the epoch beyond those of the lost node.
 type recoveryState struct {
 	survivors [nodes]survivor
 	// lost is the epoch of the lost node. kept is the last epoch that the recovery keeps. recovered
@@ -41,7 +46,8 @@ type recoveryState struct {
 	lost, kept, recovered epoch.Epoch
 }
 
-// survivor is a surviving node: the epochs in its fence, and whether it refuses the lost node.
+// survivor is a surviving node. fence has its two epochs: the one that it has applied, and the
+// highest that it has observed in a frame. shutOut says that it refuses the lost node.
 type survivor struct {
 	fence   epoch.Stamp
 	shutOut bool
@@ -56,9 +62,10 @@ func ExploreRecovery(code RecoveryCode) (states int, violation *Violation) {
 
 // successors returns the states that one step can lead to.
 func (s recoveryState) successors(code *RecoveryCode) (all []recoveryState) {
-	addWith := func(n int, v survivor) {
+	// addWith adds the successor in which survivor n has become v.
+	addWith := func(n int, member survivor) {
 		next := s
-		next.survivors[n] = v
+		next.survivors[n] = member
 		all = append(all, next)
 	}
 	// The lost node goes on, and raises its epoch.
@@ -68,26 +75,32 @@ func (s recoveryState) successors(code *RecoveryCode) (all []recoveryState) {
 		all = append(all, next)
 	}
 
-	for n, v := range s.survivors {
-		// The survivor restarts.
-		addWith(n, survivor{epoch.NewHolder(v.fence.Applied).Stamp(), v.shutOut && !code.Forgetful})
-		// It admits a frame of the lost node, and may apply an entry from it.
-		if f := v.holder(); !v.shutOut && f.Admit(epoch.Stamp{Observed: s.lost, Applied: s.lost}) == nil {
+	for n, member := range s.survivors {
+		// The survivor restarts. It keeps its applied epoch, and forgets what it has only observed.
+		restarted := epoch.NewHolder(member.fence.Applied)
+		addWith(n, survivor{fence: restarted.Stamp(), shutOut: member.shutOut && !code.Forgetful})
+		// The survivor admits a frame of the lost node, unless it has shut that node out.
+		if f := member.holder(); !member.shutOut && f.Admit(epoch.Stamp{Observed: s.lost, Applied: s.lost}) == nil {
 			addWith(n, survivor{fence: f.Stamp()})
-			f.Apply(min(v.fence.Applied+1, s.lost))
+			// The frame may also bring the lost node's next entry, which the survivor applies.
+			f.Apply(min(member.fence.Applied+1, s.lost))
 			addWith(n, survivor{fence: f.Stamp()})
 		}
-		// It applies the recovery, if that has happened.
-		f := v.holder()
+		// The survivor applies the recovery. Before the recovery, s.recovered is 0 and this changes
+		// nothing.
+		f := member.holder()
 		f.Apply(s.recovered)
-		addWith(n, survivor{f.Stamp(), v.shutOut})
+		addWith(n, survivor{fence: f.Stamp(), shutOut: member.shutOut})
 	}
 
-	// The recovery takes its next step.
-	step, _ := code.Next([]wire.NodeID{lostNode}, s.reports()) // a refusal has no step
+	// The recovery takes its next step. If the plan is refused, step is empty and nothing happens.
+	step, _ := code.Next([]wire.NodeID{lostNode}, s.reports())
+	// One of the survivors that the plan names shuts the lost node out.
 	for _, id := range step.ShutOutAt {
-		addWith(int(id-1), survivor{s.survivors[id-1].fence, true})
+		addWith(int(id-1), survivor{fence: s.survivors[id-1].fence, shutOut: true})
 	}
+	// Once the plan names a leader, that survivor's log is kept, and the recovery's command is
+	// applied on top of it.
 	if step.Leader != wire.NoNode && s.recovered == 0 {
 		s.kept = s.survivors[step.Leader-1].fence.Applied
 		s.recovered = code.Apply(s.kept, step.Order.Command)
@@ -97,23 +110,25 @@ func (s recoveryState) successors(code *RecoveryCode) (all []recoveryState) {
 }
 
 // holder rebuilds the survivor's fence.
-func (v survivor) holder() *epoch.Holder {
-	f := epoch.NewHolder(v.fence.Applied)
-	_, _ = f.Observe(v.fence.Observed) // the fence has accepted this epoch before
+func (member survivor) holder() *epoch.Holder {
+	f := epoch.NewHolder(member.fence.Applied)
+	_, _ = f.Observe(member.fence.Observed) // the fence has accepted this epoch before
 	return f
 }
 
+// reports returns what each survivor would tell the recovery about itself. Survivor n has the node
+// id n+1.
 func (s recoveryState) reports() (reports []recovery.Report) {
-	for n, v := range s.survivors {
+	for n, member := range s.survivors {
 		r := recovery.Report{
 			Node:      wire.NodeID(n + 1),
 			Members:   wire.Membership{Voters: []wire.NodeID{lostNode}},
-			Last:      wire.Index(v.fence.Applied),
-			Observed:  v.fence.Observed,
+			Last:      wire.Index(member.fence.Applied),
+			Observed:  member.fence.Observed,
 			Expected:  []wire.NodeID{1, 2, 3, lostNode},
 			Connected: []wire.NodeID{1, 2, 3},
 		}
-		if v.shutOut {
+		if member.shutOut {
 			r.ShutOut = []wire.NodeID{lostNode}
 		}
 		reports = append(reports, r)
@@ -121,20 +136,29 @@ func (s recoveryState) reports() (reports []recovery.Report) {
 	return reports
 }
 
-// violation returns the property that does not hold in s, or "".
+// violation returns the property that does not hold in s, or "". The properties apply once the
+// recovery has happened:
+//   - OneHistory: no survivor has applied an entry of the lost node that the recovery did not keep.
+//   - LostAreStale: a survivor that has applied the recovery refuses the lost node's frames.
+//   - Administrable: a survivor that has applied the recovery is in touch with those that have not,
+//     and may act for the cluster, because it has observed no higher epoch.
 func (s recoveryState) violation() string {
 	if s.recovered == 0 {
 		return ""
 	}
-	for _, v := range s.survivors {
-		f := v.holder()
-		f.Apply(s.recovered)
+	for _, member := range s.survivors {
+		// f is the survivor's fence as it will be once it has applied the recovery.
+		fence := member.holder()
+		fence.Apply(s.recovered)
 		switch {
-		case v.fence.Applied > s.kept && v.fence.Applied != s.recovered:
+		case member.fence.Applied > s.kept && member.fence.Applied != s.recovered:
 			return "OneHistory"
-		case f.Admit(epoch.Stamp{Observed: s.lost}) == nil:
+		case fence.Admit(epoch.Stamp{Observed: s.lost}) == nil:
 			return "LostAreStale"
-		case f.Admit(v.fence) != nil && v.holder().Admit(f.Stamp()) != nil, f.Administrable() != nil:
+		case fence.Admit(member.fence) != nil && member.holder().Admit(fence.Stamp()) != nil:
+			// The fences from before and after the recovery refuse each other's frames.
+			return "Administrable"
+		case fence.Administrable() != nil:
 			return "Administrable"
 		}
 	}

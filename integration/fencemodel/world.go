@@ -51,7 +51,8 @@ var Real = Code{
 type Disk struct {
 	Applied wire.Index
 	Epoch   epoch.Epoch
-	Term    wire.Term
+	// Term is the term of the leader that raised the epoch last.
+	Term wire.Term
 }
 
 // apply lets the catalog apply c.
@@ -76,7 +77,8 @@ type node struct {
 
 // state is one state of the world. It is comparable; nodes are interchangeable and kept sorted.
 type state struct {
-	log     [maxEntries]entry
+	log [maxEntries]entry
+	// last is the number of entries in log.
 	last    int
 	term    wire.Term
 	nodes   [nodes]node
@@ -84,6 +86,8 @@ type state struct {
 	crashes int
 }
 
+// sort puts the nodes in a fixed order, so that states that differ only in the order of their nodes
+// are equal.
 func (s *state) sort() {
 	slices.SortFunc(s.nodes[:], func(a, b node) int {
 		return cmp.Or(
@@ -118,7 +122,8 @@ func (s *state) next(n int) catalog.Command {
 	}
 }
 
-// fence rebuilds node n's fence.
+// fence rebuilds node n's fence from its stamp. It restarts the fence at the applied epoch, and
+// lets it observe the higher epoch again through a frame.
 func (s *state) fence(code *Code, n int) Fence {
 	was := s.nodes[n].fence
 	f := code.Restart(was.Applied)

@@ -53,6 +53,7 @@ const (
 type shared struct {
 	version, since, lead, excess, jump atomic.Int64
 
+	// processes counts the processes that have attached to the file.
 	processes atomic.Int64
 }
 
@@ -117,6 +118,7 @@ func (c *Clock) Jump(by time.Duration) {
 // Drift makes both clocks run at rate times the machine's speed from now on. The rate is from 0.01
 // to 100.
 func (c *Clock) Drift(rate float64) error {
+	// The negated form also refuses NaN.
 	if !(rate >= minRate && rate <= maxRate) {
 		return fmt.Errorf("a clock's rate must be from %v to %v, not %v", minRate, maxRate, rate)
 	}

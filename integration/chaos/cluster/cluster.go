@@ -174,8 +174,8 @@ func (c *Cluster) add(ctx context.Context, origin testbed.Origin, program *Progr
 	return n, nil
 }
 
-// hostsPerSite is above the number of nodes that join in a run of any length, so that each site has
-// its own range of the network.
+// hostsPerSite is the size of each site's range of host numbers in the network. No run adds that
+// many nodes, so the ranges never overlap.
 const hostsPerSite = 1 << 15
 
 func (c *Cluster) host(id int) int { return c.Site*hostsPerSite + id }
@@ -188,6 +188,7 @@ func (c *Cluster) smallestZone() (smallest string) {
 		sizes[n.Zone]++
 	}
 	for i := range c.Zones {
+		// The zones are named a, b, c and so on.
 		if zone := string(rune('a' + i)); i == 0 || sizes[zone] < sizes[smallest] {
 			smallest = zone
 		}

@@ -57,9 +57,9 @@ func (n *Node) Start() error {
 	return n.StartWith(launch)
 }
 
-// flags returns the node's flags for a version of the program. They make thresholds and intervals
-// small, so that snapshots, new log files and scrubs come within seconds. Etcd keeps its default
-// timers, which are flotilla's too.
+// flags returns the node's flags for a version of the program, where "" is the program under test.
+// They make thresholds and intervals small, so that snapshots, new log files and scrubs come within
+// seconds. Etcd keeps its default timers, which are flotilla's too.
 func (n *Node) flags(version string) []string {
 	c, args := n.cluster, []string{"--debug"}
 	if version == Etcd {

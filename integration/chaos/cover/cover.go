@@ -49,6 +49,7 @@ func parse(functions, blocks string) map[string]bool {
 	ran := map[string]bool{}                  // by "FILE:LINE:"
 	for line := range strings.Lines(blocks) { // FILE:LINE.COLUMN,LINE.COLUMN STATEMENTS COUNT
 		file, rest, _ := strings.Cut(line, ":")
+		// A block with a count above 0 has run. Note its first line.
 		if first, _, ok := strings.Cut(rest, "."); ok && !strings.HasSuffix(line, " 0\n") {
 			ran[file+":"+first+":"] = true
 		}
@@ -58,6 +59,8 @@ func parse(functions, blocks string) map[string]bool {
 		if f := strings.Fields(line); len(f) == 3 && strings.HasPrefix(line, module) {
 			file, _, _ := strings.Cut(strings.TrimPrefix(f[0], module), ":")
 			name := file + ":" + strings.TrimPrefix(f[1], "*")
+			// A function was entered if it has some coverage, or if a block that begins on its
+			// first line has run.
 			entered[name] = entered[name] || f[2] != "0.0%" || ran[f[0]]
 		}
 	}

@@ -35,7 +35,9 @@ func copyOf(p *page) *page {
 // They share all pages that have not changed since, so a sync costs only as much as was written.
 // The zero value is an empty file. The volume's lock guards it.
 //
-// Each page is zero beyond the size of its version, and minSize is at most either size.
+// The current version is size and pages. The durable version is syncedSize and the same pages,
+// except where synced has an entry. In both versions, all bytes beyond the size are zero. minSize
+// is never above size or syncedSize.
 type content struct {
 	size  int64
 	pages map[int64]*page // by number; a missing page is a hole
@@ -102,6 +104,8 @@ func (c *content) change(number int64) *page {
 		c.pages = map[int64]*page{}
 	}
 	p := c.pages[number]
+	// If p has just become the durable version, it must not be modified, so copy it. A hole needs a
+	// new page.
 	if c.saveDurable(number) || p == nil {
 		p = copyOf(p)
 	}
@@ -134,6 +138,7 @@ func (c *content) truncate(size int64) {
 				delete(c.pages, number)
 			}
 		}
+		// clip clears the tail of the last page, so save that page's durable version first.
 		if last := size / pageSize; c.pages[last] != nil {
 			c.change(last)
 		}
@@ -171,6 +176,7 @@ func (c *content) failSync(rng *rand.Rand) {
 		if c.cached == nil {
 			c.cached = map[int64]*page{}
 		}
+		// The disk goes back to the durable page, without any bytes that were truncated since.
 		back := copyOf(c.synced[number])
 		clear(back[below(c.minSize, number):])
 		c.cached[number], c.pages[number] = c.pages[number], back
@@ -186,18 +192,20 @@ func (c *content) powerCut(rng *rand.Rand, chance float64, lost *losses) {
 	// First choose the size. A truncation is undone whole or not at all. The bytes that it removed
 	// never mix with those written there since, because a file system gives the new ones
 	// new blocks.
-	undone := c.minSize < c.syncedSize && rng.Float64() >= chance
+	truncationUndone := c.minSize < c.syncedSize && rng.Float64() >= chance
 	size := c.size
 	switch {
-	case undone:
+	case truncationUndone:
 		size = c.syncedSize
 	case c.size > c.minSize && rng.Float64() >= chance:
+		// The file's growth is forgotten: all of it, or the part after a random sector.
 		size = c.minSize
 		if chance > 0 && rng.IntN(2) == 0 {
 			size = max(c.minSize, (c.minSize+rng.Int64N(c.size-c.minSize))/sectorSize*sectorSize)
 		}
 	}
 
+	// For the report, count whether the size was unsynced, and whether it is forgotten.
 	lost.sizes.count(c.size != c.syncedSize, size != c.size)
 
 	// Then build each changed page: begin with its durable version, and add the sectors that
@@ -207,7 +215,8 @@ func (c *content) powerCut(rng *rand.Rand, chance float64, lost *losses) {
 		current := copyOf(c.pages[number])
 		result := copyOf(c.synced[number])
 		end := int64(pageSize) // Only the bytes before end may be new.
-		if undone {
+		// If the truncation is undone, the old bytes stay from minSize on. Otherwise they are gone.
+		if truncationUndone {
 			end = below(c.minSize, number)
 		} else {
 			clear(result[below(c.minSize, number):])

@@ -58,6 +58,7 @@ func (d *Disk) damage(s store, kind Kind, text []byte, do damageFunc) (string, e
 
 	paths = slices.DeleteFunc(paths, func(p string) bool { return !rules.path.MatchString(p) })
 	d.rng.Shuffle(len(paths), func(i, j int) { paths[i], paths[j] = paths[j], paths[i] })
+	// Damage the first file that has something to damage. description stays empty for the others.
 	for _, path := range paths {
 		description := ""
 		err := s.edit(path, func(f rawFile, size int64) (err error) {
@@ -67,6 +68,7 @@ func (d *Disk) damage(s store, kind Kind, text []byte, do damageFunc) (string, e
 				if len(matches) == 0 {
 					return nil
 				}
+				// Aim only at the occurrences of text.
 				inUse = func(io.ReaderAt, int64) []span { return matches }
 			}
 			if size > 0 {
@@ -119,6 +121,7 @@ func pickOffset(
 	if total == 0 {
 		return rng.Int64N(size), "perhaps not in use"
 	}
+	// Draw a position in the spans laid end to end, and find the span that contains it.
 	at = rng.Int64N(total)
 	for at >= spans[0].length {
 		at, spans = at-spans[0].length, spans[1:]

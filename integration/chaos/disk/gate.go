@@ -115,6 +115,8 @@ func (g *gate) wait(call Calls, thread uint32, signalled <-chan struct{}) bool {
 	defer timer.Stop()
 	for {
 		f, changed := g.now()
+		// While the disk hangs, only a change of the faults or a signal matters, so the timer is
+		// merely long.
 		pause := time.Hour
 		if !f.hung {
 			pause = f.delayOf(call) - time.Since(began)
@@ -122,6 +124,7 @@ func (g *gate) wait(call Calls, thread uint32, signalled <-chan struct{}) bool {
 				return true
 			}
 		}
+		// signalled is set to nil below, once the first signal has come.
 		if signalled == nil {
 			if killed(thread) {
 				return false
@@ -148,6 +151,8 @@ func killed(thread uint32) bool {
 		return true
 	}
 	for line := range strings.Lines(string(status)) {
+		// These lines have the pending signals of the thread and of its process, as masks in which
+		// signal n is bit n-1.
 		if name, value, _ := strings.Cut(line, ":"); name == "SigPnd" || name == "ShdPnd" {
 			mask, _ := strconv.ParseUint(strings.TrimSpace(value), 16, 64)
 			if mask&(1<<(syscall.SIGKILL-1)) != 0 {

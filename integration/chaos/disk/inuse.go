@@ -58,11 +58,13 @@ func inUseOfBolt(f io.ReaderAt, size int64) (spans []span) {
 	}
 
 	bytesPerPage := int64(order.Uint32(meta[boltPageSize:]))
+	// The meta pages are the first two. The newer one has the higher transaction id.
 	other := bytesAt(f, size, span{bytesPerPage, boltMetaEnd})
 	if other != nil && order.Uint64(other[boltTransaction:]) > order.Uint64(meta[boltTransaction:]) {
 		meta = other
 	}
 
+	// Walk the tree breadth first. queue has page numbers.
 	queue := []uint64{order.Uint64(meta[boltRoot:])}
 	seen := map[int64]bool{}
 	for i := 0; i < min(len(queue), maxVisits); i++ {
@@ -90,8 +92,10 @@ func inUseOfBolt(f io.ReaderAt, size int64) (spans []span) {
 				continue
 			}
 			if order.Uint32(element)&boltBucket == 0 {
+				// An ordinary key, followed by its value.
 				spans = append(spans, span{key, keyLength + valueLength})
 			} else if root := bytesAt(f, size, span{key + keyLength, 8}); root != nil && order.Uint64(root) != 0 {
+				// A bucket with pages of its own.
 				queue = append(queue, order.Uint64(root))
 			} else if skip := int64(16 + boltHeader); valueLength > skip {
 				// An inline bucket: skip the bucket's header and the header of its page.
@@ -113,6 +117,8 @@ const (
 
 // inUseOfJournal returns the blobs of the latest records, without their padding.
 func inUseOfJournal(f io.ReaderAt, size int64) (spans []span) {
+	// A record may fill several sectors. By its sequence number, records has the spans of its blob,
+	// and seen counts the blob's bytes found so far.
 	records, seen := map[uint64][]span{}, map[uint64]int64{}
 	for at := int64(0); at+sectorSize <= size; at += sectorSize {
 		trailer := bytesAt(f, size, span{at + journalData, 12})
@@ -154,6 +160,8 @@ func inUseOfTree(f io.ReaderAt, size int64) (spans []span) {
 		headers = headers[treeHeader:]
 	}
 
+	// follow adds the node that ref points to, if that lies in the file. spans is also the queue of
+	// the walk.
 	follow := func(ref []byte) {
 		s := span{int64(order.Uint64(ref)), int64(order.Uint32(ref[8:]))}
 		if s.offset >= 2*treeHeader && s.length > treeOffsets && s.length <= size-s.offset && len(spans) < maxVisits {
@@ -162,11 +170,13 @@ func inUseOfTree(f io.ReaderAt, size int64) (spans []span) {
 	}
 	follow(headers[treeRoot:])
 	for i := 0; i < len(spans); i++ {
+		// A node of level 0 is a leaf, which has no children.
 		if level := bytesAt(f, size, span{spans[i].offset, 1}); level == nil || level[0] == 0 {
 			continue
 		}
 		branch := bytesAt(f, size, spans[i])
-		// An entry ends where the next begins, and its last bytes are the child's ref.
+		// The branch has a table of 4-byte offsets, and offset e is where its e-th entry ends. The
+		// last bytes of an entry are the ref of its child.
 		for e := 1; treeOffsets+4*e+4 <= len(branch) && e <= int(order.Uint16(branch[1:])); e++ {
 			if end := int(order.Uint32(branch[treeOffsets+4*e:])); end >= treeRef && end <= len(branch) {
 				follow(branch[end-treeRef:])

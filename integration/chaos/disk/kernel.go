@@ -201,6 +201,8 @@ func (k *kernel) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse
 	status := k.on(cancel, &in.InHeader, Reads, func(n *node) syscall.Errno {
 		// A short answer marks the end of the file.
 		length, _ = n.ReadAt(buf[:in.Size], int64(in.Offset))
+		// An ordinary read comes here only if the kernel's cache lacks the pages. So any bytes that
+		// a failed sync had left only in that cache are gone.
 		if in.Flags&unix.O_DIRECT == 0 {
 			n.evicted(int64(in.Offset), length)
 		}
@@ -225,6 +227,8 @@ func (k *kernel) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (u
 }
 
 func (k *kernel) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
+	// Pass the gate here and not in on, because a sync that fails must still act on the file: it
+	// loses pages.
 	errno := k.gate.pass(Syncs, in.Pid, cancel)
 	return k.on(cancel, &in.InHeader, ungated, func(n *node) syscall.Errno {
 		switch errno {
@@ -252,6 +256,8 @@ func (k *kernel) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Open
 func (k *kernel) ReadDir(cancel <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
 	return k.on(cancel, &in.InHeader, ungated, func(dir *node) syscall.Errno {
 		listing := k.listings[in.Fh]
+		// A read from the start takes a new listing. Each entry's Off is the offset at which
+		// reading goes on after it.
 		if in.Offset == 0 {
 			listing = nil
 			for i, name := range slices.Sorted(maps.Keys(dir.entries)) {

@@ -68,6 +68,8 @@ func (cs *changes) add(c change) {
 
 // sync makes the changes in dir durable, together with the earlier changes that they need.
 func (cs *changes) sync(dir *node) {
+	// Go from the newest change to the oldest, so that the later changes that become durable are
+	// known for each.
 	var durable, left changes
 	for _, c := range slices.Backward(*cs) {
 		inDir := slices.ContainsFunc(c.bindings, func(b binding) bool { return b.dir == dir })

@@ -119,10 +119,11 @@ func (v *volume) link(dir *node, name string, n *node) syscall.Errno {
 	if dir.entries[name] != nil {
 		return syscall.EEXIST
 	}
+	// A name takes no space here, but a full disk refuses a new one.
 	if errno := v.checkSpace(1); errno != 0 {
 		return errno
 	}
-	v.apply(change{bindings: []binding{{dir, name, nil, n}}})
+	v.apply(change{bindings: []binding{{dir: dir, name: name, after: n}}})
 	return 0
 }
 
@@ -136,7 +137,7 @@ func (v *volume) remove(dir *node, name string) syscall.Errno {
 	case len(n.entries) > 0:
 		return syscall.ENOTEMPTY
 	}
-	v.apply(change{bindings: []binding{{dir, name, n, nil}}, ordered: n.isDir()})
+	v.apply(change{bindings: []binding{{dir: dir, name: name, before: n}}, ordered: n.isDir()})
 	return 0
 }
 
@@ -152,8 +153,11 @@ func (v *volume) rename(dir *node, name string, newDir *node, newName string) sy
 		return syscall.ENOTEMPTY
 	}
 	v.apply(change{
-		bindings: []binding{{newDir, newName, replaced, n}, {dir, name, n, nil}},
-		ordered:  n.isDir() || dir != newDir,
+		bindings: []binding{
+			{dir: newDir, name: newName, before: replaced, after: n},
+			{dir: dir, name: name, before: n},
+		},
+		ordered: n.isDir() || dir != newDir,
 	})
 	return 0
 }
@@ -269,6 +273,8 @@ func (v *volume) restart() {
 	v.nodes, v.used = map[uint64]*node{rootID: v.root}, 0
 	earlier := v.lastID
 	walk(v.root, "", func(_ string, n *node) {
+		// A file with several names is visited once for each, and gets its new id at the
+		// first visit.
 		if n.id <= earlier {
 			v.lastID++
 			n.id, n.links, n.lookups = v.lastID, 0, 0
@@ -291,6 +297,7 @@ func (v *volume) known() []uint64 {
 	return slices.Collect(maps.Keys(v.nodes))
 }
 
+// fill lowers the limit so that leave bytes stay free. With Capacity, it restores the whole disk.
 func (v *volume) fill(leave int64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -325,7 +332,9 @@ func (v *volume) edit(path string, change func(rawFile, int64) error) (id uint64
 			return 0, fs.ErrNotExist
 		}
 	}
-	n.cached = nil // The caller empties the kernel's cache, immediately or, after a Rot, later.
+	// Forget the pages that exist only in the kernel's cache. The caller empties that cache,
+	// immediately or, after a Rot, later.
+	n.cached = nil
 	v.resizing(n, func() { err = change(rawContent{&n.content}, n.size) })
 	return n.id, err
 }

@@ -10,9 +10,12 @@ type Monotonic struct {
 	judge Name
 	what  string
 
-	mu        sync.Mutex
-	highest   int64
-	resets    int
+	mu      sync.Mutex
+	highest int64
+	// resets counts the suspensions that have ended. An answer is ignored if one has ended since
+	// its request.
+	resets int
+	// suspended counts the suspensions in force.
 	suspended int
 }
 

@@ -26,9 +26,9 @@ const timeout = time.Minute
 
 // Round is the whole history of one keyspace.
 //
-// Every branch of a request that writes must put a value that no other request puts, of less than
-// 20 bytes. Log then shows whether a request of unknown outcome was applied, and Porcupine need not
-// try both cases for each.
+// Every branch of a request that writes must put a value that no other request puts, and that value
+// must be shorter than 20 bytes. Log then shows whether a request of unknown outcome was applied,
+// and Porcupine need not try both cases for each.
 type Round struct {
 	Keyspace string
 	// Clients holds the operations of each client, as model.AppendableHistory records them. One is
@@ -75,6 +75,7 @@ func (b *Board) round(r Round, limit time.Duration) {
 		reject(NothingLost, err)
 	}
 
+	// Hand the round to etcd's judges.
 	reports := r.reports(written)
 	for _, c := range reports {
 		b.Count(Linearizable, len(c.KeyValue))
@@ -95,6 +96,7 @@ func (b *Board) round(r Round, limit time.Duration) {
 		reject(Linearizable, fmt.Errorf("undecided: %w", result.Error()))
 	}
 
+	// Also compare each watch with the reference log directly.
 	for i, w := range r.Watches {
 		if err := r.Log.Watch(w); err != nil {
 			reject(Watches, fmt.Errorf("watch %d, of %q from revision %d: %w", i, w.Prefix, w.Start, err))
@@ -141,6 +143,8 @@ func (r Round) acknowledgedIn(written map[string]int64) (n int, err error) {
 	for _, op := range slices.Concat(r.Clients...) {
 		request := op.Input.(model.EtcdRequest)
 		response := op.Output.(model.MaybeEtcdResponse)
+		// The model records every put as a transaction. Anything else is a read, a compaction or a
+		// request without an answer.
 		if response.Txn == nil {
 			continue
 		}

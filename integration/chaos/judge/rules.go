@@ -65,6 +65,7 @@ type Hash struct {
 // Hashes judges that all nodes gave the same hash of a keyspace at one revision.
 func (b *Board) Hashes(keyspace string, revision int64, byNode map[int]Hash) {
 	b.Count(Hashes, len(byNode))
+	// Compact leaves one element only if all hashes are equal.
 	if len(slices.Compact(slices.Collect(maps.Values(byNode)))) > 1 {
 		b.Reject(Hashes, "keyspace %s at revision %d, by node: %+v", keyspace, revision, byNode)
 	}

@@ -84,6 +84,7 @@ func (p *pool[C]) to(ctx context.Context, n Node) (C, error) {
 	if ok {
 		_ = dialed.Close() // Another caller was faster.
 	}
+	// The node may have left during the dial. prune then closes the new connection too.
 	if !slices.Contains(p.prune(), n) {
 		return conn, errLeft
 	}
@@ -168,7 +169,7 @@ func (l *Load) dialPinned(ctx context.Context, n Node) (*client.Client, error) {
 	return client.Dial(ctx, client.Config{
 		Endpoints: []string{n.Native},
 		TLS:       l.cfg.NativeTLS,
-		Conn:      pinnedSocket{socket, addr},
+		Conn:      pinnedSocket{bufferedSocket: socket, only: addr},
 	})
 }
 
@@ -186,6 +187,8 @@ type bufferedSocket interface {
 	SetWriteBuffer(bytes int) error
 }
 
+// WriteTo sends p if it is for the one address. It drops any other datagram, and reports it
+// as sent.
 func (s pinnedSocket) WriteTo(p []byte, addr net.Addr) (int, error) {
 	if to, ok := addr.(*net.UDPAddr); !ok || to.Port != s.only.Port || !to.IP.Equal(s.only.IP) {
 		return len(p), nil

@@ -36,7 +36,8 @@ func (l *Load) epochChecker(node int) *judge.Monotonic {
 }
 
 // NewDisk says that a node has lost its data, so that its epoch starts again from zero. The caller
-// calls it while the node is down.
+// calls it while the node is down. It suspends the node's checker and immediately ends the
+// suspension, which resets the checker.
 func (l *Load) NewDisk(node int) { l.DiskMayBeLost(node)() }
 
 // DiskMayBeLost says that a node may empty its directory at any moment until end is called. Its
@@ -91,6 +92,7 @@ func (l *Load) observeEpoch(ctx context.Context, web *http.Client, n Node) error
 	if response.StatusCode != http.StatusOK || status.Node != n.ID {
 		return fmt.Errorf("status of node %d: %s from node %d", n.ID, response.Status, status.Node)
 	}
+	// The 0 is the least rise that is demanded: the epoch may stay as it is.
 	onResponse(status.Epoch, 0)
 	return nil
 }

@@ -66,7 +66,9 @@ func (l *Load) longLivedKeyspace(ctx context.Context, name string) (*keyspace, e
 
 	k := l.newKeyspace(name, l.cfg.Nodes)
 	l.keyspaces = append(l.keyspaces, k)
+	// At the end of the run, the nodes' hashes of the keyspace are compared.
 	l.readBacks = append(l.readBacks, k.compareHashes)
+	// Wait until every node serves the keyspace.
 	for _, n := range l.cfg.Nodes() {
 		err := retry(ctx, requestTimeout, func(ctx context.Context) error {
 			_, err := k.revision(ctx, n)
@@ -156,6 +158,7 @@ func (k *keyspace) revision(ctx context.Context, n Node) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
+	// The key does not matter, only the header of the answer.
 	got, err := kvOf(conn).Get(ctx, "any")
 	if err != nil {
 		return 0, err
@@ -168,6 +171,8 @@ func (k *keyspace) revision(ctx context.Context, n Node) (int64, error) {
 func (l *Load) compactedKeyspace(ctx context.Context, name string) (*keyspace, error) {
 	known := len(l.keyspaces)
 	k, err := l.longLivedKeyspace(ctx, name)
+	// Several workloads may share the keyspace. Only the call that has created it starts the
+	// compactions.
 	if err == nil && len(l.keyspaces) > known {
 		l.tasks.Go(k.keepCompacting)
 	}
@@ -178,6 +183,7 @@ func (l *Load) compactedKeyspace(ctx context.Context, name string) (*keyspace, e
 // workload, so it reports no samples.
 func (k *keyspace) keepCompacting() {
 	r := k.load.random("compact", k.name)
+	// earlier is the revision at the previous turn, or 0 if it could not be read.
 	var earlier int64
 	for k.load.pace(k.load.running, jitter(r, compactInterval)) {
 		n := pick(r, k.nodes())

@@ -31,8 +31,8 @@ func (l *Load) startKV(context.Context) error {
 	l.tasks.Go(func() {
 		slots := make(chan struct{}, openRounds)
 		for i := 1; l.pace(l.running, 0); i++ {
-			// This cannot block for ever: a round that waits for its last reads gives up when the
-			// run does.
+			// Take a slot, which limits how many rounds are open. This cannot block for ever: a
+			// round that waits for its last reads gives up when the run does.
 			slots <- struct{}{}
 			r := &kvRound{
 				load:  l,
@@ -75,7 +75,7 @@ func (r *kvRound) play() {
 	clients.Wait()
 }
 
-// call makes and records the call that c describes, at n or, if n is zero, at any node.
+// call makes and records the call that op describes, at n or, if n is zero, at any node.
 func (r *kvRound) call(n Node, op history.Op) (err error) {
 	l, key := r.load, op.Key
 	write := op.Kind != history.Get
@@ -100,6 +100,8 @@ func (r *kvRound) call(n Node, op history.Op) (err error) {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	// A failed read says nothing about the key. A failed write may have taken effect, so it is
+	// recorded.
 	if write || err == nil {
 		r.calls[key] = append(r.calls[key], op)
 	}
@@ -109,7 +111,8 @@ func (r *kvRound) call(n Node, op history.Op) (err error) {
 	return err
 }
 
-// send fills in the answer to c. A conflict is an answer, not an error.
+// send sends the call that op describes, and fills in its answer. A conflict is an answer, not
+// an error.
 func (r *kvRound) send(ctx context.Context, n Node, op *history.Op) (err error) {
 	via := r.load.native
 	if n != (Node{}) {
@@ -144,6 +147,7 @@ func (r *kvRound) verify() {
 	l := r.load
 	for _, key := range r.keys {
 		err := l.ctx.Err()
+		// Retry the read until it succeeds or the load is abandoned.
 		for pause := time.Duration(0); l.pace(l.ctx, pause); pause = retryDelay {
 			err = r.call(Node{}, history.Op{Kind: history.Get, Key: key})
 			if err == nil {

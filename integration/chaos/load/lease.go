@@ -42,6 +42,7 @@ func (l *Load) FastClock(rate float64) (end func()) {
 	c, span := &l.clocks, &fastSpan{rate: rate}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	// Forget the spans that ended too long ago to matter to any lease.
 	c.spans = slices.DeleteFunc(c.spans, func(s *fastSpan) bool {
 		return !s.ended.IsZero() && time.Since(s.ended) > time.Hour
 	})
@@ -86,6 +87,7 @@ func (l *Load) startLeases(ctx context.Context) error {
 func (k *keyspace) outliveLease(r *rand.Rand) {
 	l := k.load
 	lease := judge.Lease{Renewed: time.Now()}
+	// The TTL is 2 to 4 seconds.
 	granted, err := k.grant(Leases, l.anyNode(r), 2+r.Int64N(3))
 	if err != nil {
 		return
@@ -102,6 +104,8 @@ func (k *keyspace) outliveLease(r *rand.Rand) {
 		return
 	}
 
+	// Poll the key until it is gone. Up to three times, renew the lease once half its TTL
+	// has passed.
 	for renewals := r.IntN(4); !gone; {
 		if !l.pace(l.running, jitter(r, leasePoll)) {
 			return
@@ -146,6 +150,8 @@ func (k *keyspace) renew(n Node, lease *judge.Lease) (gone bool) {
 		}
 		gone = response.TTL <= 0
 		if !gone {
+			// The node cannot have renewed the lease before the request was sent, so the TTL safely
+			// counts from then.
 			lease.Renewed = asked
 		}
 		return nil

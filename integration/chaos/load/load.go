@@ -33,8 +33,9 @@ const (
 
 // Load is a running load. Its methods are safe for concurrent use, but Finish is called once.
 type Load struct {
-	cfg    Config
-	board  *judge.Board
+	cfg   Config
+	board *judge.Board
+	// serial numbers the values that the clients write.
 	serial atomic.Int64
 	clocks clocks
 	epochs epochs
@@ -53,9 +54,12 @@ type Load struct {
 
 	mu struct {
 		sync.Mutex
-		resumed  chan struct{} // nil unless the load is quiet
-		since    time.Time     // the time of the last Resume
-		active   time.Duration // how long the clients ran before the last Quiet
+		// resumed is nil while the clients run. While the load is quiet, it is the channel that
+		// Resume closes.
+		resumed chan struct{}
+		since   time.Time     // the time of the last Resume
+		active  time.Duration // how long the clients ran before the last Quiet
+		// outcomes counts the requests of each workload, indexed by history.Outcome.
 		outcomes map[string][3]int
 	}
 }
@@ -97,7 +101,8 @@ func Start(ctx context.Context, cfg Config) (*Load, error) {
 		l.mu.outcomes[string(w)] = [3]int{}
 	}
 
-	l.mu.resumed = make(chan struct{}) // No client begins before all are ready.
+	// The load begins quiet, so no client begins before all are ready.
+	l.mu.resumed = make(chan struct{})
 	if err := l.start(ctx); err != nil {
 		l.Close()
 		return nil, fmt.Errorf("start the load: %w", err)
@@ -156,6 +161,7 @@ func (l *Load) Violations() []judge.Violation { return l.board.Violations() }
 // Finish stops the clients, judges the last rounds, reads everything back and compares the
 // replicas. All of Config.Nodes must work. What is not done when ctx ends counts as a violation.
 func (l *Load) Finish(ctx context.Context) []judge.Result {
+	// If ctx ends before Finish returns, abandon everything that still runs.
 	defer context.AfterFunc(ctx, l.cancel)()
 	l.Quiet()
 	l.stop()
@@ -167,6 +173,7 @@ func (l *Load) Finish(ctx context.Context) []judge.Result {
 	l.tasks.Wait()
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	// Judge whether each workload has made enough requests for the time in which it ran.
 	stats := judge.LoadStats{Outcomes: l.mu.outcomes, Due: map[string]int{}}
 	for _, w := range l.cfg.Workloads {
 		stats.Judges = append(stats.Judges, workloads[w].judges...)
@@ -190,6 +197,7 @@ func (l *Load) Close() {
 }
 
 // rateOf returns the requests per second that a workload makes at least, while nothing fails.
+// Rounds gets two thirds of Config.Rate, and KV the rest.
 func (l *Load) rateOf(w Workload) float64 {
 	switch w {
 	case Rounds:
@@ -219,8 +227,9 @@ func (l *Load) pace(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// awaitRound waits for the length of a round, or until the clients are to stop. Time in which the
-// load is quiet hardly counts, so a round lasts across a quiet period.
+// awaitRound waits for the length of a round, or until the clients are to stop. It counts the time
+// in steps of a second, and pace blocks while the load is quiet. So a quiet period counts as one
+// step, and the round lasts across it.
 func (l *Load) awaitRound() {
 	for left := roundLength; left > 0 && l.pace(l.running, time.Second); left -= time.Second {
 	}
@@ -265,6 +274,7 @@ func (l *Load) value() string { return "v" + strconv.FormatInt(l.serial.Add(1), 
 // uniqueName returns a name for a keyspace or a prefix of keys that a load with another seed does
 // not use.
 func (l *Load) uniqueName(name string) string {
+	// The suffix is 20 bits that depend only on the seed, so it is the same at every call.
 	return fmt.Sprintf("%s-%05x", name, l.random("names").Uint32()>>12)
 }
 

@@ -49,6 +49,7 @@ func (k *keyspace) holdLock(r *rand.Rand) {
 	if err != nil {
 		return
 	}
+	// One time in twenty, the lease is left to expire.
 	if r.IntN(20) > 0 {
 		defer k.revoke(l.anyNode(r), lease.ID)
 	}
@@ -73,6 +74,8 @@ func (k *keyspace) holdLock(r *rand.Rand) {
 		return
 	}
 
+	// The holder's fencing token is the revision that created its lock key. It stays 0 if the key
+	// cannot be read or is gone, and then the client writes nothing.
 	var token int64
 	_ = k.read(Locks, n, func(ctx context.Context, conn *grpc.ClientConn) error {
 		got, err := kvOf(conn).Get(ctx, lockKey)
@@ -93,6 +96,8 @@ func (k *keyspace) holdLock(r *rand.Rand) {
 // transaction judged. The token is the revision that created the lock key.
 func (k *keyspace) writeFenced(n Node, lockKey string, token int64) {
 	_ = k.write(Locks, n, func(ctx context.Context, conn *grpc.ClientConn) error {
+		// The same transaction reads the queue of all who hold or await the lock, and the token of
+		// the previous writer.
 		got, err := kvOf(conn).Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(lockKey), "=", token)).Then(
 			clientv3.OpGet(lockName+"/", clientv3.WithPrefix()),
 			clientv3.OpPut(fenceKey, strconv.FormatInt(token, 10), clientv3.WithPrevKV()),

@@ -82,7 +82,7 @@ func rootLogin() func(context.Context, *grpc.ClientConn) (context.Context, error
 		}
 		token, err := login(ctx, conn, "root", password)
 		if err == nil {
-			last.Store(&fresh{token, time.Now()})
+			last.Store(&fresh{token: token, at: time.Now()})
 		}
 		return withToken(ctx, token), err
 	}
@@ -137,6 +137,7 @@ func (client *logins) session() {
 func (client *logins) putAndGet(token string) {
 	l := client.load
 	key, value := userPrefix+strconv.Itoa(client.random.IntN(userKeys)), l.value()
+	// Note the put before it is sent. ended adds its outcome, against which later reads are judged.
 	ended := client.writeLog.Put(key, value)
 	var revision int64
 	sample := Sample{Workload: Logins, Write: true}

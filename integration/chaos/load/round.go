@@ -29,8 +29,10 @@ const openRounds = 4
 // starts from an empty store, so each round needs a new keyspace.
 type round struct {
 	*keyspace
-	began     time.Time // the zero of the history's times
-	streams   identity.Provider
+	began time.Time // the zero of the history's times
+	// streams gives out the ids by which etcd's model tells the clients apart.
+	streams identity.Provider
+	// revisions checks that the keyspace's revision never falls.
 	revisions *judge.Monotonic
 	logged    atomic.Int64 // the revision up to which seen.Log is complete
 	// seats is the number of writers, and also of readers and of watchers: each seat has one of
@@ -42,13 +44,17 @@ type round struct {
 	// reads of compacted revisions, which etcd's model forbids. Those answers are still checked.
 	moves bool
 
-	mu   sync.Mutex
+	mu sync.Mutex
+	// seen is all that the clients have observed. Its Log has every event of the keyspace, from one
+	// watch of all keys.
 	seen judge.Round
 }
 
 func (l *Load) startRounds(context.Context) error {
 	if l.cfg.Etcd {
 		l.tasks.Go(func() {
+			// Etcd has only one keyspace, so there is one round, which lasts until the clients are
+			// to stop.
 			l.newRound(l.newKeyspace(rig.Default, l.cfg.Nodes)).run(func() { <-l.running.Done() }, func() {})
 		})
 	} else {
@@ -69,6 +75,7 @@ func (l *Load) keepPlayingRounds() {
 		}
 
 		name := l.uniqueName(fmt.Sprintf("round-%d", i))
+		// played is closed when the round's clients have stopped, or could not start.
 		played := make(chan struct{})
 		l.tasks.Go(func() {
 			defer func() { <-slots }()
@@ -129,6 +136,7 @@ func (l *Load) newRound(k *keyspace) *round {
 func (r *round) run(await, played func()) {
 	l := r.load
 	defer r.conns.close()
+	// An empty keyspace has revision 1.
 	r.logged.Store(1)
 	// The model needs a first read that shows the store empty.
 	if _, err := r.readAll(l.running); err != nil {
@@ -136,11 +144,13 @@ func (r *round) run(await, played func()) {
 		return
 	}
 
+	// One watch collects the log of all events, and outlasts the clients.
 	logging, stopLogging := context.WithCancel(l.ctx)
 	var logger sync.WaitGroup
 	logger.Go(func() { r.keepLog(logging) })
 	r.play(await)
 	played()
+	// Read the final state, and wait until the log has caught up with it.
 	final, err := r.readAll(l.ctx)
 	for err == nil && r.logged.Load() < final.Header.Revision {
 		if !testbed.Sleep(l.ctx, 20*time.Millisecond) {
@@ -168,6 +178,7 @@ func (r *round) play(await func()) {
 	l := r.load
 	ctx, cancel := context.WithCancel(l.running)
 	defer cancel()
+	// The writer and the reader of each seat share the rate.
 	nodes, pause := r.nodes(), pauseFor(2*r.seats, r.rate)
 	var clients sync.WaitGroup
 	for seat := range r.seats {

@@ -34,9 +34,12 @@ func (s *steady) writeRarely() {
 	l := s.load
 	r := l.random("sleeper", s.group)
 	for i, pause := 0, time.Duration(0); l.pace(l.running, pause); pause = jitter(r, sleeperInterval) {
+		// waking ends at the first acknowledged write. Until then, a further node is asked after
+		// each short wait, while the earlier writes stay under way.
 		waking, done := context.WithCancel(l.running)
 		for node := l.anyNode(r); l.pace(waking, 0); node = nodeAfter(s.nodes(), node) {
 			i++
+			// The goroutine needs its own copy of the write's number.
 			n, i := node, i
 			l.tasks.Go(func() {
 				if key, ok := s.write(n, i); ok {

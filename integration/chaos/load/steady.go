@@ -66,6 +66,8 @@ type steady struct {
 
 	mu struct {
 		sync.Mutex
+		// acknowledged and probed are the times of the latest acknowledgement and the latest probe.
+		// probesDue is how many of the next acknowledgements must get a probe, because of a gap.
 		acknowledged, probed time.Time
 		probesDue            int
 	}
@@ -118,6 +120,7 @@ func (s *steady) keepWriting() {
 
 // write makes the i-th write, and reports whether it was acknowledged.
 func (s *steady) write(n Node, i int) (key string, ok bool) {
+	// slot is the number of the key. The cold keys are numbered after the hot ones.
 	slot, timeout := i%hotKeys, steadyTimeout
 	if i%coldInterval == 0 {
 		slot = hotKeys + i/coldInterval%coldKeys
@@ -127,6 +130,7 @@ func (s *steady) write(n Node, i int) (key string, ok bool) {
 	}
 
 	key, value := s.store.key(slot), s.load.value()
+	// Tell both judges of the write before it is sent, and of its result afterwards.
 	ended := s.writeLog.Put(key, value)
 	onResponse := s.revisions.BeginRequest(n.ID)
 	var revision int64
@@ -140,6 +144,7 @@ func (s *steady) write(n Node, i int) (key string, ok bool) {
 	})
 	ended(outcome, revision)
 	if outcome == history.OK {
+		// A write must raise the revision by at least 1.
 		onResponse(revision, 1)
 	}
 	return key, outcome == history.OK
@@ -151,6 +156,7 @@ func (s *steady) probeIfDue(key string) {
 	now := time.Now()
 	s.mu.Lock()
 	waited := now.Sub(s.mu.acknowledged)
+	// So long a time without an acknowledgement counts as a gap.
 	if waited > 3*steadyInterval {
 		s.mu.probesDue = afterGap
 	}

@@ -17,7 +17,8 @@ const (
 // keyspace in one place. Its methods are safe for concurrent use.
 type Tenant struct {
 	keyspace *keyspace
-	site     atomic.Pointer[func() []Node]
+	// site holds the function that lists the nodes to which the clients now connect.
+	site atomic.Pointer[func() []Node]
 
 	// A steady tenant has only writer. A round has only end and judged.
 	writer *steady

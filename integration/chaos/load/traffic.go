@@ -36,7 +36,8 @@ type actor struct {
 	history *model.AppendableHistory
 	// known holds the revision of each key as last seen, like the cache of a controller in
 	// Kubernetes.
-	known     map[string]int64
+	known map[string]int64
+	// compacted is the revision of the actor's latest try to compact.
 	compacted int64
 }
 
@@ -80,6 +81,7 @@ func (a *actor) read() {
 	case 3:
 		_, _ = a.list(prefix, 0, 2)
 	case 4:
+		// Read at one of the last 50 revisions that the round's log has.
 		_, _ = a.list(prefix, max(1, a.round.logged.Load()-a.random.Int64N(50)), 0)
 	case 5:
 		a.txn(
@@ -93,6 +95,7 @@ func (a *actor) read() {
 // write makes one write: a put, Kubernetes' update or delete by compare-and-swap, or a transaction
 // over two keys.
 func (a *actor) write() {
+	// Choose two different keys.
 	i := a.random.IntN(len(roundKeys))
 	distance := 1 + a.random.IntN(len(roundKeys)-1)
 	key := roundKeys[i]
@@ -120,6 +123,8 @@ func (a *actor) list(prefix string, revision, limit int64) (*pb.RangeResponse, e
 	return a.rangeOf(prefix, clientv3.GetPrefixRangeEnd(prefix), revision, limit)
 }
 
+// rangeOf reads a range and records the answer. A revision of 0 means the current one, and a limit
+// of 0 means none. A failed read is not recorded.
 func (a *actor) rangeOf(key, end string, revision, limit int64) (*pb.RangeResponse, error) {
 	var got *clientv3.GetResponse
 	begin := a.now()
@@ -142,6 +147,8 @@ func (a *actor) rangeOf(key, end string, revision, limit int64) (*pb.RangeRespon
 	return (*pb.RangeResponse)(got), nil
 }
 
+// put puts a new value. It records the request unless it was refused, because any other failure may
+// have taken effect.
 func (a *actor) put(key string) {
 	var got *clientv3.PutResponse
 	value := a.round.load.value()
@@ -156,10 +163,13 @@ func (a *actor) put(key string) {
 	}
 	if outcome == history.OK {
 		a.known[key] = got.Header.Revision
+		// A put must raise the revision by at least 1. Reads and transactions pass 0, since they
+		// need not.
 		onResponse(got.Header.Revision, 1)
 	}
 }
 
+// txn sends a transaction, and records it as put does.
 func (a *actor) txn(conditions []clientv3.Cmp, then, otherwise []clientv3.Op) {
 	var values []string
 	for _, branch := range [][]clientv3.Op{then, otherwise} {
@@ -192,6 +202,7 @@ func (a *actor) learn() {
 	a.round.mu.Lock()
 	defer a.round.mu.Unlock()
 	log := a.round.seen.Log
+	// The last few events for each key are enough, since known may be stale.
 	for _, e := range log[max(0, len(log)-4*len(roundKeys)):] {
 		a.known[string(e.Kv.Key)] = e.Kv.ModRevision
 		if e.Type == mvccpb.Event_DELETE {

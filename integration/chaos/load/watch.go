@@ -28,6 +28,8 @@ const (
 // that may have no leader.
 func (a *actor) listAndWatch(ctx context.Context) {
 	r := a.round
+	// The early start is one of the last 100 revisions. Two times in three, a successful list
+	// replaces it.
 	w := check.Watch{Prefix: pick(a.random, roundPrefixes), Start: max(1, r.logged.Load()-a.random.Int64N(100))}
 	if list, err := a.list(w.Prefix, 0, 0); err == nil && a.random.IntN(3) > 0 {
 		w.Start = list.Header.Revision + 1
@@ -40,6 +42,8 @@ func (a *actor) listAndWatch(ctx context.Context) {
 		return
 	}
 
+	// One goroutine sends a random number of progress requests, and then ends the watch. This one
+	// collects the answers.
 	asked := make(chan struct{})
 	go func() {
 		defer close(asked)

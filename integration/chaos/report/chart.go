@@ -16,7 +16,9 @@ type scale func(float64) float64
 
 // charts draws throughput, latency and errors.
 func (t *timeline) charts(samples *Samples) {
-	step := ((t.window.to-t.window.from)/maxColumns + binWidth - 1).Truncate(binWidth) // whole bins
+	// Cut the window into at most maxColumns columns. Their width is rounded up to whole bins of
+	// samples.
+	step := ((t.window.to-t.window.from)/maxColumns + binWidth - 1).Truncate(binWidth)
 	var columns []span
 	var succeeded, failed, median, p99 []float64
 	for at := t.window.from; at < t.window.to; at += step {
@@ -32,6 +34,7 @@ func (t *timeline) charts(samples *Samples) {
 
 	t.area("throughput", columns, succeeded, t.linearChart("Operations per second", 80, slices.Max(succeeded)))
 
+	// These two are the legend of the latency chart.
 	t.write("key p99", "p99", 70, t.Height+20)
 	t.write("key median", "median", 106, t.Height+20)
 	y := t.latencyChart(slices.Concat(median, p99))
@@ -68,6 +71,7 @@ func roundUp(v float64) float64 {
 // ignores zeros.
 func (t *timeline) latencyChart(values []float64) scale {
 	const height = 96
+	// low and high are exponents of ten. The chart spans at least 1 ms to 100 ms.
 	low, high := -3.0, -1.0
 	for _, v := range values {
 		if v > 0 {
@@ -95,7 +99,8 @@ func (t *timeline) level(name string, y float64) {
 	t.write("level", name, plotLeft-8, y+3.5)
 }
 
-// area draws the values as a filled step chart.
+// area draws the values as a filled step chart. In an SVG path, M moves to a point, V and H draw a
+// vertical and a horizontal line, and z closes the shape.
 func (t *timeline) area(class string, columns []span, values []float64, y scale) {
 	var path strings.Builder
 	fmt.Fprintf(&path, "M%g %g", plotLeft, y(0))
@@ -113,6 +118,7 @@ func (t *timeline) curve(class string, columns []span, values []float64, y scale
 		x := t.x((columns[i].from + columns[i].to) / 2)
 		switch {
 		case v == 0:
+			// Draw nothing, which breaks the line.
 		case i == 0 || values[i-1] == 0:
 			fmt.Fprintf(&path, "M%g %gh0", x, y(v)) // h0 makes a single point a dot
 		default:

@@ -72,9 +72,12 @@ func (s *Samples) gaps() (gaps []Gap) {
 	defer s.mu.Unlock()
 
 	for group, w := range s.groups {
+		// w.waits are the stretches in which some write was failing or slow.
 		slices.SortFunc(w.waits, func(a, b span) int { return cmp.Compare(a.from, b.from) })
 		waits := w.waits
 		for _, silence := range w.silences() {
+			// The silences come in order, so a wait that has ended before this one is no
+			// longer needed.
 			for len(waits) > 0 && waits[0].to <= silence.from {
 				waits = waits[1:]
 			}
@@ -98,6 +101,8 @@ func (s *Samples) gaps() (gaps []Gap) {
 func (w *writes) silences() (silences []span) {
 	const never = 1 << 62
 	var last time.Duration
+	// Each slot is a short stretch of the run. It holds the times of its first and last
+	// acknowledgement, or zeros if it has none.
 	for _, slot := range w.acks {
 		if slot == (span{}) {
 			continue
@@ -120,6 +125,8 @@ func underLoad(silence span, waits []span) (parts []span) {
 		if w.to <= silence.from {
 			continue
 		}
+		// Clip the wait to the silence. Join it to the previous part if only a client's pause lies
+		// between them.
 		w = span{max(w.from, silence.from), min(w.to, silence.to)}
 		if n := len(parts); n > 0 && w.from <= parts[n-1].to+maxRetryBackoff {
 			parts[n-1].to = max(parts[n-1].to, w.to)
@@ -128,6 +135,7 @@ func underLoad(silence span, waits []span) (parts []span) {
 		}
 	}
 
+	// If the acknowledgement came within a client's pause, the last part lasts until then.
 	if n := len(parts); n > 0 && silence.to <= parts[n-1].to+maxRetryBackoff {
 		parts[n-1].to = silence.to
 	}

@@ -26,6 +26,7 @@ type Kind struct {
 func (r Run) Kinds() []Kind { return r.kinds(r.Gaps()) }
 
 func (r Run) kinds(gaps []Gap) []Kind {
+	// longest[i] is the longest gap that r.Faults[i] has caused, or the zero Gap.
 	longest := make([]Gap, len(r.Faults))
 	for _, g := range gaps {
 		for _, i := range g.Causes {

@@ -98,6 +98,7 @@ func (r Run) page() page {
 	}
 
 	for _, k := range kinds {
+		// The kinds are sorted by family, and the legend gets one entry for each family.
 		color := k.Family.rank()
 		p.Kinds = append(p.Kinds, kindRow{color, k.cells()})
 		if n := len(p.Legend); n == 0 || p.Legend[n-1].Color != color {
@@ -114,6 +115,7 @@ func (r Run) page() page {
 	slices.SortStableFunc(longest, func(a, b outage) int {
 		return cmp.Compare(b.Length(), a.Length())
 	})
+	// A separate list of the longest is worthwhile only if it is much shorter than the full one.
 	if len(longest) > 2*longestShown {
 		p.Longest = longest[:longestShown]
 	}
@@ -132,9 +134,12 @@ func (r Run) page() page {
 		if whole.to <= closeUpAbove || len(p.Timelines) > closeUps {
 			break
 		}
+		// Skip an outage that an earlier close-up shows.
 		if slices.ContainsFunc(p.Timelines[1:], func(t *timeline) bool { return t.window.overlaps(o.during) }) {
 			continue
 		}
+		// The outage begins a third into the close-up, unless the start or the end of the run is
+		// too near.
 		from := min(max(o.Start-closeUpLength/3, 0), whole.to-closeUpLength).Truncate(binWidth)
 		t := r.timeline(span{from, from + closeUpLength}, all)
 		t.Caption = fmt.Sprintf("Close-up of the gap of %s at %s: %s", o.Lasted, o.At, o.Cause)
@@ -161,7 +166,8 @@ func (r Run) outages(gaps []Gap) (outages []outage) {
 		causes := fmt.Sprint(g.Causes)
 		i, ok := latest[causes]
 		if !ok || outages[i].during.to < g.Start {
-			i, latest[causes] = len(outages), len(outages)
+			i = len(outages)
+			latest[causes] = i
 			outages = append(outages, outage{during: span{g.Start, g.End}})
 		}
 		o := &outages[i]

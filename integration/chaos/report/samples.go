@@ -78,6 +78,8 @@ func (s *Samples) Add(op Op) {
 	s.groups[op.Group].add(op)
 }
 
+// add records a write: its acknowledgement, if it succeeded, and its wait, if it failed or
+// was slow.
 func (w *writes) add(op Op) {
 	if !op.Failed {
 		i := int(op.End / slotWidth)
@@ -91,6 +93,7 @@ func (w *writes) add(op Op) {
 		}
 	}
 
+	// Merge the wait into the previous one if they overlap or nearly touch.
 	if n := len(w.waits); n > 0 {
 		if last := &w.waits[n-1]; op.Start <= last.to+joinWithin && last.from <= op.End+joinWithin {
 			*last = span{min(last.from, op.Start), max(last.to, op.End)}
@@ -110,7 +113,8 @@ func grown[T any](s []T, i int) []T {
 
 // class returns the index of a latency in bin.latencies.
 func class(latency time.Duration) int {
-	return min(int(math.Log2(float64(max(latency, minLatency))/float64(minLatency))*classesPerDoubling), classes-1)
+	doublings := math.Log2(float64(max(latency, minLatency)) / float64(minLatency))
+	return min(int(doublings*classesPerDoubling), classes-1)
 }
 
 // quantile returns the latency that the share q of the successes did not exceed, within 5 %. It
@@ -120,6 +124,7 @@ func (b *bin) quantile(q float64) time.Duration {
 	for i, n := range b.latencies {
 		left -= int(n)
 		if n > 0 && left <= 0 {
+			// Return the middle of class i.
 			return time.Duration(float64(minLatency) * math.Exp2((float64(i)+0.5)/classesPerDoubling))
 		}
 	}
@@ -133,6 +138,7 @@ func (s *Samples) sum(during span) (sum bin) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// Round up, to skip a bin that starts before the stretch.
 	first := int((during.from + binWidth - 1) / binWidth)
 	for i := first; i < len(s.bins) && time.Duration(i)*binWidth < during.to; i++ {
 		b := &s.bins[i]

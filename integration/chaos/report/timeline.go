@@ -82,6 +82,7 @@ func (t *timeline) bar(during span, top, height float64) string {
 	return fmt.Sprintf("M%g %gh%gv%gh%gz", t.x(during.from), tenths(top), w, tenths(height), -w)
 }
 
+// write adds a text at a position. class is its CSS class in page.html.
 func (t *timeline) write(class, s string, x, y float64) {
 	t.Texts = append(t.Texts, text{class, s, tenths(x), tenths(y)})
 }
@@ -142,6 +143,7 @@ func (t *timeline) axis() {
 			break
 		}
 	}
+	// Draw a grid line at each multiple of step, with its time above and below.
 	for at := (t.window.from + step - 1).Truncate(step); at <= t.window.to; at += step {
 		t.Back = append(t.Back, shape{Class: "grid", Path: fmt.Sprintf("M%g 18V%g", t.x(at), t.Height+4)})
 		t.write("tick", formatClock(at), t.x(at), 12)
@@ -176,12 +178,14 @@ func (t *timeline) faults(faults []Fault) {
 		}
 		top := t.Height
 		t.faultLane(name, byNode[node])
+		// Every other lane gets a background.
 		if i%2 == 0 {
 			t.Back = append(t.Back, shape{Class: "band", Path: t.bar(t.window, top-2, t.Height-top-1)})
 		}
 	}
 }
 
+// faultLane draws the faults of one node as bars, in as many rows as it takes to keep them apart.
 func (t *timeline) faultLane(name string, faults []Fault) {
 	rows, height := t.rows(faults), rowHeight
 	if t.dense() {
@@ -194,10 +198,13 @@ func (t *timeline) faultLane(name string, faults []Fault) {
 		y := top + float64(rows[i])*height
 		tooltip := fmt.Sprintf("%s\n%s for %s\n%s", f.name(), moment(f.Start), seconds(f.end()-f.Start), f.Detail)
 		t.Shapes = append(t.Shapes, shape{
-			fmt.Sprint("c", f.Family.rank()), t.bar(during, y, height-1), strings.TrimSpace(tooltip),
+			Class:   fmt.Sprint("c", f.Family.rank()), // the family's colour
+			Path:    t.bar(during, y, height-1),
+			Tooltip: strings.TrimSpace(tooltip),
 		})
 		switch x, _, _ := t.placeLabel(f); {
 		case t.dense():
+			// There is no room for a label.
 		case t.fits(f.Kind, during):
 			t.write("inside", f.Kind, x+3, y+11)
 		default:
@@ -254,7 +261,9 @@ func (t *timeline) leaders(leaders []Leader) {
 				continue
 			}
 			tooltip := fmt.Sprintf("node %d from %s", l.Node, moment(l.At))
-			t.Shapes = append(t.Shapes, shape{fmt.Sprint("leader", shown%2), t.bar(during, top, rowHeight-1), tooltip})
+			// successive leaders alternate between two colours
+			class := fmt.Sprint("leader", shown%2)
+			t.Shapes = append(t.Shapes, shape{Class: class, Path: t.bar(during, top, rowHeight-1), Tooltip: tooltip})
 			if number := strconv.Itoa(l.Node); t.fits(number, during) {
 				t.write("", number, t.x(during.from)+3, top+11)
 			}
@@ -278,11 +287,14 @@ func (t *timeline) gaps(outages []outage) {
 	}
 
 	y := t.linearChart("Gaps in service, seconds", 56, longest)
+	// labelled has the x of each label so far. The longest outages come first, and a label is left
+	// out if it would run into an earlier one.
 	var labelled []float64
 	for _, o := range outages {
+		// y grows downwards, so min makes each bar at least 2 units high.
 		during, top := span{o.Start, o.End}, min(y(o.Length().Seconds()), y(0)-2)
 		tooltip := fmt.Sprintf("%s at %s: %s\n%s", o.Lasted, o.At, o.Groups, o.Cause)
-		t.Shapes = append(t.Shapes, shape{"gap", t.bar(during, top, y(0)-top), tooltip})
+		t.Shapes = append(t.Shapes, shape{Class: "gap", Path: t.bar(during, top, y(0)-top), Tooltip: tooltip})
 		x := (t.x(o.Start) + t.x(o.End)) / 2
 		crowded := slices.ContainsFunc(labelled, func(other float64) bool {
 			return math.Abs(other-x) < 8*letterWidth

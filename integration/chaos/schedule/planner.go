@@ -45,9 +45,11 @@ func (p *planner) step() (Step, bool) {
 		return s, false
 	}
 
+	// want is how many faults the step should have. Most steps get from three to maxFaults.
 	want := 1
 	switch {
 	case p.Alone:
+		// Each fault gets a step of its own.
 	case p.deck[0].Switches(): // A switch is worth its time only under other faults.
 		want = maxFaults
 	case p.chance(3, 4):
@@ -59,6 +61,7 @@ func (p *planner) step() (Step, bool) {
 		p.deck[0], p.deck[i] = p.deck[i], p.deck[0]
 	}
 
+	// Deal from the top of the deck, and skip the kinds that do not fit.
 	for i := 0; i < len(p.deck) && len(s.Faults) < want; {
 		if p.add(&s, p.deck[i]) {
 			p.deck = slices.Delete(p.deck, i, i+1)
@@ -76,6 +79,8 @@ func (p *planner) step() (Step, bool) {
 	// A crash point is reached only under load, and a switch is judged by its load.
 	s.Asleep = slices.Contains(p.Kinds, Sleep) && first.Family() != "crash" && !first.Switches() && p.chance(1, 8)
 	s.SlowSyncs = first == SlowSyncs || !p.Alone && slices.Contains(p.Kinds, SlowSyncs) && p.chance(1, 4)
+	// Status must report a fault only if it is the step's only one, strikes one node and meets a
+	// running load.
 	s.AwaitReport = !p.Alone && !s.Asleep && len(s.Faults) == 1 && len(s.Faults[0].Ranks) == 1 &&
 		slices.Contains(reported, first)
 	return s, true
@@ -120,6 +125,7 @@ func (p *planner) add(s *Step, k Kind) bool {
 	t := k.traits()
 	f := Fault{Kind: k}
 	if len(t.variants) > 0 {
+		// The variants come in turn, and the seed chooses the first.
 		f.Variant = t.variants[(int(p.Seed%1000)+p.turns[k])%len(t.variants)]
 	}
 
@@ -186,12 +192,17 @@ func clash(a, b Kind) bool {
 		// For a moment, an import or a new standby has only one copy.
 		return true
 	case classA == mild || classB == mild:
+		// A mild fault goes with anything but itself, and a step has at most one fault of clocks
+		// and one of keyspaces.
 		return a == b || a.Family() == b.Family() && (a.Family() == "clock" || a.Family() == "keyspaces")
 	case classA == cuts || classB == cuts:
+		// A step has at most one fault that cuts links.
 		return classA == classB
 	case classA == destroy || classB == destroy:
+		// While data is lost, no other node may be stopped or moved.
 		return true
 	}
+	// A step changes the members at most once.
 	return classA == moves && classB == moves
 }
 
@@ -209,14 +220,17 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 	switch class := f.Kind.traits().class; {
 	case f.Kind == Join, f.Kind == DamageAll, f.Kind == CatalogDown, f.Kind == CrashLoop,
 		f.Kind.Family() == "keyspaces":
+		// These need no node, or the driver chooses their nodes.
 		return nil, true
 	case f.Kind == Switch, f.Kind == SourceCutOff, f.Kind == SourceKilled && p.away, f.Kind == CrashSwitch && !p.away:
 		return nil, true // If these stop a node, it is at the other site.
 	case f.Kind == CutSites && f.Variant != SomeNodes:
 		return all, true
 	case f.Kind == Bridge:
+		// The largest minority, and one more node as the bridge.
 		return all[:1+(s.Members-1)/2], true
 	case class == cuts, f.Kind == CutSites:
+		// A minority of random size.
 		return all[:1+p.rand.IntN((s.Members-1)/2)], true
 	case class == mild && f.Kind.Family() == "network":
 		return all, true
@@ -238,8 +252,9 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 	case KillAll, PowerCutAll, SourceKilled, DeadNameServer, ColdLogins:
 		n = killable
 	case FlipBit, CutFile:
-		// Two nodes must be a minority of every group. A keyspace's file is exempt: a node rebuilds
-		// it from its own log.
+		// Damage may strike two nodes if they are a minority of every group, which takes five
+		// voters. Damage to a keyspace's file always may, because a node rebuilds that file from
+		// its own log.
 		if (p.Replication >= 5 || f.Variant == KeyspaceFile) && p.chance(1, 2) {
 			n = 2
 		}
@@ -247,16 +262,18 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 	return free[:min(n, len(free))], n <= len(free)
 }
 
-// taken reports whether a fault of s has exclusive use of the node with that rank.
+// taken reports whether a fault of s has exclusive use of the node with that rank. The classes from
+// stops on have: they stop the node, destroy its data or move it.
 func (s *Step) taken(rank int) bool {
 	return slices.ContainsFunc(s.Faults, func(f Fault) bool {
 		return f.Kind.traits().class >= stops && slices.Contains(f.Ranks, rank)
 	})
 }
 
+// chance returns true with the probability n/of.
 func (p *planner) chance(n, of int) bool { return p.rand.IntN(of) < n }
 
-// between draws a duration from a range of seconds.
+// between draws a duration from a range of seconds, in steps of 10 ms.
 func (p *planner) between(shortest, longest float64) time.Duration {
 	lo, hi := int(shortest*100), int(longest*100)
 	return time.Duration(lo+p.rand.IntN(hi-lo+1)) * 10 * time.Millisecond

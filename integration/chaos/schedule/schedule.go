@@ -101,6 +101,8 @@ func Plan(c Config) (steps []Step) {
 		ordinary.old = c.Nodes
 	}
 
+	// A second planner deals the outages. With Alone it has no kinds, and the ordinary planner
+	// deals them too.
 	outages := planner{Config: c, rand: rand.New(rand.NewPCG(c.Seed, 1)), turns: ordinary.turns}
 	outages.Kinds = nil
 	if !c.Alone {
@@ -112,6 +114,7 @@ func Plan(c Config) (steps []Step) {
 
 	for at := warmUp; at < c.Time; {
 		outages.members = ordinary.members
+		// first is the planner whose turn it is. If it has no kinds, second makes the step.
 		first, second := &ordinary, &outages
 		if (len(steps)+1)%outageInterval == 0 {
 			first, second = second, first

@@ -35,8 +35,9 @@ var probes = []job{
 	{10 * time.Second, func(int) []call { return []call{{"GET", "/livez", ""}} }},
 }
 
-// clusterJobs renew leases and report nodes at the default periods of Kubernetes. The rates of pods
-// and lists are our choice.
+// clusterJobs renew leases and report nodes at the default periods of Kubernetes. One job serves
+// all objects of a kind in turn, so its interval is the period divided by their number. The rates
+// of pods and lists are our choice.
 var clusterJobs = []job{
 	{2 * time.Second / leaders, func(turn int) []call { return []call{renewLease(leaderLeases, turn%leaders)} }},
 	{10 * time.Second / nodes, func(turn int) []call { return []call{renewLease(nodeLeases, turn%nodes)} }},

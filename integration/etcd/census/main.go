@@ -101,6 +101,7 @@ func count(ctx context.Context, server *rig.APIServer, p *proxy, jobs []job) err
 		g.Go(func() error { return j.repeat(ctx, server) })
 	}
 
+	// This error means success. Returning it cancels the group, which ends the jobs.
 	counted := errors.New("counted")
 	g.Go(func() error {
 		testbed.Sleep(ctx, warmUp)

@@ -74,6 +74,8 @@ func Start(ctx context.Context, dir string, o Options) (*Cluster, error) {
 	if o.Server == Etcd {
 		cfg.EtcdBin = bin
 	}
+	// The testbed makes certificates only if it has flotilla's program, so a Secure etcd needs
+	// it too.
 	if err == nil && (o.Server == Flotilla || o.Secure) {
 		cfg.Bin, err = Flotilla.Path()
 	}
@@ -187,6 +189,7 @@ func (c *Cluster) addEtcdFlags(m *Member) {
 func (c *Cluster) addFlotillaFlags(m *Member) {
 	m.AddFlags("--groups", "1", "--debug", "--etcd-listen", m.Addr)
 	if c.Zones != "" {
+		// Node ids begin at 1.
 		m.AddFlags("--zone", c.Zones[m.ID-1:m.ID])
 	}
 	if c.TLS || c.Secure {

@@ -116,6 +116,8 @@ func (o *options) plan(known []system.System) (jobs []job, err error) {
 	}
 
 	for round := range o.rounds {
+		// A job is one cluster: one system, with all the shapes that have the same number
+		// of groups.
 		for _, groups := range distinct(shapes, func(s shape) int { return s.Groups }) {
 			for n := range systems {
 				sys := systems[(round+n)%len(systems)]
@@ -178,13 +180,15 @@ func (j job) spawn(ctx context.Context, r *report) error {
 		return err
 	}
 
-	// Not every system respects a context, so the process is killed if it overruns.
+	// Not every system respects a context, so the process is killed if it overruns. It gets one
+	// time limit for each shape, and one more for its start.
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(j.Shapes)+1)*j.limit())
 	defer cancel()
 	cmd := exec.CommandContext(ctx, self)
 	cmd.Env = append(os.Environ(), jobVariable+"="+string(encoded))
 	cmd.Stderr = os.Stderr
 	out, failure := cmd.Output()
+	// The process prints one sample for each shape that it has completed, in order.
 	for n, in := 0, json.NewDecoder(bytes.NewReader(out)); in.More(); n++ {
 		var s sample
 		if err := in.Decode(&s); err != nil {

@@ -18,14 +18,16 @@ type report struct {
 	Rows    []*row
 }
 
-// row is one system under one shape.
+// row is one system under one shape, that is, one kind of load. A sample maps the names of figures,
+// such as rate, to their values in one round.
 type row struct {
 	System  string
 	Shape   shape
 	Samples []sample
 	Median  sample
-	// Ratio is the rate of the first system divided by this one's. OfBaseline is this rate divided
-	// by that of shape.baseline.
+	// Ratio is the rate of the first system divided by this row's rate. OfBaseline is this row's
+	// rate divided by the rate of the same system under the simpler shape that shape.baseline
+	// returns.
 	Ratio      float64 `json:",omitempty"`
 	OfBaseline float64 `json:",omitempty"`
 }
@@ -67,6 +69,7 @@ func (r *report) of(kinds ...string) []*row {
 	})
 }
 
+// loads returns the rows whose shapes keep the cluster busy, and so have a rate.
 func (r *report) loads() []*row { return r.of(kindWrite, kindFollower, kindRead) }
 
 // quantile returns the q-quantile of a figure over the rounds.

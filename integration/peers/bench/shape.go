@@ -84,7 +84,9 @@ func (s shape) suits(sys system.System) bool {
 	return (s.Groups == 1 || sys.ManyGroups) && (s.Kind != kindFollower || sys.Forwards)
 }
 
-// baseline returns the shape that s is compared with, or s if there is none.
+// baseline returns the simpler shape that s is compared with, or s if there is none. Writes at a
+// follower are compared with writes at the leader, a cluster with idle groups with one that has
+// only the busy groups, and many groups with one group.
 func (s shape) baseline() shape {
 	switch {
 	case s.Kind == kindFollower:

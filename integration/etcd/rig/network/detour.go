@@ -94,6 +94,9 @@ func (d *detour) stop() error {
 	return err
 }
 
+// run passes packets on until the device fails or is closed. It waits for the next packet, but no
+// longer than until the next held one is due. The alarm makes that deadline precise to less than a
+// millisecond.
 func (d *detour) run() error {
 	punctual, err := alarm.New()
 	if err != nil {
@@ -139,11 +142,13 @@ func (d *detour) send(packet []byte) {
 
 // receive applies the faults to one packet: it drops it, sends it on, or holds it for later.
 func (d *detour) receive(packet []byte, now time.Time) {
+	// The first four bits of a packet are its IP version.
 	if len(packet) < ipHeader || packet[0]>>4 != 4 {
 		return // The kernel sends IPv6 packets of its own on a new device.
 	}
 	d.seen.Add(1)
-	// The last two bytes of a node's address are its number.
+	// The source address is at offset 12 and the destination at 16. The last two bytes of a node's
+	// address are its number.
 	link := Link{From: int(binary.BigEndian.Uint16(packet[14:])), To: int(binary.BigEndian.Uint16(packet[18:]))}
 	copies, delay := d.drawDelivery(link, len(packet), now)
 	switch {

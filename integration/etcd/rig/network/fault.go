@@ -77,6 +77,8 @@ type injection struct {
 	since time.Time
 }
 
+// actsOn reports whether the fault applies to the link now. A flapping fault is on in every second
+// period of Flap, beginning with the first.
 func (i *injection) actsOn(link Link, now time.Time) bool {
 	return i.links[link] && (i.Flap == 0 || now.Sub(i.since)/i.Flap%2 == 0)
 }

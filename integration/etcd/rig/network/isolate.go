@@ -117,6 +117,8 @@ func runKeeper() (code int, err error) {
 func keeperMain() (code int, err error) {
 	unix.CloseOnExec(parentPipeFD)
 	go func() {
+		// This blocks until the outer process has gone. Exiting then ends everything in the
+		// namespaces.
 		_, _ = io.Copy(io.Discard, os.NewFile(parentPipeFD, "lifeline"))
 		os.Exit(128 + int(unix.SIGKILL))
 	}()
@@ -138,6 +140,7 @@ func keeperMain() (code int, err error) {
 	}
 
 	for {
+		// As process 1, the keeper must collect every child that ends, and not just the worker.
 		var status syscall.WaitStatus
 		pid, err := syscall.Wait4(-1, &status, 0, nil)
 		if pid == worker.Process.Pid {

@@ -70,6 +70,8 @@ func startDelayer(delay time.Duration) (_ *delayer, err error) {
 // installFilter puts a seccomp filter for fsync and fdatasync on the calling thread. It returns the
 // file from which the notifications are read.
 func installFilter() (*os.File, error) {
+	// The program loads the number of the system call. For fsync and fdatasync it jumps to the last
+	// instruction, which notifies the listener. Jt is how many instructions a match skips.
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the call
 		{Code: unix.BPF_JMP | unix.BPF_JEQ, K: unix.SYS_FSYNC, Jt: 2},
@@ -77,12 +79,13 @@ func installFilter() (*os.File, error) {
 		{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ALLOW},
 		{Code: unix.BPF_RET, K: unix.SECCOMP_RET_USER_NOTIF},
 	}
+	// Without privileges, a thread may install a filter only after this.
 	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
 		return nil, err
 	}
 
-	// A signal must not restart the delay. And some kernels slow down a process that has a filter,
-	// unless it has SPEC_ALLOW.
+	// WAIT_KILLABLE_RECV keeps a signal from restarting the delay. SPEC_ALLOW keeps some kernels
+	// from slowing down a process that has a filter.
 	const flags = unix.SECCOMP_FILTER_FLAG_NEW_LISTENER |
 		unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV |
 		unix.SECCOMP_FILTER_FLAG_SPEC_ALLOW
@@ -103,6 +106,8 @@ func installFilter() (*os.File, error) {
 // receive queues each notified sync in held, until the listener is closed.
 func (d *delayer) receive(delay time.Duration) {
 	defer close(d.held)
+	// The function never reports that it is done, so Read calls it again whenever fd becomes
+	// readable.
 	_ = d.raw.Read(func(fd uintptr) (done bool) {
 		for pending(fd) {
 			var n notification
@@ -121,7 +126,8 @@ func (d *delayer) receive(delay time.Duration) {
 func pending(fd uintptr) bool {
 	for {
 		fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
-		// POLLERR is how this descriptor says that a signal came.
+		// This descriptor reports an interrupting signal as POLLERR. Poll again after that, as
+		// after EINTR.
 		if _, err := unix.Poll(fds, 0); !errors.Is(err, unix.EINTR) && fds[0].Revents&unix.POLLERR == 0 {
 			return fds[0].Revents&unix.POLLIN != 0
 		}

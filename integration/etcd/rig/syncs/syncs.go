@@ -22,8 +22,9 @@ import (
 // Parent is a thread that starts the processes whose syncs are counted and delayed. Do may be
 // called from any goroutine.
 type Parent struct {
-	work      chan func()
-	counters  []*os.File
+	work     chan func()
+	counters []*os.File
+	// uncounted is why syncs cannot be counted here, or nil.
 	uncounted error
 	delayer   *delayer // nil without a delay
 }
@@ -78,6 +79,7 @@ func (p *Parent) count(call string) error {
 		Config: id,
 		Bits:   unix.PerfBitInherit,
 	}
+	// The arguments mean the calling thread (0), any processor (-1) and no group of events (-1).
 	fd, err := unix.PerfEventOpen(&event, 0, -1, -1, unix.PERF_FLAG_FD_CLOEXEC)
 	if err == nil {
 		p.counters = append(p.counters, os.NewFile(uintptr(fd), call))

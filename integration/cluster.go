@@ -22,6 +22,7 @@ type Cluster struct {
 	*testbed.Cluster
 	bin   string  // what nodes and commands run
 	nodes []*node // node i is at index i-1
+	// extra are flags that each start of a node gets.
 	extra []string
 	// crashpoints lets CrashAt reach the nodes that are prepared from now on.
 	crashpoints bool

@@ -97,6 +97,7 @@ func (c *cluster) disconnect() {
 
 func tenantName(i int) string { return fmt.Sprint("tenant-", i) }
 
+// createTenants creates n keyspaces, 50 with each command, and returns their names.
 func (c *cluster) createTenants(ctx context.Context, n int) (names []string, err error) {
 	for i := range n {
 		names = append(names, tenantName(i))
@@ -133,6 +134,7 @@ const keyPrefix = loadPrefix + "objects/"
 // key is the name that a workload with a single resource gives to its key i.
 func key(i int) string { return fmt.Sprintf(keyPrefix+"000/%08d", i) }
 
+// randomValue returns incompressible bytes, which are the same at every call.
 func randomValue(size int) string {
 	value := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(value)
@@ -143,8 +145,11 @@ func randomValue(size int) string {
 // can check the value.
 const stampBytes = 8
 
+// stamp returns the bytes with which a value of this size begins: the end of its key, shortened
+// to fit.
 func stamp(key string, size int) string { return key[len(key)-stampBytes:][:min(size, stampBytes)] }
 
+// valueOf returns the value of key: padding, with its first bytes replaced by the key's stamp.
 func valueOf(key, padding string) string {
 	return stamp(key, len(padding)) + padding[min(len(padding), stampBytes):]
 }
@@ -158,6 +163,7 @@ func fill(ctx context.Context, kv clientv3.KV, n, size int) error {
 // that fail.
 func fillNamed(ctx context.Context, kv clientv3.KV, n, size int, name func(int) string) error {
 	padding := randomValue(size)
+	// A transaction has at most 128 operations, which is etcd's limit, and about 512 KiB of values.
 	batch := min(128, 1+512<<10/(size+1))
 	return inParallel((n+batch-1)/batch, 8, func(b int) error {
 		var ops []clientv3.Op

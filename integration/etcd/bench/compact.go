@@ -23,6 +23,7 @@ func (c *cluster) compacting(d time.Duration) func(context.Context) error {
 	return func(ctx context.Context) error {
 		began := time.Now()
 		var compacted, previous int64
+		// Take turns while another whole interval fits into d. Then sleep for the rest of d.
 		for *compactInterval > 0 && time.Since(began) < d-*compactInterval && testbed.Sleep(ctx, *compactInterval) {
 			if err := c.compactTurn(ctx, &compacted, &previous); err != nil {
 				return fmt.Errorf("compact: %w", err)
@@ -37,6 +38,7 @@ func (c *cluster) compacting(d time.Duration) func(context.Context) error {
 func (c *cluster) compactTurn(ctx context.Context, compacted, previous *int64) error {
 	ctx, cancel := context.WithTimeout(ctx, rig.Timeout)
 	defer cancel()
+	// The read only serves to learn the current revision.
 	now, err := c.root.Get(ctx, "compacted")
 	if err != nil {
 		return err
@@ -51,6 +53,7 @@ func (c *cluster) compactTurn(ctx context.Context, compacted, previous *int64) e
 
 // compactAll removes all history.
 func (c *cluster) compactAll(ctx context.Context) error {
+	// The put makes a revision that is above all earlier changes.
 	last, err := c.root.Put(ctx, "compacted", "")
 	if err == nil {
 		_, err = c.root.Compact(ctx, last.Header.Revision, clientv3.WithCompactPhysical())

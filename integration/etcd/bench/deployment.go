@@ -51,6 +51,8 @@ func (dep *deployment) start(ctx context.Context) (err error) {
 	if err := dep.startClusters(ctx); err != nil {
 		return err
 	}
+	// The first cell.Active tenants get the load, which writes its own keys. The others only get a
+	// few keys here.
 	err = inParallel(dep.cell.Tenants-dep.cell.Active, 32, func(i int) error {
 		return dep.clusterOf(dep.cell.Active+i).fillTenant(ctx, dep.cell.Active+i, *inactiveKeys)
 	})
@@ -83,6 +85,7 @@ func (dep *deployment) startClusters(ctx context.Context) error {
 	return err
 }
 
+// clusterOf returns the tenant's own cluster of etcd, or the one cluster of flotilla.
 func (dep *deployment) clusterOf(tenant int) *cluster { return dep.clusters[tenant%len(dep.clusters)] }
 
 func (dep *deployment) members() (all []*rig.Member) {
@@ -94,8 +97,8 @@ func (dep *deployment) members() (all []*rig.Member) {
 
 // prepareLoad connects the active tenants, and writes the keys that their load needs.
 func (dep *deployment) prepareLoad(ctx context.Context, mix workload.Mix) (err error) {
-	// A kube-apiserver pings this often. Its timeout is shorter than this one, but the connections
-	// must outlast a pause of the nodes.
+	// A kube-apiserver pings this often. The timeout here is far longer than its own, because the
+	// connections must outlast a pause of the nodes.
 	pings := grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 30 * time.Second, Timeout: 24 * time.Hour})
 	tenants := make([]workload.Tenant, dep.cell.Active)
 	for i := range tenants {
@@ -168,6 +171,7 @@ func (dep *deployment) round(ctx context.Context) error {
 		return err
 	}
 
+	// profile starts the profiles, if any are asked for, and profiled ends them.
 	profiled := dep.clusters[0].profile(fmt.Sprintf("fleets-%s-%d", dep.cell.Load, dep.cell.Tenants))
 	r, playErr := dep.play(ctx, *duration)
 	after, readErr := dep.read()
@@ -201,7 +205,8 @@ func (dep *deployment) finish(ctx context.Context) error {
 	// Index 0 is for reads and index 1 for writes, which alternate.
 	var ms [2][]float64
 	ops := [2]clientv3.Op{clientv3.OpGet(key(0)), clientv3.OpPut(key(0), randomValue(*valueBytes))}
-	for i, k := range inactive[:min(len(inactive), 2**samples)] {
+	requests := min(len(inactive), *samples*len(ops))
+	for i, k := range inactive[:requests] {
 		tenant, began := dep.cell.Active+k, time.Now()
 		if err := dep.clusterOf(tenant).first(ctx, tenantName(tenant), ops[i%2]); err != nil {
 			return err

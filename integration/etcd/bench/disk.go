@@ -43,8 +43,8 @@ func disk(ctx context.Context) error {
 	return nil
 }
 
-// ampleQuota returns a quota in bytes that the given MiB of values do not reach. The default quota
-// of both systems is 2 GiB.
+// ampleQuota returns a quota in bytes that the given MiB of values do not reach: four times their
+// size, and at least the 2 GiB that both systems have by default.
 func ampleQuota(mib int) int64 { return max(2<<30, 4*int64(mib)<<20) }
 
 // fillDisk puts -disk-mib of values into c, and prints and records its row of the table.
@@ -113,6 +113,7 @@ func (c *cluster) prepareFill(ctx context.Context, mib int) (keys int, err error
 // per second.
 func (c *cluster) putKeys(ctx context.Context, first, end int) (perSecond float64, err error) {
 	value, began := randomValue(*fillValue), time.Now()
+	// taken counts the keys that the clients have claimed.
 	var taken atomic.Int64
 	err = inParallel(*fillClients, *fillClients, func(client int) error {
 		for {
@@ -149,6 +150,8 @@ func (c *cluster) awaitDiskIdle(ctx context.Context) (busy time.Duration, err er
 	const negligibleMiB, maxWait = 1, 10 * rig.Timeout
 	before, err := c.usage()
 	began := time.Now()
+	// busy is the time from the start to the latest write that mattered. Each such write extends
+	// the wait.
 	for err == nil && time.Since(began) < busy+*quietFor && testbed.Sleep(ctx, 100*time.Millisecond) {
 		var now usage
 		now, err = c.usage()
@@ -179,6 +182,7 @@ func keptMiB(nodes ...*rig.Member) (mean float64, err error) {
 func folderMiB(path string) (mib float64, err error) {
 	err = filepath.Walk(path, func(_ string, info fs.FileInfo, err error) error {
 		if err == nil {
+			// Count the allocated blocks, which have 512 bytes each, so that holes do not count.
 			mib += float64(info.Sys().(*syscall.Stat_t).Blocks*512) / (1 << 20)
 		} else if !errors.Is(err, fs.ErrNotExist) { // The node removes files during the walk.
 			return err

@@ -36,6 +36,7 @@ func fleetChart(rows []row) ([]byte, error) {
 				bars.Panel{Title: title + ": memory in MiB", Note: r.Setting},
 			)
 		}
+		// The last two panels are those of this row's load: one for cores, and one for memory.
 		for k, figure := range []string{coresName, anonymousName} {
 			p := &panels[len(panels)-2+k]
 			p.Bars = append(p.Bars, r.fleetBar(figure))

@@ -111,6 +111,7 @@ func checkOpenFiles(cells []subject, maxEtcds int) error {
 	for _, cell := range cells {
 		files := cell.Active * tenantLoads[cell.Load].mix.Connections
 		if cell.Tenants <= maxEtcds {
+			// Both systems are measured, so each connection exists twice.
 			files = 2*files + perEtcd*cell.Tenants
 		}
 		if uint64(files+otherFiles) > limit.Cur {
@@ -149,6 +150,8 @@ func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 		return err
 	}
 
+	// all has the systems in the order of the next round. The first one is running, and the other
+	// is paused.
 	all := []*deployment{ours}
 	if cell.Tenants <= *maxEtcds {
 		if err := errors.Join(ours.pause(), theirs.start(ctx)); err != nil {
@@ -159,6 +162,7 @@ func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 
 	for round := range *rounds {
 		for i, dep := range all {
+			// Pause the system that has just been measured. dep.round resumes the other.
 			if i > 0 {
 				err = all[0].pause()
 			}
@@ -200,6 +204,8 @@ func printFleets(all ...*deployment) {
 	}
 }
 
+// remarks names the rounds that missed their rate and the requests that failed. A mean times the
+// number of rounds gives the total.
 func (r row) remarks() string {
 	var remarks []string
 	rounds := float64(len(r.Samples))

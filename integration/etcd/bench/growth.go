@@ -50,6 +50,7 @@ func growth(ctx context.Context) error {
 		return err
 	}
 
+	// samples[step][i] has one sample for each round, of systems[i] at sizes[step].
 	samples := make([][2][]sample, len(sizes))
 	for turn := range 2 * *rounds {
 		i := (turn + turn/2) % 2 // Each system goes first in every other round.
@@ -106,6 +107,7 @@ func growthCell(samples []sample, name string) string {
 // for each.
 func growThrough(ctx context.Context, system *rig.Program, sizes []int64, report func(step int, s sample) error) error {
 	o := options(system)
+	// Estimate the data at the largest size, with 128 bytes for each key beside its value.
 	mib := int(sizes[len(sizes)-1] * int64(*valueBytes+128) >> 20)
 	if system == rig.Etcd {
 		o.Flags = append(o.Flags, "--quota-backend-bytes", fmt.Sprint(ampleQuota(mib)))
@@ -134,6 +136,7 @@ func growThrough(ctx context.Context, system *rig.Program, sizes []int64, report
 // after it.
 func (g *growing) measureAt(ctx context.Context, size int64) (sample, error) {
 	s := sample{}
+	// half is the number of single puts on each side of size.
 	half := min(size, int64(*growthPuts)) / 2
 	if g.Server == rig.Etcd {
 		half /= 6 // Etcd commits ten times a second, so fewer puts are enough.
@@ -142,6 +145,8 @@ func (g *growing) measureAt(ctx context.Context, size int64) (sample, error) {
 		return nil, err
 	}
 
+	// A cycle is the time from one flush of a node to its next. Bytes are counted over whole
+	// cycles, so the puts go on until each node has had enough of them.
 	cycles := make(flushCycles, g.Nodes)
 	var err error
 	s[grownSlowest], err = g.putUntil(ctx, func() (bool, error) {
@@ -165,6 +170,8 @@ func growthKey(n uint64) string { return fmt.Sprintf("%sobjects/%016x", loadPref
 
 // fillTo adds random keys in large transactions, until there are about that many.
 func (g *growing) fillTo(ctx context.Context, keys int64) error {
+	// A transaction stays below etcd's limit of 128 operations, and has about 512 KiB of values
+	// at most.
 	batch := min(125, 1+512<<10/(len(g.value)+1))
 	return inParallel(int(keys-g.keys.Load())/batch, 16, func(i int) error {
 		ops := make([]clientv3.Op, batch)
@@ -208,6 +215,8 @@ func (g *growing) timeRestart(ctx context.Context, cycles flushCycles) (float64,
 
 	i := (leader + 1) % g.Nodes
 	m := g.Members[i]
+	// longest is the most puts seen between two flushes of the follower. Put until nine tenths of
+	// that have been made since its last flush, and give up after three times as many.
 	longest := cycles[i].longest
 	from := g.keys.Load()
 	_, err = g.putUntil(ctx, func() (bool, error) {

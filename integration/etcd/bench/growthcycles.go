@@ -40,6 +40,7 @@ func (cycles flushCycles) observe(g *growing) error {
 			}
 			before := c.headers
 			c.headers = now
+			// A flush has ended only if the headers differ from those of the previous poll.
 			if before == nil || bytes.Equal(before, now) {
 				continue
 			}
@@ -55,7 +56,8 @@ func (cycles flushCycles) observe(g *growing) error {
 			return err
 		}
 
-		end := flushEnd{g.keys.Load(), int64(io.WriteBytes) - io.CancelledWriteBytes}
+		// Cancelled writes are those to files that were deleted before they reached the disk.
+		end := flushEnd{keys: g.keys.Load(), bytes: int64(io.WriteBytes) - io.CancelledWriteBytes}
 		c.ends++
 		if c.ends == 1 {
 			c.first, c.last = end, end
@@ -78,6 +80,7 @@ func treeHeaders(m *rig.Member) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
+	// The file begins with two headers of 4 KiB each.
 	headers := make([]byte, 8<<10)
 	_, err = f.ReadAt(headers, 0)
 	return headers, err
@@ -86,6 +89,7 @@ func treeHeaders(m *rig.Member) ([]byte, error) {
 // enough reports whether every node has completed minCycles cycles.
 func (cycles flushCycles) enough() bool {
 	for _, c := range cycles {
+		// It takes one more end of a flush than there are cycles.
 		if c.ends <= minCycles || c.last.keys == c.first.keys {
 			return false
 		}

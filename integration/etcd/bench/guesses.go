@@ -84,6 +84,7 @@ func (c *cluster) measureGuesses(ctx context.Context, quiet, logins *load, flood
 	}
 
 	var ofLogins result
+	// The calls are nested so that the writes, the logins and the flood all run at the same time.
 	ofWrites, err := c.measure(ctx, "guesses", quiet, func(ctx context.Context) (err error) {
 		ofLogins, err = c.measure(ctx, "guesses-logins", logins, flood)
 		return err

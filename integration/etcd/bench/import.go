@@ -104,6 +104,7 @@ func (c *cluster) importAndRead(ctx context.Context, file string, keys int) erro
 	if _, err := c.Admin(ctx, "keyspace", "import", name, file); err != nil {
 		return err
 	}
+	// connect takes the nodes in turn, so this gives a client at each of the three.
 	clients, err := c.connect(name, name, name)
 	for _, client := range clients {
 		err = errors.Join(err, rig.Eventually(ctx, func(ctx context.Context) error {
@@ -127,7 +128,8 @@ func copyAndSync(from, to string) error {
 	if err != nil {
 		return err
 	}
-	// The wrappers keep the file system from sharing the blocks.
+	// The wrappers hide the files' own methods for copying, with which the file system might share
+	// the blocks instead of writing them.
 	_, err = io.CopyBuffer(struct{ io.Writer }{out}, struct{ io.Reader }{in}, make([]byte, 1<<20))
 	return errors.Join(err, out.Sync(), out.Close())
 }

@@ -35,6 +35,7 @@ func large(ctx context.Context) error {
 		return err
 	}
 	free := int64(fs.Bavail) * int64(fs.Bsize) >> 20
+	// Allow each of three replicas three times the size of the values.
 	wanted := 3 * 3 * int64(*largeMiB)
 	if free < wanted {
 		fmt.Printf("-dir has %d MiB free, and three replicas may take %d: puts may be refused\n\n", free, wanted)
@@ -151,6 +152,7 @@ func (k *largeKeyspace) replace(ctx context.Context) error {
 
 // awaitReturn times a node that has just been started, until it serves.
 func (k *largeKeyspace) awaitReturn(ctx context.Context, name string, m *rig.Member) error {
+	// The timeout grows by a second for every 4 MiB of the keyspace.
 	ctx, cancel := context.WithTimeout(ctx, rig.Timeout+time.Duration(*largeMiB)*time.Second/4)
 	defer cancel()
 	client, err := k.Connect("", "", rig.Default, m.Addr)

@@ -27,9 +27,11 @@ func leases(ctx context.Context, c *cluster) error {
 	}
 	defer l.Close()
 
+	// Play the load until all leases are granted, and then for the time -settle.
+	allLeases := int64(*fleetSize) * int64(*leasesEach)
 	_, err = l.play(ctx, func(ctx context.Context) error {
 		err := rig.Eventually(ctx, func(context.Context) error {
-			if granted, _, _ := l.Counts(); granted < int64(*fleetSize**leasesEach) {
+			if granted, _, _ := l.Counts(); granted < allLeases {
 				return fmt.Errorf("only %d leases were granted", granted)
 			}
 			return nil

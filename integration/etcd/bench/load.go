@@ -31,6 +31,8 @@ type load struct {
 // zero means full speed.
 func newLoad(mix workload.Mix, r workload.Request, rate float64, clients int, tenants []workload.Tenant) *load {
 	r.Rate = rate
+	// Without pacing, the rate is only the request's share of the mix, and there is just this one
+	// request.
 	if rate == 0 {
 		r.Rate = 1
 	}
@@ -84,7 +86,8 @@ func (p pool) repeat(clients int, rate float64, op func(ctx context.Context, cli
 	return p.separate(clients, rate, workload.Mix{}, workload.Request{Kind: workload.Custom, Do: op})
 }
 
-// play plays the load while the task meanwhile runs, and then completes the requests under way.
+// play plays the load for as long as the function meanwhile runs, and then completes the requests
+// under way. Such a function is called a task.
 func (l *load) play(ctx context.Context, meanwhile func(context.Context) error) (workload.Result, error) {
 	if l.err != nil {
 		return workload.Result{}, l.err

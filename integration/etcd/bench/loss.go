@@ -29,6 +29,7 @@ func isolate() error {
 		if err != nil {
 			return err
 		}
+		// The new process finds the program through this variable, and does not build it again.
 		if err := os.Setenv(strings.ToUpper(system.Name)+"_BIN", path); err != nil {
 			return err
 		}

@@ -60,6 +60,8 @@ var onlyByName = []string{"fleets", "sizing", "loss", "large", "growth", "replac
 func main() {
 	log.SetFlags(0)
 	chosen := parseArguments()
+	// The scenarios noisy and guesses start this program again as a busy client, with this
+	// variable set.
 	noiseSpec := os.Getenv(noiseVariable)
 	if noiseSpec == "" && (*cloud || slices.Contains(flag.Args(), "loss")) {
 		if err := isolate(); err != nil {

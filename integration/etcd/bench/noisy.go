@@ -56,6 +56,7 @@ func noisy(ctx context.Context, c *cluster) (err error) {
 
 		var results [2][]result // of the quiet keyspaces
 		var rates [2][]float64
+		// In each round the busy tenant runs at both targets in turn. The index is that of targets.
 		for turn := range 2 * *rounds {
 			i := turn % 2
 			r, err := c.measure(ctx, "noisy-"+kind+"-"+targets[i].Server.Name, quiet, func(ctx context.Context) error {
@@ -103,6 +104,7 @@ func prepareNoise(ctx context.Context, kind string, targets [2]*cluster) (noiseF
 			}
 		}
 	case "writer":
+	// It needs no data.
 	default:
 		return nil, fmt.Errorf("no load is called %q", kind)
 	}

@@ -63,6 +63,8 @@ func replacement(ctx context.Context, c *cluster) error {
 	return c.recordReplacement("idle", sample{"seconds": seconds[0], "seconds unlimited": seconds[1]})
 }
 
+// replaceBesideNeighbours compares the latency of ten small keyspaces before and during a
+// replacement.
 func (c *cluster) replaceBesideNeighbours(ctx context.Context, keys int) error {
 	// The clients avoid the first node, which will lose its disk.
 	connect := func(names ...string) ([]*clientv3.Client, error) {
@@ -94,6 +96,7 @@ func (c *cluster) replaceBesideNeighbours(ctx context.Context, keys int) error {
 	}
 
 	var seconds float64
+	// The empty name means that no profiles are taken.
 	beside, err := c.measure(ctx, "", l, func(ctx context.Context) (err error) {
 		seconds, err = c.awaitReplica(ctx, keys)
 		return err
@@ -123,6 +126,7 @@ func (c *cluster) loseDisk(ctx context.Context) error {
 // awaitReplica returns the time until the first node is ready, and checks that it has the
 // keyspace then.
 func (c *cluster) awaitReplica(ctx context.Context, keys int) (seconds float64, err error) {
+	// The timeout grows by a second for every 4 MiB of the keyspace.
 	ctx, cancel := context.WithTimeout(ctx, 2*rig.Timeout+time.Duration(*replaceMiB)*time.Second/4)
 	defer cancel()
 	m, began := c.Members[0], time.Now()

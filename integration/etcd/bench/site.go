@@ -63,6 +63,7 @@ func withSite(f func(*site) error) error {
 // calibrate finds the added delay with which a sync takes -cloud-sync, to within a tenth.
 func (s *site) calibrate() error {
 	for range 10 {
+		// Correct the delay by what the last probe was off, and probe again.
 		s.syncDelay = max(0, s.syncDelay+*cloudSync-s.syncTime)
 		if err := s.probe(); err != nil || (s.syncTime-*cloudSync).Abs() <= *cloudSync/10 {
 			return err
@@ -102,6 +103,7 @@ func roundTrip(a, b rig.Place) (time.Duration, error) {
 	took, datagram := make([]float64, 51), make([]byte, 100)
 	for n := range took {
 		began := time.Now()
+		// The datagram goes from a to b, and then from b to a.
 		for i, from := range ends {
 			to := ends[1-i]
 			_, err := from.WriteTo(datagram, to.LocalAddr())

@@ -24,7 +24,9 @@ var (
 	sizingEvery   = flag.Duration("every", 3*time.Minute, "sizing: time between two lines of figures")
 )
 
-// These are the rules of docs/reference/sizing.md for what a busy kube-apiserver adds to a node.
+// These are the rules of docs/reference/sizing.md for what a busy kube-apiserver adds to a node:
+// cores, memory, syncs a second, and GiB written a day. ruleAllowedMiB is the memory to provide
+// for it.
 const (
 	ruleCores, ruleMiB, ruleSyncs, ruleGiBADay = 0.016, 19, 16, 12
 	ruleAllowedMiB                             = 46
@@ -123,6 +125,7 @@ func (run *sizingRun) playAll(ctx context.Context) error {
 	for began := time.Now(); err == nil && run.played < *sizingFor; run.played = time.Since(began) {
 		var r workload.Result
 		interval := min(*sizingEvery, *sizingFor-run.played)
+		// peakDuring serves only to poll the nodes while the load plays.
 		_, err = peakDuring(
 			min(interval, 2*time.Second),
 			func() (float64, error) { return 0, run.poll(ctx) },
@@ -171,8 +174,9 @@ func (n *nodeUse) poll(ctx context.Context) error {
 
 	n.at = time.Now()
 	n.last = sample{
-		nodeCores:   u.cpuSeconds,
-		nodeSyncs:   syncs,
+		nodeCores: u.cpuSeconds,
+		nodeSyncs: syncs,
+		// figures divides this by seconds, which then gives GiB a day.
 		nodeWritten: u.writtenMiB / 1024 * secondsInDay,
 		nodeMemory:  u.anonymousMiB,
 		nodeLog:     log,
@@ -251,8 +255,9 @@ func (run *sizingRun) print() {
 	tenants := float64(run.cell.Tenants)
 	var total, largest, diskMiB float64
 	for _, size := range run.sizesMiB {
+		// By the rules, a keyspace takes factor times its size on a node's disk.
 		factor := 3.25
-		if size <= 16 { // The snapshots of a small keyspace are copies.
+		if size <= 16 { // The snapshots of a keyspace of up to 16 MiB are full copies.
 			factor = 7
 		}
 		total += size
@@ -267,6 +272,8 @@ func (run *sizingRun) print() {
 	}
 
 	fmt.Println("\n| | node 1 | node 2 | node 3 | the tenants add, by the rules | the rules allow |\n|---|--:|--:|--:|--:|--:|")
+	// For each figure, add is what the tenants should use, and allow is what the rules tell an
+	// operator to provide, with their reserves. 0 means that there is no such rule.
 	for _, line := range []struct {
 		name       string
 		add, allow float64

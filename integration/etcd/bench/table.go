@@ -60,7 +60,7 @@ func tableLoads() []tableLoad {
 
 // scaled applies -scale to a number of requests. sized applies it to an amount of data or a number
 // of clients, which it only ever shrinks.
-func scaled(n int) int { return max(1, int(float64(n)**scale)) }
+func scaled(n int) int { return max(1, int(*scale*float64(n))) }
 func sized(n int) int  { return min(n, scaled(n)) }
 
 // system is one side of the comparison.
@@ -153,6 +153,7 @@ func (comp *comparison) measure(ctx context.Context, l tableLoad) error {
 		comp.clusters = make([]*cluster, len(comp.systems))
 		comp.data = l.data
 		err := comp.each(func(i int) (err error) {
+			// A load without data gets empty clusters.
 			comp.clusters[i], err = cmp.Or(l.data, new(dataset)).open(ctx, comp.systems[i])
 			return err
 		})
@@ -196,6 +197,8 @@ func (comp *comparison) alternate(ctx context.Context, l tableLoad, prepared []r
 	}
 
 	for turn := range n * len(comp.systems) {
+		// index is the number of the round, and i is the system. Each round begins with the
+		// next system.
 		index := turn / len(comp.systems)
 		i := (turn + index) % len(comp.systems)
 		m := &meter{

@@ -88,6 +88,7 @@ func (d *dataset) store(ctx context.Context, s system, home, peersFile string) (
 
 	c := &cluster{Cluster: started, kept: true}
 	defer func() { err = errors.Join(err, c.close()) }()
+	// connect takes the nodes in turn, so this gives a client at each of the three.
 	c.pool, err = c.connect(rig.Default, rig.Default, rig.Default)
 	if err != nil {
 		return err

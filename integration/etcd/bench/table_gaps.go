@@ -67,6 +67,7 @@ func gap(fault, repair func(*rig.Member) error) preparer {
 		defer w.puts.Wait()
 		defer stop()
 
+		// The writer calls stop when the gap is over, which ends the wait for w.puts below.
 		w.puts.Go(func() { w.write(writing, stop) })
 		// The random wait keeps the fault from always meeting the same phase of a heartbeat.
 		err = errors.Join(
@@ -101,10 +102,12 @@ type gapWriter struct {
 
 	mu           sync.Mutex
 	acknowledged []string
-	// when the fault was complete; the latest success, or else the fault's start
+	// struck is when the fault was complete, and zero before that. last is the time of the latest
+	// success, or of the fault's start if that is later.
 	struck, last time.Time
-	longest      time.Duration
-	since        int // successes of puts that began after the fault
+	// longest is the longest time without a success since the fault began: the gap.
+	longest time.Duration
+	since   int // successes of puts that began after the fault
 }
 
 // write starts a put every gapInterval until ctx ends. It calls done when the gap is over.

@@ -65,6 +65,7 @@ func (m *meter) observe(took time.Duration) {
 // timed runs and measures work. The count of CPU time goes on until the nodes are idle, because a
 // follower may do its share after the answer.
 func (m *meter) timed(work func() (operations int, err error)) error {
+	// profile starts the profiles, if any are asked for, and profiled ends them.
 	profiled := m.profile(m.name)
 	before, err := m.usage()
 	var operations int
@@ -91,6 +92,7 @@ func (m *meter) timed(work func() (operations int, err error)) error {
 // the latest.
 func (m *meter) repeat(clients, n int, op func(client, i int) error) error {
 	return m.timed(func() (int, error) {
+		// taken counts the calls that clients have claimed, and done those that have succeeded.
 		var taken, done atomic.Int64
 		began := time.Now()
 		err := inParallel(clients, clients, func(client int) error {

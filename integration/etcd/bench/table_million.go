@@ -93,8 +93,9 @@ func fillMillion(ctx context.Context, c *cluster) error {
 	if err != nil {
 		return err
 	}
-	// Etcd reads its log since the last snapshot into memory when it starts, and makes a snapshot
-	// every 10,000 entries. These small entries keep the large ones of the fill out of its memory.
+	// When etcd starts, it reads its log since the last snapshot into memory. It makes a snapshot
+	// every 10,000 entries. So write that many small entries, and a restart will not load the large
+	// entries of the fill.
 	return inParallel(sized(10_000), 500, func(i int) error {
 		return fillNamed(ctx, c.pool.of(i), 1, 0, func(int) string { return loadPrefix + "filled" })
 	})
@@ -109,6 +110,8 @@ func atLeader(r func(context.Context, *meter, *clientv3.Client) error) preparer 
 	})
 }
 
+// firstShortLists times short lists of keys that the node has not read yet. The lists are spread
+// evenly over the round's part, stride keys apart, and do not overlap.
 func firstShortLists(ctx context.Context, m *meter, client *clientv3.Client) error {
 	lists := sized(200)
 	stride := max(1, millionKeys()/parts/lists)
@@ -125,6 +128,7 @@ type lister func(ctx context.Context, client *clientv3.Client, first, n int) err
 // second read.
 func afterTwoReads(n, lists, keysEach int, read lister) preparer {
 	return atLeader(func(ctx context.Context, m *meter, client *clientv3.Client) error {
+		// All lists lie in the last part, and are shortened if they would not fit.
 		keys := min(keysEach, max(1, millionKeys()/parts/lists))
 		op := func(_, i int) error {
 			return read(ctx, client, part(parts-1, lists*keys)+i%lists*keys, keys)
@@ -200,9 +204,11 @@ func listAsStream(ctx context.Context, client *clientv3.Client, first, n int) er
 	return nil
 }
 
+// firstCount times one count of a quarter of the keys.
 func firstCount(ctx context.Context, m *meter, client *clientv3.Client) error {
 	n := millionKeys() / 4
-	// No other request has had these bounds.
+	// Each round counts another quarter, shifted by a few keys, so that no earlier request has had
+	// these bounds.
 	first := (m.index*n + m.index + 1) % (millionKeys() - n)
 	return m.once(1, func() error {
 		r, err := client.Get(ctx, key(first), clientv3.WithRange(key(first+n)), clientv3.WithCountOnly())

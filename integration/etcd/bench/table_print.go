@@ -67,6 +67,7 @@ func markdown(rows []row, setting, other string) (text string) {
 		cells := l.cells(ours, theirs)
 		text += tableLine(cells)
 		for i, cell := range cells {
+			// A cell is bold if flotilla's figure is marked as worse.
 			if strings.Contains(cell, "**") {
 				marked[i] = append(marked[i], l.name)
 			}
@@ -150,6 +151,7 @@ func rounded(n float64) string {
 		return bars.Number(n)
 	}
 	unit := 1.0
+	// Find the power of ten that leaves three digits after rounding.
 	for n/unit >= 999.5 {
 		unit *= 10
 	}

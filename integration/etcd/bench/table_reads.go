@@ -25,6 +25,7 @@ var smallData = dataset{
 // readLoads returns the loads of reads. Those with small answers come first and together, so that
 // they share their clusters.
 func readLoads() []tableLoad {
+	// These are two copies of one dataset. Loads share clusters only if they have the same pointer.
 	small, long := new(smallData), new(smallData)
 	return []tableLoad{
 		{
@@ -163,6 +164,7 @@ func checkSorted(r *clientv3.GetResponse) error {
 	return checkPairs(r.Kvs, smallKeys()-n, n, *valueBytes)
 }
 
+// largeGets writes a few values of 1 MB, and returns a round that reads them.
 func largeGets(ctx context.Context, c *cluster) (round, error) {
 	const size = 1e6
 	keys := sized(16)
@@ -196,6 +198,7 @@ func snapshots(ctx context.Context, c *cluster) (round, error) {
 			return err
 		}
 
+		// Next consumes all but the hash at the end, which stays in the buffer.
 		sum := sha256.Sum256(file.Next(max(0, file.Len()-sha256.Size)))
 		if !bytes.Equal(sum[:], file.Bytes()) {
 			return errors.New("the snapshot does not end with its hash")

@@ -140,6 +140,7 @@ func watched(n, clients, keysEach, watchesEach int) preparer {
 		clients := sized(clients)
 		watchesEach := sized(watchesEach)
 		value := randomValue(*valueBytes)
+		// The watches of key k begin at index k*watchesEach.
 		watches := make([]clientv3.WatchChan, clients*keysEach*watchesEach)
 		err := inParallel(len(watches), 16, func(i int) (err error) {
 			watches[i], err = watch(ctx, p.of(i), key(i/watchesEach))
@@ -156,6 +157,8 @@ func watched(n, clients, keysEach, watchesEach int) preparer {
 	})
 }
 
+// pacedEvents returns a load of 500 puts a second, spread over ten resources that have ten
+// watches each.
 func pacedEvents(_ context.Context, p pool) (*load, error) {
 	mix := workload.Mix{Keys: 10 + sized(1000), Resources: 10, Watches: 10 * sized(10)}
 	return newLoad(mix, workload.Request{Kind: workload.Put}, 500, 0, p.asOneTenant()), nil
@@ -170,6 +173,8 @@ func getsBesideCatchUp(ctx context.Context, c *cluster) (round, error) {
 		revisions[i], err = touch(ctx, c.root, quietKey)
 		return err
 	}))
+	// catchUp creates one stream's watches, and waits until each has the events from its start
+	// revision to the last.
 	catchUp := func(ctx context.Context, stream int) (err error) {
 		w := clientv3.NewWatcher(c.pool.of(stream))
 		watches := make([]clientv3.WatchChan, scaled(200))
@@ -239,6 +244,8 @@ func resumes(moreKeys int) preparer {
 		return func(ctx context.Context, m *meter) error {
 			n := sized(100)
 			return m.repeat(n, n, func(_, i int) error {
+				// The start revisions are spread over the first half of the history. Each watch
+				// then gets one event, the second write of quietKey.
 				from := clientv3.WithRev(before + 1 + (after-before)*int64(i)/int64(2*n))
 				events, err := watch(
 					ctx,
@@ -272,6 +279,7 @@ func catchUp(ctx context.Context, c *cluster) (round, error) {
 				if err != nil {
 					return err
 				}
+				// The one more event is the second write of quietKey.
 				return awaitEvents(ctx, events, busyChanges()+1, after)
 			})
 		})

@@ -63,7 +63,8 @@ func writeLoads() []tableLoad {
 	}
 }
 
-// puts returns a load of n puts that overwrite random keys. A size of 0 means -value.
+// puts returns a load of n puts from the given number of clients. Each put overwrites one of keys
+// random keys with size bytes. A size of 0 means -value.
 func puts(clients, n, keys, size int) preparer {
 	return played(n, func(_ context.Context, p pool) (*load, error) {
 		return p.shared(sized(clients), sized(keys), workload.Request{Kind: workload.Put, Bytes: size}), nil
@@ -146,6 +147,7 @@ func transfers(context.Context, *cluster) (round, error) {
 	return func(ctx context.Context, m *meter) error {
 		err := m.repeat(16, scaled(1200), func(client, _ int) error {
 			from := rand.N(accounts)
+			// Choose any account but from.
 			to := (from + 1 + rand.N(accounts-1)) % accounts
 			_, err := concurrency.NewSTM(m.direct.of(client), func(s concurrency.STM) error {
 				add(s, from, -1)
@@ -191,7 +193,10 @@ func locks(ctx context.Context, c *cluster) (round, error) {
 				return err
 			}
 			owner := mutex.IsOwner()
-			if place := owner.GetCompare().GetCreateRevision(); latest.Swap(place) >= place {
+			// A contender's place in the queue is the revision that created its key. It must be
+			// above that of the previous holder.
+			place := owner.GetCompare().GetCreateRevision()
+			if previous := latest.Swap(place); previous >= place {
 				return fmt.Errorf("the contender of revision %d got the lock out of turn", place)
 			}
 			return mutex.Unlock(ctx)
@@ -201,6 +206,8 @@ func locks(ctx context.Context, c *cluster) (round, error) {
 
 // compaction overwrites some keys many times, and measures the removal of the old versions.
 func compaction(ctx context.Context, m *meter) error {
+	// There are at least 128 keys, because one transaction of the fill has up to that many puts and
+	// may not repeat a key.
 	keys, versions := 128+sized(5000), sized(25_000)
 	err := fillNamed(ctx, m.pool[0], keys+versions, *valueBytes, func(i int) string {
 		return key(i % keys)

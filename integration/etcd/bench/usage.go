@@ -106,6 +106,7 @@ func deviceKiB() (kib float64, ok bool) {
 		return 0, false
 	}
 	sectors, err := strconv.ParseFloat(fields[sectorsWritten], 64)
+	// A sector has 512 bytes, or half a KiB.
 	return sectors / 2, err == nil
 }
 
@@ -131,7 +132,7 @@ func (dep *deployment) read() (reading, error) {
 	if kib, ok := deviceKiB(); ok {
 		counters[deviceName] = kib
 	}
-	return reading{at, counters, u.anonymousMiB}, err
+	return reading{at: at, counters: counters, anonymousMiB: u.anonymousMiB}, err
 }
 
 // since returns the figures of the round between two readings.
@@ -146,6 +147,7 @@ func (r reading) since(before reading, played workload.Result) sample {
 	for name, n := range r.counters {
 		s[name] = (n - before.counters[name]) / seconds
 	}
+	// A round also counts as saturated if more than 2 % of its requests failed.
 	if played.Saturated || played.Failed > played.Due/50 {
 		s[saturatedName] = 1
 	}

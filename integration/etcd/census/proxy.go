@@ -67,6 +67,7 @@ func (p *proxy) pass(_ any, client grpc.ServerStream) error {
 
 	method := path.Base(name)
 	go func() {
+		// This goroutine forwards the requests, while the rest of pass forwards the answers.
 		for request := requestOf(method); client.RecvMsg(request) == nil; request = requestOf(method) {
 			p.count(describe(method, request))
 			_ = etcd.SendMsg(request) // RecvMsg gets the error too
@@ -148,6 +149,8 @@ func describe(method string, request proto.Message) (kind string, valueBytes int
 		}
 		return fmt.Sprintf("list by %s, limit %d", method, r.Limit), 0
 	case *pb.TxnRequest:
+		// The API server writes with one comparison and one operation. An update also reads the key
+		// if the comparison fails, and a create does not.
 		if len(r.Compare) != 1 || len(r.Success) != 1 {
 			break
 		}
@@ -174,7 +177,7 @@ func (p *proxy) count(kind string, valueBytes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	t := p.requests[kind]
-	p.requests[kind] = counts{t.count + 1, t.valueBytes + valueBytes}
+	p.requests[kind] = counts{count: t.count + 1, valueBytes: t.valueBytes + valueBytes}
 }
 
 func (p *proxy) forgetRequests() {

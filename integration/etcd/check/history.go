@@ -14,6 +14,8 @@ import (
 // once, at its revision. A Delete must, in the same transaction, put its Value under some key that
 // no call reads, so that the log shows whether it was applied.
 func (l Log) History(calls []history.Op) error {
+	// written has the revisions at which the log shows each value. No two calls write the
+	// same value.
 	written := map[string][]int64{}
 	for _, e := range l {
 		if e.Type == mvccpb.Event_PUT {
@@ -29,8 +31,10 @@ func (l Log) History(calls []history.Op) error {
 		case len(revisions) > 1:
 			return fmt.Errorf("written twice, at %v: %+v", revisions, c)
 		case c.Outcome == history.Unknown && len(revisions) == 0:
+			// The call has had no effect, so it is left out.
 			continue
 		case c.Outcome == history.Unknown:
+			// The call has taken effect, and the log gives its revision.
 			c.Revision = revisions[0]
 		case wrote && !slices.Contains(revisions, c.Revision):
 			return fmt.Errorf("lost: %+v", c)
@@ -53,7 +57,10 @@ func revisionsRise(calls []history.Op) error {
 	for _, c := range slices.SortedFunc(slices.Values(calls), byRevision) {
 		switch {
 		case c.Outcome == history.Unknown:
+		// The call has no revision.
 		case c.End < latest.Begin:
+			// The calls are visited by revision, so latest has a lower one than c, although it
+			// began later.
 			return fmt.Errorf("the revision falls from %+v to %+v", c, latest)
 		case c.Begin > latest.Begin:
 			latest = c

@@ -20,6 +20,7 @@ type Log []*mvccpb.Event
 // and that they end in final.
 func (l Log) CheckComplete(final *pb.RangeResponse) error {
 	state := map[string]*mvccpb.KeyValue{}
+	// An empty keyspace has revision 1. The events of one transaction share a revision.
 	revision := int64(1)
 	for _, e := range l {
 		if r := e.Kv.ModRevision; r != revision && r != revision+1 {
@@ -72,6 +73,7 @@ type Watch struct {
 // Watch checks that w got its events in order, once and without a gap, that no revision was split
 // between messages, and that its progress notifications were true.
 func (l Log) Watch(w Watch) error {
+	// due has the events that the watch has yet to receive.
 	var due Log
 	for _, e := range l {
 		if e.Kv.ModRevision >= w.Start && strings.HasPrefix(string(e.Kv.Key), w.Prefix) {
@@ -81,6 +83,7 @@ func (l Log) Watch(w Watch) error {
 
 	var through int64 // the revision up to which the client may assume that it has all events
 	for _, m := range w.Messages {
+		// Only a compaction of revisions that the watch still needs may cancel it.
 		if m.Canceled && m.CompactRevision <= max(w.Start, through) {
 			return fmt.Errorf("canceled without need after revision %d: %v", through, m)
 		}
@@ -95,8 +98,8 @@ func (l Log) Watch(w Watch) error {
 			due, through = due[1:], e.Kv.ModRevision
 		}
 		if len(m.Events) == 0 {
-			// A client resumes from the revision of a progress notification, and would get
-			// events twice.
+			// A message without events is a progress notification. A client resumes from its
+			// revision, so if that fell, the client would get events twice.
 			if m.Header.Revision < max(through, w.Start-1) {
 				return fmt.Errorf("progress falls from revision %d to %d", max(through, w.Start-1), m.Header.Revision)
 			}

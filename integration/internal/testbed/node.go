@@ -194,6 +194,7 @@ func (n *Node) Stop(ctx context.Context) error {
 func (n *Node) Kill() error {
 	p, started := n.current(), n.Started()
 	Kill(n)
+	// A code below signaled means that the process had exited before the signal came.
 	if started && n.config.Exited == nil && p.exit.Code < signaled {
 		return fmt.Errorf("node %d had ended with code %d: see %s", n.ID, p.exit.Code, n.Log())
 	}

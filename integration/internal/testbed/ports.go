@@ -14,13 +14,16 @@ const firstKernelPort = 32768
 
 // ReservePort returns a loopback address that is free for network, which is "udp" or "tcp".
 //
-// The reservation is held: a socket on the same port of the other network. ReservePort only takes
-// ports that are free on both networks, so until held is closed no other cluster takes the address,
-// even while its node is down. Tests of other packages use lower ports.
+// held keeps the address reserved, even while its node is down. It is a socket on the same port of
+// the other network: TCP for "udp", and UDP for "tcp". ReservePort only takes ports that are free
+// on both, so no other cluster takes the address until held is closed. Tests of other packages use
+// lower ports.
 func ReservePort(network string) (addr string, held io.Closer, err error) {
 	for _, i := range rand.Perm(firstKernelPort - quictest.LastPort) {
 		addr = fmt.Sprintf("127.0.0.1:%d", quictest.LastPort+i)
 		var free io.Closer
+		// ListenBoth returns the UDP socket first. The socket of the wanted network is
+		// closed again.
 		free, held, err = testenv.ListenBoth(addr)
 		if err != nil {
 			continue

@@ -94,7 +94,9 @@ func (p *Process) reap() (unasked bool) {
 		p.exit.Code = signaled + int(status.Signal())
 	}
 	sent := syscall.Signal(p.sent.Load())
-	return sent != syscall.SIGTERM && (sent != syscall.SIGKILL || p.exit.Code != Killed)
+	stopped := sent == syscall.SIGTERM
+	killed := sent == syscall.SIGKILL && p.exit.Code == Killed
+	return !stopped && !killed
 }
 
 func (p *Process) logTail() string {

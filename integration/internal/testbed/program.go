@@ -66,8 +66,12 @@ func buildFlotilla(tag string) (string, error) {
 // executable. It avoids go tool, which ignores -trimpath in GOFLAGS and so would compile every
 // dependency a second time.
 func Build(pkg string, flags ...string) (path string, err error) {
+	// With -exec, go run hands the executable to this command, which prints its path and does not
+	// run it.
 	const printPath = `/bin/sh -c 'echo "$0"'`
-	for range 2 { // the run that links may name a temporary file
+	// The run that links may name a temporary file, which is gone afterwards. A second run names
+	// the file in the cache.
+	for range 2 {
 		args := slices.Concat([]string{"run"}, flags, []string{"-exec", printPath, pkg})
 		path, err = Output(exec.Command("go", args...))
 		if err != nil {

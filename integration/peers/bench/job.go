@@ -85,6 +85,7 @@ func (j *job) start(sys system.System) (err error) {
 		return err
 	}
 	err = j.findLeaders(ctx)
+	// findLeaders has waited for steady after the last change, which is not part of the start.
 	j.startTime = time.Since(began) - steady
 	j.used = time.Now()
 	return err
@@ -93,6 +94,7 @@ func (j *job) start(sys system.System) (err error) {
 // findLeaders returns immediately if j.leaders still lead. Otherwise it waits until the new leaders
 // have stayed for the time steady.
 func (j *job) findLeaders(ctx context.Context) error {
+	// While changed is the zero time, it counts as long ago.
 	var changed time.Time
 	return system.Await(ctx, "steady leaders", func() bool {
 		if now := j.cluster.Leaders(); now == nil || !slices.Equal(now, j.leaders) {

@@ -51,7 +51,8 @@ func (j *job) client(s shape, n int) *client {
 		cluster: j.cluster,
 		key:     uint64(n),
 		group:   n % s.Busy,
-		took:    make([]float64, 0, max(2, keptLatencies/s.Clients)),
+		// wake needs room for two latencies.
+		took: make([]float64, 0, max(2, keptLatencies/s.Clients)),
 	}
 	c.node = j.leaders[c.group]
 	if s.Kind == kindFollower {
@@ -136,6 +137,7 @@ func drive(ctx context.Context, clients []*client, d time.Duration, op func(*cli
 // load warms up, measures, and checks that each client's last write can be read.
 func (j *job) load(ctx context.Context, s shape) (sample, error) {
 	clients, op := j.clients(s), (*client).write
+	// Each client first writes its key once, so that it has something to read.
 	if s.Kind == kindRead {
 		if err := drive(ctx, clients, 0, op); err != nil {
 			return nil, err
@@ -195,6 +197,7 @@ func (j *job) idle() sample {
 	runtime.ReadMemStats(&m)
 	costs, seconds := j.costs(func() { time.Sleep(j.Idle) })
 	result := sample{
+		// One percent of a core is 10,000 µs in each second.
 		"% of a core": costs["CPU µs"] / seconds / 1e4,
 		"goroutines":  float64(runtime.NumGoroutine()),
 		"birth s":     j.startTime.Seconds(),

@@ -32,9 +32,9 @@ func (k *keyspace) Members() (members []interfaces.Member) {
 
 func (k *keyspace) Endpoints() []string { return k.runner.cluster.Endpoints()[:len(k.members)] }
 
-// Client connects as a tenant would. At a closed keyspace, a client that is made while Auth is off
-// has the keyspace's certificate, since nothing else lets it in. One that is made while Auth is on
-// has only its password, if any.
+// Client connects as a tenant would. A closed keyspace is one that admits no anonymous clients.
+// There, a client that is made while Auth is off has the keyspace's certificate, since nothing else
+// lets it in. One that is made while Auth is on has only its password, if any.
 func (k *keyspace) Client(options ...config.ClientOption) (interfaces.Client, error) {
 	cfg := rig.Config(k.owner, k.name, k.Endpoints()...)
 	for _, option := range options {

@@ -34,6 +34,8 @@ type Runner struct {
 	// Adapt turns etcd's client into the one that the tests call.
 	Adapt func(*clientv3.Client) interfaces.Client
 
+	// closed makes the keyspaces ask for a certificate or a password. Otherwise they are open to
+	// anonymous clients.
 	closed    bool
 	cluster   *rig.Cluster
 	admin     *client.Client
@@ -46,6 +48,7 @@ func (r *Runner) TestMain(m *testing.M) {
 	dir := flag.String("dir", "", "the directory for the nodes' data and logs")
 	flag.BoolVar(&r.closed, "closed", false, "closed keyspaces over TLS, instead of open ones in plain text")
 	flag.Parse()
+	// Listing the tests needs no cluster.
 	if flag.Lookup("test.list").Value.String() != "" {
 		m.Run()
 		return

@@ -83,13 +83,15 @@ type operation struct {
 	require kv.Precondition
 	command []byte     // of opAdmin
 	index   wire.Index // of opFollow
-	// floor is the latest revision of key that any client had seen when the operation began.
+	// floor is the latest revision of key that any client had seen when the operation began. For
+	// linearizability, the answer must not be older than that.
 	floor kv.Revision
 	tries int
 	final bool // begun after the faults ended, to prove that the group works
 }
 
-// try is one request for an operation.
+// try is one request for an operation: try number of the operation op, from the client c to the
+// host h.
 type try struct {
 	c       *client
 	op      *operation
@@ -98,7 +100,7 @@ type try struct {
 	command []byte
 	floor   kv.Revision     // as operation.floor, but when the try was sent
 	current func() bool     // false once a recovery has discarded history since the try was sent
-	caller  *int            // its key in check.Callers
+	caller  *int            // identifies the try to the checker that each request is answered once
 	call    *multiraft.Call // while the engine works on it
 	over    bool            // the client has stopped waiting
 	done    bool            // the host has answered
@@ -113,6 +115,7 @@ func (t *try) String() string {
 
 // openClients makes the operator and the clients.
 func (s *Sim) openClients() {
+	// Client 0 is the operator. The others are dealt out to the data groups in turn.
 	for id := range s.plan.Clients*s.plan.Groups + 1 {
 		c := &client{id: id}
 		if id > 0 {
@@ -120,7 +123,8 @@ func (s *Sim) openClients() {
 		}
 		s.switchNode(c)
 		c.session = &session{}
-		// Some clients share the session of an earlier client of the same group.
+		// Four in ten clients share the session of an earlier client of the same group. (chance
+		// takes thousandths.)
 		if id > s.plan.Groups && chance(s.rng, 400) {
 			c.session = s.clients[id-s.plan.Groups].session
 		}
@@ -209,6 +213,8 @@ func (s *Sim) beginOperation(c *client) {
 		return
 	}
 
+	// Choose the kind of operation. A final one is always a put, since it must prove that the group
+	// takes writes.
 	switch n := s.rng.IntN(100); {
 	case c.group == wire.MetadataGroup:
 		op.kind, op.command = opAdmin, s.drawAdminCommand()
@@ -242,7 +248,9 @@ func (s *Sim) key() []byte { return []byte{'k', byte('0' + s.rng.IntN(s.plan.Key
 
 // drawAdminCommand draws a metadata command.
 func (s *Sim) drawAdminCommand() []byte {
-	if s.plan.Lost > 0 { // after a drain, data groups would have too few voters for the disaster
+	// In a run with a disaster, only change an address. Draining a node would leave the data groups
+	// too few voters.
+	if s.plan.Lost > 0 {
 		return catalog.MoveNode{ID: 1, Addr: fmt.Sprint("node1:", s.rng.IntN(1000))}.Append(nil)
 	}
 	if s.plan.Managed {
@@ -258,6 +266,7 @@ func (s *Sim) drawAdminCommand() []byte {
 // try sends the client's operation, sometimes to two nodes at the same time.
 func (s *Sim) try(c *client) {
 	s.send(c)
+	// Only writes are duplicated: opOpen, opPut and opDelete are the first three kinds.
 	if chance(s.rng, s.rate(20)) && c.op.kind <= opDelete {
 		s.switchNode(c)
 		s.send(c)
@@ -299,7 +308,8 @@ func (s *Sim) send(c *client) {
 	s.after(callTimeout+5*time.Millisecond, func() { s.timeOut(t) })
 }
 
-// value returns a value that identifies the operation and the try.
+// value returns "OPERATION.TRY", so that a stored value shows which try wrote it. Now and then a
+// space and padding follow.
 func (s *Sim) value(op *operation) []byte {
 	v := strconv.AppendInt(make([]byte, 0, 16), int64(op.id), 10)
 	v = strconv.AppendInt(append(v, '.'), int64(op.tries), 10)
@@ -323,6 +333,8 @@ func attemptOf(v []byte) (check.Attempt, error) {
 
 // request hands a try to the engine of its host, and arranges for served to get the answer.
 func (s *Sim) request(h *host, t *try) {
+	// A host is forked if it was lost in a disaster, and the survivors have recovered the group
+	// without it.
 	if !h.up || t.c.group != wire.MetadataGroup && h.forked(t.c.group) {
 		s.after(s.clientDelay(), func() { s.answer(t) }) // the connection is refused
 		return
@@ -335,6 +347,7 @@ func (s *Sim) request(h *host, t *try) {
 	var call *multiraft.Call
 	switch kind := t.op.kind; {
 	case kind == opStale || kind == opRead && s.plan.sabotage == staleReads:
+		// A sabotage is a deliberate bug that the checkers must notice.
 		call = h.stepper.QueryStale(t.c.group, t.command, query)
 	case kind == opFollow:
 		call = h.stepper.Wait(t.c.group, t.op.index, func(err error) {
@@ -360,6 +373,8 @@ func (s *Sim) request(h *host, t *try) {
 	}
 
 	if !t.done {
+		// The engine may have called back already. For opFollow, t.call is then the second call,
+		// which must be kept.
 		if t.call == nil {
 			t.call = call
 		}
@@ -394,6 +409,7 @@ func (s *Sim) served(h *host, t *try, r multiraft.Result, err error) {
 		s.failIf("machines", s.checks.machines.Acknowledged(t.c.group, r.Index, check.Sum(t.command)))
 		s.failIf("imports", s.checks.imports.Acknowledged(t.c.group))
 	case code != wire.CodeUnknownOutcome && t.op.kind == opPut:
+		// Any other error promises that the put was not applied, and never will be.
 		s.failIf("outcomes", s.checks.outcomes.Refused(check.Attempt{Op: t.op.id, Number: t.number}, code))
 	}
 	s.after(s.clientDelay(), func() { s.answer(t) })
@@ -477,6 +493,7 @@ func (s *Sim) succeed(t *try) {
 		return
 	}
 
+	// registers checks each key of the group for linearizability.
 	registers := &s.checks.registers[c.group]
 	s.stats.Acknowledged++
 	op.session.open = without(op.session.open, op.seq)
@@ -492,6 +509,8 @@ func (s *Sim) succeed(t *try) {
 			s.readOwnWrite(t, r.Revision)
 		}
 	case r.Status == kv.StatusConflict && r.Revision > 0:
+		// A failed precondition reports the key's revision, or 0 if the key is absent. So it is
+		// checked like a read.
 		s.stats.Conflicts++
 		s.failIf("registers", registers.Found(op.key, op.floor, r.Revision, nil))
 	case r.Status == kv.StatusConflict, r.Status == kv.StatusNotFound:

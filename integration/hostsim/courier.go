@@ -29,13 +29,15 @@ type hostCourier struct {
 	current  *routine // the routine that is running, if any
 }
 
-// routine stands in for one goroutine of the courier.
+// routine stands in for one goroutine of the courier. It is a coroutine from iter.Pull: next runs
+// it until it blocks or returns, the routine itself calls yield to block, and stop unwinds it.
 type routine struct {
 	next  func() (struct{}, bool)
 	stop  func()
 	yield func(struct{}) bool
-	// stale is set once the routine has read a frame from an old epoch, which the epoch fence must
-	// refuse. It is a violation if the routine carries on after that.
+	// stale is the violation to report if the routine carries on after it has read a frame from an
+	// old epoch. The epoch fence must refuse such a frame, and end the transfer. spawn and await
+	// check it.
 	stale error
 }
 
@@ -137,7 +139,8 @@ type sendContext struct{}
 func (p *courierPort) Send(ctx context.Context, m wire.Message, minTime wire.Index, moved func(), done func(error)) {
 	c := p.h.s.courierOf(p.h)
 	c.Send(context.WithValue(ctx, sendContext{}, ctx), m, minTime, moved, func(err error) {
-		if errors.Is(err, courier.ErrPeer) { // answers are never damaged here
+		// The simulator never damages answers, so the peer cannot have broken the protocol.
+		if errors.Is(err, courier.ErrPeer) {
 			c.s.failIf("courier", err)
 		}
 		if !c.dead {

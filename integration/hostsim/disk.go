@@ -16,8 +16,9 @@ var errIO = errors.New("input/output error")
 type disk struct {
 	*logstoretest.Memory
 	h *host
-	// full refuses commits with entries. If noReserve is set too, all commits and the catalog's
-	// transactions are refused.
+	// full makes the disk refuse commits that add entries to a data group, except for the entry
+	// that closes the group. If noReserve is set too, all commits and the catalog's transactions
+	// are refused.
 	full, noReserve bool
 	// failing says that a commit failure was injected into this process.
 	failing bool
@@ -99,6 +100,8 @@ func (d *disk) termBefore(earlier []wire.LogUpdate, u *wire.LogUpdate) wire.Term
 	if u.ResetTo != 0 && u.ResetTo == at {
 		return u.ResetTerm
 	}
+	// Look for the entry in the earlier updates of the same group, the latest first, and only then
+	// on the disk. An update with ResetTo restarts the log after a snapshot at that index.
 	for i := len(earlier) - 1; i >= 0; i-- {
 		e := earlier[i].Entries
 		switch {
@@ -125,6 +128,7 @@ func (s *Sim) stored(h *host, batch []wire.LogUpdate) {
 			uint64(u.HardState.Commit),
 			uint64(len(u.Entries)),
 		)
+		// A sabotaged disk has not really synced, so the checkers must not be told that it has.
 		if h.fakesSyncs() {
 			continue
 		}

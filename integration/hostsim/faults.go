@@ -11,9 +11,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// beginFaults schedules each kind of fault that recurs.
+// beginFaults schedules each kind of fault that recurs. An interval of 0 in the plan turns a
+// fault off.
+//
+// In this file, chance(rng, n) is true n times in a thousand, and between draws a duration from
+// a range.
 func (s *Sim) beginFaults() {
 	p := &s.plan
+	// anywhere turns a fault of one host into a fault of a random host.
 	anywhere := func(fault func(*host)) func() { return func() { fault(s.randomHost()) } }
 	s.repeat(p.CrashInterval, s.crashSome)
 	s.repeat(p.StopInterval, anywhere(s.stop))
@@ -48,7 +53,8 @@ func (s *Sim) repeat(mean time.Duration, inject func()) {
 	}
 }
 
-// injectAfter injects a fault after d, and repeats it from then on.
+// injectAfter injects a fault after d, and repeats it from then on. It does nothing if the round of
+// faults has ended by then.
 func (s *Sim) injectAfter(d, mean time.Duration, inject func()) {
 	round := s.round
 	s.after(d, func() {
@@ -84,6 +90,7 @@ func (s *Sim) probeRead(h *host) {
 			g = led + 1
 		}
 	}
+	// Skip a host that has no replica of g, or whose replica a recovery has left behind.
 	if h.watchers[g] == nil || h.forked(g) {
 		return
 	}
@@ -94,6 +101,8 @@ func (s *Sim) probeRead(h *host) {
 
 	key := s.key()
 	registers := &s.checks.registers[g]
+	// The answer must be at least as new as floor, the latest revision that any client has seen.
+	// current reports false if a recovery discards history meanwhile.
 	floor, current := registers.Floor(key), s.sameHistory(g)
 	s.stats.Reads++
 	s.adminRequest(h, "probe read", func(done func(error)) *multiraft.Call {
@@ -194,19 +203,19 @@ func (s *Sim) isCut() bool {
 	})
 }
 
-// sever cuts the links between two sets of hosts: from as to bs if there is set, and from bs to as
-// if back is.
-func (s *Sim) sever(as, bs []*host, there, back bool) {
-	for _, a := range as {
-		for _, b := range bs {
+// sever cuts the links between two sets of hosts. forward cuts the direction from the first set to
+// the second, and back the opposite one.
+func (s *Sim) sever(first, second []*host, forward, back bool) {
+	for _, a := range first {
+		for _, b := range second {
 			l := s.link(a.id, b.id)
 			side := l.side(a)
-			l.cut[side] = l.cut[side] || there
+			l.cut[side] = l.cut[side] || forward
 			l.cut[1-side] = l.cut[1-side] || back
 			s.review(l)
 		}
 	}
-	s.traceAndHash("cut: %v to %v %t, back %t", ids(as), ids(bs), there, back)
+	s.traceAndHash("cut: %v to %v %t, back %t", ids(first), ids(second), forward, back)
 }
 
 func ids(hosts []*host) (out []wire.NodeID) {
@@ -315,6 +324,7 @@ func (s *Sim) change(h *host) {
 	}
 	g := wire.GroupID(1 + s.rng.IntN(s.plan.Groups))
 	m := &s.memberships[g]
+	// Sometimes make the change conditional on the membership that is known now.
 	set := wire.ChangeSet{SetBase: chance(s.rng, 300), Base: m.Index}
 	if !set.SetBase {
 		set.Base = 0

@@ -51,7 +51,7 @@ func (s *Sim) sameHistory(g wire.GroupID) func() bool {
 }
 
 // recordForDisaster keeps a command for a later fork. After the fork it checks the commands of a
-// keyspace instead.
+// keyspace instead. It does nothing in a run without a disaster.
 func (s *Sim) recordForDisaster(g wire.GroupID, c recorded) {
 	switch history := &s.disaster.groups[g]; {
 	case s.plan.Lost == 0:
@@ -100,6 +100,7 @@ func (s *Sim) forkIfRescued(h *host, g wire.GroupID, term wire.Term) {
 		return
 	}
 
+	// kept is the index of the last applied command that is in the winner's log.
 	kept := s.checks.machines.HeldBy(g, h.holds(g))
 	for _, other := range s.survivors() {
 		if held := s.checks.machines.HeldBy(g, other.holds(g)); held > kept {

@@ -90,6 +90,7 @@ func (p *port) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {
 	f := s.newFrame(p.h, to, frameMessages, laneControl)
 	f.msgs = append(f.msgs, msgs...)
 	for i := range msgs {
+		// Check each outgoing message against the invariants. A beacon belongs to no group.
 		if _, ok := msgs[i].Beacon(); ok {
 			continue
 		}
@@ -169,6 +170,7 @@ func (s *Sim) scheduleArrival(f *frame) {
 	if chance(s.rng, s.rate(p.Late)) {
 		at = s.now + between(s.rng, p.DelayMin, p.LateMax)
 	}
+	// Keep the frames of a lane in order: none arrives before the one that was sent before it.
 	if p.Ordered || f.kind != frameMessages {
 		last := &f.link.arrived[f.link.side(f.from)][f.lane]
 		at = max(at, *last)
@@ -194,7 +196,8 @@ func (s *Sim) arrive(h *host, f *frame) {
 		})
 		return
 	case !h.accepts(f.from.id, f.generation, f.registration) && s.plan.sabotage != blindGeneration:
-		// The sender is not accepted, so the connection is about to be closed.
+		// The sender runs from a data directory that h knows to be replaced or removed, so the
+		// connection is about to be closed.
 		s.stats.WrongGeneration++
 		s.tracef("%d disowns %v", h.id, f)
 		return
@@ -206,6 +209,8 @@ func (s *Sim) arrive(h *host, f *frame) {
 		s.scheduleDueWork(h)
 		return
 	}
+	// The sabotages blindFence and blindGeneration skip a check on purpose, to prove that the
+	// checkers notice.
 	if err := h.fence.Admit(f.stamp); err != nil && s.plan.sabotage != blindFence {
 		s.refuse(h, f, err)
 		return
@@ -216,6 +221,8 @@ func (s *Sim) arrive(h *host, f *frame) {
 		s.failIf("fence", s.checks.fence.Reached(h.id, h.known, f.stamp, false))
 		s.checkSender(h, f)
 		if f.conn == l.conn {
+			// Remember how far the sender has got, so that a later revert of its disk can be
+			// detected.
 			h.starts.Note(f.from.id, f.start)
 		}
 		h.engine().HandleMessages(f.from.id, f.msgs)
@@ -243,6 +250,7 @@ func (s *Sim) refuse(h *host, f *frame, err error) {
 	s.stats.Refused++
 	s.trace.words(uint64(stale.Claimed), uint64(stale.Current))
 	s.tracef("%d refuses %v: %v", h.id, f, err)
+	// Send no notice on a connection that has ended, nor in answer to a notice or a goodbye.
 	if f.conn != f.link.conn || f.kind == frameRefused || f.kind == frameGoodbye {
 		return
 	}

@@ -15,11 +15,10 @@ import (
 const (
 	// probeInterval is the interval between checks whether the cluster has healed.
 	probeInterval = 500 * time.Millisecond
-	// stableTimeouts is for how many election timeouts a healed cluster must keep its leaders
-	// and terms.
+	// A healed cluster must keep its leaders and terms for stableTimeouts election timeouts.
 	stableTimeouts = 10
-	// healTimeouts election timeouts plus healTime is how long healing may take after the last
-	// pause has ended.
+	// After the last pause has ended, healing may take healTime plus healTimeouts election
+	// timeouts.
 	healTimeouts = 60
 	healTime     = time.Minute
 	// placementTime is added to the limit in runs where nodes join or leave and groups move.
@@ -47,6 +46,7 @@ func (s *Sim) beginHealing() {
 		s.heal.limit += placementTime
 	}
 	if s.keyspace != nil {
+		// Allow time for all leases to expire.
 		s.keyspace.steady = 0
 		s.heal.limit += 2 * longestTTL * time.Second
 	}
@@ -86,7 +86,8 @@ func (s *Sim) beginRound() {
 	s.after(s.plan.Length, s.beginHealing)
 }
 
-// probe checks whether the cluster has healed.
+// probe checks whether the cluster has healed. If it has, the next round of faults begins. After
+// the last round, some runs test the replacement of a dead node, and then the run ends.
 func (s *Sim) probe() {
 	switch why := s.whyNotHealed(); {
 	case why == "" && s.round < s.plan.Rounds:
@@ -108,6 +109,7 @@ func (s *Sim) whyNotHealed() string {
 	if s.plan.Lost > 0 && !s.disaster.over {
 		return "the recovery has not ended"
 	}
+	// Every member must be running and ready.
 	var stable strings.Builder
 	for _, h := range s.hosts {
 		switch {
@@ -121,6 +123,7 @@ func (s *Sim) whyNotHealed() string {
 		}
 	}
 
+	// The replicas of each group must agree. stable collects their leaders, terms and members.
 	for g := range s.plan.groups() {
 		if s.groupStates[g] != groupLive {
 			continue
@@ -133,6 +136,7 @@ func (s *Sim) whyNotHealed() string {
 	}
 
 	for _, c := range s.clients {
+		// Each client must complete an operation that began after the faults ended.
 		if !c.final && s.groupStates[c.group] == groupLive {
 			if c.op == nil {
 				s.beginOperation(c)
@@ -146,6 +150,7 @@ func (s *Sim) whyNotHealed() string {
 			return why
 		}
 	}
+	// All that must last for a while, and in the end the idle groups must fall asleep.
 	if s.heal.stableSince == 0 || s.heal.stable != stable.String() {
 		s.heal.stableSince, s.heal.stable = s.now, stable.String()
 	}

@@ -34,7 +34,8 @@ type host struct {
 	links []*link // to each other host
 
 	directory
-	// known is the epoch of the catalog as of its last transaction with a known outcome.
+	// known is the epoch of the catalog after its last transaction that is known to have succeeded.
+	// The catalog itself may be ahead, if a transaction failed but reached the disk.
 	known epoch.Epoch
 	stage stage
 	// staleDir is a data directory that the node has lost and replaced. While onStaleDir is set,
@@ -46,7 +47,8 @@ type host struct {
 
 	// incarnation counts starts; tasks of an earlier incarnation are stale.
 	incarnation int
-	pausedTo    time.Duration
+	// pausedTo is the simulated time at which a pause of the process ends.
+	pausedTo time.Duration
 	// broken is the data group whose snapshots on this disk were all damaged, or 0.
 	broken wire.GroupID
 	process
@@ -104,7 +106,8 @@ func (h *host) status(g wire.GroupID) multiraft.GroupStatus {
 
 func (h *host) paused() bool { return h.pausedTo > h.s.now }
 
-// fakesSyncs reports whether the disk acknowledges writes that are not durable.
+// fakesSyncs reports whether the disk acknowledges writes that are not durable. That is a sabotage:
+// a deliberate bug, which proves that the checkers would notice it.
 func (h *host) fakesSyncs() bool {
 	return h.s.plan.sabotage == forgetfulDisk || h.s.plan.sabotage == earlyAck
 }
@@ -112,14 +115,16 @@ func (h *host) fakesSyncs() bool {
 // newHost makes a host with the data directory of a newly bootstrapped cluster.
 func (s *Sim) newHost(id wire.NodeID) *host {
 	h := &host{s: s, id: id, tick: s.plan.Heartbeat}
+	// Make the host's clock fast or slow by up to skew percent.
 	if skew := int64(s.plan.Skew); skew > 0 {
 		h.tick += s.plan.Heartbeat * time.Duration(s.rng.Int64N(2*skew+1)-skew) / 100
 	}
 
 	store := logstoretest.NewMemory()
 	var initialLogs []wire.LogUpdate
-	// In unmanaged runs with changes of membership, every node starts with an empty log of each
-	// group, since it may become a member.
+	// Create the logs of the groups in which the node votes. If members change at random and no
+	// steward creates replicas (the run is not Managed), create a log of every group, since the
+	// node may become a member of any.
 	for g := range wire.GroupID(s.plan.Groups + 1) {
 		voters := s.plan.voters(g)
 		if s.plan.ChangeInterval > 0 && !s.plan.Managed || slices.Contains(voters, id) {
@@ -267,7 +272,7 @@ func (h *host) groupConfig(id wire.GroupID) multiraft.GroupConfig {
 		Applied: h.catalog.Applied,
 		Vet:     catalog.VetChange,
 	}
-	if h.s.plan.Managed { // else the catalog knows only the first members
+	if h.s.plan.Managed { // Only in managed runs does the catalog follow the changes of members.
 		cfg.Since = g.ReplicaSince(h.id)
 	}
 	if id != wire.MetadataGroup {
@@ -305,6 +310,7 @@ func (s *Sim) crash(h *host) {
 		return
 	}
 	kept := false
+	// Sometimes the commit that is being written still reaches the disk.
 	if batch := h.stepper.Writing(); batch != nil && s.plan.sabotage != earlyAck && chance(s.rng, 400) {
 		kept = h.disk.Commit(batch) == nil
 	}
@@ -380,7 +386,8 @@ func (s *Sim) stopped(h *host) {
 	s.crashQuietly(h)
 }
 
-// crashQuietly ends a process without completing a commit in progress, and schedules a restart.
+// crashQuietly ends a process and schedules a restart. Unlike crash, it never completes a commit in
+// progress, and the peers get no early sign of the death.
 func (s *Sim) crashQuietly(h *host) {
 	s.discardProcess(h)
 	s.restart(h, s.plan.DownMax)
@@ -393,6 +400,8 @@ func (s *Sim) scheduleDueWork(h *host) {
 		h.turning = true
 		h.after(s.delay(s.plan.TurnMax, s.plan.Hiccup, s.plan.HiccupMax), func() { s.runTurn(h) })
 	}
+	// A commit ends after the simulated sync. The sabotage earlyAck reports it as durable
+	// before that.
 	if due&multiraft.CommitDue != 0 && h.stepper.BeginCommit() {
 		if s.plan.sabotage == earlyAck {
 			h.stepper.EndCommit()
@@ -482,6 +491,9 @@ func (s *Sim) event(h *host, e multiraft.Event) {
 		h.ready = true
 		s.failIf("readiness", s.checks.readiness.BecameReady(h.id, h.incarnation, e.Term, s.appliedTerm(h)))
 	case multiraft.GroupQuarantined:
+		// A quarantine is a violation unless an injected fault explains it: a failing machine, a
+		// power cut, a full disk or a deletion (quarantineExpected), or damage to all snapshots of
+		// the group h.broken.
 		s.stats.Quarantined++
 		s.traceAndHash("node %d: group %d is quarantined: %v", h.id, e.Group, e.Err)
 		switch {
@@ -541,6 +553,7 @@ func (s *Sim) leaderChanged(h *host, e *multiraft.LeaderChanged) {
 	if s.failIf("elections", s.checks.elections.Led(e.Group, e.Term, e.Leader)) {
 		return
 	}
+	// The rest is done once for each term, when the winner itself first reports it.
 	if known != wire.NoNode || e.Leader != h.id {
 		return
 	}

@@ -61,6 +61,8 @@ func (s *Sim) importGroup() {
 		s.endIfPowerCut(h)
 		return
 	case exported.damaged && errors.Is(err, snapshotstream.ErrCorrupt), h.disk.full && errors.Is(err, wire.ErrNoSpace):
+		// Staging must fail if the export is damaged, may fail if the disk is full, and must
+		// succeed otherwise.
 		s.stats.Damaged++
 		s.traceAndHash("node %d does not import: %v", h.id, err)
 		return
@@ -108,7 +110,9 @@ func (im *importCall) next(step func()) {
 	im.after(between(s.rng, 0, s.plan.StepMax), step)
 }
 
-// retry repeats do while steward.ImportRetries allows it, and passes the last error to then.
+// retry runs the asynchronous step do, and repeats it after a pause for as long as
+// steward.ImportRetries accepts its error. It passes the final result to then, unless the import
+// has ended meanwhile.
 func (im *importCall) retry(do func(then func(error)), then func(error)) {
 	do(func(err error) {
 		switch {
@@ -161,6 +165,7 @@ func (im *importCall) reserve() {
 			im.answer(err)
 			return
 		}
+		// This deliberate bug skips the steps that make the replica. The checkers must notice.
 		if im.s.plan.sabotage == earlyImport {
 			im.next(im.announce)
 			return

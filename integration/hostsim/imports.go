@@ -30,7 +30,8 @@ type Imports struct {
 	Damaged, Leave int
 }
 
-// drawImports uses its own random source, like drawMembership.
+// drawImports draws the plan's imports. It has its own random source, so that changing it does not
+// change the rest of a seed's plan.
 func (p *Plan) drawImports() {
 	r := rand.New(rand.NewPCG(p.Seed, 0x589965cc75374cc3))
 	if !p.Managed || p.SnapshotBytes == 0 || chance(r, 300) {
@@ -50,10 +51,12 @@ var constantKey = []byte("lasting")
 type export struct {
 	bytes   []byte // as Group.Export writes it
 	damaged bool
-	at      wire.Snapshot
-	state   []byte
-	items   []kv.Item
-	last    kv.Revision
+	// at is where the export's log ends, and state is the encoded state inside bytes. items are its
+	// keys, and last is its latest revision.
+	at    wire.Snapshot
+	state []byte
+	items []kv.Item
+	last  kv.Revision
 }
 
 // newExport makes an export with foreign members, constantKey, and some keys that clients use.
@@ -139,6 +142,8 @@ func (s *Sim) importBegun(im *importCall, g wire.GroupID) {
 	at.Membership = wire.Membership{Voters: []wire.NodeID{im.h.id}}
 	s.memberships[g] = at.Membership
 	s.membershipApplied(g, &at.Membership)
+	// Register the export as a snapshot without commands, and its keys as the group's
+	// initial values.
 	s.failIf("snapshots", s.checks.snapshots.Made(im.h.id, g, &at, check.Sum(exported.state), 0, 0))
 	s.checks.sessions[g].Begin(exported.last)
 	for _, item := range exported.items {

@@ -69,7 +69,9 @@ func (s *Sim) wipeAndJoin(h *host, after time.Duration) {
 }
 
 // accepts reports whether h accepts a connection from node n, whose data directory has the given
-// generation. It imitates the check in quictransport.
+// generation. It imitates the check in quictransport: the generation must be the one in h's
+// catalog, unless the catalog has none yet, or the peer's registration shows that the catalog is
+// out of date.
 func (h *host) accepts(n wire.NodeID, generation wire.Generation, registration wire.Registration) bool {
 	known, _ := h.catalog.Topology.Find(n)
 	if known.State == catalog.NodeRemoved || h.isCutOffFrom(n) {
@@ -127,6 +129,7 @@ func (s *Sim) join(h *host) {
 	}
 	h.afterInAnyIncarnation(between(s.rng, 20*time.Millisecond, time.Second), func() { s.join(h) })
 	member := s.randomReadyMember()
+	// The link to the member must not be cut in either direction.
 	if member == nil || member == h || s.link(member.id, h.id).cut != [2]bool{} {
 		return
 	}
@@ -176,6 +179,8 @@ func (s *Sim) finishJoin(h, m *host) {
 		return
 	}
 
+	// The new node starts with a copy of the member's catalog, and with a log of group 0 that
+	// begins where that catalog ends.
 	shared, base := *start.View, start.Base
 	shared.Born, shared.Identity = true, start.Identity
 	if s.failIf("disk", birth.CreateBase(h.disk, base.Index, base.Term, base.Members)) {
@@ -191,6 +196,7 @@ func (s *Sim) finishJoin(h, m *host) {
 	h.stage = stageMember
 	s.traceAndHash("node %d is admitted by node %d, at %d of term %d", h.id, m.id, base.Index, base.Term)
 	s.start(h)
+	// If the directory that the node has lost was kept, let it come back for a while later on.
 	if h.staleDir != nil {
 		h.afterInAnyIncarnation(between(s.rng, 0, 20*time.Second), func() {
 			s.startFromStaleDir(h)
@@ -198,7 +204,8 @@ func (s *Sim) finishJoin(h, m *host) {
 	}
 }
 
-// learnTopology reacts to a change of the topology in h's catalog.
+// learnTopology reacts to a change of the topology in h's catalog. A node that finds itself removed
+// switches off, and one that finds its directory replaced goes back to the new one.
 func (s *Sim) learnTopology(h *host) {
 	self, _ := h.catalog.Topology.Find(h.id)
 	s.later(h, func() {

@@ -99,6 +99,8 @@ func (j *journalled) interrupt(data []byte, kept bool) {
 // powerCut tears a write in progress. It then checks that the journal yields every acknowledged
 // record, and no torn one.
 func (j *journalled) powerCut() error {
+	// Begin to write a record of junk, unless a failed write is pending already. Then choose one
+	// unsynced sector that is certain to be torn.
 	j.interrupt(bytes.Repeat([]byte{0xa5}, j.rng.IntN(2*journal.BlockBytes)), false)
 	torn := j.rng.IntN(max(1, j.file.Unsynced()))
 	// The callback says how many bytes of each unsynced sector reach the disk.
@@ -106,6 +108,7 @@ func (j *journalled) powerCut() error {
 		if j.kept || sector != torn && j.rng.IntN(4) > 0 {
 			return journal.SectorBytes
 		}
+		// A torn sector keeps nothing, or less than its first half.
 		return j.rng.IntN(2) * j.rng.IntN(journal.SectorBytes/2)
 	})
 	records, err := journal.Image{ID: 1, Bytes: image}.Scan(j.checkpointed, j.next)
@@ -113,6 +116,7 @@ func (j *journalled) powerCut() error {
 		return fmt.Errorf("a power cut is taken for damage: %w", err)
 	}
 
+	// The record whose sync failed may survive too, if all of it reached the disk.
 	want := j.backlog
 	if j.kept && len(records) > len(want) {
 		want = append(want, journalRecord{data: j.uncertain})

@@ -24,6 +24,8 @@ func (s *Sim) keyspaceRequest(c *client) {
 	op := c.op
 	h := s.hosts[c.home-1]
 	k := s.keyspace
+	// finish ends the operation. Both the answer and the timeout call it, and only the first
+	// call counts.
 	finish := func(err error) {
 		if c.op != op {
 			return
@@ -48,6 +50,8 @@ func (s *Sim) keyspaceRequest(c *client) {
 
 	command := s.drawCommand(op)
 	current := s.sameHistory(keyspaceGroup)
+	// A command is one byte for the operation, followed by its message. A leader tries to renew a
+	// lease without the log.
 	if mvccwire.Op(command[0]) == mvccwire.OpLeaseRenew && h.leadsKeyspace() != 0 {
 		s.extendLease(h, command[1:], finish)
 		return
@@ -133,8 +137,12 @@ func (s *Sim) drawCommand(op *operation) []byte {
 // recentLease draws one of the last n lease ids. The lease may have ended.
 func (s *Sim) recentLease(n int64) int64 { return max(1, s.keyspace.lastLease-s.rng.Int64N(n)) }
 
+// recentRevision draws one of the last 60 revisions that clients have seen.
 func (s *Sim) recentRevision() int64 { return max(1, s.keyspace.acknowledged-s.rng.Int64N(60)) }
 
+// drawTxn draws a transaction with one to three writes to different keys. Most are puts, some with
+// a lease, and the rest are deletions. Three in ten transactions are conditional on the revision of
+// a key.
 func (s *Sim) drawTxn(op *operation) *check.Txn {
 	t := &check.Txn{}
 	if chance(s.rng, 300) {
@@ -235,6 +243,8 @@ func rangeQuery(revision int64) []byte {
 // readKeyspace reads all keys linearizably, at the current or a recent revision, and checks
 // the reply.
 func (s *Sim) readKeyspace(h *host, then func(error)) {
+	// A read of the current state (past is 0) must be at least as new as the last acknowledged
+	// revision. A read of a past revision has no such floor.
 	floor, past := s.keyspace.acknowledged, int64(0)
 	if chance(s.rng, 400) {
 		floor, past = 0, s.recentRevision()

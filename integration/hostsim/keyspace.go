@@ -79,6 +79,8 @@ func (s *Sim) openKeyspace() {
 		txns:    map[string]*check.Txn{},
 		elected: map[wire.Term]time.Duration{},
 	}
+	// The keys are k0, k1 and so on. One watcher covers all of them, one a single key, and one
+	// a few.
 	for i, keys := range [...][2]string{{"k", "l"}, {"k0", "k1"}, {"k1", "k4"}} {
 		s.keyspace.watchers[i].Watch = check.Watch{Key: keys[0], End: keys[1], Next: 1}
 	}
@@ -117,6 +119,7 @@ func (s *Sim) openStore(h *host) {
 		Damaged:    func(_ wire.GroupID, err error) { s.failIf("machines", err) },
 	})
 	must(err)
+	// When a snapshot replaces the state, or the replica ends, the queue's leases are out of date.
 	replaced := func(g wire.GroupID) {
 		node.queue.Forget(g)
 		node.unread = true
@@ -201,21 +204,24 @@ func (s *Sim) expireLeases(h *host) {
 
 	node.queue.Lead(keyspaceGroup, h.leadsKeyspace(), s.now)
 	batch, _ := node.queue.Due(s.now)
-	open := len(batch.Leases) // expiries without an answer
-	appliedIn := batch.Term   // 0 once any of them fails or is applied in another term
+	unanswered := len(batch.Leases) // expiries without an answer
+	// The term in which the expiries were applied. It becomes 0 if any of them fails, or is applied
+	// in another term.
+	appliedIn := batch.Term
 	for _, lease := range batch.Leases {
 		if chance(s.rng, s.rate(50)) { // a keep-alive at the last moment
 			renew := request(mvccwire.OpLeaseRenew, etcdfield.LeaseKeepAliveRequestID, lease.ID)
 			s.submit(h, "keyspace's command", keyspaceGroup, renew, func(multiraft.Result, error) {})
-		} else if chance(s.rng, s.rate(100)) { // one that is too late to be served from memory
+		} else if chance(s.rng, s.rate(100)) {
+			// Or race a keep-alive that goes to the leader's memory, where it comes too late.
 			s.extendLease(h, mvccwire.AppendInt(nil, etcdfield.LeaseKeepAliveRequestID, lease.ID), func(error) {})
 		}
 		s.submit(h, "keyspace's command", keyspaceGroup, batch.Command(lease), func(r multiraft.Result, err error) {
 			if err != nil || r.Term != batch.Term {
 				appliedIn = 0
 			}
-			open--
-			if open == 0 {
+			unanswered--
+			if unanswered == 0 {
 				node.queue.Done(batch, appliedIn, s.now)
 			}
 		})

@@ -20,7 +20,8 @@ type keyWatcher struct {
 }
 
 // serveWatches publishes new events to h's watch hub, and serves the watchers that are connected to
-// h. The events are read from h's replica, or sometimes from a peer's, which may lag.
+// h. The events are read from h's replica, or sometimes from a peer's, which may lag. A host is
+// forked, and is avoided, if a recovery has gone on without it.
 func (s *Sim) serveWatches(h *host) {
 	n, source := h.keyspace, h.replica()
 	peer := pick(s.rng, s.hosts...)
@@ -110,6 +111,7 @@ func (s *Sim) deliver(w *keyWatcher, r *watch.Response) error {
 	s.trace.words(uint64(w.Next), uint64(r.Revision), uint64(r.Compacted))
 	switch {
 	case r.Canceled && r.Compacted <= w.Next:
+		// A watch may be cancelled only if the revision that it needs next was compacted.
 		return fmt.Errorf("a watch from revision %d is canceled with compact revision %d: %s",
 			w.Next, r.Compacted, r.Reason)
 	case r.Canceled:

@@ -36,8 +36,9 @@ func (l *link) other(h *host) *host {
 	return l.a
 }
 
-// usable reports whether a connection can be open: both hosts run and know each other, and frames
-// get through.
+// usable reports whether a connection can be open: both hosts run and accept each other's data
+// directory, and frames get through. With halfOpen, it is enough that they get through in one
+// direction.
 func (l *link) usable(halfOpen bool) bool {
 	cut := l.cut[0] || l.cut[1]
 	if halfOpen {

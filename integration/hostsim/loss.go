@@ -50,13 +50,15 @@ func (s *Sim) planLoss() {
 	}
 }
 
-// advanceLoss advances the current loss. It runs once a second.
+// advanceLoss advances the current loss. It runs once a second: it waits for a safe moment,
+// inflicts the loss on a victim, and then waits until the cluster has repaired it.
 func (s *Sim) advanceLoss() {
 	loss := &s.loss
 	switch victim := loss.victim; {
 	case loss.image != nil:
 		s.revertOnceDetectable(victim)
 	case victim == nil && (s.heal.begun || s.now > loss.until), victim != nil && s.repaired():
+		// Either no safe moment has come in time, or the loss is repaired.
 		s.traceAndHash("the planned loss is over")
 		s.loss = plannedLoss{lastShrink: loss.lastShrink}
 		return
@@ -69,9 +71,10 @@ func (s *Sim) advanceLoss() {
 }
 
 // lossIsSurvivable reports whether every group would survive the loss of any one disk until it is
-// repaired.
+// repaired. That needs three voters in every group, and no change of nodes or members under way.
 func (s *Sim) lossIsSurvivable() bool {
 	v := s.newestCatalog()
+	// Client 0 is the operator, whose pending command may drain a node.
 	if s.clients[0].op != nil || s.now < s.loss.lastShrink+shrinkGrace || !s.settled(v) {
 		return false
 	}
@@ -140,6 +143,7 @@ func (s *Sim) lose() {
 		s.checks.recreations.Lost(h.id, g)
 	}
 	h.staleDir = nil
+	// Sometimes keep the lost directory, so that the node can run from it once more later.
 	if chance(s.rng, s.plan.StaleDirs) {
 		h.staleDir = new(h.directory)
 	}
@@ -174,6 +178,8 @@ func (s *Sim) repaired() bool {
 	case s.loss.forced && n.State != catalog.NodeRemoved:
 		return false
 	case h.obsolete(), h.broken != wire.MetadataGroup, !s.settled(v):
+		// The node still runs from an outdated directory, still has a replica with damaged
+		// snapshots (broken is 0 for none), or some group still lacks members.
 		return false
 	case n.State == catalog.NodeRemoved:
 		return true

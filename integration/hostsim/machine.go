@@ -31,6 +31,8 @@ var errMachine = errors.New("state machine out of order")
 func (m *machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 	s := m.h.s
 	s.watch(m.h, m.group, batch[0].Index)
+	// A node must not apply commands of a group that it has deleted. One that runs from an outdated
+	// directory cannot know that.
 	if !m.h.obsolete() {
 		s.failIf("tombstones", s.checks.tombstones.Served(m.h.id, m.group))
 	}
@@ -51,9 +53,11 @@ func (m *machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 	s.failIf("snapshots", s.checks.snapshots.Applies(m.h.id, m.group, m.at, batch[0].Index))
 	s.failIf("imports", s.checks.imports.Applies(m.h.id, m.group, m.at))
 	m.at = batch[len(batch)-1].Index
+	// A durable machine saves its state after three in ten batches.
 	defer m.persist(300)
 
 	for i := range batch {
+		// The models see each command once, from the first node that applies it.
 		if s.applied(m.h, m.group, m.count, &batch[i], results[i]) {
 			r := recorded{batch[i], results[i], s.now}
 			s.recordForDisaster(m.group, r)
@@ -207,6 +211,7 @@ func (m *metadata) Apply(batch []multiraft.Command) ([][]byte, error) {
 // advance makes next the host's catalog.
 func (m *metadata) advance(next catalog.View) {
 	h, s := m.h, m.h.s
+	// A recovery was applied, which raises the epoch by more than one.
 	if next.Recovery().FirstFree != h.catalog.Recovery().FirstFree {
 		s.checks.epochs.Leap(next.Epoch, next.EpochTerm)
 	}

@@ -63,6 +63,8 @@ func (s *Sim) makeOrDelete() {
 		g = pick(s.rng, imports...).ID
 	}
 
+	// Delete the group if it exists, and sometimes if it is being imported. Otherwise try to
+	// create it.
 	known, found := member.catalog.FindGroup(g)
 	_, importing := member.catalog.FindImport(g)
 	var c catalog.Change
@@ -111,6 +113,7 @@ func (s *Sim) placeRandomly() {
 		Voters:    nodes[:min(len(nodes), pick(s.rng, 1, 2, 3, 3, 3, 4, 5))],
 		IfVersion: view.Topology.Version,
 	}
+	// Sometimes add the next node as a learner.
 	if k := len(c.Voters); k < len(nodes) && chance(s.rng, 200) {
 		c.Learners = nodes[k : k+1]
 	}

@@ -26,7 +26,8 @@ type Placement struct {
 	ZoneCrashInterval, SettingInterval, LoadInterval time.Duration
 }
 
-// drawPlacement uses its own random source, like drawMembership.
+// drawPlacement draws the plan's zones and load. It has its own random source, so that changing it
+// does not change the rest of a seed's plan.
 func (p *Plan) drawPlacement() {
 	r := rand.New(rand.NewPCG(p.Seed, 0x8ebc6af09c88c6e3))
 	if !p.Managed || chance(r, 400) {
@@ -136,7 +137,9 @@ func (s *Sim) reading(h *host) placement.Reading {
 }
 
 // collectLoad has h, if it leads group 0, collect the load of all nodes and weigh it. It schedules
-// the next round. The calls to the other nodes take no time.
+// the next round. The calls to the other nodes take no time. As in the product, each call also
+// tells the node the leader's last results: which nodes are short of disk space (Tight), and which
+// moves it has made for load (Shifts).
 func (s *Sim) collectLoad(h *host) {
 	h.after(steward.WeighEvery, func() { s.collectLoad(h) })
 	readings := map[wire.NodeID]placement.Reading{}
@@ -147,6 +150,7 @@ func (s *Sim) collectLoad(h *host) {
 		case !h.leads(wire.MetadataGroup) || !other.up || other != h && !s.link(h.id, other.id).up:
 		// Only the leader asks, and only the nodes that it is connected to.
 		case other.paused() || chance(s.rng, s.rate(s.plan.Loss)/4):
+			// The node does not answer in time.
 			complete = false
 		default:
 			readings[other.id] = s.reading(other)
@@ -210,6 +214,7 @@ func (s *Sim) replaceDeadNode() bool {
 	s.stats.DeadReplaced++
 	s.traceAndHash("node %d stays down until it is replaced", h.id)
 	s.crash(h)
+	// await polls until the dead node votes in no data group, and then begins the healing.
 	var await func()
 	await = func() {
 		for g := range s.newestCatalog().Live() {

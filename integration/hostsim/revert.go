@@ -80,13 +80,16 @@ func (s *Sim) handshake(l *link) bool {
 }
 
 // takeImage restarts h and keeps a copy of its directory, as of just before or just after the
-// start. A copy from after the start differs from the running node only in its count of commits.
+// start. A copy from after the start is harder to detect, because it differs from the running node
+// only in its count of commits. takeImage reports false if the disk is sabotaged.
 func (s *Sim) takeImage(h *host) bool {
 	if h.fakesSyncs() {
 		return false
 	}
 	s.traceAndHash("an image is taken of the disk of node %d", h.id)
 	s.crash(h)
+	// Each call of crash returns an independent copy of the disk: one for the node, and one for
+	// the image.
 	was := h.disk
 	h.disk = was.crash()
 	image := &directory{

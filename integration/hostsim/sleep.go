@@ -14,9 +14,9 @@ import (
 // exchange. A sleeping replica is supported if it is a follower connected to its leader, or a
 // leader connected to a majority. An unsupported replica must wake up.
 //
-// unsupportedTimeouts is for how many election timeouts an unsupported replica may stay asleep, not
-// counting late frames. It needs one timeout to notice. The rest allows for a peer's slow clock and
-// for lost beacons.
+// An unsupported replica may stay asleep for unsupportedTimeouts election timeouts, plus the time
+// that late frames take. It needs one timeout to notice. The rest allows for a peer's slow clock
+// and for lost beacons.
 const unsupportedTimeouts = 4
 
 // sleepWatch is the state of watchSleepers for one process.
@@ -25,8 +25,8 @@ type sleepWatch struct {
 	unsupported []int // by group: consecutive samples without support
 }
 
-// drawSleep makes the idle phases nearly silent in half of the runs, because a client's request
-// would wake a group that has failed to wake automatically.
+// drawSleep makes the idle phases nearly silent in half of the runs. Otherwise clients' requests
+// would wake the groups, and hide a bug that keeps a group from waking up automatically.
 func (p *Plan) drawSleep(r *rand.Rand) {
 	if chance(r, 500) {
 		p.ThinkIdle *= 6

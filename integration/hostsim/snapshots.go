@@ -39,7 +39,8 @@ type Snapshots struct {
 	PowerCutInterval, CorruptionInterval, SnapshotInterval time.Duration
 }
 
-// drawSnapshots uses its own random source, like drawMembership.
+// drawSnapshots draws the plan's snapshots and their faults. It has its own random source, so that
+// changing it does not change the rest of a seed's plan.
 func (p *Plan) drawSnapshots() {
 	r := rand.New(rand.NewPCG(p.Seed, 0xe7037ed1a0b428db))
 	// One run in ten has no snapshots, unless disks are lost. A joiner's log of group 0 begins
@@ -86,6 +87,7 @@ func (s *Sim) openSnapDisk(h *host) bool {
 	}
 
 	s.stats.RecoveredAtStart += h.snapDisk.Recovered()
+	// Check each new snapshot against the commands that are known to precede its index.
 	h.snapDisk.Written = func(g wire.GroupID, snap wire.Snapshot, state []byte) {
 		sum := check.Sum(state)
 		s.trace.words(uint64(h.id)<<32|uint64(g), uint64(snap.Index), sum)
@@ -140,6 +142,8 @@ func (s *Sim) corruptSnapshot(h *host) {
 		return
 	}
 
+	// fallback is the index of the state from which the replica would start instead. indexes has
+	// the newest snapshot first.
 	fallback := wire.Index(0)
 	if len(indexes) > 1 {
 		fallback = indexes[1]
@@ -176,6 +180,7 @@ func (s *Sim) breakReplica(h *host) bool {
 		}
 		s.stats.Broken++
 		s.traceAndHash("node %d: all snapshots of group %d are corrupted", h.id, st.Group)
+		// A store keeps two snapshots, so the nine newest are all of them.
 		s.failIf("snapDisk", h.snapDisk.Corrupt(st.Group, 9, s.rng.IntN))
 		h.broken = st.Group
 		s.crashAndRestart(h)
@@ -289,16 +294,17 @@ func (s *Sim) logBytes(h *host, g wire.GroupID) (sum int64) {
 	return sum
 }
 
-// maxLog returns the allowed size of a log: the tail, some slack, and twice the distance between
-// snapshots, because a restart resets the count. That distance grows with the state.
+// maxLog returns the allowed size of a log in bytes. It is the tail that compaction keeps, some
+// slack, and twice the bytes between two snapshots. Twice, because a restart resets the engine's
+// count of those bytes. The bytes between snapshots double until they reach the size of the state.
 func (s *Sim) maxLog(h *host, g wire.GroupID) int64 {
 	const slack = 16 << 10
-	_, bytes, _ := h.snapDisk.Newest(g)
+	_, stateBytes, _ := h.snapDisk.Newest(g)
 	interval := s.plan.SnapshotBytes
-	for interval < bytes {
+	for interval < stateBytes {
 		interval *= 2
 	}
-	return 2*interval + max(bytes, 4*s.plan.TailBytes) + slack
+	return 2*interval + max(stateBytes, 4*s.plan.TailBytes) + slack
 }
 
 // membershipApplied reports to the checkers a membership that took effect.

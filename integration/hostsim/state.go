@@ -42,9 +42,12 @@ type frozen struct {
 	end    func() error
 }
 
+// freeze wraps a frozen state of the product, given by its WriteTo and Close, in the header and
+// padding.
 func (s *Sim) freeze(commands int, body func(io.Writer) (int64, error), end func() error) *frozen {
 	prefix := binary.BigEndian.AppendUint64(nil, uint64(commands))
 	prefix = binary.BigEndian.AppendUint64(prefix, uint64(s.plan.Padding))
+	// The bytes are arbitrary, but equal on all replicas of one state.
 	for i := range s.plan.Padding {
 		prefix = append(prefix, byte(commands*31+i*i>>3))
 	}
@@ -106,8 +109,8 @@ type persistedState struct {
 	dir string
 }
 
-// persist persists a durable machine's state with a chance of perMille. A crash loses all later
-// commands.
+// persist saves a durable machine's state in perMille of a thousand calls, so always for 1000. A
+// crash loses all later commands. A keyspace has files of its own instead.
 func (m *machine) persist(perMille int) {
 	s := m.h.s
 	if !s.plan.Durable || s.isKeyspace(m.group) || !chance(s.rng, perMille) {
@@ -186,7 +189,7 @@ func (s *Sim) restored(h *host, g wire.GroupID, was, at wire.Index, raw []byte) 
 	}
 	s.checks.imports.Restored(h.id, g, at)
 	s.stats.Restored++
-	// before or after the log moves to the snapshot
+	// The delay makes the crash fall either before or after the log is reset to the snapshot.
 	if chance(s.rng, s.rate(s.plan.CrashBeforeInstall)) {
 		h.afterInEngine(between(s.rng, 0, s.plan.SyncMax*2), func() { s.crashAndRestart(h) })
 	}

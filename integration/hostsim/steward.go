@@ -13,8 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// settledElections is the root package's constant of that name: the election timeouts after which a
-// leader counts as settled.
+// A leader counts as settled after settledElections election timeouts. The root package has the
+// same constant.
 const settledElections = 3
 
 // In one of bulkSeeds runs, the steward places groups in bulk, as it does in a large cluster.
@@ -25,6 +25,10 @@ const bulkSeeds = 3
 // The steward brings a node's replicas in line with the catalog. Its decisions are the product's.
 // This file imitates the rest: observe gathers the input, and runTask carries out the
 // resulting tasks.
+//
+// schedule tracks the running tasks and their retries. agenda lists the groups that need another
+// look, and feed reports the groups whose status in the engine has changed. balanced is handed from
+// each Decision to the next Observation.
 type stewardState struct {
 	schedule *steward.Schedule
 	balanced uint64
@@ -69,6 +73,8 @@ func (s *Sim) pollNow(h *host) {
 	s.scheduleDueWork(h)
 }
 
+// observe gathers the input of steward.Decide: the catalog, and the status of the replicas that are
+// next on the agenda.
 func (s *Sim) observe(h *host) *steward.Observation {
 	view := h.catalog
 	o := &steward.Observation{
@@ -105,6 +111,8 @@ func (s *Sim) observe(h *host) *steward.Observation {
 		})
 	}
 
+	// Without these fields the steward never cancels an interrupted import. The sabotage leaves
+	// them out to prove that the checkers notice.
 	if s.plan.sabotage != abandonedImport {
 		o.Importing = func(token uint64) bool { return h.steward.imports[token] }
 		o.Strays = h.orphanedSnapshots()
@@ -247,13 +255,15 @@ func (s *Sim) propose(h *host, c catalog.Change, then func(catalog.Result, error
 	})
 }
 
-// endReplica removes h's replica of a group, if it has one.
+// endReplica removes h's replica of a group, if it has one, and tells the checkers. They ignore a
+// node that runs from an obsolete (replaced or reverted) directory.
 func (s *Sim) endReplica(h *host, g wire.GroupID, done func(error)) {
 	h.stepper.RemoveGroup(g, func(err error) {
 		if err == nil && h.watchers[g] != nil {
 			s.stats.Ended++
 			s.traceAndHash("node %d has ended its replica of group %d", h.id, g)
 			h.watchers[g], h.machines[g] = nil, nil
+			// The replica with the damaged snapshots is gone. Group 0 stands for none here.
 			if h.broken == g {
 				h.broken = wire.MetadataGroup
 			}

@@ -133,7 +133,9 @@ func (e *streamEnd) Read(b []byte) (int, error) {
 		return 0, io.EOF
 	}
 	if p.read == 0 {
-		// A reader that has seen a packet of a stale epoch must not read another packet.
+		// A routine that has read a packet from an old epoch must give up the transfer. So report
+		// the violation that the previous packet has left in stale, if any, and then check
+		// this packet.
 		c.s.failIf("fence", e.reader.stale)
 		e.reader.stale = c.s.checks.fence.Reached(c.h.id, c.h.known, p.stamp, e == &e.t.receiver)
 	}

@@ -10,6 +10,9 @@ import (
 // Epochs checks the cluster's epochs, the numbers that leaders of group 0 allocate so that nodes
 // can refuse outdated senders. Each epoch belongs to one term of group 0, epochs rise by exactly
 // one, and no node uses an epoch before it is allocated.
+//
+// A node has observed an epoch once it has seen it on any frame, and has applied it once its own
+// catalog has it.
 type Epochs struct {
 	terms []wire.Term // by epoch; epoch 0 has term 0
 	lost  epoch.Epoch // the last epoch that Forget has dropped; a node may still have observed it
@@ -68,8 +71,8 @@ type Fence struct{}
 
 // Reached checks a frame's stamp when its messages are handed to groups, or its request to a
 // handler. applied is the receiver's applied epoch.
-func (Fence) Reached(node wire.NodeID, applied epoch.Epoch, s epoch.Stamp, authority bool) error {
-	if s.Observed < applied || authority && s.Applied < applied {
+func (Fence) Reached(node wire.NodeID, applied epoch.Epoch, s epoch.Stamp, needsAuthority bool) error {
+	if s.Observed < applied || needsAuthority && s.Applied < applied {
 		return fmt.Errorf("a frame of epoch %d, authority %d, reaches a group on node %d, which has applied epoch %d",
 			s.Observed, s.Applied, node, applied)
 	}

@@ -67,6 +67,8 @@ func (l *Leases) Expired(id int64, elected, now time.Duration) error {
 	was := l.live[id]
 	delete(l.live, id)
 	set(&l.expired, id, now)
+	// The lease must have had its whole TTL since the last renewal, and its grace period since the
+	// election.
 	if due := max(was.renewed+was.ttl, elected+min(was.ttl, leaderGrace)); now < due {
 		return fmt.Errorf("lease %d of %v expires %v early: renewed at %v, leader elected at %v",
 			id, was.ttl, due-now, was.renewed, elected)

@@ -25,7 +25,9 @@ type Machines struct {
 // history holds the commands of one group, in the order in which they were applied.
 type history struct {
 	applied []Applied
-	// knownIn[n] is a term by which command n and those before it were committed.
+	// knownIn[n] is a term by which command n and all earlier ones were committed: the term of the
+	// first node to apply it, or that of the previous command if it is higher. So the list
+	// is sorted.
 	knownIn []wire.Term
 }
 
@@ -35,6 +37,7 @@ func (c *Machines) Apply(node wire.NodeID, g wire.GroupID, n int, a Applied, ter
 	h := at(&c.groups, g)
 	switch {
 	case n > len(h.applied):
+		// The node has skipped a command.
 		return false, fmt.Errorf("node %d applies command %d of group %d, of which only %d are known",
 			node, n, g, len(h.applied))
 	case n == len(h.applied):

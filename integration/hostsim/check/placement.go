@@ -70,6 +70,8 @@ func checkGroup(v *catalog.View, g *catalog.Group, active []wire.NodeID) error {
 		return fmt.Errorf("group %d has %d voters, is to have %d", g.ID, len(g.Voters), want)
 	}
 
+	// The spread is not the best one if enough active nodes could be chosen with one voter fewer in
+	// the fullest zone.
 	largest := maxInOneZone(v, g.Voters)
 	if largest > 1 && countWithinZoneLimit(v, active, largest-1) >= len(g.Voters) {
 		return fmt.Errorf("group %d has %d of its voters %v in one zone, and could have fewer", g.ID, largest, g.Voters)

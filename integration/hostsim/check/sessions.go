@@ -27,6 +27,7 @@ func (c *Sessions) Applied(cmd *kv.Command, r kv.Result) (effect bool, err error
 	if cmd.Op != kv.OpPut && cmd.Op != kv.OpDelete {
 		return false, nil
 	}
+	// A repeated command is answered with its old revision. So only a new revision shows an effect.
 	effect = r.Status == kv.StatusOK && r.Revision > c.revision
 	if effect && r.Revision != c.revision+1 {
 		return effect, fmt.Errorf("revision %d follows %d", r.Revision, c.revision)
@@ -39,6 +40,8 @@ func (c *Sessions) Applied(cmd *kv.Command, r kv.Result) (effect bool, err error
 		return effect, fmt.Errorf("command %d of session %d takes effect at revision %d, and had at %d",
 			s.number, s.session, r.Revision, was.Revision)
 	case again && was != r && r.Status != kv.StatusAcknowledged:
+		// A repetition must get the first answer, unless the client has acknowledged that answer
+		// and the machine has dropped it.
 		return effect, fmt.Errorf("command %d of session %d is answered %+v, and was %+v", s.number, s.session, r, was)
 	case !again && r.Status == kv.StatusOK && !effect:
 		return effect, fmt.Errorf("command %d of session %d is new and is answered with the old revision %d",

@@ -52,14 +52,15 @@ func (c *Snapshots) Forget(g wire.GroupID, kept Holds) {
 	})
 }
 
-// CheckStoredMembership checks that the membership on a node's disk, which is that of index change,
-// includes all changes that its log has compacted, those before index first.
-func (c *Snapshots) CheckStoredMembership(node wire.NodeID, g wire.GroupID, change, first wire.Index) error {
+// CheckStoredMembership checks the membership on a node's disk. It must include every change that
+// the log has compacted away. membershipIndex is the index of the stored membership, and firstIndex
+// the first index of the log.
+func (c *Snapshots) CheckStoredMembership(node wire.NodeID, g wire.GroupID, membershipIndex, firstIndex wire.Index) error {
 	memberships := at(&c.groups, g).memberships
-	for i := len(memberships) - 1; i >= 0 && memberships[i].Index > change; i-- {
-		if memberships[i].Index < first {
+	for i := len(memberships) - 1; i >= 0 && memberships[i].Index > membershipIndex; i-- {
+		if memberships[i].Index < firstIndex {
 			return fmt.Errorf("node %d holds group %d's log from %d on and the membership of %d, but that of %d took effect",
-				node, g, first, change, memberships[i].Index)
+				node, g, firstIndex, membershipIndex, memberships[i].Index)
 		}
 	}
 	return nil
@@ -83,6 +84,7 @@ func (c *Snapshots) Made(node wire.NodeID, g wire.GroupID, s *wire.Snapshot, sum
 			node, g, s.Index, s.Term, was.node, was.s.Term)
 	}
 
+	// The snapshot must have the last membership that took effect up to its index.
 	for i := len(group.memberships) - 1; i >= 0; i-- {
 		if m := &group.memberships[i]; m.Index <= s.Index {
 			if !m.Equal(&s.Membership) {

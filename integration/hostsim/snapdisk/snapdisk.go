@@ -62,6 +62,7 @@ func (d *Disk) Crash(survives snapshottest.Survival) {
 
 // Image returns a copy of a disk that is not open.
 func (d *Disk) Image() *Disk {
+	// Each call of Kill returns an independent copy of the files: one for d, and one for the image.
 	was := d.disk
 	d.disk = was.Kill()
 	return &Disk{disk: was.Kill()}

@@ -63,6 +63,7 @@ func appendHead(dst []byte, op Op) []byte {
 // AppendEncodedWrite appends a command of OpPut or OpDelete whose fields are already encoded as in
 // [kvwire.AppendWrite]. It does not check them.
 func AppendEncodedWrite(dst []byte, op Op, fields []byte) []byte {
+	// The array has the version, the operation, and the five fields of kvwire.AppendWrite.
 	n := 7
 	if op == OpPut {
 		n++ // the value
@@ -82,6 +83,8 @@ func Vet(command []byte) error {
 func DecodeCommand(b []byte) (Command, error) {
 	var r wire.Reader
 	r.Reset(b)
+	// A command is an array of the version, the operation and the operation's fields. A put is the
+	// longest, with six fields.
 	n := r.ArrayLen(8)
 	version := r.Uint()
 	if r.Err() == nil && version != commandVersion {

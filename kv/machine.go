@@ -74,6 +74,9 @@ func (m *Machine) execute(c *Command) Result {
 
 // writeOnce executes a session's command, or returns its kept result if it has been
 // executed before.
+//
+// A session keeps the results of its writes from s.acked on. The client raises that mark with
+// c.Acked, by which it promises never to repeat a lower sequence number.
 func (m *Machine) writeOnce(c *Command) Result {
 	s := m.sessions.use(c.Session)
 	switch {
@@ -91,11 +94,13 @@ func (m *Machine) writeOnce(c *Command) Result {
 		return Result{Status: StatusWindow}
 	}
 
+	// Make room for this sequence's result. A slot with status 0 is empty, so the command is new.
 	m.sessions.fit(s, c.Sequence)
 	kept := *s.at(c.Sequence)
 	if kept.status == 0 {
 		r := m.write(c)
 		kept = outcome{status: r.Status, revision: r.Revision}
+		// A frozen state may share the results, so copy them before the write.
 		m.sessions.own(s)
 		*s.at(c.Sequence) = kept
 	}
@@ -106,6 +111,7 @@ func (m *Machine) write(c *Command) Result {
 	if len(c.Key) == 0 || len(c.Key) > MaxKeyBytes || len(c.Value) > MaxValueBytes {
 		return Result{Status: StatusInvalid}
 	}
+	// A key that does not exist has revision 0.
 	if required, ok := c.Require.Revision(); ok {
 		if old, _ := m.tree.Get(string(c.Key)); old.revision != required {
 			return Result{Status: StatusConflict, Revision: old.revision}

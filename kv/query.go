@@ -60,6 +60,7 @@ func AppendStats(dst []byte) []byte { return appendHead(wire.AppendArray(dst, 2)
 func (m *Machine) Query(request []byte) ([]byte, error) {
 	var r wire.Reader
 	r.Reset(request)
+	// A query is an array of the version, the operation and up to three arguments.
 	n := r.ArrayLen(5)
 	if version := r.Uint(); r.Err() == nil && version != commandVersion {
 		r.Fail("query version", wire.ErrInvalid)
@@ -116,6 +117,7 @@ func (m *Machine) scan(s Scan) []byte {
 		if !strings.HasPrefix(key, prefix) {
 			return false
 		}
+		// The page is full. It always takes its first item, however large.
 		if count == limit || count > 0 && len(body)+len(key)+len(it.value)+itemOverhead > MaxPageBytes {
 			more = true
 			return false

@@ -24,7 +24,9 @@ func (m *Machine) Restore(at wire.Index, state io.Reader) error {
 	return nil
 }
 
-// read fills an empty machine.
+// read fills an empty machine. A state is a sequence of records: a header with the version, the
+// revision, the last session id and two counts; then the sessions, the most recently used first;
+// and then the items, by rising key.
 func (m *Machine) read(s *stateReader) error {
 	var sessions, items uint64
 	err := s.record(func(r *wire.Reader) {
@@ -62,7 +64,8 @@ func (m *Machine) read(s *stateReader) error {
 }
 
 // readSession reads a session, and checks that it is new to the table and fits in it. The record is
-// an array of the id, the mark, the size of the ring, and two fields for each kept result.
+// an array of the id, the sequence below which the client has acknowledged all results, the size of
+// the ring that holds the later results, and a status and a revision for each of those results.
 func (m *Machine) readSession(r *wire.Reader) *session {
 	n := r.ArrayLen(3 + 2*MaxWindow)
 	s := &session{id: SessionID(r.UintMax(uint64(m.sessions.last))), acked: Sequence(r.Uint())}
@@ -87,6 +90,8 @@ func (m *Machine) readSession(r *wire.Reader) *session {
 			status:   Status(r.UintMax(uint64(StatusInvalid))),
 			revision: Revision(r.UintMax(uint64(m.revision))),
 		}
+		// Status 0 is an empty slot. It has no revision, and a writer leaves out the empty slots at
+		// the end.
 		if o.status == 0 && (o.revision != 0 || i == kept-1) {
 			r.Fail("result of a session", wire.ErrInvalid)
 		}

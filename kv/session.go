@@ -98,6 +98,7 @@ func (t *sessions) fit(s *session, q Sequence) {
 	for t.results+size-len(s.ring) > MaxResults && t.oldest() != s {
 		t.drop(t.oldest())
 	}
+	// Move each outcome to its slot in the larger ring.
 	ring := make([]outcome, size)
 	for i := range Sequence(len(s.ring)) {
 		at := s.acked + i

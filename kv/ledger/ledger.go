@@ -84,8 +84,11 @@ type sheet struct {
 // execute applies a command entirely or not at all. The result is the status and a balance: the
 // source's for a transfer, the target's for a deposit.
 func (s *sheet) execute(c []byte) []byte {
+	// A command has one byte each for the version and the operation, and then three numbers of
+	// 8 bytes.
 	op, from, to, amount := c[1], c[2:10], c[10:18], binary.BigEndian.Uint64(c[18:])
 	status := Done
+	// had is the balance of the source, and has that of the target.
 	had := balance(s.Bucket, from)
 	has := balance(s.Bucket, to)
 	self := op == opTransfer && string(from) == string(to)
@@ -93,8 +96,10 @@ func (s *sheet) execute(c []byte) []byte {
 	case op == opTransfer && had < amount:
 		status = Short
 	case !self && (has > math.MaxUint64-amount || has == 0 && amount > 0 && s.used >= MaxAccounts):
+		// The target's balance would overflow, or it would be one account too many.
 		status = Full
 	case self:
+		// A transfer to the same account succeeds, and changes nothing.
 	default:
 		if op == opTransfer {
 			s.set(from, had, had-amount)

@@ -8,8 +8,9 @@ const (
 	// a Restore.
 	MaxAccounts = 1 << 20
 
-	// mapBytes is the address space reserved for the file: 1 GiB on 32-bit systems, else 16 GiB. A
-	// larger file must be remapped, which stalls the group until no frozen state is being written.
+	// mapBytes is the address space reserved for the file: 1 GiB on 32-bit systems, else 16 GiB
+	// (^uint(0)>>63 is 1 only with 64 bits). A larger file must be remapped, which stalls the group
+	// until no frozen state is being written.
 	mapBytes = 1 << (30 + 4*(^uint(0)>>63))
 	// growBytes is by how much the file grows at least.
 	growBytes = 1 << 20

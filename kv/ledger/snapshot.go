@@ -66,6 +66,8 @@ func (f *frozen) WriteTo(to io.Writer) (int64, error) {
 // then switches bucket and index in one. After an error it deletes the spare bucket; after a crash
 // the next Restore does.
 func (l *Ledger) Restore(at flotilla.Index, state io.Reader) error {
+	// A ledger has two account buckets, 0 and 1, and its head says which one is live. Begin with an
+	// empty spare bucket.
 	next := head{applied: at, live: 1 - l.head.live}
 	err := l.update(func(tx *bbolt.Tx) error {
 		group, err := tx.CreateBucketIfNotExists(l.name)
@@ -87,6 +89,7 @@ func (l *Ledger) Restore(at flotilla.Index, state io.Reader) error {
 		return err
 	}
 
+	// Fill the spare bucket. Then delete the live one and write the new head, in one transaction.
 	next.accounts, err = l.bringIn(next, bufio.NewReaderSize(state, bufferBytes))
 	if err != nil {
 		gone := l.update(func(tx *bbolt.Tx) error {

@@ -7,6 +7,10 @@ import (
 	"flotilla/raft/wire"
 )
 
+// The checkers in this file run after each event e, on a Model that already includes e. For each
+// replica the model has its state before and after the last change (Was and Now), the hard state
+// and the log on its disk (Hard and Durable), and its log including the pending writes (View).
+
 // termMonotonic checks that a replica's term never decreases while it runs, and is never below the
 // term on its disk.
 func termMonotonic(m *Model, e *Event) error {
@@ -42,15 +46,15 @@ func commitQuorum(m *Model, e *Event) error {
 		return nil
 	}
 	r := m.Replica(e.Node)
-	var disks []wire.NodeID
+	var holders []wire.NodeID
 	for _, v := range e.Membership.AllVoters() {
 		if m.Replica(v).Durable.At(r.Now.Commit) == r.View.At(r.Now.Commit) {
-			disks = append(disks, v)
+			holders = append(holders, v)
 		}
 	}
-	if !isQuorum(&e.Membership, disks) {
+	if !isQuorum(&e.Membership, holders) {
 		return fmt.Errorf("leader %s of term %d commits %d, which is on %s of %s",
-			e.Node, r.Now.Term, r.Now.Commit, Plural(len(disks), "disk"), FormatMembership(&e.Membership))
+			e.Node, r.Now.Term, r.Now.Commit, Plural(len(holders), "disk"), FormatMembership(&e.Membership))
 	}
 	return nil
 }

@@ -66,6 +66,8 @@ func ackDurability(m *Model, e *Event) error {
 		return fmt.Errorf("%s acknowledges %d to %s and has %d on disk", e.Node, msg.Index, msg.To, r.Durable.Last())
 	}
 
+	// The entry can be compared only while the receiver still leads that term. View is its log
+	// including the pending writes.
 	leader := m.Replica(msg.To)
 	if !leader.Alive || !isLeader(leader.Now) || leader.Now.Term != msg.Term {
 		return nil

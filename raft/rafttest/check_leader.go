@@ -71,6 +71,8 @@ func leaderCompleteness(m *Model, e *Event) error {
 	}
 
 	r := m.Replica(e.Node)
+	// If the event's replica has just committed entries, every leader of a later term must have
+	// them. Was and Now are its state before and after the event.
 	for _, n := range m.Nodes {
 		other := m.Replicas[n]
 		if other.Alive && isLeader(other.Now) && other.Now.Term > r.Now.Term && r.Now.Commit > r.Was.Commit {
@@ -82,7 +84,9 @@ func leaderCompleteness(m *Model, e *Event) error {
 	return nil
 }
 
-// checkHasCommitted checks that leader n's log has what is committed in (after, upTo].
+// checkHasCommitted checks that leader n's log has the entries in (after, upTo] that were committed
+// in a term before its own. m.Committed and m.CommittedIn have each committed entry and the term in
+// which it was committed, with entry i at [i-1].
 func checkHasCommitted(m *Model, n wire.NodeID, after, upTo wire.Index) error {
 	r := m.Replica(n)
 	for i := upTo; i > after && i <= m.MaxCommit(); i-- {

@@ -60,6 +60,8 @@ func (seen logMatching) observe(m *Model, e *Event) error {
 // stateMachineSafety checks that no two replicas commit or apply different entries at one index,
 // and that each replica applies every index once per start, in order (thesis figure 3.2).
 type stateMachineSafety struct {
+	// applied has a fingerprint of each entry, from the first replica that applied it, with entry i
+	// at [i-1]. next is the index that each replica must apply next.
 	applied []Mark
 	next    map[wire.NodeID]wire.Index
 }
@@ -79,6 +81,8 @@ func (c *stateMachineSafety) observe(m *Model, e *Event) error {
 	return nil
 }
 
+// committed compares the entries that a replica has just committed with those that others have
+// committed at the same indexes. View is the replica's log including its pending writes.
 func (c *stateMachineSafety) committed(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	if r.Now.Commit > r.View.Last() {
@@ -138,7 +142,9 @@ func oneChange(m *Model, e *Event) error {
 		return nil
 	}
 
-	commit := max(r.Now.Commit, e.Update.HardState.Commit) // the write may be ahead of r.Now
+	// A write is reported before the state that goes with it, so its commit index may be ahead
+	// of r.Now.
+	commit := max(r.Now.Commit, e.Update.HardState.Commit)
 	for i := range e.Update.Entries {
 		entry := &e.Update.Entries[i]
 		if entry.Kind != wire.EntryChange || entry.Term != r.Now.Term {

@@ -27,6 +27,7 @@ func (c *membershipChain) observe(_ *Model, e *Event) error {
 	if got, want := FormatMembership(&now), FormatMembership(&old); seen && got != want {
 		return fmt.Errorf("%s has %s, another one had %s", e.Node, got, want)
 	}
+	// The first node to apply a change checks the step from its previous membership.
 	before, had := c.at[e.Node]
 	c.at[e.Node] = now
 	isNewSuccessor := e.Kind == EventMembership && had && !seen && now.Index > before.Index
@@ -37,14 +38,16 @@ func (c *membershipChain) observe(_ *Model, e *Event) error {
 	return nil
 }
 
-// majoritiesOverlap reports whether all majorities of a and b overlap. It tries every way to split
-// the voters in two.
+// majoritiesOverlap reports whether every majority of a overlaps every majority of b. It tries
+// every way to split the voters in two, and looks for a split in which one half is a majority of a
+// and the other one of b.
 func majoritiesOverlap(a, b *wire.Membership) bool {
 	voters := slices.Concat(a.AllVoters(), b.AllVoters())
 	slices.Sort(voters)
 	voters = slices.Compact(voters)
 	for split := range 1 << len(voters) {
 		var halves [2][]wire.NodeID
+		// Bit i of split says which half gets voter i.
 		for i, n := range voters {
 			halves[split>>i&1] = append(halves[split>>i&1], n)
 		}

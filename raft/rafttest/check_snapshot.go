@@ -109,6 +109,7 @@ func (c *snapshotSafety) sum(m *Model, i wire.Index) (uint64, bool) {
 	if i > m.MaxCommit() {
 		return 0, false
 	}
+	// Extend the cached checksums up to i. Only data entries change the state.
 	for n := wire.Index(len(c.sums)); n < i; n++ {
 		var before uint64
 		if n > 0 {

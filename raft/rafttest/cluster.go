@@ -123,6 +123,7 @@ func (c *Cluster) guard(n *node, call func()) {
 
 	call()
 	c.poll(n)
+	// A core may stop only if the test has broken its disk.
 	if err := n.core.Err(); err != nil && n.disk.broken == nil {
 		c.fail("core", fmt.Errorf("node %s stops: %w", n.id, err))
 	}
@@ -172,6 +173,7 @@ func (c *Cluster) Restart(id wire.NodeID) {
 		Index:      cfg.Applied,
 		Sum:        sumOf(n.machine),
 	})
+	// Handle whatever the new core has ready.
 	c.guard(n, func() {})
 }
 

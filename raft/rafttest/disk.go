@@ -86,6 +86,8 @@ func (d *Disk) Write(token raft.Token, u wire.LogUpdate) error {
 // store's rules, tokens must rise, and nothing committed may be undone.
 func (d *Disk) legal(token raft.Token, u *wire.LogUpdate) error {
 	state, _ := d.store.State(Group)
+	// shape is a log's bounds and hard state without its entries. Its Apply enforces the
+	// store's rules.
 	shape, newest := logstore.ShapeOf(state), raft.Token(0)
 	for _, w := range d.pending {
 		_ = shape.Apply(&w.copied) // checked when it was queued

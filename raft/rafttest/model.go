@@ -104,6 +104,7 @@ func (m *Model) Observe(e *Event) {
 		r.Was = r.Now
 		r.Now = State{Role: e.Role, Term: e.Term, Leader: e.Leader, Commit: e.Index}
 		r.Membership = e.Membership
+		// Record the entries that this replica is the first to commit.
 		for i := m.MaxCommit() + 1; i <= min(r.Now.Commit, r.View.Last()); i++ {
 			m.Committed = append(m.Committed, r.View.At(i))
 			m.CommittedIn = append(m.CommittedIn, r.Now.Term)

@@ -65,6 +65,8 @@ func (l *Layout) add(file, ref []byte) {
 		l.Branches = append(l.Branches, node)
 	}
 
+	// offset returns where entry i begins in the file. The list has one offset more, for the end of
+	// the last entry.
 	offset := func(i int) int { return at + int(binary.BigEndian.Uint32(file[at+3+4*i:])) }
 	for i := range int(binary.BigEndian.Uint16(file[at+1:])) {
 		entry := Span{offset(i), offset(i + 1)}

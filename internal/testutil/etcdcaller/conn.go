@@ -67,8 +67,9 @@ func GRPCConn(t *testing.T, d Endpoint, host string) *Conn {
 	}
 }
 
+// readJSON decodes a reply of the JSON gateway into response. err is the error from reading text.
 func readJSON(text []byte, err error, response proto.Message) error {
-	// an error has fields that no response has
+	// The text of an error does not decode as a response, because it has unknown fields.
 	if err == nil && protojson.Unmarshal(text, response) != nil {
 		return errors.New(string(text))
 	}

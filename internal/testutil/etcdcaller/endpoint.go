@@ -52,7 +52,8 @@ func (d Endpoint) DialHTTP1(host string) func(context.Context, string, string) (
 		address, _, _ := net.SplitHostPort(d.Addr)
 		conf.ServerName = cmp.Or(host, address)
 		secure := tls.Client(conn, conf)
-		// later, a reader and a writer would share its mutex, which stops simulated time
+		// Shake hands now. Otherwise a reader and a writer would contend for the handshake's mutex,
+		// and a goroutine that waits for a mutex stops simulated time.
 		return secure, secure.Handshake()
 	}
 }

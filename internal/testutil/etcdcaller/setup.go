@@ -83,7 +83,8 @@ func awaitService(t testing.TB, auth pb.AuthClient) {
 	}
 }
 
-// DropBinding leaves the trust in ca as version 0.3 has stored it.
+// DropBinding removes the catalog's record that binds ca to a keyspace, which is stored among the
+// revocations. The trust in ca is then as version 0.3 stored it.
 func DropBinding(t *testing.T, c *etcdtest.Cluster, ca *etcdtest.Authority) {
 	for _, r := range c.Node(1).Host.View().Revocations() {
 		if strings.Contains(r.Name, string(certauth.IDOf(ca.Certificate))) {

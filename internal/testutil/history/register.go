@@ -141,6 +141,7 @@ func resolve(ops []Op) (resolved []porcupine.Operation, _ error) {
 		case wasRead && (op.Outcome == Refused || op.Conflict):
 			return nil, fmt.Errorf("%w: %q was read", ErrRefusedApplied, op.Value)
 		case op.Conflict && uncertain && !known[op.Revision]:
+			// The conflict may be with a write that is left out, so leave it out too.
 			continue
 		case op.Conflict, op.Outcome == OK:
 			// The answer is known, so the operation stays as it is.
@@ -148,6 +149,7 @@ func resolve(ops []Op) (resolved []porcupine.Operation, _ error) {
 			// The write was applied, at some time after it began.
 			op.End = math.MaxInt64
 		case op.Outcome == Unknown && wasRead:
+			// A read has shown the put, so it was applied at that revision, before the read ended.
 			op.Revision = read.Revision
 			op.End = max(read.End, op.Begin)
 		default:
@@ -171,7 +173,9 @@ type register struct {
 	latest   int64 // the highest revision in an answer so far
 }
 
-// step reports whether op may come next, and returns the state after it.
+// step reports whether op may come next, and returns the state after it. A write must get a
+// revision above all that were seen before. An answer without a write has the store's revision if
+// it comes from etcd's API, which must not fall, and otherwise the key's own revision.
 func (r register) step(op Op) (bool, register) {
 	writes := r.writtenBy(op)
 	// Reads return the value, and so do answered writes of etcd's API.

@@ -57,8 +57,8 @@ func (l *WriteLog) Put(key, value string) (done func(o Outcome, revision int64))
 		w.Outcome = o
 		w.Revision = revision
 		l.counts[o]++
-		// A write stays until its successor is old, since a read that is under way may still
-		// return it.
+		// Drop the writes that come before the newest one that was acknowledged more than retention
+		// ago. Later ones stay, because a read that is under way may still return them.
 		if i := l.newestBefore(key, w.End.Add(-retention)); o == OK && i > 0 {
 			l.keys[key] = slices.Delete(l.keys[key], 0, i)
 		}

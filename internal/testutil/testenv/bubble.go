@@ -15,6 +15,7 @@ import (
 func Bubble(t *testing.T, f func(*testing.T)) {
 	t.Helper()
 	if Race() {
+		// Use one processor now, and restore the old number on return.
 		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	}
 	synctest.Test(t, f)

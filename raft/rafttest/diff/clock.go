@@ -41,6 +41,8 @@ func fieldOf[S, T any](names ...string) (path field[S, T]) {
 	return path
 }
 
+// in returns a pointer to the field within s, through which even an unexported field can be
+// written.
 func (f field[S, T]) in(s *S) *T {
 	return (*T)(reflect.ValueOf(s).Elem().FieldByIndex(f).Addr().UnsafePointer())
 }
@@ -64,6 +66,8 @@ func (w *simulation) alignClock(p *pair, stim *stimulus) {
 	case stim.kind == doRestart:
 		w.countDeparture(depSoleVoterClock)
 	case stim.kind == doCampaign, before.role != p.now.role, p.now.role != raft.Follower, resetByTick:
+		// Our clock restarts with every campaign and change of role, and the reference's on fewer
+		// occasions. Both are intended differences, called departures.
 		w.countDeparture(depElectionClock)
 	default:
 		w.failf(p, "our election clock stands at %d, the reference's at %d", elapsed, *theirs)

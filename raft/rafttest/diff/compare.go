@@ -7,11 +7,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// compareState fails the run unless our core and the reference, the two halves of p, have the same
-// state and log after a step.
+// compareState fails the run unless our core and the reference (etcd's raft), the two halves of p,
+// have the same state and log after a step. p.before and p.now are our core's state before and
+// after the step. A departure is an intended difference, which is counted and tolerated.
 func (w *simulation) compareState(p *pair) {
 	theirs := p.theirs.state()
 	ours := p.now
+	// While a write is pending, one side may have applied more than the other. Leave the applied
+	// index and the membership out of the comparison until then.
 	if p.pending() && ours.applied != theirs.applied {
 		w.countDeparture(depAppliedLater)
 		theirs.applied = ours.applied
@@ -21,7 +24,8 @@ func (w *simulation) compareState(p *pair) {
 		theirs.demoted = ours.demoted
 	}
 
-	// Next indexes may differ. Only note for which followers they agreed before this step.
+	// Next indexes may differ, so they are not compared. Only record for which followers they
+	// agreed before this step, since both sides must then send those followers the same entries.
 	p.inStep = [maxNodes + 1]bool{}
 	for n, next := range p.before.next {
 		p.inStep[n] = next != 0 && next == p.theirNext[n]
@@ -45,6 +49,8 @@ func (w *simulation) compareLogs(p *pair) {
 		return
 	}
 
+	// low is the lowest index that either side has written. 0 means that a side has written
+	// nothing.
 	low := p.ours.firstChanged
 	if low == 0 || p.theirs.firstChanged != 0 && p.theirs.firstChanged < low {
 		low = p.theirs.firstChanged
@@ -105,7 +111,7 @@ func (w *simulation) compareReads(p *pair, stim *stimulus) {
 	// Each answer of the reference must match one of ours.
 	for _, answer := range p.out[sideTheirs].readResults {
 		asked := p.asked[answer.read]
-		if asked == nil || asked.theirsDone { // r is nil for a read from before a restart
+		if asked == nil || asked.theirsDone { // asked is nil for a read from before a restart.
 			w.countDeparture(depReadTwice)
 			continue
 		}
@@ -155,6 +161,8 @@ func (w *simulation) batched(p *pair) bool {
 		if i > 0 {
 			before = list[i-1]
 		}
+		// The reference numbers every read (its position), while ours numbers rounds. So a jump of
+		// the position within one round shows several reads.
 		if m.position > before.position+1 {
 			return true
 		}

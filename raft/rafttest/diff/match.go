@@ -17,6 +17,8 @@ func (w *simulation) compareMessages(p *pair, stim *stimulus) {
 	if stim.kind == doDeliver && stim.m.typ == wire.MsgAppend {
 		p.verifyAppend(stim.m)
 	}
+	// An append or a snapshot from the leader extends the part of the log that is known to equal
+	// the leader's (p.verified).
 	gotSnapshot := stim.kind == doDeliver && stim.m.typ == wire.MsgSnapshot
 	if gotSnapshot && stim.m.term == p.now.term && p.now.lead == stim.m.from {
 		p.verified = max(p.verified, stim.m.index)
@@ -39,6 +41,7 @@ func (w *simulation) compareMessages(p *pair, stim *stimulus) {
 // matchMessage cancels m, which side has sent, against an equal unmatched message of the other
 // side. If there is none, m becomes unmatched itself.
 func (w *simulation) matchMessage(p *pair, side int, m *message) {
+	// Remember our highest acknowledgement, which may stand for several of the reference's.
 	if side == sideOurs && m.typ == wire.MsgAppendReply && !m.reject {
 		p.acked = highestAck{to: m.to, term: m.term, index: max(m.index, p.ackedBefore(m))}
 	}
@@ -67,7 +70,11 @@ func (p *pair) ackedBefore(m *message) wire.Index {
 }
 
 // sameRound reports whether two heartbeats or heartbeat replies belong to the same read round,
-// allowing for departures. m was sent by side, and o by the other side.
+// allowing for departures. It is true for messages of other types. m was sent by side, and o by the
+// other side.
+//
+// Each heartbeat has both sides' numbers for the reads that it confirms: round is ours, and
+// position the reference's, which is 0 if no read waits.
 func (w *simulation) sameRound(side int, m, o *message) bool {
 	ours, theirs := m, o
 	if side == sideTheirs {
@@ -105,6 +112,8 @@ func (w *simulation) explainAll(p *pair, stim *stimulus) {
 				w.tracef("        %s alone: %s\n", sideNames[side], &m.message)
 			}
 			w.countDeparture(d)
+			// Only the carrier's messages go onto the network. The other side must not wait for a
+			// snapshot that never arrives.
 			if m.typ == wire.MsgSnapshot && side != w.plan.carrier {
 				w.reportSnapshotFailed(p, side, &m.message)
 			}
@@ -126,6 +135,8 @@ func (w *simulation) explain(p *pair, stim *stimulus, side int, m *unmatchedMess
 	case wire.MsgHeartbeatReply:
 		return explainHeartbeatReply(p, side, m)
 	case wire.MsgPreVoteReply:
+		// For a pre-vote of the current term, one side has refused and the other has granted in the
+		// same step.
 		return depEqualTermPreVote, p.takeOther(side, func(o unmatchedMessage) bool {
 			return o.typ == m.typ &&
 				o.to == m.to &&
@@ -214,6 +225,9 @@ func (w *simulation) explainAppend(p *pair, stim *stimulus, side int, m *message
 	return depProbeLater, true
 }
 
+// explainHeartbeat explains a heartbeat that only one side has sent: the last one of a leader of
+// ours that was removed, one from a reference that has yet to notice its lost quorum, or the
+// reference's extra one for a read that ours has put into a shared round.
 func explainHeartbeat(p *pair, stim *stimulus, side int, m *message) (departure, bool) {
 	switch {
 	case side == sideOurs && leads(&p.before) && !leads(&p.now) && !p.now.voting().has(p.id):
@@ -226,6 +240,9 @@ func explainHeartbeat(p *pair, stim *stimulus, side int, m *message) (departure,
 	return 0, false
 }
 
+// explainHeartbeatReply explains a heartbeat reply that only one side has sent. The reference may
+// send one late, for an old term. Our core also uses this message to decline a transfer of
+// leadership (reject), and as a notice of its term to an outdated sender (round 0).
 func explainHeartbeatReply(p *pair, side int, m *unmatchedMessage) (departure, bool) {
 	switch {
 	case side == sideTheirs:
@@ -244,6 +261,8 @@ func explainHeartbeatReply(p *pair, side int, m *unmatchedMessage) (departure, b
 	return 0, false
 }
 
+// explainAppendReply explains an append reply that only the reference has sent: it is of an old
+// term, or a higher acknowledgement of ours covers it.
 func explainAppendReply(p *pair, side int, m *unmatchedMessage) (departure, bool) {
 	switch {
 	case side == sideOurs:

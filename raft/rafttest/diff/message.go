@@ -152,6 +152,8 @@ func fromOurs(m *wire.Message) message {
 	}
 	switch m.Type {
 	case wire.MsgVote, wire.MsgPreVote, wire.MsgVoteReply, wire.MsgPreVoteReply:
+		// Our election messages carry the sender's commit index and its term, which the reference's
+		// do not. Move them to fields that are not compared.
 		common.forTransfer = m.Type == wire.MsgVote && m.Context == 1
 		common.commitHint, common.commitHintTerm = m.Commit, m.HintTerm
 		common.commit, common.hintTerm = 0, 0
@@ -311,6 +313,8 @@ func entriesFromTheirs(list []*pb.Entry) []wire.Entry {
 		}
 		switch {
 		case e.GetType() == pb.EntryConfChangeV2:
+			// The context has our original encoding of the change (see changeToTheirs). The empty
+			// change that leaves a joint configuration has no context.
 			cc := readTheirChange(e)
 			entry.Kind, entry.Data = wire.EntryChange, cc.GetContext()
 			if len(cc.GetChanges()) == 0 {

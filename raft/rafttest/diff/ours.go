@@ -112,6 +112,7 @@ func (o *ours) drain(stepNum int, out *output) {
 				token:   rd.Token,
 				update:  rd.Update,
 			})
+			// The write replaces the log by the snapshot that was just installed.
 			if rd.Update.ResetTo != 0 {
 				o.pending[len(o.pending)-1].snap = o.installed
 				o.replicaLog.beginReset(&o.installed, o.applied)

@@ -161,6 +161,8 @@ func (p *pair) recordRound(term wire.Term, m *message) {
 	}
 	switch {
 	case m.round > last.round:
+		// There are three cases: ours has begun a round; the reference has moved on in the same
+		// step, which belongs to that round; or the reference has moved on alone.
 		p.rounds[term] = append(list, roundMapping{m.round, last.position})
 		p.roundStartStep = p.currentStep
 	case m.position > last.position && p.roundStartStep == p.currentStep && len(list) > 0:
@@ -193,7 +195,8 @@ func (p *pair) round(term wire.Term, position uint64) uint64 {
 	return 0
 }
 
-// soleVoter reports whether the node's membership has one voter.
+// soleVoter reports whether the node's membership has one voter, that is, whether the set of voters
+// has at most one bit.
 func soleVoter(s *state) bool { return s.voting()&(s.voting()-1) == 0 }
 
 // leads reports whether s is a leader's.

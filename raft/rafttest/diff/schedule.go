@@ -17,10 +17,12 @@ type plan struct {
 	nodes, voters int
 	carrier       int // the side whose messages the network carries
 	steps         int
-	fifo          bool
-	sync          float64 // chance that a node's writes are durable right after a step
-	drop, repeat  float64
-	weights       [kinds]int
+	// fifo makes the network deliver in order. drop and repeat are the chances that it loses or
+	// duplicates a message, and weights says how often each kind of action is chosen.
+	fifo         bool
+	sync         float64 // chance that a node's writes are durable right after a step
+	drop, repeat float64
+	weights      [kinds]int
 }
 
 // syncAlways reports whether every write becomes durable right after its step.
@@ -94,6 +96,8 @@ func draw(rng *rand.Rand) plan {
 		p.drop, p.repeat = rng.Float64()*0.3, rng.Float64()*0.2
 	}
 	p.weights = base
+	// Make one kind in six four times as frequent, and turn one in six off, except those without
+	// which nothing would move.
 	for k := range p.weights {
 		switch rng.IntN(6) {
 		case 0:
@@ -109,6 +113,7 @@ func draw(rng *rand.Rand) plan {
 
 // run plays the schedule to its end, or to the first difference.
 func (w *simulation) run() {
+	// Most schedules begin with an elected leader.
 	if w.rng.IntN(4) > 0 {
 		w.campaign(w.nodes[1])
 		w.quiesce(60, wire.NoNode)
@@ -210,7 +215,8 @@ func (w *simulation) drawChanges(leader *pair, n wire.NodeID) wire.ChangeSet {
 		}
 	}
 	if w.rng.IntN(4) == 0 {
-		// One base in four is wrong, by one.
+		// Make the set conditional on the current membership. IntN(4)/3 is 1 in one draw of four,
+		// and then makes the base wrong.
 		set.SetBase = true
 		set.Base = leader.ours.core.Status().Membership.Index + wire.Index(w.rng.IntN(4)/3)
 	}
@@ -223,11 +229,11 @@ func (w *simulation) drawKind(s *state, n wire.NodeID) wire.ChangeKind {
 	switch {
 	case w.rng.IntN(8) == 0:
 	case s.voting().has(n):
-		kinds = kinds[2:]
+		kinds = kinds[2:] // remove or demote
 	case s.learners.has(n):
-		kinds = kinds[1:3]
+		kinds = kinds[1:3] // promote or remove
 	default:
-		kinds = kinds[:2]
+		kinds = kinds[:2] // add as a learner or as a voter
 	}
 	return kinds[w.rng.IntN(len(kinds))]
 }
@@ -324,6 +330,8 @@ func (w *simulation) converge() {
 	if w.convergesInTime() || w.failure != nil {
 		return
 	}
+	// The reference can get stuck for good if only nodes that cannot lead know that a change is
+	// committed. Our election messages spread the commit index, so try again with ours.
 	if w.plan.carrier == sideTheirs && w.changeNotHeardOf() {
 		w.countDeparture(depStuckWithoutAdvice)
 		w.plan.carrier = sideOurs

@@ -123,12 +123,14 @@ func (w *simulation) settle(p *pair, stim *stimulus) {
 	p.ours.drain(w.steps, &p.out[sideOurs])
 	p.theirs.drain(w.steps, &p.out[sideTheirs])
 	p.now = p.ours.state()
+	// Where our core differs on purpose (a departure), bring the reference into the same state.
 	w.alignState(p, stim)
 	w.alignLeave(p)
 	if leads(&p.now) && p.now.outgoing != 0 && p.before.outgoing == 0 {
 		w.total.joints++
 	}
 
+	// Translate the numbers of reads into a common form, and then compare.
 	w.translateReadIDs(p, stim)
 	p.recordRounds()
 	w.fillRounds(p)
@@ -164,7 +166,9 @@ func (w *simulation) translateReadIDs(p *pair, stim *stimulus) {
 	}
 }
 
-// fillRounds gives heartbeats and replies the other side's number of their read round.
+// fillRounds gives each heartbeat and reply both sides' numbers for the reads that it confirms: our
+// round and the reference's position. A message comes with only its own side's number, and the
+// leader's pair has the mapping.
 func (w *simulation) fillRounds(p *pair) {
 	for side := range p.out {
 		for i := range p.out[side].messages {

@@ -37,6 +37,7 @@ func (w *simulation) compact(p *pair) {
 	if to == 0 {
 		return
 	}
+	// Half of the time, keep a few entries below the snapshot.
 	if n := w.rng.IntN(8); w.rng.IntN(2) == 0 && wire.Index(n) < to {
 		to -= wire.Index(n)
 	}

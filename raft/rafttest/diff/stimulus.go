@@ -88,14 +88,19 @@ func (w *simulation) deliverTheirs(p *pair, m *message) {
 	s := &p.now
 	switch {
 	case m.typ == wire.MsgTimeoutNow && m.term >= s.term && (s.lead != m.from || m.term > s.term):
+		// Ours campaigns only on the order of the leader that it knows.
 		w.countDeparture(depOrderOfNobody)
 		return
 	case m.typ == wire.MsgPreVoteReply && !m.reject && m.term != s.term+1:
+		// Ours counts a pre-vote only for the term that follows its own.
 		w.countDeparture(depStalePreVote)
 		return
 	case m.typ == wire.MsgReadIndex && (s.role != raft.Leader || m.term != s.term):
+		// Ours refuses a forwarded read unless it leads that term.
 		w.countDeparture(depReadNotLeader)
 		return
+	// The append straddles the commit index. Ours takes the part beyond it, while the reference
+	// would take nothing, so give it only that part.
 	case m.typ == wire.MsgAppend &&
 		m.term >= s.term &&
 		m.index < s.commit &&
@@ -137,6 +142,7 @@ func (w *simulation) tick(p *pair) {
 	if !p.alive {
 		return
 	}
+	// Let no write stay pending for more than half an election timeout.
 	p.waiting++
 	if p.pending() && p.waiting > electionTicks/2 {
 		w.sync(p, all)
@@ -155,6 +161,7 @@ func (w *simulation) tick(p *pair) {
 		was := p.ours.core.Status()
 		p.ours.core.Tick()
 		p.theirs.node.Tick()
+		// A non-voter of ours forgets a silent leader, so make the reference forget it too.
 		if was.Role == raft.Follower && !was.Membership.IsVoter(p.id) && p.ours.core.Status().Leader != was.Leader {
 			w.countDeparture(depLearnerForgets)
 			_ = p.theirs.node.ForgetLeader() // if it fails, the states differ
@@ -383,7 +390,9 @@ func (w *simulation) alignQuorumClock(p *pair) {
 	}
 
 	w.countDeparture(depQuorumClock)
-	// This is the id of the reference's own append thread, which may send local messages.
+	// The reference accepts MsgCheckQuorum only from a local thread, and this is the id of its
+	// append thread. It needs two checks: the first one only forgets which followers were
+	// recently active.
 	local := ^uint64(0)
 	for range 2 {
 		p.theirs.step(&pb.Message{Type: pb.MsgCheckQuorum.Enum(), From: new(local)})
@@ -394,6 +403,8 @@ func (w *simulation) alignQuorumClock(p *pair) {
 // has not.
 func (w *simulation) alignLeave(p *pair) {
 	ours, theirs := p.ours.log, p.theirs.log
+	// Go on only if our leader's log has an entry more than the reference's, and that entry is the
+	// empty change that leaves the joint configuration.
 	if !leads(&p.now) ||
 		len(ours) <= len(theirs) ||
 		ours[len(theirs)].Kind != wire.EntryChange ||
@@ -403,6 +414,7 @@ func (w *simulation) alignLeave(p *pair) {
 	if set := wire.ReadChangeSet(wire.NewReader(ours[len(theirs)].Data)); len(set.Changes) > 0 {
 		return
 	}
+	// Ours may be first only when a transfer of leadership has just ended.
 	if p.before.transferee == 0 {
 		w.failf(p, "ours leaves a joint configuration before the reference does")
 		return

@@ -225,6 +225,7 @@ func (t *theirs) apply(m *pb.Message) {
 // simple-set), so the reference is given such changes one by one.
 func (t *theirs) applyChange(cc *pb.ConfChangeV2) {
 	changes := cc.GetChanges()
+	// Count the changes that add or remove a voter.
 	moved := 0
 	for _, ch := range changes {
 		voter := slices.Contains(t.conf.GetVoters(), ch.GetNodeId())

@@ -223,6 +223,8 @@ func (s *Script) cmdElect(a arguments) {
 	s.cluster.Call(n, (*raft.Core).Campaign)
 	for {
 		s.runAutomatic()
+		// Take all election messages from and to n out of the network. Those of the nodes in by are
+		// delivered, and the others are lost.
 		votes := s.takePackets(func(p *packet) bool {
 			return isVoting(p.m.Type) && (p.m.From == n || p.m.To == n)
 		})

@@ -115,7 +115,8 @@ func (s *Script) failed(err error) bool {
 	return err != nil
 }
 
-// abridge shortens long rows of applied entries.
+// abridge shortens each run of more than five "N applies" lines of one node to its first and
+// last line.
 func abridge(text string) string {
 	lines := strings.SplitAfter(text, "\n")
 	var b strings.Builder

@@ -48,6 +48,9 @@ func printEvents(in io.Reader, keep, out io.Writer) error {
 				pending[e.Package] = append(pending[e.Package], e)
 			}
 		case e.Action != "pass" && e.Action != "fail" && e.Action != "skip":
+			// Ignore all other events but results. The result of a test drops its output unless it
+			// has failed. The result of a package prints what is left, or only the "ok" line if it
+			// has passed.
 		case e.Test != "":
 			if e.Action != "fail" {
 				pending[e.Package] = slices.DeleteFunc(pending[e.Package], func(o event) bool {
@@ -78,6 +81,7 @@ func report(events io.Reader, tests []test, tags []string, out io.Writer) error 
 	err := readEvents(events, func(e event, _ []byte) error {
 		switch name := e.Package + " " + e.Test; {
 		case e.Test == "" || strings.Contains(e.Test, "/"):
+			// Count only top-level tests, not packages or subtests.
 		case e.Action == "pass":
 			passed[name] = max(passed[name], e.Elapsed)
 		case e.Action == "fail":
@@ -102,6 +106,8 @@ func report(events io.Reader, tests []test, tags []string, out io.Writer) error 
 		if _, ok := passed[name]; ok || failed[name] || len(tags) == 0 {
 			continue
 		}
+		// The test has no result. That is a failure if no tier builds it, or if one of the given
+		// tiers does.
 		if !t.inTiers(allTiers...) || t.inTiers(tags...) {
 			fmt.Fprintf(out, "%s/%s: %s was skipped, or no step runs it\n", t.dir, t.file, t.name)
 			failed[name] = true

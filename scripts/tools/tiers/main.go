@@ -34,6 +34,8 @@ func run(command string, args []string) error {
 	case command == "list":
 		tests, err := findTests(".")
 		for _, t := range tests {
+			// A test needs the first tag if it is built with all the tags, but not without
+			// that one.
 			if t.mainModule && t.builtWith(args...) && (len(args) == 0 || !t.builtWith(args[1:]...)) {
 				fmt.Println(t.dir, t.name)
 			}

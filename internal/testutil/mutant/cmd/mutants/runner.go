@@ -191,6 +191,7 @@ func (rn *runner) tryMutant(m mutant.Mutant, named check, quick bool) (row, erro
 			return r, err
 		}
 		r.Broad[broad(p).name] = o
+		// m.Also has the searches that the table expects to find this mutant.
 		if m.Also&p != 0 && !o.Killed {
 			r.Missed = append(r.Missed, broad(p).name)
 		}

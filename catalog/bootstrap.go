@@ -27,7 +27,7 @@ func (b *Birth) Validate() error {
 	return s.validate()
 }
 
-// validate returns all errors of s, joined.
+// validate checks the node's own identity and the shared state in s. It returns all errors, joined.
 func (s *View) validate() error {
 	var errs []error
 	addErr := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
@@ -80,7 +80,8 @@ func (b *Birth) view() View {
 	for i, g := range s.Groups {
 		s.Groups[i].Voters = slices.Clone(g.Voters)
 		s.Groups[i].Learners = slices.Clone(g.Learners)
-		// A group that was given no initial membership starts with its wanted placement.
+		// Origin is the membership that a group's log begins with. If none was given, Founded makes
+		// it from the group's wanted voters and learners.
 		if !g.Deleted && len(g.Origin.Voters) == 0 {
 			s.Groups[i] = s.Groups[i].Founded()
 		}
@@ -120,8 +121,9 @@ func validTopology(t *Topology) error {
 			return fmt.Errorf("topology: node %d after node %d", n.ID, last)
 		}
 		textsValid := validText(n.Addr) && len(n.HTTP) <= maxText && ValidVersion(n.Version)
-		// A node has no generation exactly while it is listed. It can be removed with or
-		// without one.
+		// A node's generation identifies its data directory. It is 0 in the state NodeListed, in
+		// which the node has not registered yet, and set in all other states. Only a removed node
+		// may have either.
 		generationValid := (n.Generation == 0) == (n.State == NodeListed) || n.State == NodeRemoved
 		if !n.State.Valid() || !textsValid || !generationValid {
 			return fmt.Errorf("topology: node %d at %q is %s with generation %d", n.ID, n.Addr, n.State, n.Generation)
@@ -150,8 +152,9 @@ func validGroups(groups []Group) error {
 }
 
 // validGroup checks one row of the group table. Members is the group's last reported membership,
-// and Origin the membership that its log begins with. The lists Since, Left and Lost must be sorted
-// by node and agree with Members.
+// and Origin the membership that its log begins with. The Index of a membership is the log index at
+// which it was made, and 0 for Origin. The lists Since, Left and Lost must be sorted by node and
+// agree with Members.
 func validGroup(g *Group) error {
 	if g.Deleted {
 		if g.ID == wire.MetadataGroup || g.ID > wire.MaxNumber || !g.isEmpty() {
@@ -167,7 +170,8 @@ func validGroup(g *Group) error {
 	}
 
 	last := wire.NoNode
-	// Since has the log index at which each later member joined.
+	// Since has the members that were added after Origin, each with the log index at which
+	// it joined.
 	for _, s := range g.Since {
 		if s.Node <= last || !g.Members.Contains(s.Node) || s.Index == 0 || s.Index > g.Members.Index {
 			return fmt.Errorf("group %d: node %d since %d", g.ID, s.Node, s.Index)
@@ -176,9 +180,10 @@ func validGroup(g *Group) error {
 	}
 
 	last = wire.NoNode
-	// Left has the removed nodes that may still hold their old replica, each with the index of its
-	// removal. That index is at least 1, even if the membership is still the initial one, at
-	// index 0.
+	// Left has the nodes that must delete their old replica, each with the index of the membership
+	// at that time. That index is at least 1, even if the membership is still the initial one, at
+	// index 0. Such a node cannot also be a member with a working replica (Hosted). Group 0 has no
+	// such nodes, because its replicas are never deleted.
 	for _, s := range g.Left {
 		if s.Node <= last ||
 			s.Index == 0 ||
@@ -258,7 +263,8 @@ func validWanted(g *Group) error {
 	return validName(g.Name, g.Kind)
 }
 
-// validRouting checks that every shard goes to a data group of the table.
+// validRouting checks that every shard goes to a data group: a group of the table that is not group
+// 0, is not deleted, and is no keyspace. Only keyspaces have names.
 func validRouting(s *View) error {
 	if s.Routing.Version == 0 || s.Routing.Version > wire.MaxNumber {
 		return fmt.Errorf("routing version %d", s.Routing.Version)

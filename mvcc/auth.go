@@ -13,7 +13,15 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// authRequest is a request of etcd's Auth service.
+// authRequest is a request of etcd's Auth service, which manages a keyspace's users and roles.
+//
+// All calls of that service share the op OpAuth. parseAuth decodes a call, and serveAuth carries it
+// out on a draft, which is a working copy of the keyspace's state. Users and roles are entries in
+// tables of that state. d.Auth says whether rights are checked ("Auth is on"), and has the Auth
+// revision. That revision counts the changes of users and roles, and is separate from the revision
+// of the keys. A login names the Auth revision at which its password was checked.
+//
+// The checks, their order and their errors follow etcd.
 type authRequest struct {
 	call       mvccwire.AuthCall
 	name       string            // the user or role that the call is about
@@ -23,11 +31,12 @@ type authRequest struct {
 	permission *state.Permission // the permission that a role gets or loses
 }
 
-// parseAuth decodes the message of OpAuth. Apart from the marks that a node adds, the message must
-// have exactly one field. The field's number says which call it is, and its content is etcd's
-// request for that call.
+// parseAuth decodes the message of OpAuth. A node may have added fields to the message: the caller,
+// the leader's time, and a mark that admits the command to a retired keyspace. Apart from those,
+// the message must have exactly one field. The field's number says which call it is, and its
+// content is etcd's request for that call.
 func parseAuth(message []byte) (r authRequest, err error) {
-	// Strip the marks, which draft.command has dealt with.
+	// Cut off the mark and the caller. Both have been checked before the call gets here.
 	message, _ = mvccwire.CutDespiteRetirement(message)
 	_, message, _ = mvccwire.CutCaller(message)
 	f := mvccwire.Fields{Rest: message}
@@ -76,8 +85,8 @@ func parseAuth(message []byte) (r authRequest, err error) {
 		}
 	}
 
-	// A password must stay out of the log. A name that is not UTF-8 would make the list of names
-	// unreadable for clients.
+	// A password in plain text must stay out of the log, so only its hash is accepted. A name that
+	// is not UTF-8 would make the list of names unreadable for clients.
 	addsName := r.call == mvccwire.UserAdd || r.call == mvccwire.RoleAdd
 	if len(password) > 0 || addsName && !utf8.ValidString(r.name) {
 		err = mvccwire.ErrMalformed
@@ -93,7 +102,8 @@ func (r *authRequest) isQuery() bool {
 	return false
 }
 
-// authRevision returns the Auth revision as etcd counts it.
+// authRevision returns the Auth revision as etcd counts it. etcd begins at 1, while the stored
+// revision is 0 until the first change.
 func (h *head) authRevision() uint64 { return max(h.Auth.Revision, 1) }
 
 // serveAuth carries out a command or answers a query of OpAuth.
@@ -136,6 +146,8 @@ func (d *draft) serveAuth(message []byte) error {
 // TryFirstAuth reports whether the message of a command of mvccwire.OpAuth would change a keyspace
 // that has never had a user or a role. If the keyspace would refuse it, the error is that refusal.
 func TryFirstAuth(message []byte) (changes bool, err error) {
+	// An empty draft stands for such a keyspace. It has no file, so its changes may take any amount
+	// of memory.
 	d := draft{overflow: overflow{limit: math.MaxInt64}}
 	err = d.serveAuth(message)
 	return err == nil && d.Auth.Revision > 0, err
@@ -151,24 +163,27 @@ func (d *draft) enableAuth() error {
 	case !slices.Contains(root.Roles, state.Root):
 		return mvccwire.ErrRootRoleMissing
 	default:
+		// Logins from before the revision EnabledAt are refused.
 		d.Auth.Enabled, d.Auth.EnabledAt = true, d.Auth.Revision
 	}
 	return nil
 }
 
 // changeUser carries out a call that adds, deletes or changes a user. It raises the Auth revision
-// before its checks. If it then refuses the call, draft.apply restores the whole head, and so the
-// revision too.
+// before its checks. That is safe, because draft.apply undoes all changes of a refused call,
+// including those to d.Auth.
 func (d *draft) changeUser(r *authRequest) error {
 	u, found := d.user(r.name)
 	at, isMember := slices.BinarySearch(u.Roles, r.role)
-	// Granting a role that the user already has succeeds, and does not raise the Auth revision.
+	// Granting a role that the user already has succeeds, and does not raise the Auth revision. The
+	// role must exist, unless it is root.
 	if r.call == mvccwire.UserGrantRole && isMember && (r.role == state.Root || d.hasRole(r.role)) {
 		return nil
 	}
 
 	d.Auth.Revision = d.authRevision() + 1
-	keepsRoot := d.Auth.Enabled && r.name == state.Root // with Auth on, root must stay root
+	// with Auth on, the user root and its role root must stay
+	keepsRoot := d.Auth.Enabled && r.name == state.Root
 	switch {
 	case r.call == mvccwire.UserAdd && r.name == "":
 		return mvccwire.ErrUserEmpty
@@ -197,10 +212,12 @@ func (d *draft) changeUser(r *authRequest) error {
 	return d.setUser(r.name, &u)
 }
 
+// hasRole reports whether the keyspace has a role of that name.
 func (d *draft) hasRole(name string) bool { return d.get(roleKey(d.key[:0], name)) != nil }
 
-// setPassword stores u with a new password. Logins from before u.Since no longer count, so this
-// ends the user's logins. A user that was created with NoPassword gets no password.
+// setPassword stores u with a new password hash. It sets u.Since to the present Auth revision, and
+// so ends the user's logins: a login from an earlier revision is refused. A user that was created
+// with NoPassword gets no password.
 func (d *draft) setPassword(u *state.User, hash []byte) (err error) {
 	u.Hash, u.Since = nil, d.Auth.Revision
 	if !u.NoPassword {
@@ -268,8 +285,8 @@ func withPermission(list []state.Permission, p state.Permission) []state.Permiss
 	return slices.Insert(list, at, p)
 }
 
-// revokeFromAll takes a role from its users. It finds one at a time, because the tables must not
-// change during a scan.
+// revokeFromAll takes a role from all users that have it. The tables must not change during a scan.
+// So each scan stops at the first such user, and a new scan begins after that user is changed.
 func (d *draft) revokeFromAll(role string) error {
 	for from := ""; ; {
 		var u state.User
@@ -279,6 +296,8 @@ func (d *draft) revokeFromAll(role string) error {
 			at, isMember = slices.BinarySearch(u.Roles, role)
 			return !isMember
 		})
+		// No user is left, or a read of the file has failed. The command's caller checks
+		// d.data.Err.
 		if !isMember || d.data.Err != nil {
 			return nil
 		}
@@ -286,8 +305,8 @@ func (d *draft) revokeFromAll(role string) error {
 		u.Roles = slices.Delete(u.Roles, at, at+1)
 		// The next scan begins just after this user.
 		from = u.Name + "\x00"
-		// A role may have very many users, so account for the memory of each change, and spill the
-		// changes to the file if they outgrow it.
+		// A role may have very many users. So stage accounts for the memory of each change, and
+		// spillIfFull writes the changes to the file if they take too much memory.
 		d.stage(int(u.Size()))
 		if err := d.setUser(u.Name, &u); err != nil {
 			return err
@@ -296,7 +315,7 @@ func (d *draft) revokeFromAll(role string) error {
 	}
 }
 
-// describeAuth answers a query of the Auth service.
+// describeAuth answers a query of the Auth service. It appends the encoded response to d.out.
 func (d *draft) describeAuth(r *authRequest) error {
 	var items [][]byte
 	var field int // the field of the response that gets the items

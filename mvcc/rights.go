@@ -11,11 +11,22 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// caller is the part of a draft that knows on whose behalf the current request runs.
+// caller says on whose behalf the current request runs. It is part of a draft, the working copy of
+// the keyspace's state that the request reads or changes. The zero caller may do everything.
 //
-// Rights are checked against the same draft that the request then reads or changes, so no change of
-// rights can come between the two. They follow from what the request says, and from the keys of the
-// leases that it names. The zero value may do everything.
+// A request is checked in two steps:
+//  1. identify finds the caller. A request that names no caller is the owner's, and is not checked.
+//     Nor is a request of a user with the role root, or while Auth is off. Every other caller is
+//     "limited".
+//  2. For a limited caller, a permit function checks the keys that the request names, and the keys
+//     of the leases that it names. Each role allows reading and writing in some intervals of keys,
+//     and the intervals of the caller's roles together must cover those keys.
+//
+// Both steps read the same draft as the request itself, so no change of rights can come between the
+// check and the request.
+//
+// The lookups add to d.work, which counts the steps of a request. A command with too many steps is
+// refused, so every replica must count the same number.
 type caller struct {
 	limited bool   // Auth is on, and the caller is neither the owner nor has the role root
 	name    string // of a limited caller
@@ -23,14 +34,14 @@ type caller struct {
 
 	// The interval and the lease that were last found to be allowed. They save lookups for the next
 	// key of a transaction or a lease.
-	allowed [2]interval // by access
+	allowed [2]interval // one for reading, one for writing
 	lease   int64
 }
 
 // readableInterval is an interval that a user may read at one Auth revision. A machine caches the
-// last one that a query has found, because the seek is a tenth of the time of reading one key, and
-// most keyspaces have one busy user. Commands never use the cache: their seeks count as work, which
-// must be the same on all replicas.
+// last such interval that a query has found. Looking it up again would take a tenth of the time of
+// reading one key, and most keyspaces have one busy user. Commands never use the cache, because
+// d.work would then differ between replicas.
 type readableInterval struct {
 	revision uint64
 	user     string
@@ -46,9 +57,11 @@ const maxReadable = 1 << 10
 func (d *draft) identify(op mvccwire.Op, message []byte) error {
 	d.caller = caller{}
 
-	// Until the first change of users or roles, a node of version 0.2 may be a member. It would
-	// pass on a caller field that a client has written, and apply the command without checking that
-	// field. All replicas must decide alike, so ignore the field here too.
+	// While the Auth revision is 0, users and roles have never changed, and the group may still
+	// have a member of version 0.2. Such a node does not know the caller field. If a client has put
+	// one into its request, the node proposes it unchanged, and applies the command without any
+	// check. All replicas must decide alike, so ignore the field here too. Queries are not
+	// replicated, and version 0.2 does not know OpAuth, so both are always checked.
 	if d.Auth.Revision == 0 && !d.isQuery && op != mvccwire.OpAuth {
 		return nil
 	}
@@ -66,21 +79,27 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 		op == mvccwire.OpLink || op == mvccwire.OpReplay || op == mvccwire.OpRecover:
 		return mvccwire.ErrPermissionDenied // these ops are for the owner only
 	case !d.Auth.Enabled && !claimed.NeedsAuth:
-		// With Auth off, everybody may do everything, except a caller who is admitted only as a
-		// user.
+		// With Auth off, everybody may do everything. The exception is a caller with NeedsAuth, who
+		// has no rights but those of a user.
 		return nil
 	case claimed.Login != 0 && (claimed.User == "" || !d.Auth.Enabled):
+		// A login without a user stands for a token that is not valid. No token is valid while Auth
+		// is off.
 		return mvccwire.ErrInvalidAuthToken
 	case claimed.User == "" && d.Auth.Enabled && op == mvccwire.OpAuth:
-		d.caller.limited = true // it may ask whether Auth is on
+		d.caller.limited = true // an anonymous caller may ask whether Auth is on
 		return nil
 	case claimed.User == "":
 		return mvccwire.ErrUserEmpty
 	case !d.Auth.Enabled:
+		// The caller has NeedsAuth, and Auth is off.
 		return mvccwire.ErrInvalidAuthToken
 	}
 
-	// Pick the two fields out of the encoded user. Decoding all of it would allocate.
+	// Find out whether the user has the role root, and from which Auth revision on its logins are
+	// valid. That is the revision of its password or the one at which Auth was switched on,
+	// whichever is later. The fields are read one by one, because decoding the whole user would
+	// allocate.
 	user := d.get(userKey(d.key[:0], claimed.User))
 	isRoot := false
 	since := d.Auth.EnabledAt
@@ -91,9 +110,9 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 		}
 	}
 
-	// A login names its Auth revision. It is invalid if it is older than the user's password. It is
-	// also refused if it is newer than this replica's state, where the name may still be
-	// somebody else's.
+	// A login is refused if its user is gone, or if it is too old. It is also refused if it is
+	// newer than this replica's state, because in that state the name may still belong to an
+	// earlier user.
 	if claimed.Login != 0 && (user == nil || claimed.Login < since || claimed.Login > d.Auth.Revision) {
 		return mvccwire.ErrInvalidAuthToken
 	}
@@ -134,8 +153,8 @@ func (d *draft) permitAdmin() error {
 }
 
 // allowedUntil finds a role of the caller that allows the access a to key, and returns the end of
-// the allowed interval. The end is empty if the interval has none. The seeks count as work of a
-// command, since a user may have thousands of roles.
+// the allowed interval. The end is empty if the interval is unbounded. The lookups count in d.work,
+// since a user may have thousands of roles.
 func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 	last := &d.caller.allowed[a]
 	if last.has(key) {
@@ -158,6 +177,7 @@ func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 			return nil, mvccwire.ErrTooMuchWork
 		}
 		*last = d.intervalAt(role, a, key)
+		// The role allows the access. Otherwise intervalAt has returned the zero interval.
 		if last.begin != nil {
 			if usesCache && len(last.begin)+len(last.end) <= maxReadable {
 				d.lastReadable.Store(&readableInterval{
@@ -178,8 +198,9 @@ func (d *draft) permit(a access, s span) error {
 	// Step from one allowed interval to the next, until one reaches the end of s.
 	for key := s.key; d.caller.limited; {
 		end, err := d.allowedUntil(a, key)
-		// An interval without an end covers the rest. A span that ends at "\x00" has no end itself,
-		// so only such an interval can cover it.
+		// Stop at a refusal, or once s is covered. An unbounded interval (end is empty) covers the
+		// rest. If s.end is "\x00", s is unbounded itself, and only an unbounded interval can cover
+		// it. If s is a single key, s.end is empty, and the first interval covers it.
 		if err != nil || len(end) == 0 || string(s.end) != "\x00" && bytes.Compare(end, s.end) >= 0 {
 			return err
 		}
@@ -207,9 +228,9 @@ func (d *draft) permitLease(a access, id int64) (err error) {
 	return err
 }
 
-// permitPut also requires the right to write the other keys of the put's lease, as etcd does.
-// Renewing or revoking a lease takes rights to all its keys, so a user who could attach a key to a
-// foreign lease would lock its owner out.
+// permitPut checks a put. Like etcd, it also requires the right to write the other keys of the
+// put's lease. Renewing or revoking a lease takes rights to all its keys. So without this check, a
+// user could attach a key to another user's lease, who could then neither renew nor revoke it.
 func (d *draft) permitPut(p *putRequest) error {
 	err := d.permit(writing, span{key: p.key})
 	if err == nil && p.lease != d.caller.lease {
@@ -259,7 +280,8 @@ func (d *draft) permitTxn(t *txnRequest) (err error) {
 	return nil
 }
 
-// permitOther checks a request whose message is the numbers n. An op that is not listed here needs
+// permitOther checks a request that is not about keys, such as one about leases or alarms. Such a
+// request consists of numbers, and n has them by field number. An op that is not listed here needs
 // the role root.
 func (d *draft) permitOther(op mvccwire.Op, n numberFields) (err error) {
 	switch {
@@ -279,7 +301,7 @@ func (d *draft) permitOther(op mvccwire.Op, n numberFields) (err error) {
 		op == mvccwire.OpLeaseInfo ||
 		op == mvccwire.OpSummary ||
 		op == mvccwire.OpLinkInfo:
-		// Every user may do these, and list the alarms.
+		// Every user may send these requests. The next case lets every user list the alarms.
 	case op == mvccwire.OpAlarm && n[etcdfield.AlarmRequestAction] == alarmGet:
 	default:
 		return d.permitAdmin()
@@ -287,7 +309,8 @@ func (d *draft) permitOther(op mvccwire.Op, n numberFields) (err error) {
 	return err
 }
 
-// answerPermit answers OpPermit.
+// answerPermit answers OpPermit, a query with which the server asks whether the caller has a
+// certain right.
 func (d *draft) answerPermit(message []byte) error {
 	var n [ownfield.PermitNeed + 1]int64
 	var b [ownfield.PermitRangeEnd + 1][]byte
@@ -313,7 +336,8 @@ func (d *draft) answerPermit(message []byte) error {
 	return err
 }
 
-// answerCredentials answers OpCredentials.
+// answerCredentials answers OpCredentials, a query with which the server gets a user's
+// password hash.
 func (d *draft) answerCredentials(message []byte) error {
 	var b [ownfield.AskCredentialsUser + 1][]byte
 	err := mvccwire.Decode(message, nil, b[:])
@@ -327,14 +351,16 @@ func (d *draft) answerCredentials(message []byte) error {
 	return err
 }
 
-// credentials returns the Credentials with only the fields that are about the keyspace, and about
-// no user.
+// credentials returns Credentials in which only the fields about the whole keyspace are set, and
+// none about a particular user.
 func (d *draft) credentials() mvccwire.Credentials {
 	c := mvccwire.Credentials{
 		Enabled:  d.Auth.Enabled,
 		Revision: d.authRevision(),
 		HasUsers: d.Auth.Enabled,
 	}
+	// Auth can only be on if there is a user. Otherwise look for one, unless the size of all users
+	// and roles (authBytes) is 0.
 	if !c.HasUsers && d.authBytes > 0 {
 		d.eachEntry(tableUsers, "", func(_, _ []byte) bool {
 			c.HasUsers = true

@@ -10,17 +10,23 @@ import (
 )
 
 // This file moves replicas and leaders according to their measured load (docs/internals/adr/0023).
-// Plan evens out the nodes' numbers of replicas and leaders, and so would move another group back
-// for each move made here. Shifts prevent that: they record by how much the numbers differ on
-// purpose.
+// Each group has a Weight, which consists of its work (requests per minute) and its bytes. A node's
+// load is the sum of the weights of its groups. Relieve moves a replica off a node whose disk is
+// filling ("shedding"), or from a node with a high load to one with a low load.
+//
+// Plan, the ordinary placement, evens out the nodes' numbers of replicas and leaders. So it would
+// move another group back for each move made here. Shifts prevent that: they record by how much the
+// numbers differ on purpose. If a node has lost two replicas here, its shift is -2, and Plan
+// accepts that it has two fewer than the others.
 //
 // Under a constant load the moves come to an end, because:
 //   - Plan makes a move to even out the numbers only if that also evens out the numbers minus the
-//     shifts. A move for load leaves that difference unchanged.
-//   - A move for one measure lowers the sum of that measure's squares over the nodes.
+//     shifts. A move for load changes number and shift alike, so it gives Plan no reason to move.
+//   - A move for one measure brings two nodes closer together. So it lowers the sum of the squares
+//     of the nodes' loads, which cannot fall forever.
 //   - A move for bytes, or for numbers, never causes a move for work.
-//   - No replica moves by choice to a node that would then be close to filling, unless it comes
-//     from a node that is worse off.
+//   - An optional move never takes a replica to a node whose disk would then be close to filling,
+//     unless it comes from a node with even less space.
 
 // measure is one way in which nodes are compared.
 type measure uint8
@@ -65,8 +71,8 @@ type Shift struct {
 
 // Relief is one round of rebalancing for load or disk space.
 type Relief struct {
-	// Commands require no topology version. Propose them as those of PlanBulk, and call Shifts
-	// before the next plan.
+	// Commands do not depend on a version of the topology. Propose them like the commands of
+	// PlanBulk, and call Shifts before the next plan.
 	Commands []catalog.PlaceGroup
 	// ForRoom, ForWork and ForBytes count the replicas that move, by their reason: disk space, work
 	// or size. Leaders counts the leaderships that move for work.
@@ -77,14 +83,15 @@ type Relief struct {
 }
 
 // Relieve rebalances: it moves replicas off nodes whose disks are filling, and evens out the work
-// and bytes of the nodes. Only a move for disk space wakes a sleeping group. Call Relieve once for
-// each round of readings, when Plan has nothing to do. Its result is bounded, so the rounds bound
-// the rate of moves.
+// and bytes of the nodes. Only a move for disk space wakes a sleeping group. Call Relieve once each
+// time the nodes have reported their load, and only when Plan has nothing to do. One call makes a
+// limited number of moves, so this bounds the rate of moves.
 //
 // While a node with replicas is down, Relieve moves only for disk space. The extra load on the
-// other nodes is temporary, and a move uses up a group's redundancy.
+// other nodes is temporary then, and a move uses up a group's redundancy.
 func (c Conditions) Relieve(v *catalog.View) Relief {
 	r := Relief{from: v}
+	// With the setting CountOnly, the operator has turned off all moves for work and bytes.
 	countOnly := v.Wishes().CountOnly
 	if !countOnly {
 		r.shifts = c.Shifts
@@ -97,6 +104,8 @@ func (c Conditions) Relieve(v *catalog.View) Relief {
 	p := newPlanner(v, c)
 	r.ForRoom = p.shed()
 	if !countOnly && !slices.ContainsFunc(p.nodeTable, func(s nodeLoad) bool { return s.down && s.replicas > 0 }) {
+		// At most maxMovingData groups may be changing their members at a time, and p.moving
+		// already are.
 		r.ForWork = p.evenOut(replicaWork, maxMovingData-p.moving)
 		// Even out bytes only in a round without other moves.
 		if len(p.chosen) == 0 {
@@ -117,6 +126,7 @@ func (r *Relief) Shifts(now *catalog.View) (shifts []Shift) {
 	nodeLoads := newNodeTable(now, Conditions{Shifts: r.shifts})
 	for _, c := range r.Commands[r.ForRoom:] {
 		was, _ := r.from.FindGroup(c.ID)
+		// If the command has had its effect, subtract the old placement and add the new one.
 		if g, _ := now.FindGroup(c.ID); g.Leader == c.Leader && slices.Equal(g.Voters, c.Voters) {
 			nodeLoads.count(was.Voters, -1, Weight{})
 			nodeLoads.count(g.Voters, 1, Weight{})
@@ -143,9 +153,10 @@ func (l *Load) anyBusy() bool {
 	return false
 }
 
-// shed moves replicas off the nodes that are filling, until they will have a small margin, and
-// returns the number of moves. The node that lacks the most space comes first. A move that is under
-// way counts as done.
+// shed moves replicas off the nodes whose disks are filling, and returns the number of moves. A
+// disk is filling if it has less free space than minFree. Its headroom is the free space minus
+// minFree, and so is negative then. The node that lacks the most space comes first. The space of a
+// replica that is already moving away counts as free, and from.shedding counts those replicas.
 func (p *planner) shed() (moved int) {
 	filling := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool {
 		return s.down || !s.disk().Filling()
@@ -177,10 +188,11 @@ func (p *planner) toShed(from *nodeLoad, lack int64) (g *plannedGroup, to *nodeL
 	if lack <= 0 {
 		return nil, nil
 	}
-	// A replica frees footprint times its size, so a group of this size frees enough.
+	// A replica may take footprint times its size on disk, so a group of this size frees enough.
 	enough := lack / footprint
 	for i := range p.data {
 		candidate := &p.data[i]
+		// A learner may move only if the setting ReadReplicas has placed it.
 		here := slices.Contains(candidate.voters, from.id) ||
 			candidate.Wishes.ReadReplicas > 0 && slices.Contains(candidate.learners, from.id)
 		better := g == nil ||
@@ -224,6 +236,7 @@ func (p *planner) evenOut(m measure, limit int) (moved int) {
 		case g == nil:
 			return moved
 		case m == leaderWork:
+			// Only the leadership moves. change adds the group to those that get a command.
 			p.setLeader(g, between.to)
 			p.change(g)
 		default:
@@ -265,8 +278,8 @@ func (p *planner) nextLoadMove(m measure, exhausted map[move]bool) (g *plannedGr
 	return nil, move{}
 }
 
-// dominated reports whether a single group causes nine tenths of the node's load by measure m.
-// Moving all its other groups would gain little.
+// dominated reports whether a single group causes at least nine tenths of the node's load by
+// measure m. Moving all its other groups would gain little.
 func (p *planner) dominated(m measure, node *nodeLoad) bool {
 	return slices.ContainsFunc(p.votingOn(node.id), func(g *plannedGroup) bool {
 		counts := g.leader == node.id || m != leaderWork && slices.Contains(g.voters, node.id)
@@ -297,6 +310,10 @@ func (p *planner) bestLoadMove(m measure, from, to *nodeLoad) (best *plannedGrou
 func (p *planner) mayMoveForLoad(m measure, g *plannedGroup, from, to *nodeLoad) bool {
 	switch m {
 	case leaderWork:
+		// The group must not be changing its members, unless this plan changes it anyway. The new
+		// leader must be a voter, and no worse suited than the old one, for example by its zone. A
+		// majority of the voters must be up. The catalog would refuse the command if the group is
+		// wanted on a removed node.
 		return g.leader == from.id &&
 			(g.changed || !g.moving) &&
 			slices.Contains(g.voters, to.id) &&
@@ -312,7 +329,8 @@ func (p *planner) mayMoveForLoad(m measure, g *plannedGroup, from, to *nodeLoad)
 }
 
 // keepsBalance reports whether g can move between the two nodes without causing another move for
-// measure m. That is so if the move evens out the two nodes, or leaves them even with all nodes.
+// measure m. That is so if the target ends up with no more load than the source had. It is also so
+// if neither of the two nodes is then uneven with any other node.
 func (p *planner) keepsBalance(m measure, g *plannedGroup, from, to *nodeLoad) bool {
 	weight := m.of(g.Weight)
 	low := from.load[m] - weight // the source's load after the move

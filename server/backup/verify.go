@@ -15,14 +15,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// firstSaveTimeout is how long after the catalog a group that is not a keyspace may get its first
-// snapshot. A node saves few at a time.
+// firstSaveTimeout is the age of the saved catalog from which every group in it that is not a
+// keyspace must have a snapshot. Such a snapshot may come late, because a node saves only a few at
+// a time.
 const firstSaveTimeout = 10 * time.Minute
 
 // ErrDiffers says that the commands in a backup do not lead to the state that the keyspace had.
 var ErrDiffers = errors.New("the hashes differ")
 
-// Verdict is the result of verifying one span, or one object that belongs to none.
+// Verdict is the result of verifying one span, or one object that belongs to no span.
 type Verdict struct {
 	Span
 	// Compared counts the later bases whose hash matched the replayed state. Live says that the
@@ -32,8 +33,8 @@ type Verdict struct {
 	// Clock says which moments of the span a wrong clock has put in doubt. It is empty if the times
 	// are in order.
 	Clock string `json:"clock,omitzero"`
-	// Err is nil if the span is intact. It is an *ObjectError, ErrDiffers, ErrNoMoment for what is
-	// missing, or that of the bucket.
+	// Err is nil if the span is intact. Otherwise it is an *ObjectError, ErrDiffers, ErrNoMoment if
+	// data is missing, or an error of the bucket.
 	Err error `json:"-"`
 }
 
@@ -65,20 +66,36 @@ func (r *Reader) VerifyLatest(
 }
 
 // verification is the state of one call of Verify, or of VerifyLatest if latest is set.
+//
+// A keyspace's history in the bucket consists of pieces. A base is a piece with the whole state at
+// the log index To. Changes are a piece with the commands after From, up to To. A base and the
+// changes that follow it without a gap form a chain, and a Span describes a chain to the operator.
+// New pieces arrive in packs, which many keyspaces share. The cluster later moves them into one
+// folder per keyspace, which is called sorting, and may do so during a verification.
+//
+// A verification takes these steps:
+//  1. It reads the newest snapshots of the catalog and of the other groups that are not keyspaces.
+//  2. It lists the histories, and looks for keyspaces whose data is missing in whole or in part.
+//  3. It replays each chain in a temporary file, the scratch space. Whenever the replay reaches a
+//     later base, or the index of the running keyspace, it compares the hashes.
+//
+// live has the hash and the index of each running keyspace. It is empty if no cluster was asked.
 type verification struct {
 	*Reader
 	name   string
 	live   map[wire.GroupID]flotilla.StateHash
 	report func(Verdict)
 	latest bool
-	// catalog is the newest saved one. Its View is nil if that cannot be read.
+	// catalog is the newest catalog in the backup. Its View, the decoded content, is nil if the
+	// catalog is missing or cannot be read.
 	catalog savedCatalog
 }
 
 func (x *verification) run(ctx context.Context) error {
 	// otherVerdicts are those that come from no replay of a keyspace. They are reported last.
 	var otherVerdicts []Verdict
-	// The catalog is read first, so that the listing has the keyspaces that it names.
+	// The catalog is read before the bucket is listed. In the other order, a keyspace that was
+	// created in between would seem to be missing.
 	err := reread(ctx, func() (err error) {
 		otherVerdicts, err = x.verifyGroups(ctx)
 		return err
@@ -87,6 +104,8 @@ func (x *verification) run(ctx context.Context) error {
 		return err
 	}
 
+	// A watermark says up to which index a keyspace was once backed up. A history that ends before
+	// its watermark has lost its last objects.
 	watermarks, _, err := readWatermarks(ctx, x.bucket, x.cluster)
 	if err != nil {
 		return err
@@ -102,7 +121,8 @@ func (x *verification) run(ctx context.Context) error {
 		histories = x.current(histories)
 	}
 
-	// Check that the replays fit on the disk, and cache the packs in the space that remains.
+	// Check that the replays fit on the disk. The space that remains is for the spool, which caches
+	// the packs.
 	var chains []chain
 	for _, history := range histories {
 		chains = append(chains, x.wanted(history).stages()...)
@@ -129,8 +149,8 @@ func (x *verification) run(ctx context.Context) error {
 	return nil
 }
 
-// verifyGroups reads the catalog. Without a name it returns the results for all groups that are not
-// keyspaces.
+// verifyGroups reads the catalog into x.catalog. If all keyspaces are being verified (x.name is
+// empty), it also returns the verdicts on the groups that are not keyspaces.
 func (x *verification) verifyGroups(ctx context.Context) (results []Verdict, _ error) {
 	snapshots, err := x.awaitCatalog(ctx)
 	if err != nil {
@@ -147,6 +167,8 @@ func (x *verification) verifyGroups(ctx context.Context) (results []Verdict, _ e
 		} else if x.name == "" {
 			err = x.readPieces(ctx, []piece{p}, discard)
 		}
+		// An error that concerns only this snapshot becomes its verdict. Any other ends the
+		// verification.
 		if err != nil && !isPieceError(err) {
 			return nil, err
 		}
@@ -159,6 +181,8 @@ func (x *verification) verifyGroups(ctx context.Context) (results []Verdict, _ e
 	if x.name != "" {
 		return nil, nil
 	}
+	// Report the groups that should have a snapshot by this time, and have none. Only keyspaces
+	// have names.
 	if x.catalog.View != nil && time.Since(timeAt(x.catalog.saved)) > firstSaveTimeout {
 		for g := range x.catalog.Live() {
 			if _, saved := snapshots[g.ID]; !saved && g.Name == "" {
@@ -172,8 +196,8 @@ func (x *verification) verifyGroups(ctx context.Context) (results []Verdict, _ e
 	return results, nil
 }
 
-// awaitCatalog returns the newest snapshot of each group. If the cluster is running, it waits a few
-// rounds for the first catalog to be saved.
+// awaitCatalog returns the newest snapshot of each group. If the catalog is not among them and the
+// cluster is running (x.live is not empty), it waits up to two upload intervals for the catalog.
 func (x *verification) awaitCatalog(ctx context.Context) (map[wire.GroupID]piece, error) {
 	for began := time.Now(); ; {
 		snapshots, err := x.newestSnapshots(ctx)
@@ -187,8 +211,9 @@ func (x *verification) awaitCatalog(ctx context.Context) (map[wire.GroupID]piece
 	}
 }
 
-// awaitHistories lists the keyspaces. If the catalog was saved just now, it gives the new ones a
-// few rounds for their first bases.
+// awaitHistories lists the histories of the keyspaces. A keyspace that has just been created may be
+// in the saved catalog before its first base is uploaded. So while a keyspace is missing,
+// awaitHistories lists again, until the catalog is three upload intervals old.
 func (x *verification) awaitHistories(ctx context.Context) ([]*keyspaceHistory, error) {
 	for {
 		histories, err := x.histories(ctx, x.name)
@@ -216,8 +241,9 @@ func (x *verification) missing(histories []*keyspaceHistory) (results []Verdict)
 
 	for g := range x.catalog.Live() {
 		s := (Span{Name: g.Name, Group: g.ID})
-		// Expect data for each keyspace that has not been replaced (Until is 0), and that was
-		// asked for.
+		// Expect data for each keyspace that was asked for. A group without a name is no keyspace.
+		// Until is set for a keyspace that has been replaced by another, and only awaits its
+		// deletion.
 		if g.Name != "" && g.Until == 0 && cmp.Or(x.name, g.Name) == g.Name && !shipped[s] {
 			results = append(results, Verdict{
 				Span: s,
@@ -229,8 +255,8 @@ func (x *verification) missing(histories []*keyspaceHistory) (results []Verdict)
 	return results
 }
 
-// current returns the last history of each name. A deleted one counts only if it was asked for
-// by name.
+// current returns the last history of each name, given histories that are sorted by name and then
+// by age. The history of a deleted keyspace is included only if it was asked for by name.
 func (x *verification) current(histories []*keyspaceHistory) (current []*keyspaceHistory) {
 	for i, history := range histories {
 		e := history.pieces[0].extent
@@ -246,13 +272,16 @@ func (x *verification) current(histories []*keyspaceHistory) (current []*keyspac
 // affect the other keyspaces too.
 func (x *verification) reportHistory(ctx context.Context, history *keyspaceHistory) error {
 	var results []Verdict
-	// reread tries again after a transient error, as when sorting has just moved an object.
+	// A transient error means that sorting has just moved an object, or that a download was
+	// garbled. In that case the pieces are listed again, and reread repeats the verification.
 	err := reread(ctx, func() error {
 		results = x.verifyHistory(ctx, x.wanted(history), x.live)
 		for _, v := range results {
 			if isTransient(v.Err) {
 				return cmp.Or(x.relist(ctx, history), v.Err)
 			} else if errors.Is(v.Err, ErrScratch) || errors.Is(v.Err, errUndelivered) && !isPieceError(v.Err) {
+				// The scratch space has failed, or the bucket delivers nothing at all. Neither says
+				// anything about this history.
 				return v.Err
 			}
 		}
@@ -264,8 +293,9 @@ func (x *verification) reportHistory(ctx context.Context, history *keyspaceHisto
 
 	for i, v := range results {
 		c, _ := history.newestChain()
-		// If the newest span has a damaged object, tell the operator whether a restore can
-		// avoid it.
+		// If the newest span has a damaged object, tell the operator whether a restore can avoid
+		// that object. The chain c ends at the latest state only if no piece lies beyond it
+		// (afterGap is nil).
 		if i+1 == len(results) && errors.Is(v.Err, ErrDamaged) && c.afterGap == nil && x.isRestorable(ctx, history, c) {
 			v.Err = fmt.Errorf("%w; the latest state can be restored without it", v.Err)
 		}
@@ -288,7 +318,8 @@ func (x *verification) wanted(history *keyspaceHistory) *keyspaceHistory {
 	return &part
 }
 
-// isRestorable reports whether any chain leads to the end of c.
+// isRestorable reports whether the state at the end of c can be restored, if need be from other
+// pieces than those of c.
 func (r *Reader) isRestorable(ctx context.Context, history *keyspaceHistory, c chain) bool {
 	s, err := r.replayWithFallback(ctx, history, c, Moment{})
 	return s != nil && errors.Join(err, s.Close()) == nil
@@ -318,6 +349,7 @@ func (r *Reader) verifyHistory(
 	live map[wire.GroupID]flotilla.StateHash,
 ) (results []Verdict) {
 	chains, spans := history.chains(), history.spans()
+	// If there is no chain, err is the error that a restore would report.
 	_, err := chooseChain([]*keyspaceHistory{history}, Moment{})
 	if len(chains) == 0 && len(history.ofKind(kindChanges)) > 0 {
 		return []Verdict{{Span: Span{Name: history.pieces[0].Name, Group: history.pieces[0].Group}, Err: err}}
@@ -325,8 +357,9 @@ func (r *Reader) verifyHistory(
 	for i, c := range chains {
 		v := Verdict{Span: spans[i]}
 		v.Err = r.verifyChain(ctx, history, c, live, &v)
-		// A gap before a base is the trace of an outage. A gap before changes means lost objects,
-		// because changes are shipped only where they continue an earlier piece.
+		// afterGap is the first piece beyond a gap at the end of the chain. If it is a base, the
+		// backup has only been interrupted. If it has changes, objects were lost, because changes
+		// are uploaded only where they continue an earlier piece.
 		if v.Err == nil && c.afterGap != nil && c.afterGap.Kind == kindChanges {
 			v.Err = c.gapError()
 		}
@@ -358,8 +391,9 @@ func (r *Reader) verifyChain(
 		}
 	}
 
-	// Also compare with the running keyspace if its index is within the chain. If it is beyond the
-	// end of the last chain, try that too, since the state may not have changed.
+	// Also compare with the running keyspace if its index is within the chain. If this is the last
+	// chain (afterGap is nil), try an index beyond its end too, because the entries in between may
+	// not have changed the state.
 	running, known := live[c.base.Group]
 	if known && c.base.To <= running.Index && (running.Index <= c.end.To || c.afterGap == nil) {
 		points = append(points, checkpoint{index: running.Index})
@@ -384,6 +418,8 @@ func (r *Reader) verifyChain(
 		}
 		return nil
 	}
+	// The timeline collects the times of the commands, to find out whether a clock was wrong. The
+	// last argument of pass says whether addCommand has seen the commands up to that index.
 	times := newTimeline(history)
 	times.pass(c.base.To, false)
 	err = r.advance(ctx, s, c.changes, func(next change) (bool, error) {
@@ -398,7 +434,8 @@ func (r *Reader) verifyChain(
 	return compareBefore(wire.MaxNumber)
 }
 
-// compare checks s against a checkpoint. If the running keyspace is beyond the end of the backup, a
+// compare checks the replayed state s against the checkpoint p. running is the hash of the running
+// keyspace, and end is the last index of the chain. If the running keyspace is beyond end, a
 // different hash is no error.
 func (r *Reader) compare(
 	ctx context.Context,
@@ -452,8 +489,8 @@ func (r *Reader) rebase(ctx context.Context, s *State, base piece) error {
 	return err
 }
 
-// stages returns a chain from each base to the next. A verification holds one such stage in the
-// scratch space at a time.
+// stages divides the history into chains that each lead from one base to the next. They serve to
+// estimate the scratch space, since a verification holds only one stage there at a time.
 func (history *keyspaceHistory) stages() (stages []chain) {
 	bases := history.ofKind(kindBase)
 	changes := history.ofKind(kindChanges)
@@ -464,6 +501,7 @@ func (history *keyspaceHistory) stages() (stages []chain) {
 			if p.From > reached || i+1 < len(bases) && reached >= bases[i+1].To {
 				break
 			} else if p.To > reached {
+				// Pieces may overlap, so p.after notes the index after which p is needed.
 				p.after, reached = reached, p.To
 				c.changes = append(c.changes, p)
 			}

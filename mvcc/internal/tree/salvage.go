@@ -20,19 +20,31 @@ const (
 )
 
 // Salvager reads what is left of one commit of a file that may be damaged. Unlike a Reader, it goes
-// on after a bad node, and reports which keys that hides. It serves one goroutine. The file may be
-// appended to meanwhile.
+// on after a bad node, and reports which keys that node hides. It serves one goroutine. The file
+// may be appended to meanwhile.
+//
+// The file holds a tree of nodes. A leaf has level 0, and its entries are keys with their values.
+// In a branch, each entry has the first key of a child, and the child's ref: its offset, size and
+// checksum. A node is intact if it has the checksum that its parent gives.
+//
+// A damaged leaf hides only its own keys, but a damaged branch would hide a whole subtree. So the
+// Salvager decodes a damaged branch as well as it can, and follows the refs in it. A child is
+// "proven" if it has the checksum and the first key that its entry gives, which is too unlikely to
+// happen by chance. If only a few bits of the branch have flipped, the Salvager finds them and
+// repairs the branch in memory.
 type Salvager struct {
 	// Metadata and Live are those of the commit.
 	Metadata []byte
 	Live     int64
-	// ReadErr is the last error with which the disk has failed a read. The nodes that it has hidden
-	// need not be damaged, and may be readable another time.
+	// ReadErr is the last error with which the disk has failed a read. A node that could not be
+	// read need not be damaged, and may be readable another time.
 	ReadErr error
 
-	file        *File
-	root        ref
-	commit      uint64
+	file   *File
+	root   ref
+	commit uint64
+	// leaves is the read-ahead buffer. branches caches the children of decoded branches, and
+	// branchBytes is the size of those branches.
 	leaves      window
 	branches    map[ref][]nodeRange
 	branchBytes int
@@ -46,13 +58,13 @@ type nodeRange struct {
 	ref
 	level      int
 	first, end []byte
-	// If ref is zero, hint is the ref that the damaged branch gives. It may be right, and the child
-	// damaged.
+	// If ref is zero, hint is the unproven ref that the damaged branch gives. The hint may still be
+	// right, if the child is damaged too.
 	hint ref
 }
 
-// OpenSalvagers returns a Salvager for each of the commits of a file whose headers are intact or
-// can be corrected, the newest first. They read from fd.
+// OpenSalvagers returns a Salvager for each commit whose header is intact or can be corrected, the
+// newest first. A file has two headers, so there are at most two. They read from fd.
 func OpenSalvagers(fd *os.File) (all []*Salvager, err error) {
 	f := &File{path: fd.Name(), fd: fd}
 	for _, offset := range []int64{0, headerBytes} {
@@ -80,16 +92,18 @@ func OpenSalvagers(fd *os.File) (all []*Salvager, err error) {
 		return nil, f.damage(ref{}, cmp.Or(err, errors.New("no intact header")))
 	}
 	if err != io.EOF {
-		all[0].ReadErr = err // the other header may be the newer one
+		all[0].ReadErr = err // the header that could not be read may be the newer one
 	}
 	slices.SortFunc(all, func(a, b *Salvager) int { return cmp.Compare(b.commit, a.commit) })
 	return all, nil
 }
 
-// Scan yields the verified entries with from <= key < to, which are valid during the call. It stops
-// at the first damage, or before an entry for which yield returns false. It has then yielded all
-// entries below reached. If resume is above reached, damage hides the keys between the two. yield
-// may call Scan.
+// Scan yields the verified entries with from <= key < to. Key and value are valid only during that
+// call of yield, which may itself call Scan.
+//
+// Scan stops at the first damage, or before an entry for which yield returns false. It has then
+// yielded all entries below reached, and the next Scan should begin at resume. If resume is above
+// reached, damage hides the keys between the two. If the whole range was read, both equal to.
 func (r *Salvager) Scan(from, to []byte, yield func(key, value []byte) bool) (reached, resume []byte) {
 	// Take the buffer away from r, because yield may call Scan.
 	buffer := r.leaves
@@ -99,7 +113,8 @@ func (r *Salvager) Scan(from, to []byte, yield func(key, value []byte) bool) (re
 	// hidden says that the last node was damaged. reached then stays where the damage begins.
 	hidden := false
 	r.eachLeaf(from, to, &buffer, func(at nodeRange, n node, intact bool) bool {
-		// After damage, go on only to the next node whose first key is known.
+		// After damage, the next node whose first key is known ends the scan. That key is where the
+		// hidden keys end.
 		if hidden && at.first != nil {
 			resume = at.first
 			return false
@@ -134,8 +149,8 @@ func (r *Salvager) Scan(from, to []byte, yield func(key, value []byte) bool) (re
 }
 
 // ScanUnverified yields whatever looks like an entry with from <= key < to, also in damaged leaves,
-// until yield returns false. Nothing of it is verified. It serves as a donor for Patch, which
-// verifies the result by a checksum.
+// until yield returns false. The entries may be wrong. They are only candidates from which Patch
+// rebuilds a damaged node, and Patch verifies that node by its checksum.
 func (r *Salvager) ScanUnverified(from, to []byte, yield func(key, value []byte) bool) {
 	r.eachLeaf(from, to, &r.leaves, func(p nodeRange, n node, _ bool) bool {
 		if n == nil {
@@ -186,8 +201,9 @@ func (r *Salvager) eachLeaf(from, to []byte, buffer *window, visit func(at nodeR
 	}
 }
 
-// read returns the bytes of a node as they are, or nil if the disk does not give them. Like
-// File.fetch, it tries twice.
+// read returns the bytes of a node even if they are damaged, or nil if the disk does not give them.
+// For a node that has been repaired in memory, it returns the repaired bytes. Like File.fetch, it
+// tries twice.
 func (r *Salvager) read(at ref, buffer *window) (n node, intact bool) {
 	if n := r.patches[at]; n != nil || at.size == 0 {
 		return n, n != nil
@@ -215,10 +231,10 @@ func (r *Salvager) children(parent nodeRange, n node, intact bool) (all []nodeRa
 	}
 	n = slices.Clone(n)
 	if !intact {
-		// The branch is damaged. First see which of its entries still lead to intact children. If
-		// few do not, correct those with the help of the children. Then try to restore the whole
-		// branch by its checksum. If that fails, n becomes nil, and the proven children are all
-		// that is known.
+		// The branch is damaged. First see which of its entries lead to proven children. If only a
+		// few entries do not, correct those with the help of the children. Then try to restore the
+		// whole branch by its checksum. If that fails, n becomes nil, and the proven children are
+		// all that is known.
 		var proven int
 		all, proven = r.provenChildren(parent, n)
 		if proven > 0 && len(all)-proven <= 2*maxUncertainKeys {
@@ -279,7 +295,8 @@ func (r *Salvager) provenChildren(parent nodeRange, n node) (all []nodeRange, fo
 		}
 	}
 
-	// The count may be damaged and too low, so there may be further children.
+	// If the last decoded entry does not end where the node ends, the damaged count is too low. One
+	// more nodeRange without a ref stands for the children that may follow.
 	if found > 0 && n.offset(len(all)) != len(n) {
 		all = append(all, nodeRange{})
 	}
@@ -292,9 +309,9 @@ func (p nodeRange) mayHave(child ref) bool {
 	return child.offset >= firstNode && child.size <= maxNode && child.offset <= p.offset-int64(child.size)
 }
 
-// correctEntries repairs those entries of the damaged branch n that lead to an intact child, as
-// they are or with one bit of the ref flipped. That leaves fewer flips for the branch's checksum
-// to locate.
+// correctEntries repairs entries of the damaged branch n in place. For each entry it tries the ref
+// as it is, and then with each bit flipped, until the ref leads to an intact child. It then takes
+// the entry's key from that child. This leaves fewer flipped bits for correctBranch to find.
 func (r *Salvager) correctEntries(parent nodeRange, n node) {
 	var buffer window
 	for _, e := range n.guessEntries() {
@@ -318,10 +335,12 @@ func (r *Salvager) correctEntries(parent nodeRange, n node) {
 	}
 }
 
-// correctBranch returns the damaged branch n with its flipped bits restored, or nil. found is how
-// many intact children n points to as it is. A wrong correction can match the checksum by chance,
-// but then it breaks a pointer. So a correction of one bit must not lose a child, and each further
-// bit must gain one.
+// correctBranch returns the damaged branch n with its flipped bits restored, or nil. found is the
+// number of proven children of the uncorrected n.
+//
+// A wrong correction can match the checksum by chance, but it then breaks an entry. So a correction
+// of one bit is accepted only if it keeps the number of proven children, and a correction of two
+// bits only if it raises that number.
 func (r *Salvager) correctBranch(parent nodeRange, n node, found int) node {
 	for corrected, bits := range n.corrections(parent.sum) {
 		if _, proven := r.provenChildren(parent, corrected); corrected.level() > 0 && proven >= found+len(bits)-1 {
@@ -331,9 +350,11 @@ func (r *Salvager) correctBranch(parent nodeRange, n node, found int) node {
 	return nil
 }
 
-// guessEntries decodes a node that may be damaged. An entry that makes no sense is left zero. Both
-// the count and the first offset say how many there are, and the last offset shows which of them
-// is right.
+// guessEntries decodes a node that may be damaged. An entry that makes no sense is left zero.
+//
+// A node begins with a head of nodeHead bytes, which has its level and its count of entries. Then
+// come count+1 offsets of 4 bytes each, and then the entries. Entry i lies between offsets i and
+// i+1, so the last offset is the size of the node.
 func (n node) guessEntries() []Entry {
 	// The smallest node has its head and two offsets.
 	if len(n) < nodeHead+8 {
@@ -344,7 +365,9 @@ func (n node) guessEntries() []Entry {
 		return count > 0 && count < (len(n)-nodeHead)/4 && count <= maxPending
 	}
 	count := n.count()
-	// other is the count that the first offset implies, since the entries begin after the offsets.
+	// The count may be damaged. The first offset implies a count too, since the entries begin right
+	// after the offsets. Use that other count if the stored one is impossible, or if the other one
+	// leads to a correct last offset.
 	if other := (n.offset(0)-nodeHead)/4 - 1; fits(other) && (!fits(count) || n.offset(other) == len(n)) {
 		count = other
 	} else if !fits(count) {

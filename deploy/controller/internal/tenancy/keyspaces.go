@@ -20,7 +20,8 @@ import (
 	"flotilla/internal/tenant/retention"
 )
 
-// The settings and values that the controller has to understand. It passes all others through.
+// These are the settings that the controller has to understand. It passes all others through.
+// inherited is the value with which a keyspace uses the cluster's setting.
 const (
 	settingCompaction   = "compaction"
 	settingAuditWrites  = "audit-writes"
@@ -29,12 +30,24 @@ const (
 	inherited           = "default"
 )
 
-// want is a keyspace that the spec asks for: the main one, or a shard.
+// want is a keyspace that the spec of a Keyspace resource asks for: the main one, or a shard.
 //
-// The controller's record of a resource has a claim on each keyspace that the resource owns. A
-// claim is pending until the keyspace exists and has its quota, then active, and retained once
-// access has ended while the data stays. Its Group is the keyspace's Raft group, and is 0 until the
-// resource has been given the keyspace.
+// This file compares three things: the resource (p.resource), the actual keyspaces in flotilla
+// (p.state), and the controller's record of what the resource owns (p.record). The tenant writes
+// the resource. The operator runs the cluster, and sets the limits of each namespace.
+//
+// The record has a claim on each keyspace that the resource owns. A claim is pending until the
+// keyspace exists and has its quota, then active, and retained once access has ended while the data
+// stays. Its Group is the keyspace's Raft group, and is 0 until the resource has been given the
+// keyspace. Its Bytes and Replicas count against the namespace's limits.
+//
+// A resource gets a keyspace in one of three ways:
+//   - The controller creates it, under a name that is derived from the resource's name.
+//   - The resource adopts an existing one, if the namespace's limits list that name in adopt.
+//   - The resource takes its keyspace back after the record was lost, if the limits set reclaim.
+//
+// Each resource has a CA that signs its clients' certificates, and that its keyspaces trust. So a
+// keyspace that trusts a CA made by a controller has belonged to a resource.
 type want struct {
 	keyspace, shard, quota string
 	// existing says that the name comes from spec.existingKeyspace.
@@ -70,7 +83,8 @@ func (p *reconciliation) namespaceLimits() namespaceLimits {
 // them, gives them their quota and settings, and makes the claims active.
 func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 	p.recount()
-	// Decide whether the resource may have each keyspace, and plan the changes.
+	// Decide whether the resource may have each keyspace. Then describe the keyspaces in a file as
+	// `flotilla apply` takes it, and plan the changes.
 	file := declared.File{FromResource: true}
 	var wanted []*claim
 	for _, w := range p.wanted() {
@@ -86,6 +100,7 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 		wanted = append(wanted, c)
 	}
 
+	// The "past" is what the backup has under these names. checkPast looks at it below.
 	plan, err := declared.PrepareWithoutPast(ctx, p.observed.client, file)
 	if errors.Is(err, declared.ErrInvalid) {
 		return refuse(reasonInvalid, "%v", err)
@@ -102,8 +117,8 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 		}
 	}
 
-	// held is what the resource has now. claims is what it will have: the wanted keyspaces, and its
-	// other claims, whose data still counts.
+	// held is what the resource has at present. claims is what it will have: the wanted keyspaces,
+	// and its other claims, whose data still counts against the limits.
 	others := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool {
 		return slices.Contains(names, c.Keyspace)
 	})
@@ -121,7 +136,9 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 		return err
 	}
 
-	// If the record was lost, clients still have certificates of its CAs. Keep those trusted.
+	// If the record was lost, so were the keys of the resource's CAs, but clients still have
+	// certificates from them. earlier has the fingerprints of the CAs that therefore stay trusted.
+	// They come from the main keyspace, wanted[0].
 	var earlier []string
 	if p.hasLostRecord() {
 		revokedAt, err := p.readLastRevoked(ctx, wanted)
@@ -143,6 +160,7 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 	if err := p.save(ctx); err != nil {
 		return err
 	}
+	// End the access to the keyspaces that the spec has dropped.
 	if err := p.retireExcept(ctx, names); err != nil {
 		return err
 	}
@@ -177,6 +195,8 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 func (p *reconciliation) reclaimed() (claims []*claim) {
 	for _, w := range p.wanted() {
 		actual, exists := p.state.Keyspaces[w.keyspace]
+		// The keyspace has the name that is derived from the resource, or it trusts a
+		// resource's CA.
 		wasOwn := !w.existing || slices.ContainsFunc(actual.Trust, certauth.MadeByController)
 		if exists && wasOwn && p.namespaceLimits().reclaim && p.record.claim(w.keyspace) == nil {
 			claims = append(claims, &claim{
@@ -190,7 +210,8 @@ func (p *reconciliation) reclaimed() (claims []*claim) {
 }
 
 // recount updates the claims for changes that the operator has made, such as raising the cluster's
-// replication. So those changes do not count as the tenant's growth.
+// replication. So those changes do not count as the tenant's growth. An active claim whose keyspace
+// is gone becomes pending again, so that admit checks it.
 func (p *reconciliation) recount() {
 	p.dropDeleted()
 	for _, c := range p.record.Claims {
@@ -223,8 +244,9 @@ func (p *reconciliation) admit(w want) (*claim, error) {
 			w.keyspace,
 		)
 	case !exists && (c.Group != 0 || c.Phase == retained || p.isMarked(w.keyspace) || p.hasLostRecord()):
-		// The keyspace is gone, although the claim, the resource's annotation or a sibling keyspace
-		// shows that the resource has been in use.
+		// The keyspace is gone, although the resource has been in use. The evidence is the claim,
+		// or the annotation that lists the resource's keyspaces (isMarked), or another keyspace of
+		// the spec that trusts a resource's CA (hasLostRecord).
 		return nil, refuseMissing(w.keyspace)
 	case !exists && w.existing:
 		return nil, refuse(
@@ -236,8 +258,9 @@ func (p *reconciliation) admit(w want) (*claim, error) {
 	case !exists || recorded != nil || p.namespaceLimits().reclaim:
 		// The keyspace is new, or claimed already, or the operator lets the resource take it back.
 	case !w.existing || p.isMarked(w.keyspace) || slices.ContainsFunc(actual.Trust, certauth.MadeByController):
-		// The keyspace seems to have belonged to a resource before. A new record would take the
-		// place of the one that a restore is about to bring back.
+		// The keyspace exists without a claim, but its derived name, the annotation or a trusted CA
+		// shows that it has belonged to a resource. The old record may be about to come back from a
+		// backup of Kubernetes, and a new record would take its place.
 		return nil, refuse(
 			reasonKeyspaceTaken,
 			"keyspace %s exists, but the controller has no record that it belongs to this resource: "+
@@ -252,8 +275,9 @@ func (p *reconciliation) admit(w want) (*claim, error) {
 	return &c, nil
 }
 
-// hasLostRecord reports whether a keyspace of the spec trusts a resource's CA although there is no
-// record. The resource was then in use, and nothing says which of its other keyspaces had data.
+// hasLostRecord reports whether the record has no claims although a keyspace of the spec trusts a
+// resource's CA. In that case the resource has been in use, and nothing says which of its other
+// keyspaces had data.
 func (p *reconciliation) hasLostRecord() bool {
 	return len(p.record.Claims) == 0 && slices.ContainsFunc(p.wanted(), func(w want) bool {
 		return slices.ContainsFunc(p.state.Keyspaces[w.keyspace].Trust, certauth.MadeByController)
@@ -281,6 +305,7 @@ func (p *reconciliation) declare(w want, c *claim) (k declared.Keyspace, err err
 	if err != nil {
 		return k, err
 	}
+	// If the spec has no quota, an adopted keyspace keeps its own, and any other gets the default.
 	if !c.Adopted {
 		k.Quota = k.WithDefaults().Quota
 	}
@@ -297,8 +322,8 @@ func (p *reconciliation) declare(w want, c *claim) (k declared.Keyspace, err err
 		}
 	}
 	if exists && actual.Quota == 0 { // no replica has answered
-		// Without the present quota, go on only for an active keyspace whose quota is not
-		// to change.
+		// The present quota is unknown. Go on only for an active keyspace whose quota is not to
+		// change, and leave the quota out of the declaration.
 		if c.Phase != active || quota != 0 && quota != c.Bytes {
 			return k, fmt.Errorf("no replica of keyspace %s has reported its quota", w.keyspace)
 		}
@@ -323,7 +348,10 @@ func (p *reconciliation) settingsFor(c *claim) (map[string]string, error) {
 		}
 	}
 
-	// The release's retention applies if neither the keyspace nor the cluster has one.
+	// The setting compaction says how much history is kept, which is called retention. p.Compaction
+	// is the default retention that the controller was installed with. It applies if neither the
+	// keyspace nor the cluster has a retention. An adopted keyspace may not get it, and
+	// lacksRetention then notes that the spec does not set one either.
 	current := p.state.Keyspaces[c.Keyspace].Settings
 	unset := cmp.Or(settings[settingCompaction], current[settingCompaction], inherited) == inherited
 	unsetInCluster := retention.Inherits(cmp.Or(p.state.Settings[settingCompaction], inherited))
@@ -346,7 +374,8 @@ func (p *reconciliation) settingsFor(c *claim) (map[string]string, error) {
 		)
 	}
 
-	// Below this upgrade level the cluster does not know the setting, so it must wait.
+	// Until the cluster is upgraded to the level Numbered, it does not know the setting compaction.
+	// Leave the setting out, and note in compactionWaits that a retention is still to be set.
 	if value, set := settings[settingCompaction]; set && p.state.Level < level.Numbered {
 		delete(settings, settingCompaction)
 		p.compactionWaits = p.compactionWaits || value != inherited
@@ -361,9 +390,9 @@ func isRetention(value string) bool {
 	return err == nil && !kept.IsOff()
 }
 
-// replicas returns how many copies a keyspace has under the given settings. Later settings override
-// earlier ones. A value that is not a number counts as unset: it either inherits, or is refused
-// before it takes effect.
+// replicas returns how many copies a keyspace has under the given settings: its voters plus its
+// read replicas. Later layers override earlier ones. A value that is not a number counts as unset.
+// Such a value either stands for the cluster's setting, or is refused before it takes effect.
 func (p *reconciliation) replicas(layers ...map[string]string) int64 {
 	settings := map[string]string{}
 	for _, layer := range layers {
@@ -386,13 +415,15 @@ func (p *reconciliation) apply(ctx context.Context, plan *declared.Plan) error {
 		log.FromContext(ctx).Info("changing keyspaces", "warnings", warnings)
 	}
 	if p.resource != nil {
+		// Warn if the retention is a number without a unit that can be misread.
 		sentence := retention.Ambiguity(string(p.resource.Spec.Settings[settingCompaction]))
 		if sentence != "" {
 			p.event(corev1.EventTypeWarning, "NoUnit", "%s", sentence)
 		}
 	}
 
-	// Half of the time is left for the Secrets, which need no quorum of the keyspace.
+	// Use only half of the reconcile's time. If a keyspace has no quorum, the other half is left
+	// for writing the Secrets, which need none.
 	err := plan.Apply(ctx, p.observed.client, declared.Options{Timeout: workTimeout / 2, Done: func(c declared.Change) {
 		p.recordWrite(ctx, keyspaceChanged, c.String())
 		if _, existed := p.state.Keyspaces[c.Keyspace]; existed {

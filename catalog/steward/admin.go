@@ -22,6 +22,16 @@ import (
 //
 // A node that has heard of an epoch it has not applied refuses with *epoch.BehindError, which is
 // retryable. Other errors are *wire.Error.
+//
+// Most methods only record in the catalog what is wanted, and the stewards carry it out afterwards.
+// They work in the same way (decideAndPropose):
+//
+//  1. A function, decide, looks at this node's copy of the catalog (a View). It returns a change,
+//     or a refusal, or neither if there is nothing to do.
+//  2. The change is proposed to group 0. If it depends on the nodes and groups that decide saw, it
+//     carries the version of that topology in IfVersion.
+//  3. If the topology has another version by then, group 0 refuses the change, and decide
+//     runs again.
 type Admin struct{ s *Steward }
 
 // Admin returns the administration of s's cluster.
@@ -57,7 +67,7 @@ func (a *Admin) RemoveNode(ctx context.Context, id wire.NodeID, how Removal) err
 		case err != nil:
 			return nil, err
 		case how == Force || n.State == catalog.NodeListed:
-			// A node that has never started is removed immediately too.
+			// A listed node was only announced and has never started, so it needs no time to leave.
 			return catalog.SetNodeState{
 				ID:        id,
 				State:     catalog.NodeRemoved,
@@ -67,7 +77,8 @@ func (a *Admin) RemoveNode(ctx context.Context, id wire.NodeID, how Removal) err
 			return nil, nil
 		}
 
-		// If the node is already leaving, a refusal would wrongly suggest that it stays.
+		// Refuse if a group would lose its majority. But do not refuse to repeat the removal of a
+		// node that is already leaving, because that would wrongly suggest that the node stays.
 		if err := placement.CanRemove(v, id, a.s.alive()); err != nil && n.State != catalog.NodeLeaving {
 			return nil, &wire.Error{Code: wire.CodeUnsafe, Cause: err}
 		}
@@ -150,13 +161,15 @@ func (a *Admin) checkAddrFree(v *catalog.View, id wire.NodeID, addr string) erro
 }
 
 // PlaceGroup sets the wanted voters and learners of a group. If version is neither 0 nor the
-// topology's present version, the error is CodeConflict. The planner moves replicas off nodes that
-// must not have any, and does not move them back. It also keeps the number of voters at the
-// replication factor, and spreads them over zones and nodes.
+// topology's present version, the error is CodeConflict.
 //
-// The learners of a data group are read replicas: they stay, serve reads and never vote. Like a
-// setting, they are refused with CodeConflict while a node may run version 0.2 or older, and such
-// nodes cannot take part afterwards.
+// The planner, which places replicas automatically, may change the result later. It moves replicas
+// off nodes that must not have any, and does not move them back. It also keeps the number of voters
+// at the replication factor, and spreads them over zones and nodes.
+//
+// The learners of a data group are read replicas: they stay, serve reads and never vote. They are
+// refused with CodeConflict while a node may run version 0.2 or older. Once they have been
+// accepted, such nodes cannot take part in the cluster.
 func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learners []wire.NodeID, version uint64) error {
 	decide := func(v *catalog.View) (catalog.Change, error) {
 		if version != 0 && version != v.Topology.Version {
@@ -176,6 +189,7 @@ func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learner
 			}
 		}
 
+		// Wishes are the group's settings. A ReadReplicas of 0 prescribes no number of learners.
 		if n := g.Wishes.ReadReplicas; n > 0 && len(learners) != int(n) {
 			return nil, &wire.Error{
 				Code:   wire.CodeConflict,
@@ -184,6 +198,7 @@ func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learner
 			}
 		}
 
+		// g.Leader is the preferred leader. Keep that preference only if the node stays a voter.
 		leader := g.Leader
 		if !slices.Contains(voters, leader) {
 			leader = wire.NoNode
@@ -198,16 +213,17 @@ func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learner
 		}, nil
 	}
 	if id != wire.MetadataGroup && len(learners) > 0 && !a.s.cfg.Meta.View().Upgraded {
-		// Learners need upgrade level 3. The level cannot fall again, so check that the call is
-		// valid before raising it.
+		// Learners need upgrade level 3 (level.Tenants), and the cluster has not reached it
+		// (Upgraded). RequireLevel raises the cluster to it. That cannot be undone, so first check
+		// that the call is valid.
 		if err := a.dryRun(ctx, decide); err != nil {
 			return err
 		}
 		if err := a.RequireLevel(ctx, level.Tenants, "learners"); err != nil {
 			return err
 		}
-		// Raising the level has raised the topology's version by one. decide reads the variable
-		// version, so adjust what it expects.
+		// Raising the level has raised the topology's version by one. decide compares that with the
+		// caller's version, so raise the caller's too.
 		if version != 0 {
 			version++
 		}
@@ -270,8 +286,8 @@ func (a *Admin) TransferLeader(ctx context.Context, id wire.GroupID, to wire.Nod
 }
 
 // transfer asks the engine to hand over leadership. While the group's leader is changing, it
-// retries for about an election timeout. The leader may already have begun this very hand-over, as
-// soon as it saw the new preference.
+// retries for up to the peer timeout (Config.Silence). Such a change is to be expected: the leader
+// may have begun this very hand-over as soon as it saw the new preference in the catalog.
 func (a *Admin) transfer(ctx context.Context, id wire.GroupID, to wire.NodeID) error {
 	for delay, waited := time.Millisecond, time.Duration(0); ; delay *= 2 {
 		err := a.s.cfg.Engine.Transfer(ctx, id, to)
@@ -326,7 +342,9 @@ func (a *Admin) decideAndProposeResult(
 		return err
 	}
 	var result catalog.Result
-	// Each report of a moving group changes the topology's version, and so can cost an attempt.
+	// While replicas move, their groups report their new members to the catalog. Each report
+	// changes the topology's version and can make an attempt fail, so allow one more attempt
+	// per group.
 	for range maxAttempts + len(a.s.cfg.Meta.View().Groups) {
 		change, err := a.decideCurrent(ctx, decide)
 		if err != nil || change == nil {
@@ -365,9 +383,10 @@ func (a *Admin) decideCurrent(
 	defer cancel()
 	catchUpErr := a.s.cfg.Meta.CatchUp(ctx)
 	change, err = decide(a.s.cfg.Meta.View())
-	// If catching up failed, the refusal cannot be trusted. Two results stand anyway, since group 0
-	// may have no majority: "nothing to do", so that a leader can still be transferred, and
-	// CodeUnsafe, which says more than a timeout.
+	// If catching up failed, a refusal by decide may rest on a stale catalog, so return the failure
+	// instead. There are two exceptions, for the case that group 0 has no majority. "Nothing to do"
+	// stands, so that a leadership can still be transferred. A refusal with CodeUnsafe stands,
+	// because it tells the operator more than a timeout would.
 	if catchUpErr != nil && err != nil && wire.CodeOf(err) != wire.CodeUnsafe {
 		return nil, &wire.Error{
 			Code:   wire.CodeOf(catchUpErr),

@@ -20,7 +20,9 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Options name a source, and say how to follow it.
+// Options name a source, and say how to follow it. The source is an etcd cluster, or a keyspace of
+// another cluster. A follower is a keyspace here that is kept equal to its source, and its link is
+// the replicated record of that relation.
 type Options struct {
 	Endpoints []string
 	// Credentials is a directory that every node has, or empty.
@@ -31,8 +33,9 @@ type Options struct {
 	// keeps its own.
 	Quota int64
 	// Anew gives up the keyspace's content for a new copy of the source. A follower is replaced
-	// even if the source does not continue its history. A fenced keyspace is replaced even if the
-	// source cannot show that it has raised the fence.
+	// even if the source does not continue its history. A fenced keyspace is one that was made to
+	// refuse writes when another took over from it. With Anew it is replaced even if the source
+	// cannot show that it is the one that took over.
 	Anew bool
 	// NoAdvice skips the checks of limits, quota and fence that follow a first copy, for a caller
 	// that shows no notes.
@@ -51,8 +54,20 @@ func (m *Manager) Follow(ctx context.Context, name string, o Options) (flotilla.
 	return m.follow(ctx, name, o, true)
 }
 
-// follow implements Follow. If this node cannot reach the source and mayPassOn is set, it passes
-// the command to a node that can.
+// follow implements Follow. It asks the source for its identity. If a keyspace of that name exists,
+// followAgain changes its link. Otherwise follow creates an empty keyspace with the link,
+// and waits.
+//
+// The copying is done by the keyspace's runner, which is the code that works on a link at the
+// keyspace's leader. A runner does not fill its own group. It imports the copy as a new group,
+// which then takes over the keyspace's name (awaitCopy).
+//
+// A link has two parts that matter here. The settings (linkwire.Source) come from the caller's
+// Options. Their field Options, despite its name, holds no such options, but the encoded
+// leaderState: what runners have learned about the source, and pass on to later leaders.
+//
+// If this node cannot reach the source and mayPassOn is set, follow passes the command to a node
+// that can.
 func (m *Manager) follow(
 	ctx context.Context,
 	name string,
@@ -66,7 +81,7 @@ func (m *Manager) follow(
 	}
 	namesKeyspace := func(url string) bool { return strings.Contains(url, source.KeyspacePath) }
 	if slices.ContainsFunc(settings.Endpoints, namesKeyspace) {
-		// A leader of version 0.4 could not dial it, and the link would stand still.
+		// A leader of version 0.4 could not dial such a URL, and the link would make no progress.
 		if err := m.host.View().Require(level.Version05, "a URL that names a keyspace"); err != nil {
 			return none, err
 		}
@@ -96,7 +111,8 @@ func (m *Manager) follow(
 		return none, err
 	}
 
-	// Create an empty keyspace with the link. Its runner makes the first copy.
+	// Create an empty keyspace with the link; nil stands for no snapshot. Its runner makes the
+	// first copy.
 	settings.Options = m.firstState(ctx, settings, info)
 	quota := cmp.Or(o.Quota, fittingQuota(info))
 	empty, err := m.node.ImportLinked(ctx, name, nil, quota, settings, info.ClusterID)
@@ -109,7 +125,8 @@ func (m *Manager) follow(
 	imported, err := m.awaitCopy(ctx, name, empty.Group)
 	problem, ok := errors.AsType[*Problem](err)
 	if ok && (problem.Kind == QuotaFull || problem.Kind == Credentials) {
-		// delete the keyspace, since waiting solves neither
+		// Waiting cures neither a quota that is too small nor bad credentials, so delete the
+		// keyspace.
 		if m.host.Admin().DeleteGroup(ctx, empty.Group) == nil {
 			return none, conflictf("no keyspace was created: %v", problem)
 		}
@@ -229,8 +246,9 @@ func (m *Manager) followAgain(
 	l, revision, err := m.node.ReadLink(ctx, id)
 	tenant := leaderStateOf(l).Tenant
 	// sameSource says that the URLs lead to the very cluster that the link follows. Without Anew,
-	// the only other cluster allowed is a successor: one that was restored from the source for the
-	// same tenant, and whose revision has not gone back.
+	// the only other cluster allowed is a successor: a keyspace that has replaced the source in a
+	// restore. A successor has a new cluster id, but the source's tenant id. Its revision must not
+	// be behind that of the copy (wentBack).
 	sameSource := Pins(l, info.ClusterID, info.Tenant)
 	switch {
 	case err != nil:
@@ -249,7 +267,7 @@ func (m *Manager) followAgain(
 		return none, conflictf("%s; to give up the copy, add --anew", successorBehind)
 	}
 
-	// Apply the new settings and the quota.
+	// Apply the new settings and the quota. With Anew, copyAnew applies the settings.
 	if !o.Anew {
 		if _, err := configureService.call(ctx, m, id, settings); err != nil {
 			return none, err
@@ -263,6 +281,8 @@ func (m *Manager) followAgain(
 	if o.Anew {
 		return m.copyAnew(ctx, name, id, settings, info)
 	}
+	// The copy is complete and takes the source's changes (Replays), so there is nothing to wait
+	// for. Restored, if set, says how the source's history has contradicted the copy.
 	if sameSource && l.Replays() {
 		notes := []string{"it followed this source already, so only the link's options were set"}
 		if reason := leaderStateOf(l).Restored; reason != "" {
@@ -272,7 +292,7 @@ func (m *Manager) followAgain(
 	}
 
 	var ignored []Kind
-	if !sameSource { // the source was restored, and the runner is about to copy its successor
+	if !sameSource { // the source was restored; the runner will solve these problems by a new copy
 		ignored = []Kind{Restored, Replaced, Moved}
 	}
 
@@ -293,6 +313,7 @@ func (m *Manager) copyAnew(
 	info source.Info,
 ) (flotilla.Imported, error) {
 	s.Options = m.firstState(ctx, s, info)
+	// Without a snapshot (nil) or a minimum revision (0), the new group begins empty.
 	empty, err := m.node.CopyAnew(ctx, id, nil, 0, func(l *linkwire.Link) {
 		l.Source, l.ClusterID, l.Cause = s, info.ClusterID, ""
 	})
@@ -306,12 +327,15 @@ func (m *Manager) copyAnew(
 	return m.awaitReplacement(ctx, name, id, empty.Group, "for a day")
 }
 
+// serveConfigure stores new settings in the link. It is configureService's handler at the
+// keyspace's leader.
 func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (peerrpc.None, error) {
-	r.setProblem(copyingSnapshot, nil) // the caller must see the next try's outcome, not an old one
+	r.setProblem(copyingSnapshot, nil) // clear an old problem, or awaitCopy would give up on it
 	err := r.configure(ctx, func(s *linkwire.Source, state *leaderState) {
 		*s = wanted
 		if r.link().State == linkwire.Diverged {
-			// Allow the runner to replace this diverged group by a new copy.
+			// A diverged copy no longer matches its source, and is kept until an administrator
+			// repeats Follow. Discard allows the runner to replace this group by a new copy.
 			state.Discard, state.Restored = r.id, ""
 		}
 	})
@@ -352,7 +376,8 @@ func (m *Manager) awaitCopy(
 			if problemSince.IsZero() {
 				problemSince = time.Now()
 			}
-			// Keep waiting for a while if the leader is about to hand over to a better voter.
+			// Keep waiting for a while if the leader is about to hand over to a voter that does not
+			// have the problem.
 			if time.Since(problemSince) < maxSuccessorBackoff && m.handsOver(ctx, id, problem) {
 				continue
 			}
@@ -362,6 +387,7 @@ func (m *Manager) awaitCopy(
 	return none, ctx.Err()
 }
 
+// unfinishedCopy turns an error of awaitCopy into a message for the operator.
 func unfinishedCopy(name string, cause error) error {
 	if errors.Is(cause, flotilla.ErrNoKeyspace) || errors.Is(cause, ErrNoLink) {
 		return conflictf("keyspace %s was deleted or restored during the copy", name)

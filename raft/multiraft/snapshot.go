@@ -12,8 +12,13 @@ import (
 // snapshots is the state of a group's snapshots and log compaction. The worker owns it.
 //
 // The log must not grow for ever, so the machine's state is saved from time to time and the log
-// before it is dropped. A snapshot is either a file with a copy of the state, or a reference to the
-// file in which a machine on disk keeps its state anyway (snapshotrefer.go).
+// before it is dropped. Only its newest part, the tail, is kept, so that a follower that lags a
+// little needs no snapshot. A snapshot is either a file with a copy of the state, or a reference to
+// the file in which a machine on disk keeps its state anyway (snapshotrefer.go).
+//
+// A snapshot comes due as the log grows (snapshotDue), or is requested (MakeSnapshot). An applier,
+// the goroutine that runs the machine, then freezes the state: it takes an unchanging view of it
+// between two entries. That view is saved in the background, and finishSave handles the result.
 //
 // Saving, sending and installing a state can each take minutes, and the worker must not wait. So it
 // only starts them and records here what is in progress; other goroutines do the work and report
@@ -22,11 +27,11 @@ import (
 //
 // Invariants:
 //
-//   - A snapshot is begun only when the group is free: none is being made or installed, and no
-//     backoff follows a failure.
-//   - The log is never compacted beyond newest or applied, so snapshot and log together give the
-//     whole state. If the snapshot is a reference, that is true only while the machine has
-//     its file.
+//   - A snapshot is begun only when the group is free (canStart): none is being made or installed,
+//     and no backoff follows a failure.
+//   - The log is never compacted beyond the indexes newest and applied, so snapshot and log
+//     together give the whole state. If the snapshot is a reference, that is true only while the
+//     machine has its file.
 //   - Each caller in requests, and the caller of an install, is answered once, at the latest by
 //     drop when the replica stops.
 //   - While tick has something to do or to wait for, the group is ticked even in its sleep
@@ -47,15 +52,15 @@ type snapshots struct {
 	backoff     int32             // ticks until the next try after a failure
 	saving      bool              // a state is being frozen or written
 	wanted      bool              // a snapshot is to be made as soon as the group is free
-	// missed says that a snapshot came due while the group was not free. After a quiet election
-	// timeout, tick sets wanted instead.
+	// missed says that a snapshot came due while the group was not free. Once the machine has been
+	// given no entry for an election timeout, tick clears missed and sets wanted.
 	missed      bool
-	referable   bool // GroupConfig.Referable
+	referable   bool // the group allows references (GroupConfig.Referable)
 	isReference bool // the newest snapshot is a reference
 
 	// Compacting the log (compaction.go).
 	compact            bool  // try to compact in the next turn
-	followerCatchingUp bool  // a transfer moves, or its follower is still behind after it
+	followerCatchingUp bool  // a transfer is in progress, or its follower is still behind
 	compactIn          uint8 // ticks until compact is set again, 0 for never
 	// applied is the applied index that the core has been told. It lags behind group.applied.
 	applied wire.Index
@@ -88,20 +93,22 @@ type snapshotRequest struct {
 }
 
 // snapshotDue counts an entry on its way to the machine, and reports whether to take a snapshot
-// right after it. The decision uses sizes and no clock, so that replicas take the same snapshots
-// and a new leader can resume the old one's transfer. Only a small state gets further ones
+// right after it. A snapshot is due whenever the log has grown by a threshold of bytes. This rule
+// uses no clock, so that all replicas take their snapshots at the same indexes, and a new leader
+// can resume the old one's transfer. Only a small state also gets snapshots by the clock
 // (dueByAge).
 //
-// With many groups the threshold shrinks, to bound the sum of their logs. For a large state it
-// grows. It grows by doubling, because replicas learn a state's size at different times and should
-// still agree.
+// On a node with many groups the threshold shrinks, to bound the sum of their logs. For a large
+// state it grows. It grows only by doubling, so that replicas which know slightly different sizes
+// of the state still arrive at the same threshold.
 func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 	s := &g.snaps
 	size := int64(e.Size())
 	if s.machine == nil {
 		return false
 	}
-	// Whenever the log has grown by a step, the oldest part of its tail may be dropped.
+	// s.log records a checkpoint each time the log has grown by a fixed fraction of the tail. add
+	// then returns true, and the oldest part of the tail may be dropped.
 	if s.log.add(e.Index, size, w.tail(s)/checkpointsPerTail) {
 		s.compact = true
 	}
@@ -109,7 +116,8 @@ func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 	s.bytesSinceLast += size
 	s.quietTicks = 0
 	threshold := w.shareOf(w.e.cfg.SnapshotBytes, minSnapshotBytes)
-	// The threshold is at least 1/share of the size of the state.
+	// Raise the threshold to at least 1/share of the size of the state, so that the cost of
+	// snapshots stays in proportion to the writes.
 	share := int64(stateShare)
 	if s.isReference {
 		share = referredShare
@@ -131,14 +139,15 @@ func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 }
 
 // dueByAge reports whether a log that grows slowly has outgrown its state, so that a snapshot is
-// due after the entry at index. A light tenant's log would otherwise grow for days, to hundreds of
-// times its state. After such a snapshot, the log is kept only back to the previous one.
+// due after the entry at index. The log of a group with few writes would otherwise grow for days,
+// to hundreds of times its state. After such a snapshot, the log is kept only back to the
+// previous one.
 //
 // Replicas take these snapshots at different indexes, which costs little with so small a state.
 // bytesSinceLast goes on counting, so they still agree on the snapshots that are due by size.
 //
-// The rule is off if the configuration asks for more log than the default, because such a program
-// may read old commands.
+// The rule is off if the configuration asks for more log than the default, because a program that
+// does so may want to read old commands from the log.
 func (w *worker) dueByAge(s *snapshots, index wire.Index) bool {
 	if cfg := &w.e.cfg; cfg.SnapshotBytes > defaultSnapshotBytes || cfg.TailBytes > defaultTailBytes {
 		return false
@@ -177,7 +186,8 @@ func (w *worker) takeSnapshot(g *group) {
 	needsFile := !g.mayRefer(&g.view.Load().members) ||
 		slices.ContainsFunc(s.requests, func(req snapshotRequest) bool { return req.file })
 	s.refresh(w.e, g)
-	// The store may have a recent snapshot already, which was made here or sent by a peer.
+	// The store may already have a snapshot with all applied entries, made here or sent by a peer.
+	// A new one then stays wanted only if wantedAfter asks for a later index.
 	if have := w.e.newestReadable(g.id, needsFile); have.Index >= g.handedOut {
 		s.wanted = have.Index <= s.wantedAfter
 		s.completeRequests(have, needsFile)
@@ -223,7 +233,7 @@ func (w *worker) finishSave(g *group, state wire.Snapshot, err error) {
 }
 
 // refresh asks the store for g's newest snapshot, and shows it in g's status. A reference counts
-// even if it has lapsed, which means that the machine has replaced the file: the new file has that
+// even if the machine has since replaced the file that it refers to, because the new file has that
 // state too.
 func (s *snapshots) refresh(e *Engine, g *group) {
 	if e.cfg.Snapshots == nil {
@@ -413,6 +423,8 @@ func (w *worker) maintainSnapshots() {
 		}
 		if g.snaps.compact && g.core != nil {
 			g.snaps.compact = false
+			// false asks for an ordinary compaction, and not the deeper one for a disk that is low
+			// on space.
 			w.withCore(g, func(core *raft.Core) { w.compact(g, core, false) })
 		}
 	}

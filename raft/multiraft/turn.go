@@ -8,14 +8,25 @@ import (
 	"flotilla/raft/wire"
 )
 
-// turn is one pass over the groups that have work, and reports whether another should follow
-// immediately. The phases up to startReadRounds feed the cores. collect takes their output, and the
-// later phases act on it. No phase waits for the network, the disk or a machine. The order of the
-// phases matters; DESIGN.md explains it.
+// turn is one pass of a worker over its groups that have work. It reports whether another turn
+// should follow immediately.
+//
+// Each group has a core (raft.Core), which decides what to do but performs no I/O. The worker is
+// the goroutine that drives many cores, and "the loop" means this code around them. Other
+// goroutines reach the worker only through its inbox. A turn has three parts:
+//
+//   - The phases up to startReadRounds empty the inbox, and feed its content to the cores.
+//   - collect takes each core's output, which is called a Ready.
+//   - The later phases act on that output. They send messages, give entries to the log writer, and
+//     give committed entries to the appliers, the goroutines that run the state machines.
+//
+// No phase waits for the network, the disk or a machine. The log writer and the appliers report
+// back through the inbox, in a later turn. The order of the phases matters; DESIGN.md explains it.
 //
 // A turn works on two lists of groups. w.ticking has those that are awake and get ticks. w.active
-// has those that have had input in this turn, and may have output. A group whose core is nil is out
-// of service, and is skipped.
+// has those that have had input in this turn, and may have output; activate adds a group to it. A
+// group whose core is nil is out of service, and is skipped. w.e is the engine, which all workers
+// share. w.halted means that the node's log has failed permanently.
 func (w *worker) turn() (again bool) {
 	started := w.e.cfg.Now()
 	w.drainInbox()
@@ -37,12 +48,17 @@ func (w *worker) turn() (again bool) {
 	return again
 }
 
-// drainInbox empties the inbox. Proposals stay in it while the disk is behind: they will be packed
-// together. If the disk hangs they come out, so that their callers can go to the next leader.
+// drainInbox moves the content of the inbox to w.inboxItems, and runs the tasks among it.
+//
+// Proposals stay in the inbox while the disk is behind, that is, while the worker has
+// maxOutstandingBatches log batches that are not yet written. They are packed together later. If
+// the disk hangs, they are taken out anyway, so that their callers can be sent to the next leader.
 func (w *worker) drainInbox() {
-	// awaited is how many log batches must come back before the worker is below its limit again.
+	// awaited is how many log batches must be written before the worker is below its limit again.
+	// If it is 0 or less, no proposal is held back.
 	awaited := w.outstanding - maxOutstandingBatches + 1
-	// No batch will come back soon, so hold no proposal back.
+	// The log has failed, or the disk has no space, or it has written nothing for an election
+	// timeout (stalled). No batch will be written soon, so hold no proposal back.
 	if w.e.halted.Load() || w.e.full.Load() || w.stalled {
 		awaited = 0
 	}
@@ -63,6 +79,7 @@ func (w *worker) tick() {
 	w.watchDisk()
 	// An overloaded worker withholds some ticks, so that its groups' timeouts grow.
 	if w.overload.skips(&w.e.cfg, len(w.ticking)) {
+		// Group 0 gets the tick anyway if it has no leader, so that its election is not delayed.
 		w.tickLeaderlessMetadata()
 		return
 	}
@@ -82,7 +99,9 @@ func (w *worker) tick() {
 	})
 }
 
-// tickGroup does everything that is timed for one group, including the tick of its core.
+// tickGroup does everything that is timed for one group, including the tick of its core. Besides
+// Raft's own timeouts, that is noticing members that are behind (behind.go), handing the leadership
+// over if this replica is unfit to lead (condition.go), and falling asleep (sleep.go).
 func (w *worker) tickGroup(g *group) {
 	defer w.quarantineOnPanic(g)
 	g.tickRequiredIndex()
@@ -106,7 +125,8 @@ func (w *worker) tickGroup(g *group) {
 	if len(g.transfer) > 0 {
 		g.ageTransfers()
 	}
-	// Reads wait two election timeouts for an answer or a leader, which is longer than an election.
+	// A read may wait two election timeouts for an answer or a leader, which is longer than an
+	// election takes.
 	if g.reads.tick(g, 2*w.e.cfg.electionTicks()) {
 		w.activate(g)
 	}
@@ -115,7 +135,8 @@ func (w *worker) tickGroup(g *group) {
 	}
 }
 
-// step tells the cores what became durable, what was applied, and what others said.
+// step gives the cores the news from the inbox: which log updates have become durable, which
+// entries the machines have applied, and the messages from other nodes.
 func (w *worker) step() {
 	if w.halted {
 		return
@@ -127,7 +148,8 @@ func (w *worker) step() {
 	}
 
 	for _, notice := range w.inboxItems.durable {
-		// The update did not come from a core, but from work such as the creation of a replica.
+		// A notice with a done function is not for a core. Its update came from other work, such as
+		// the creation of a replica.
 		if notice.done != nil {
 			notice.done()
 			continue
@@ -137,7 +159,8 @@ func (w *worker) step() {
 
 	for _, applied := range w.inboxItems.applied {
 		w.withActiveCore(applied.g, func(core *raft.Core) { core.Applied(applied.index) })
-		// The notice is out of date if a snapshot that was installed later was reported first.
+		// snaps.applied is the highest applied index that the core has been told. It never falls: a
+		// snapshot that was installed after these entries may have been reported before them.
 		if applied.index > applied.g.snaps.applied {
 			applied.g.appliedTerm, applied.g.snaps.applied = applied.term, applied.index
 		}
@@ -167,8 +190,8 @@ func (w *worker) withActiveCore(g *group, do func(*raft.Core)) {
 	}
 }
 
-// stepMessage gives one message to its group's core, unless the loop deals with it alone.
-// Afterwards it reads what the sender's loop has added to the message (annotateMessage).
+// stepMessage gives one message to its group's core, unless the loop handles or drops the message
+// itself. Afterwards it reads what the sender's loop has added to the message (annotateMessage).
 func (w *worker) stepMessage(in *inboundMessage) {
 	g := in.g
 	if g.core == nil || g.isStaleHeartbeatReply(&in.m) {
@@ -180,6 +203,8 @@ func (w *worker) stepMessage(in *inboundMessage) {
 		return
 	}
 
+	// g.refused has the peers that have said that they do not serve the group. Any other message
+	// from such a peer shows that it serves the group again.
 	if _, refuses := g.refused[in.m.From]; refuses {
 		delete(g.refused, in.m.From)
 		g.publishRefusing()
@@ -189,16 +214,17 @@ func (w *worker) stepMessage(in *inboundMessage) {
 		w.out.add(refusal(&in.m, wire.RefuseRemoved))
 		return
 	}
-	// Drop entries while too many bytes wait to be written (log.full). The exception is a disk
-	// without space (e.full), if this group may use the log's reserve: its entries bypass
-	// the queue.
+	// Drop entries while too many bytes wait to be written (log.full), to bound the memory. There
+	// is one exception. If the disk has no space (e.full) and this group may use the space that the
+	// log keeps in reserve, its entries bypass the waiting ones, and so are accepted.
 	if len(in.m.Entries) > 0 && w.e.log.full() && !(w.e.full.Load() && w.e.log.mayUseReserve(g.id)) {
 		w.e.stats.dropped.Add(1) // the leader probes until the disk has caught up
 		return
 	}
 
 	w.activate(g)
-	// Tell the core whether it is fit to take over. Ticks do that, but a sleeping replica has none.
+	// MsgTimeoutNow asks this replica to take over the leadership, so the core must know whether
+	// the replica is fit to lead. Each tick tells it that, but a sleeping replica gets no ticks.
 	if in.m.Type == wire.MsgTimeoutNow {
 		g.core.SetUnfit(w.unfit(g))
 	}
@@ -208,11 +234,14 @@ func (w *worker) stepMessage(in *inboundMessage) {
 
 	switch {
 	case carriesRequiredIndex(&in.m):
+		// The leader has attached the index that a replica must have in order not to count as
+		// behind (behind.go).
 		g.receiveRequiredIndex(&in.m)
 	case in.m.Type == wire.MsgReadIndex:
 		w.e.foreground.recordRequest(g)
 		g.keepAwake()
 	case in.m.Type == wire.MsgSleep && g.core.Asleep():
+		// Wake the group again if its leader's node was lost or has restarted meanwhile.
 		w.checkSleep(g, &in.m)
 	}
 	g.publishWake()
@@ -238,8 +267,9 @@ func (w *worker) propose() {
 	}
 }
 
-// proposeGroup appends g's incoming proposals. During a planned hand-over it leaves them where they
-// are. Afterwards they go into the log here, or are refused with the name of the new leader.
+// proposeGroup appends g's incoming proposals to its log. While the leadership is being handed
+// over, it leaves them waiting. If the hand-over fails, they go into the log here. If it succeeds,
+// they are refused with the name of the new leader.
 func (w *worker) proposeGroup(g *group) {
 	defer w.quarantineOnPanic(g)
 	g.keepAwake()
@@ -258,12 +288,14 @@ func (w *worker) proposeGroup(g *group) {
 	for len(g.incoming) > 0 {
 		n := batchOf(g.incoming)
 		w.proposeEntry(g, g.incoming[:n:n])
-		g.incoming = g.incoming[n:] // only now, so that evict answers them if the core panics
+		// only now, so that evict finds and fails them if the core panics
+		g.incoming = g.incoming[n:]
 	}
 	g.incoming = nil
 }
 
-// proposeEntry appends one entry with props, which the pending queue then owns.
+// proposeEntry appends one entry with props, which then wait in g.pending for their results. props
+// is a single change of membership, a single empty proposal (a barrier), or any number of commands.
 func (w *worker) proposeEntry(g *group, props []*proposal) {
 	var index wire.Index
 	var term wire.Term
@@ -285,12 +317,14 @@ func (w *worker) proposeEntry(g *group, props []*proposal) {
 		}
 		return
 	}
-	// This node leads, so restart the time for which a former leader keeps its proposals.
+	// deposedTicks counts towards the timeout of a former leader's pending proposals. The core has
+	// just accepted an entry, so this node leads, and the count starts again.
 	g.deposedTicks = 0
 	g.pending.add(pendingEntry{index: index, term: term, props: props})
 }
 
-// startReadRounds begins a read index round for each group in which reads wait.
+// startReadRounds begins a read index round for each group in which linearizable reads wait. A
+// round finds the commit index that those reads must see applied.
 func (w *worker) startReadRounds() {
 	for _, r := range w.inboxItems.reads {
 		switch g := r.g; {
@@ -312,7 +346,7 @@ func (w *worker) startReadRounds() {
 	}
 }
 
-// collect asks the core of every visited group what it wants done.
+// collect takes the output of the core of every active group.
 func (w *worker) collect() {
 	for i := 0; i < len(w.active); i++ {
 		if g := w.active[i]; g.core != nil && !w.halted {
@@ -363,8 +397,8 @@ func (w *worker) collectGroup(g *group) {
 			w.readResults = append(w.readResults, readIndexResult{g: g, read: r})
 		}
 
-		// Pick one learner to promote: placement must want it as a voter, and it must not
-		// be behind.
+		// The core lists the learners that it could promote. Pick one that Config.Promote allows as
+		// a voter, and that is not behind. promoteLearners acts on it later in this turn.
 		for _, node := range rd.Promotable {
 			if (w.e.cfg.Promote == nil || w.e.cfg.Promote(g.id, node)) && !slices.Contains(g.membersBehind(), node) {
 				g.learner = node
@@ -415,6 +449,8 @@ func (w *worker) apply() {
 	w.toApply = w.toApply[:0]
 }
 
+// handleReadIndexes passes the results of finished read index rounds to the reads that wait
+// for them.
 func (w *worker) handleReadIndexes() {
 	for _, result := range w.readResults {
 		result.g.reads.handleReadIndex(result.g, result.read)

@@ -35,9 +35,22 @@ const (
 	followerCheckAfter = 3 * shipInterval
 )
 
-// pack is the object that a node builds and uploads in one round. It holds the new commands of all
-// keyspaces that the node ships, and the bases (full copies) of small keyspaces. One object for all
-// keyspaces keeps the number of requests low.
+// pack is the object that a node builds and uploads in one round. To ship is to upload to the
+// backup's bucket. A keyspace's backup consists of bases, which are full copies, and of the
+// commands after them. A pack holds the new commands of all keyspaces that the node ships, and the
+// bases of small keyspaces. One object for all keyspaces keeps the number of requests low.
+//
+// A round (shipPack) has these steps:
+//
+//  1. findDue picks the keyspaces that have something new, and that this node should ship.
+//  2. addKeyspace adds a section for each. An extent describes which log indexes a section covers.
+//  3. The pack is uploaded. Only then are the new positions recorded and told to the peers. A
+//     position says up to which log index a keyspace is shipped, and when its last base was made.
+//
+// The Shipper's tracker holds the positions. A position is "known" if the tracker has one; a
+// keyspace without one begins with a base. The tracker also notes applied points, each of which
+// pairs a log index with its revision and time. An audit checks what the bucket really has, and may
+// ask for missing commands or a missing base to be shipped again (refill).
 type pack struct {
 	objectWriter
 	bytes bytes.Buffer
@@ -55,11 +68,12 @@ type dueKeyspace struct {
 	machine *mvcc.Machine
 }
 
-// shipPack sends one pack with what the keyspaces led here have applied, and reports whether there
-// is more.
+// shipPack uploads one pack with what the keyspaces led here have applied, and reports whether more
+// is left to ship. t is the bucket and the folder in it.
 func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (more bool) {
 	p := &pack{objectWriter: t.writer(), bytesLeft: maxPackBytes}
 	p.out = &p.bytes
+	// The previous round has failed, so try only a small pack.
 	if s.workErrors.first(workShipping) != "" {
 		p.bytesLeft = probeBytes
 	}
@@ -77,8 +91,8 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 		}
 	}
 
-	// Panics are recorded apart from workShipping, whose failure shrinks the packs of all keyspaces
-	// to probeBytes.
+	// Record panics under workKeyspace. An error under workShipping would shrink the next pack to
+	// probeBytes, and so let one faulty keyspace slow down all others.
 	s.workErrors.record(workKeyspace, errors.Join(panics...))
 	var err error
 	if len(p.positions) > 0 {
@@ -123,7 +137,8 @@ func (s *Shipper) addGuarded(p *pack, t *target, due dueKeyspace) error {
 // findDue returns the keyspaces that this node should ship now, in random order. It marks those
 // with nothing to ship as idle in the tracker.
 func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (list []dueKeyspace) {
-	// unconfirmed has the groups whose position here may be outdated, and is asked of the peers.
+	// unconfirmed has the groups whose position at this node may be outdated. The peers are asked
+	// for those positions at the end.
 	var unconfirmed []flotilla.GroupID
 	consider := func(id flotilla.GroupID) {
 		defer s.guard.Recover(id, panicLabel, nil)
@@ -137,9 +152,11 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		if beingCreated || beingImported {
 			return // The replica is being created, or the keyspace is being imported.
 		}
-		// There is nothing to ship without a local replica, or for a group that is no keyspace. Nor
-		// is there for a keyspace that is set aside (Until is set), was never shipped, and only
-		// ever had a temporary name.
+		// There is nothing to ship in three cases:
+		//   - The node has no replica.
+		//   - The group has no name, and so is no keyspace.
+		//   - The keyspace is set aside for a restore's swap of names (Until, the time of its
+		//     deletion, is set), was never shipped, and only ever had a temporary name.
 		if machine == nil || g.Name == "" || !known && g.Until != 0 && !s.hadRealName(&g) {
 			s.tracker.markIdle(id, wire.MaxNumber)
 			return
@@ -149,7 +166,9 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		}
 
 		index, _ := machine.Latest()
-		// All commands are shipped, and neither a new name, new keys nor an audit calls for more.
+		// The keyspace is idle if all its commands are shipped, and nothing else is due. A new name
+		// or a change of the encryption keys (lacksBase) calls for a base, and an audit may call
+		// for a refill.
 		if known && index <= at.Index && !renamed(&g, at) && !at.lacksBase() && !s.audits.of(id).asksForWork() {
 			s.tracker.markIdle(id, at.Index)
 			return
@@ -158,15 +177,18 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		r, _ := s.host.Replica(id)
 		leads := r.Leader == s.host.NodeID()
 		old := time.Since(time.UnixMilli(since)) > followerCheckAfter
-		// The leader ships. A follower does so if its commands are old and it knows no leader, or
-		// if the leader has asked it to. No replica ships while it has failed, while the group is
-		// still getting its replicas, or before its log has been checked against the backup.
+		// The leader ships. A follower ships if its commands are old and it knows no leader, or if
+		// the leader has asked it to (hasTakenOver). No replica ships while it has failed, while an
+		// imported keyspace is still being copied to its voters (Spreading), or before the
+		// replica's log has been checked against the backup (isUnverified).
 		ships := r.Err == nil &&
 			!g.Spreading &&
 			!s.isUnverified(id) &&
 			(leads || old && r.Leader == wire.NoNode || s.tracker.hasTakenOver(id, time.Now().UnixMilli()))
-		// A replica without a quorum must not ship the first base of a new life. An earlier life
-		// may have more than this replica, and the base would pass for the newest state.
+		// A life is one history of the cluster in the bucket. Life is set if the bucket has another
+		// life of this cluster already. That life may have later writes than this replica, yet a
+		// first base in the new life would pass for the newest state. So only a leader that reaches
+		// a majority may ship that base.
 		if ships && !known && t.settings.Life != "" {
 			ships = leads && hasMajority(r.Voters, s.host.Reached())
 		}
@@ -175,6 +197,8 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		} else if !leads {
 			s.ledElsewhere = append(s.ledElsewhere, id)
 		}
+		// Another node may have shipped the old commands, or the first base, without this node
+		// having heard of it.
 		if old || ships && !known {
 			unconfirmed = append(unconfirmed, id)
 		}
@@ -187,7 +211,8 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 }
 
 // renamed reports whether g got its real name after it was first shipped under a temporary one. A
-// keyspace that a restore has replaced does not count, and keeps its folder.
+// keyspace that a restore has replaced (Until is set) has a new name too, but does not count: it
+// stays in the backup under its former name.
 func renamed(g *catalog.Group, p position) bool { return g.Until == 0 && g.Name != p.Name }
 
 // addKeyspace adds what one keyspace has to ship to the pack, or begins a base that is too large
@@ -197,10 +222,13 @@ func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 	// Read the tracker after Latest, so that all commands up to index have their applied points.
 	at, known, appliedPoints := s.tracker.snapshot(due.group.ID)
 	if !known || renamed(&due.group, at) {
+		// Begin the keyspace's backup with a base, and restart its position there. FormerName is
+		// set if a restore has taken the keyspace's name away.
 		start := position{Group: due.group.ID, Name: cmp.Or(due.group.FormerName, due.group.Name)}
 		return s.addBase(p, t, due, start, true)
 	}
-	// There is no new command. Only a base may be due, after a change of the encryption keys.
+	// There is no new command. A base may still be due, after a change of the encryption keys. The
+	// position does not restart at that base.
 	if index <= at.Index && at.lacksBase() {
 		return s.addBase(p, t, due, at, false)
 	} else if index <= at.Index {
@@ -263,8 +291,9 @@ func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 	outgrown := at.SinceBase > max(due.machine.Summary().Size, minRenewal)
 	aged := time.Since(time.UnixMilli(at.BaseAt)) > min(t.keep()/4, maxBaseAge)
 	if (outgrown || aged) && last == index {
-		// Pass the position from before this pack, because a large base may be stored even if the
-		// pack is not.
+		// Pass stored, the position from before this pack. A large base is uploaded separately, and
+		// its position is recorded even if the pack fails. It must not claim the pack's commands as
+		// shipped.
 		return s.addBase(p, t, due, stored, false)
 	}
 	return nil
@@ -301,8 +330,8 @@ func (s *Shipper) addBase(p *pack, t *target, due dueKeyspace, at position, rest
 	return nil
 }
 
-// baseOf returns the extent of a base that was captured just now, and the position once it
-// is stored.
+// baseOf returns the extent of a base that was captured just now, and the position that the
+// keyspace has once the base is stored. restart is as for addBase.
 func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (extent, position) {
 	now := time.Now().UnixMilli()
 	// For a keyspace's first base, First is when the keyspace got its name, or else when it was
@@ -312,8 +341,10 @@ func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (extent, pos
 		first = min(cmp.Or(s.namedAt(at.Group), since), now)
 	}
 
-	// A base must count as later than one that is lost or was dated by a clock that was ahead.
-	// Otherwise each round would ship another.
+	// The new BaseAt must be later than that of any earlier base, even if this node's clock says
+	// otherwise. That includes a base that was dated by a clock that was ahead, and one that the
+	// audit has found missing. Otherwise the new base would not count as its replacement, and each
+	// round would ship another.
 	if at.BaseAt > now {
 		at.BaseAt++
 	}

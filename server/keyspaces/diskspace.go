@@ -30,7 +30,8 @@ const (
 	snapshotReserve = 128 << 20
 	// The folders of the log and of the snapshots in a data directory.
 	logFolder, snapshotFolder = "log", "snap"
-	// logMargin is kept above the log's reserve for group 0, deletes, compactions and expiries.
+	// logMargin is the space above logReserve that growth may not use. It is left for the entries
+	// of group 0, and for deletes, compactions and expiries.
 	logMargin = 12 << 20
 	// diskAmplification is how many bytes of disk one written byte may eventually take. The worst
 	// case is a byte of a long key: 1 in the log, 1 in the snapshot, 4 in the file, and 8 in the
@@ -43,8 +44,8 @@ const (
 	// one of them.
 	surveyTTL     = 500 * time.Millisecond
 	surveyTimeout = 250 * time.Millisecond
-	// fullNodeTTL is how long a node counts as full if nothing is written that would lead to
-	// another survey.
+	// fullNodeTTL is how long a node that a survey has found full counts as full. Only writes cause
+	// surveys, so on an idle node the result would otherwise stand for ever.
 	fullNodeTTL = 10 * time.Minute
 
 	// panicLabelDiskSpace names this work in the report of a panic.
@@ -54,13 +55,17 @@ const (
 )
 
 // diskSpace keeps the disks from filling up. Freeing space takes writes too, for deletes,
-// compactions and rewrites, so growth must be refused while those writes still fit.
+// compactions and rewrites of files. That work is called maintenance here, and growth must be
+// refused while it still fits.
 //
-// A node's headroom is its free space, less the reserves and less what those writes need
-// (headroomLeft). A survey is one round of asking all nodes for their headroom. A node runs surveys
-// while it has writes, and between two surveys it admits (spends) only its share of the headroom.
-// The larger a keyspace is, the more space it must leave (diskReport.headroomFor), so the largest
-// are refused first.
+// A node's headroom is its free space, less the reserves and less what maintenance needs
+// (headroomLeft). A survey is one round of asking all nodes for a report of their headroom. A node
+// runs surveys while it has writes. Between two surveys it admits only its share of the reported
+// headroom, and counts the admitted bytes as spent. For example, with 420 MiB of headroom, three
+// nodes and a diskAmplification of 14, each node may admit 10 MiB of commands.
+//
+// The larger a keyspace is, the more of the headroom it must leave to the others
+// (diskReport.headroomFor), so the largest are refused first.
 //
 // A keyspace grows as long as a majority of its voters has space: one small or clogged disk is one
 // unhealthy replica, which blocks no write. That replica fills up to the log's reserve and then
@@ -100,13 +105,14 @@ func quorumHasSpace(
 		report, known := reports[id]
 		full := known && !has(report.headroomFor(g))
 		anyFull = anyFull || full
+		// SureOfQuorum counts only the voters that are neither down nor uncertain.
 		return voters.Facts{Down: !known, Uncertain: full}
 	})
 	return !anyFull || tally.SureOfQuorum()
 }
 
-// admit reports whether size more bytes of keyspace g fit on enough of nodes. It waits for a survey
-// only if the last one does not allow them.
+// admit reports whether keyspace g may grow by size bytes on its voters, which are given in nodes.
+// It waits for a new survey only if the last one does not allow the bytes.
 func (disk *diskSpace) admit(ctx context.Context, g flotilla.GroupID, nodes []flotilla.NodeID, size int64) bool {
 	disk.mu.Lock()
 	defer disk.mu.Unlock()
@@ -114,19 +120,23 @@ func (disk *diskSpace) admit(ctx context.Context, g flotilla.GroupID, nodes []fl
 	// admit writes independently, so each gets an equal part.
 	share := func(headroom int64) int64 { return headroom / diskAmplification / disk.nodeCount }
 	for waited := false; ; waited = true {
-		// short means that the voters lack space, even for the first command after a survey. fits
-		// means that they have space, and that the bytes are within what is left of this node's
-		// share. The first command after a survey may exceed the share by up to MaxCommand, so that
-		// large and small commands are refused from the same point on.
+		// The last survey gives one of three results:
+		//   - short: the voters lack space for these bytes, even if nothing had been spent.
+		//   - fits: the bytes are within what is left of this node's share.
+		//   - shareUsedUp: the voters had space, but this node has spent its share. A new survey
+		//     may give it another.
+		//
+		// The first command after a survey (spent is 0) may exceed the share by up to MaxCommand,
+		// so that large and small commands are refused from the same point on.
 		short := !quorumHasSpace(disk.reports, g, nodes, func(headroom int64) bool {
 			return headroom > 0 && size <= share(headroom)+MaxCommand
 		})
 		withinShare := func(headroom int64) bool { return disk.spent+size <= share(headroom) }
-		ample := disk.reports != nil && !short
-		fits := ample && (disk.spent == 0 || quorumHasSpace(disk.reports, g, nodes, withinShare))
+		surveyFoundSpace := disk.reports != nil && !short
+		fits := surveyFoundSpace && (disk.spent == 0 || quorumHasSpace(disk.reports, g, nodes, withinShare))
 		shareUsedUp := !fits && !short && disk.spent > 0
-		// Start a survey if the last one is old, or if the share is used up. A keyspace that is
-		// short of space starts no survey early, however often it tries while its neighbours spend.
+		// Start a survey if the last one is old, or if the share is used up. A shortage alone
+		// starts none, so that a refused client cannot cause a survey with each retry.
 		if time.Since(disk.surveyedAt) > surveyTTL || shareUsedUp {
 			disk.beginSurvey()
 		}
@@ -151,7 +161,7 @@ func (disk *diskSpace) admit(ctx context.Context, g flotilla.GroupID, nodes []fl
 
 		disk.mu.Lock()
 		if ctx.Err() != nil {
-			return true // the proposal reports the timeout
+			return true // let the proposal go ahead, so that it fails with the timeout
 		}
 	}
 }
@@ -177,8 +187,8 @@ func (disk *diskSpace) beginSurvey() {
 }
 
 // survey asks all nodes for their headroom, and stores their reports. before has the previous
-// reports. spent is the growth that was admitted before the survey began; the new reports account
-// for it.
+// reports. spent is the growth that was admitted before the survey began. The new reports include
+// that growth, so it is taken off disk.spent at the end.
 func (disk *diskSpace) survey(before map[flotilla.NodeID]diskReport, spent int64) {
 	ctx, cancel := context.WithTimeout(disk.node.ctx, surveyTimeout)
 	defer cancel()
@@ -216,19 +226,22 @@ func (disk *diskSpace) survey(before map[flotilla.NodeID]diskReport, spent int64
 			} else if report, known := before[answer.Node]; known &&
 				report.lacksSpace() &&
 				flotilla.CodeOf(answer.Err) == flotilla.CodeUnknownOutcome {
-				reports[answer.Node] = report // the node is slow; assume that it still lacks space
+				// a node that lacked space and is slow to answer stays full
+				reports[answer.Node] = report
 			}
 		case <-late.Done():
 		}
 	}
 }
 
+// serve answers another node's survey.
 func (disk *diskSpace) serve(context.Context, flotilla.NodeID, peerrpc.None) (diskReport, error) {
 	left, sizes, err := disk.measure()
 	return diskReport{left, sizes}, err
 }
 
-// measure returns this node's headroom, and the sizes of its keyspaces.
+// measure returns this node's headroom, which is that of its fullest volume, and the sizes of its
+// keyspaces. It also updates disk.low.
 func (disk *diskSpace) measure() (smallest int64, sizes map[flotilla.GroupID]int64, err error) {
 	defer disk.node.guard.Recover(guard.NoGroup, panicLabelDiskSpace, &err)
 	volumes, err := disk.volumes()
@@ -243,6 +256,7 @@ func (disk *diskSpace) measure() (smallest int64, sizes map[flotilla.GroupID]int
 	for _, g := range groups {
 		if m := disk.node.store.Lookup(g); m != nil {
 			var f mvcc.Footprint
+			// Persist contains a panic of the machine. The keyspace then counts as empty.
 			_ = disk.node.guard.Persist(g, panicLabelDiskSpace, func() error {
 				f = m.Footprint()
 				return nil
@@ -256,14 +270,16 @@ func (disk *diskSpace) measure() (smallest int64, sizes map[flotilla.GroupID]int
 	smallest = math.MaxInt64
 	for _, v := range volumes {
 		left := v.headroomLeft(keyspaces, flotilla.DiskUsage{})
-		// The first estimate assumes that no file is written yet. Measure the files on disk for a
-		// better one only if that estimate keeps back more than half of the free space.
+		// With an empty DiskUsage, the estimate keeps back space as if no keyspace's file had been
+		// written yet. Measuring the files on disk gives a better one, but is costly. Do that only
+		// if the first estimate keeps back more than half of the free space.
 		if left < v.free/2 {
 			left = v.headroomLeft(keyspaces, disk.node.host.DiskUsage())
 		}
 		smallest = min(smallest, left)
 	}
 
+	// Having had to refuse a peer's snapshot for lack of space also counts as being low on space.
 	refusedRecently := disk.incomingSnapshots.refusedRecently()
 	disk.low.Store(refusedRecently || smallest <= lowHeadroom+largest)
 	// While space is lacking, the store rewrites its files sooner, to free their garbage.
@@ -362,7 +378,8 @@ func volumesOf(dir string, freeSpace func(string) (int64, error)) (volumes []vol
 }
 
 // headroomLeft returns the headroom of v on a node with these keyspaces. It keeps back the space to
-// write their files in full, and the space for maintenance.
+// write their files in full, and the space for maintenance. used says how much of both is on disk
+// already.
 //
 // Each maintenance operation frees what it replaces, and an operation that finds no space is
 // refused or tried again. So space for the costliest operation of one keyspace is enough for all.
@@ -374,7 +391,9 @@ func (v volume) headroomLeft(keyspaces []mvcc.Footprint, used flotilla.DiskUsage
 		files += f.File
 		largest = max(largest, f.File)
 	}
-	// A copy or snapshot that is being written has taken a part of the maintenance space already.
+	// A copy or snapshot that is being written (Unfinished) has taken a part of the maintenance
+	// space already. That figure is a sum over both folders, so it applies only to a volume
+	// with both.
 	if v.files && v.snapshots {
 		keep -= min(used.Unfinished, largest)
 	}

@@ -18,10 +18,24 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// This file ends a resource's access to its keyspaces. It works from the record, a Secret in which
-// the controller keeps the resource's CA and a claim on each of its keyspaces. The record outlives
-// the resource. Its UID is that of the resource which holds it, and is empty once that resource's
-// access has ended. p.resource is nil if the resource is absent from Kubernetes.
+// This file ends a tenant's access to its keyspaces. The tenant asks for keyspaces with a Keyspace
+// resource in Kubernetes, and its clients log in with certificates of a CA that the controller has
+// made for that resource. To retire a keyspace is to end that access and keep the data.
+//
+// The work is based on the record, a Secret in which the controller keeps the resource's CA and a
+// claim on each of its keyspaces. The record outlives the resource. These fields matter here:
+//
+//   - record.UID is that of the resource which holds the record. It is empty once that resource's
+//     access has ended.
+//   - record.Deleted says that the resource's deletion was seen, and that its access is yet to be
+//     ended. record.revoke says that the operator has asked for the same, with an annotation.
+//   - claim.Phase is pending while the keyspace may not exist yet, and retained once it is retired.
+//   - claim.Group is the keyspace's Raft group, or 0 if none is recorded. It tells the claimed
+//     keyspace from a later one of the same name.
+//   - claim.Adopted says that the keyspace was not created by the controller.
+//
+// p.resource is nil if the resource is absent from Kubernetes. p.state has the keyspaces as the
+// cluster last reported them.
 //
 // reportAbsence logs, and shows in a metric, that a resource is absent although its deletion was
 // not seen. Its certificates then still work.
@@ -43,7 +57,8 @@ func (p *reconciliation) reportAbsence(ctx context.Context) {
 // access and then its finalizer. An absent one keeps its access unless the operator asks to revoke
 // it, because it may be about to come back from a backup.
 func (p *reconciliation) finalize(ctx context.Context) error {
-	// Record the deletion first. Here, a resource that still exists is being deleted.
+	// Record the deletion first, so that the work is finished even if someone removes the
+	// finalizer. finalize is called for an existing resource only if that is being deleted.
 	if p.record.UID != "" && (p.resource != nil || p.record.revoke) {
 		p.record.Deleted = true
 	}
@@ -54,8 +69,9 @@ func (p *reconciliation) finalize(ctx context.Context) error {
 		return err
 	}
 
-	// Delete the Secrets that the spec names, too. A restored Secret has no owner, and may be in no
-	// record. If it stayed, a later resource would be taken for this one.
+	// Delete the Secrets that the spec names, besides the recorded ones. A Secret that was restored
+	// from a backup has no owner, so Kubernetes would not delete it, and it may be in no record. If
+	// it stayed, a later resource of the same name would be mistaken for this one.
 	p.record.Secrets = p.secretNames()
 	if err := p.deleteSecretsExcept(ctx, nil); err != nil {
 		return err
@@ -81,10 +97,12 @@ func (p *reconciliation) settleClaims(ctx context.Context) error {
 	if err := p.followRestores(ctx); err != nil {
 		return err
 	}
-	// The resource is only absent, so it keeps its access.
+	// The resource is only absent, so it keeps its access. keepWaiting merely passes on what the
+	// operator has revoked at the resource's main keyspace to its other keyspaces.
 	if p.record.UID != "" && !p.record.Deleted {
 		if err := p.loadCA(); err != nil {
-			// A restore is under way. The poll that sees its end causes another reconcile.
+			// loadCA fails only while a restore of the keyspace is unfinished. The controller polls
+			// the cluster, and reconciles again when the restore has ended.
 			return nil
 		}
 		return p.keepWaiting(ctx)
@@ -98,6 +116,8 @@ func (p *reconciliation) settleClaims(ctx context.Context) error {
 	return p.retireAll(ctx)
 }
 
+// discardsData reports whether the resource is being deleted, and asks for its data to be
+// deleted too.
 func (p *reconciliation) discardsData() bool {
 	return p.resource != nil &&
 		p.resource.DeletionTimestamp != nil &&
@@ -118,9 +138,10 @@ func (p *reconciliation) followRestores(ctx context.Context) error {
 	return p.save(ctx)
 }
 
-// ownsKeyspace reports whether a keyspace exists, and the resource may lock or delete it. That
-// excludes retained data, a keyspace whose adoption did not take effect, and one that the operator
-// has since created under an adopted name, perhaps for somebody else.
+// ownsKeyspace reports whether a keyspace exists, and the resource may lock or delete it. The
+// resource does not own a keyspace that is already retired. It owns an adopted keyspace only if
+// that has the recorded group. Otherwise the adoption did not take effect, or the operator has
+// since created another keyspace of that name, perhaps for somebody else.
 func (p *reconciliation) ownsKeyspace(c *claim) bool {
 	actual, exists := p.state.Keyspaces[c.Keyspace]
 	return exists && c.Phase != retained && (!c.Adopted || c.Group == actual.Group)
@@ -148,7 +169,8 @@ func (p *reconciliation) deleteData(ctx context.Context) error {
 	return p.readState(ctx)
 }
 
-// retireAll ends the access of the resource that holds the record, and erases its CA.
+// retireAll ends the access of the resource that holds the record. It erases the resource's CA, and
+// the fingerprints of its earlier CAs.
 func (p *reconciliation) retireAll(ctx context.Context) error {
 	if err := p.retireExcept(ctx, nil); err != nil {
 		return err
@@ -195,7 +217,9 @@ func (p *reconciliation) leavesNothing(c *claim) bool {
 
 // retire ends the resource's access to one keyspace, and keeps the claim on its data as "retained".
 func (p *reconciliation) retire(ctx context.Context, c *claim) error {
-	// Distrust again, because a restore of the cluster may have brought an old CA back.
+	// The keyspace is already retired. Distrust the resource's CAs again, because a restore of the
+	// cluster may have brought one back. changeTrust distrusts each CA that hasTrusted selects,
+	// which are those that were trusted for this resource.
 	if c.Phase == retained {
 		return p.changeTrust(ctx, c, p.record.hasTrusted)
 	}
@@ -216,14 +240,16 @@ func (p *reconciliation) retire(ctx context.Context, c *claim) error {
 	return p.readState(ctx)
 }
 
-// dropDeleted gives up the claims on retained keyspaces that were deleted. It keeps the claim on a
-// keyspace that is only missing, as on new volumes, because that may be restored.
+// dropDeleted gives up the claims on retained keyspaces that the cluster reports as deleted. It
+// keeps the claim on a keyspace that is only missing, as after the cluster has started on empty
+// volumes, because such a keyspace may yet be restored.
 func (p *reconciliation) dropDeleted() {
 	p.record.Claims = slices.DeleteFunc(p.record.Claims, func(c *claim) bool {
 		return c.Phase == retained && slices.Contains(p.state.Deleted, c.Keyspace)
 	})
 }
 
+// revokeAccess ends all access to a keyspace, by certificates and otherwise.
 func (p *reconciliation) revokeAccess(ctx context.Context, c *claim) error {
 	if err := p.revokeCertificates(ctx, c); err != nil {
 		return err
@@ -231,10 +257,12 @@ func (p *reconciliation) revokeAccess(ctx context.Context, c *claim) error {
 	return p.lockOutPasswords(ctx, c)
 }
 
-// revokeCertificates ends all access to a keyspace by certificates. It distrusts every CA, which
-// needs no entry in the cluster's list of revocations. Only an adopted keyspace also gets such an
-// entry, because its clients may have certificates of the cluster's own CA. The operator chooses
-// which keyspaces can be adopted, so a tenant cannot fill the list.
+// revokeCertificates ends all access to a keyspace by certificates. It makes the keyspace distrust
+// every CA that was added to it.
+//
+// The clients of an adopted keyspace may also have certificates of the cluster's own CA. Those can
+// be ended only by an entry in the cluster's list of revocations, so an adopted keyspace gets one.
+// A tenant cannot fill that list, because the operator chooses which keyspaces can be adopted.
 func (p *reconciliation) revokeCertificates(ctx context.Context, c *claim) error {
 	err := p.observed.client.DistrustAuthorities(ctx, c.Keyspace)
 	if err == nil && c.Adopted {
@@ -253,7 +281,8 @@ func (p *reconciliation) lockOutPasswords(ctx context.Context, c *claim) error {
 		return nil
 	}
 	entry, err := ops.ShowAccess.Call(ctx, p.observed.client, ops.KeyspaceRequest{Keyspace: c.Keyspace})
-	// With Auth off and the keyspace not open to all, only a certificate gives access.
+	// If logins with a password are off (AuthOff) and the keyspace is not open to all, only a
+	// certificate gives access, and no suspension is needed.
 	if err != nil || entry.AuthOff && !entry.Open {
 		return err
 	}

@@ -9,6 +9,16 @@ import (
 )
 
 // urgency says why a data group needs other members. repair handles the higher values first.
+//
+// The planner changes only which nodes are wanted as a group's members. The stewards then carry
+// that out, and the group is "moving" until its real members are the wanted ones. Since a move
+// copies data, only a few groups may be moving at a time. This file has two phases of a plan:
+// repair finds new members for the groups that need them, and balance evens out the nodes' numbers
+// of replicas.
+//
+// In a plannedGroup, voters and learners are the wanted members as planned so far, and want is how
+// many voters there should be. Voters, with a capital, are the wanted voters before this plan, and
+// Members are the real ones. A node is "eligible" if it may be given replicas.
 type urgency uint8
 
 const (
@@ -47,8 +57,8 @@ func (p *planner) repair() {
 	})
 	for level := rerouted; level > wellPlaced; level-- {
 		for _, g := range queues[level] {
-			// The limit on moving groups holds back neither a group that is moving already nor an
-			// imported one.
+			// Stop once the plan has its maximum number of changes. Also stop at the limit on
+			// moving groups, unless g is moving already or is imported.
 			if !p.mayChangeMore() || !g.moving && level != imported && !p.mayMove() {
 				break
 			}
@@ -63,7 +73,8 @@ func (p *planner) mayMove() bool { return p.moving < p.limits.moving }
 // urgencyOf says how urgently g needs other members. A moving group is left alone while all its
 // targets are good ones.
 func (p *planner) urgencyOf(g *plannedGroup) urgency {
-	// Spreading marks a freshly imported keyspace that lacks a majority of its voters.
+	// Spreading is set while a freshly imported keyspace does not yet have a majority of
+	// its voters.
 	if g.Spreading && !g.moving && len(g.voters) < g.want {
 		return imported
 	}
@@ -74,6 +85,7 @@ func (p *planner) urgencyOf(g *plannedGroup) urgency {
 			node := p.nodeTable.find(n)
 			switch {
 			case node != nil && node.eligible:
+				// This member is fine.
 			case g.moving:
 				return rerouted
 			case node == nil || node.state == catalog.NodeRemoved:
@@ -81,6 +93,7 @@ func (p *planner) urgencyOf(g *plannedGroup) urgency {
 			case node.state == catalog.NodeLeaving:
 				worst = leaving
 			default:
+				// The node is not eligible for another reason, such as a drain.
 				worst = max(worst, misplaced)
 			}
 		}
@@ -89,8 +102,9 @@ func (p *planner) urgencyOf(g *plannedGroup) urgency {
 	if worst != wellPlaced {
 		return worst
 	}
-	// All wanted members are eligible. See whether a voter is dead or badly placed, or the numbers
-	// are wrong.
+	// All wanted members are eligible. findReplacement looks for a voter that is dead or in a bad
+	// zone, and to is nil if it finds none that it can replace. The last case checks the number of
+	// voters, and the read replicas.
 	switch from, to := p.findReplacement(g, g.voters); {
 	case to != nil && g.moving:
 		return rerouted
@@ -104,8 +118,9 @@ func (p *planner) urgencyOf(g *plannedGroup) urgency {
 	return wellPlaced
 }
 
-// replace makes voters the wanted ones of g, adjusts its read replicas, and picks a new preferred
-// leader if necessary.
+// replace makes voters the wanted voters of g, adjusts its read replicas, and picks a new preferred
+// leader if necessary. It takes g out of the nodes' counts before the change, and adds it again
+// afterwards.
 func (p *planner) replace(g *plannedGroup, voters []wire.NodeID) {
 	p.countReplicas(g, -1)
 	g.voters, g.learners = voters, p.readReplicas(g, voters)
@@ -136,24 +151,28 @@ func (p *planner) balance() {
 // nextMove finds the next move for balance. It tries the nodes with the most replicas first as the
 // source, and those with the fewest first as the target. g is nil if there is no move.
 func (p *planner) nextMove() (g *plannedGroup, from, to *nodeLoad) {
+	// byReplicas sorts in ascending order for 1, and in descending order for -1.
 	targets := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(node *nodeLoad) bool {
 		return !node.acceptsOptionalMove()
 	})
 	for _, source := range p.nodeTable.byReplicas(-1) {
 		for _, target := range targets {
-			// A difference of one would only be swapped, and the remaining targets have even more
-			// replicas.
+			// With counts of 5 and 4, a move would only give 4 and 5. The remaining targets have
+			// even more replicas, so go on to the next source.
 			if source.down || source.replicas-target.replicas < 2 {
 				break
 			}
+			// Skip a difference that rebalancing for load has made on purpose. Also skip a target
+			// that is low on disk space, unless the source is too.
 			if !source.hasMoreReplicas(target) || target.lowOnSpace && !source.lowOnSpace {
 				continue
 			}
 			if g := p.movable(source, target); g != nil {
 				return g, source, target
 			}
-			// The groups that could make this move are already moving. Wait for them, because a
-			// move between other nodes might have to be undone.
+			// No group can make this move. Without zones, the likely reason is that the suitable
+			// groups are already moving. Wait for them, because a move between other nodes might
+			// have to be undone.
 			if !p.zoned && p.moving > 0 {
 				return nil, nil, nil
 			}
@@ -167,8 +186,8 @@ func (p *planner) nextMove() (g *plannedGroup, from, to *nodeLoad) {
 func (p *planner) movable(from, to *nodeLoad) *plannedGroup {
 	candidates := p.votingOn(from.id)
 	for _, m := range [...]move{{from: from, to: to, led: false}, {from: from, to: to, led: true}} {
-		// Resume the last search. During a plan groups only start to move and never stop, so no
-		// group that was passed over has become movable.
+		// Resume the last search for this move where it ended. During a plan groups only start to
+		// move and never stop, so no group that was passed over has become movable.
 		at := p.searched[m]
 		for at < len(candidates) && !p.allows(m, candidates[at]) {
 			at++
@@ -210,9 +229,10 @@ func (p *planner) allows(m move, g *plannedGroup) bool {
 		p.keepsBalance(replicaWork, g, m.from, m.to) && p.keepsBalance(replicaBytes, g, m.from, m.to)
 }
 
-// canMove reports whether g's replica can move between the two nodes: g is not moving and has a
-// majority, and the move does not spread its voters worse over the zones. Zones do not matter for a
-// learner.
+// canMove reports whether g's replica can move between the two nodes. g must not be moving or be
+// wanted on the target already, and a majority of its voters must be up. The move must not spread
+// its voters worse over the zones, which do not matter for a learner. g must not be wanted on a
+// removed node, because the catalog would refuse the command.
 func (p *planner) canMove(g *plannedGroup, from, to *nodeLoad) bool {
 	return !g.moving && !g.Wants(to.id) &&
 		(slices.Contains(g.learners, from.id) ||

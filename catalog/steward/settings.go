@@ -36,8 +36,10 @@ const (
 	wordUnset   = "unset"   // the cluster leaves it to the flags of each node
 )
 
-// setting turns one stored setting, a field of catalog.Wishes, into text and back. g is group 0 or
-// a keyspace.
+// setting turns one stored setting into text and back. The catalog stores the settings of a group
+// in its field Wishes. g is either a keyspace, or group 0 (wire.MetadataGroup), whose Wishes are
+// the settings of the whole cluster. g is a copy, so a change to it takes effect only when it is
+// proposed.
 type setting struct {
 	show func(v *catalog.View, g *catalog.Group) string
 	// set changes g.Wishes, or says why the value is wrong or cannot be met.
@@ -88,9 +90,9 @@ func (a *Admin) Settings(ctx context.Context) (map[string]string, error) {
 //	compaction     the history that keyspaces keep: a duration, a number of revisions,
 //	               off for all, or unset for the nodes' flags
 //
-// A wrong name or value is CodeBadRequest, and one that the present nodes cannot meet is
-// CodeConflict. So is any change while a node may run version 0.2 or older, and such nodes cannot
-// take part afterwards.
+// A wrong name or value fails with CodeBadRequest. A value that the present nodes cannot meet fails
+// with CodeConflict. Any change also fails with CodeConflict while a node may run version 0.2 or
+// older. Once a change has succeeded, such nodes cannot take part in the cluster.
 func (a *Admin) Set(ctx context.Context, name, value string) error {
 	return a.set(ctx, wire.MetadataGroup, clusterSettings, name, value)
 }
@@ -119,6 +121,7 @@ func (a *Admin) SetKeyspace(ctx context.Context, keyspace, name, value string) e
 	if err := a.set(ctx, id, keyspaceSettings, name, value); err != nil {
 		return err
 	}
+	// If the catalog lists this setting as missing for the keyspace, the operator has supplied it.
 	return a.SettleMissing(ctx, keyspace, name)
 }
 
@@ -132,7 +135,8 @@ func (a *Admin) show(id wire.GroupID, table map[string]setting) map[string]strin
 }
 
 // set changes the setting name of group id. It proposes only a value that is valid and changes
-// something, since a proposal may raise the upgrade level.
+// something. A proposal may raise the cluster's upgrade level, which shuts out nodes of old
+// versions.
 func (a *Admin) set(ctx context.Context, id wire.GroupID, table map[string]setting, name, value string) error {
 	s, found := table[name]
 	if !found {
@@ -146,8 +150,9 @@ func (a *Admin) set(ctx context.Context, id wire.GroupID, table map[string]setti
 		if err := s.set(v, &g, strings.TrimSpace(value)); err != nil {
 			return nil, err
 		}
-		// Below upgrade level 3, also skip a value that only spells out the default, because
-		// storing it would raise the level.
+		// Propose nothing if the stored settings stay the same. While nodes of version 0.2 may
+		// still take part (Upgraded is false), also skip a value that only spells out the default.
+		// Storing it would shut those nodes out.
 		if g.Wishes.Equal(was) || !v.Upgraded && s.show(v, &g) == shown {
 			return nil, nil
 		}
@@ -267,7 +272,8 @@ func setLeaderZones(v *catalog.View, g *catalog.Group, value string) error {
 
 func showReplaceAfter(v *catalog.View, g *catalog.Group) string {
 	after := v.ReplaceAfter()
-	// Prefer the value in g, which v may not have yet.
+	// Prefer the value in g, which may have just been set and not be in v yet. 0 means that g
+	// has none.
 	if seconds := g.Wishes.ReplaceAfter; seconds != 0 {
 		after = time.Duration(seconds%catalog.Never) * time.Second // Never becomes 0
 	}

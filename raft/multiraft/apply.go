@@ -19,9 +19,14 @@ import (
 //
 //	worker.applyGroup -> applyPool -> applier.run -> StateMachine.Apply -> the callers
 //
+// An entry may hold many commands, or none. The applier joins the commands of several jobs into one
+// batch for the machine. After each batch it answers the proposals, and sends the worker a notice
+// with the applied index. Two indexes follow this way: g.commit is the last entry that the worker
+// has submitted, and g.applied the last one that the machine has applied.
+//
 // Two things stop a group's jobs. If the machine has no disk space, they are kept and retried
 // (deferredWork). If the replica has a fault (group.fault), it is out of service and they are
-// refused.
+// refused. To "quarantine" a replica is to give it a fault.
 type applyJob struct {
 	g       *group
 	entries []wire.Entry // contiguous
@@ -61,17 +66,20 @@ func (j *applyJob) refuse(why *wire.Error) {
 // membership changes take effect before the machine sees later entries.
 func (w *worker) applyGroup(job *applyJob) {
 	g := job.g
+	// g.core is nil if the replica is out of service, and withCore then does nothing.
 	w.withCore(g, func(*raft.Core) {
 		entries := job.entries
 		for i := range entries {
 			e := &entries[i]
 			assert.That(e.Index == g.handedOut+1, "group %d: entry %d follows %d", g.id, e.Index, g.handedOut)
-			// The entry that closes the group ends the replica. g.core is then nil, and the job is
-			// refused below.
+			// A group is closed by a last entry in its log. If e is that entry, closeAt takes the
+			// replica out of service, and the job is refused below.
 			if w.closeAt(g, e) {
 				return
 			}
 
+			// handedOut is the last entry that has been put into a job. g.pending has this node's
+			// proposals that are in the log, and gives up those that went into e.
 			g.handedOut = e.Index
 			if props := g.pending.commit(g, e.Index, e.Term); props != nil {
 				job.waiters = append(job.waiters, waiter{index: e.Index, props: props})
@@ -120,9 +128,10 @@ type applier struct {
 	calling *group // not nil during callMachine
 }
 
-// callMachine is Engine.callInline for Apply and Query, which are too frequent for a goroutine per
-// call. If the machine calls runtime.Goexit, the applier ends, and applyPool.replace passes its
-// remaining jobs on.
+// callMachine makes the call f to g's machine on this goroutine, and passes its error or its panic
+// to ended. Apply and Query use it, because they are too frequent for a goroutine per call. If the
+// machine calls runtime.Goexit, the applier ends, and applyPool.replace passes its remaining
+// jobs on.
 func (a *applier) callMachine(g *group, method string, f func() error, ended func(error)) {
 	a.calling = g
 	a.e.callInline(&a.call, g.id, method, f, ended)
@@ -164,10 +173,13 @@ func (a *applier) run(g *group) {
 		case fault != nil:
 			job.refuse(fault)
 		case job.read != nil:
+			// The read waits until its index is applied. serveReads answers it.
 			g.apply.park(job.read)
 		case noSpace:
 			g.apply.deferred.jobs = append(g.apply.deferred.jobs, *job)
 		default:
+			// The job has entries, a freeze or an install. If it fails, what is left of it is
+			// deferred or refused.
 			noSpace = a.handleError(g, a.addToBatch(g, job))
 			if noSpace {
 				g.apply.deferred.jobs = append(g.apply.deferred.jobs, *job)
@@ -284,8 +296,9 @@ func (a *applier) flush(g *group) error {
 }
 
 // canDeferNotice reports whether the worker can wait until its next turn to learn of the batch that
-// was just applied. The worker must be woken immediately in these cases:
-//   - The batch was large, or more entries wait. The core may be holding further entries back.
+// was just applied. That saves waking it. The worker must be woken immediately in these cases:
+//   - The batch was large, or more entries wait. The core limits the bytes that are committed and
+//     not yet applied, so it may be holding further entries back.
 //   - The group is group 0.
 //   - The node is stopping.
 //   - An entry had no commands, such as the first entry of a term.
@@ -312,7 +325,8 @@ func (a *applier) apply(g *group) (results [][]byte, failure error) {
 		}
 		failure = fmt.Errorf("apply entries %d to %d of group %d: %w",
 			a.spans[0].index, a.spans[len(a.spans)-1].index, g.id, err)
-		// After a Goexit this function does not return, so no caller is left to handle the error.
+		// If the machine has aborted by runtime.Goexit, apply never returns, so its caller cannot
+		// handle the error. Handle every abort here.
 		if _, aborted := err.(*guard.Abort); aborted {
 			a.handleError(g, failure)
 		}
@@ -364,7 +378,7 @@ func (a *applier) clear() {
 
 // deferredWork is the batch for which a machine had no space, and the jobs queued behind it. They
 // wait here so that the applier can serve other groups, and are retried with each tick. The core's
-// MaxCommittedBytes bounds them. Owner: the applier that runs the group.
+// MaxCommittedBytes bounds them. Only the applier that is running the group uses them.
 type deferredWork struct {
 	batch *applyBatch // nil if none is deferred
 	jobs  []applyJob

@@ -9,17 +9,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// request is one proposal, query, membership change, leader transfer, barrier or wait, from its
-// start to its outcome. The Engine blocks on it in wait. The Stepper drives it with callbacks
-// (stepper.go).
+// request is one proposal, query, membership change, leader transfer, barrier or wait for an index,
+// from its start to its outcome. The Engine blocks on it in the method wait. The Stepper, which
+// runs an engine in simulations, drives it with callbacks instead (stepper.go).
 //
 //	begin --> waits here (local) -- reply or cancel -> done (out)
 //	  |            | answered "not the leader"           ^
 //	  |            v                                     |
 //	  +-----> goes to the leader (forwardTo) -- reply ---+
 //
-// A proposal that the other node refuses because the leadership has moved goes round again
-// (redirected). A request that is refused, or has nothing to wait for, is done when begin returns.
+// "Here" is this node. The fields local and forwardTo say which state the request is in, and it is
+// done when neither is set. The group's worker, the goroutine that runs its Raft core, takes the
+// requests that wait here.
+//
+// If the other node refuses a proposal because the leadership has moved, the proposal starts again
+// at the new leader (redirected). A request that is refused, or has nothing to wait for, is done
+// when begin returns.
 type request struct {
 	group    wire.GroupID
 	op       operation
@@ -58,8 +63,9 @@ func (r *request) begin(e *Engine, expired error) {
 			return
 		}
 	}
-	// Each begin function queues the request here, or returns why it cannot. r.fail(nil) does
-	// nothing.
+	// Each begin function queues the request here and returns nil, or returns why it cannot.
+	// r.fail(nil) does nothing. g.view is the state of the Raft core as the worker has last
+	// published it.
 	switch leader := r.g.view.Load().leader; {
 	case r.op == opWait:
 		r.fail(r.beginWait())
@@ -78,14 +84,15 @@ func (r *request) begin(e *Engine, expired error) {
 	}
 }
 
-// mayForward reports whether r may be forwarded to the leader. The node that gets it never passes
-// it on, because two nodes can each take the other for the leader.
+// mayForward reports whether r may be forwarded to the leader. A request that came from a peer is
+// never forwarded again. It could otherwise go back and forth between two nodes that each take the
+// other for the leader.
 func (r *request) mayForward() bool {
 	return !r.fromPeer && !r.onlyHere && (r.op == opPropose || r.op == opChange || r.op == opTransfer)
 }
 
-// fail makes err the outcome and counts it in Stats, unless it is nil. A failed wait is not
-// counted.
+// fail makes err the outcome and counts it in Stats, unless it is nil. The failure of an opWait is
+// not counted.
 func (r *request) fail(err error) {
 	if err == nil {
 		return
@@ -119,8 +126,8 @@ func (r *request) handleResponse(out outcome) {
 		if out.err == nil && r.op != opWait {
 			e.stats.reads.Add(1)
 		}
-		// Only a linearizable read counts as work. A stale one concerns no other replica, and
-		// leaves the group asleep.
+		// Placement moves groups by their work, and only a linearizable read counts as work. A
+		// stale read concerns no other replica, and leaves the group asleep.
 		if out.err == nil && r.op == opQuery {
 			r.g.countWork(1, len(out.result.Value))
 		}
@@ -152,7 +159,8 @@ func (r *request) wait(ctx context.Context) (Result, error) {
 			return r.out.result, r.out.err
 		}
 
-		// The forward also ends some time after that node has been replaced as the leader.
+		// The context tenure ends some time after the target has been replaced as the leader. That
+		// ends the forwarded call too, so that it does not wait for a dead node.
 		tenure := r.g.tenureContext(r.forwardTo)
 		result, err := r.g.e.forward(ctx, tenure, r.forwardTo, r.forwardRequest())
 		if r.op == opPropose && wire.CodeOf(err) == wire.CodeStopped {
@@ -179,8 +187,8 @@ func (r *request) redirected(err error) bool {
 
 	e := r.g.e
 	leader := cmp.Or(refusal.Leader, r.g.view.Load().leader)
-	// Without a known leader a retry is pointless, unless the old leader is stopping and
-	// hands over.
+	// Without a known leader a retry is pointless. The exception is an old leader that is stopping,
+	// because it is about to hand its leadership over.
 	noSuccessor := leader == wire.NoNode && refusal.Code != wire.CodeStopped
 	if leader == r.forwardTo || noSuccessor || e.closing.Load() {
 		return false
@@ -190,8 +198,8 @@ func (r *request) redirected(err error) bool {
 	r.proposal = nil
 	r.forwardTo = leader
 	r.out = outcome{}
-	// Give the proposal to the local worker, which proposes it, or holds it until the
-	// hand-over ends.
+	// This node is the new leader, or none is known yet. Give the proposal to the local worker,
+	// which proposes it, or holds it until the hand-over ends.
 	if leader == e.cfg.Self || leader == wire.NoNode {
 		r.forwardTo = wire.NoNode
 		r.fail(r.beginProposal())
@@ -214,9 +222,11 @@ func (g *group) awaitSuccessor(ctx context.Context, leader wire.NodeID) {
 }
 
 // waitHere waits for the local answer, as caller.wait does. It adds three things that need a
-// goroutine, so a Stepper lacks them: a read may be sent on to the leader (waitOrFallBack), a
-// proposal gives up on a leader that was replaced (waitInTenure), and a ConcurrentQuerier is asked
-// concurrently with the applier (queryConcurrently).
+// goroutine, so a Stepper lacks them:
+//   - A linearizable read may be given up here, to be asked at the leader (waitOrFallBack).
+//   - A proposal stops waiting for a leader that was replaced (waitInTenure).
+//   - If the machine is a ConcurrentQuerier, the query runs on this goroutine, while commands go on
+//     being applied (queryConcurrently).
 func (r *request) waitHere(ctx context.Context) (out outcome, cancelErr *wire.Error) {
 	switch {
 	case r.op == opQuery:

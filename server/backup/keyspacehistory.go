@@ -22,8 +22,8 @@ type piece struct {
 	// packed is set for a section of a pack.
 	packed *locatedSection
 	// after is set for the changes in a chain, to the index that the chain has reached before this
-	// piece. Sections that end at or before it are skipped: they are not needed, and may be
-	// encrypted to another key.
+	// piece. An object in a folder may consist of several sections, and a replay skips those that
+	// end at or before this index. They are not needed, and may be encrypted to another key.
 	after wire.Index
 }
 
@@ -119,8 +119,9 @@ func (history *keyspaceHistory) chainFrom(base piece) chain {
 			break
 		}
 		p.after = c.end.To
-		// If the times fall here, go by the new time. A clock that was ahead must not hide the
-		// changes that follow.
+		// If p is clearly older than the piece before it, the leader's clock has been set back. The
+		// chain's end then takes the lower time. If it kept the maximum, one wrong time in the
+		// future would remain its end, whatever follows.
 		if n := len(c.changes); n > 0 && p.Last < c.changes[n-1].Last-ordinarySkew {
 			c.end.Last = p.Last
 		}
@@ -135,14 +136,16 @@ func (history *keyspaceHistory) chainFrom(base piece) chain {
 		if p.To <= c.end.To {
 			lastBaseTime = max(lastBaseTime, p.Last)
 		} else if c.afterGap == nil || p.First < c.afterGap.First || p.To == c.afterGap.From {
-			// A base beyond the end also shows a gap. It takes precedence over the changes that
-			// follow it, although their times may be earlier.
+			// A base beyond the end also shows a gap. It becomes afterGap if no such piece is known
+			// yet, or if it is older than the known piece. It also does if the known piece
+			// continues right from this base, although the times of those changes may be earlier.
 			c.afterGap = &p
 		}
 	}
 
-	// A later base within the chain shows that the last state still held at the time of that base.
-	// Before a gap it proves nothing, because its replica may have been cut off.
+	// A base within the chain may have been taken long after the last change. It shows that the
+	// last state still held at that time, so the chain extends to it. Before a gap it proves
+	// nothing: the base may come from a replica that was cut off, and had missed later commands.
 	if c.afterGap == nil {
 		c.end.Last = lastBaseTime
 	}
@@ -212,24 +215,28 @@ func chooseChain(histories []*keyspaceHistory, m Moment) (chain, error) {
 			c := history.chainFrom(base)
 			switch {
 			case !m.Time.IsZero() || m.Revision == 0: // m is a time, or the latest state.
+				// If a gap follows the chain, the chain has neither the latest state nor a time
+				// after its end.
 				if c.afterGap != nil && (m.Time.IsZero() || m.Time.UnixMilli() > c.end.Last) {
 					return c, c.gapError()
 				}
 				return c, nil
 			case base.Revision == m.Revision && i > 0 && history.chainFrom(bases[i-1]).end.To >= base.To:
-				// This base may include later commands that created no revision, so use the base
-				// before it.
+				// m is a revision, and means the state right after the command that created it.
+				// This base has that revision, but may also include later commands that created
+				// none. The chain from the base before it reaches this far, so use that chain.
 				continue
 			case c.end.Revision >= m.Revision:
 				return c, nil
 			case c.afterGap != nil:
 				return c, c.gapError()
 			}
-			break // An earlier history may have had the revision.
+			break // This history ends before the revision, but an earlier history may have it.
 		}
 
-		// This history had the name at m, so an earlier one would be the wrong keyspace. The
-		// exception is a time that the user has copied from the listed spans of an earlier history.
+		// If this history had the name at m, an earlier history would be the wrong keyspace, so
+		// fail. The exception is a time that the user has copied from the listed spans of an
+		// earlier history.
 		if history.lacksBaseFor(m) && !slices.ContainsFunc(histories[:historyIndex], m.isListedFor) {
 			return chain{}, fmt.Errorf("%w: the base snapshot for that time has expired, is missing, "+
 				"or was not taken yet; it has %s", ErrNoMoment, describeSpans([]*keyspaceHistory{history}))
@@ -252,23 +259,26 @@ func (m Moment) precedes(p piece) bool {
 
 // isListedFor reports whether m is, to the millisecond, the beginning or the end of one of the
 // history's spans. The user has copied such a time from the list of spans, and means that state
-// even if a successor had the name by then. (A replaced keyspace applies its last command just
-// after the swap.)
+// even if another keyspace had the name by then. That happens because a keyspace that is replaced
+// applies its last command just after it has lost its name.
 func (m Moment) isListedFor(history *keyspaceHistory) bool {
 	return slices.ContainsFunc(history.spans(), func(s Span) bool {
 		return m.Time.Equal(s.From) || m.Time.Equal(s.To)
 	})
 }
 
-// lacksBaseFor reports whether the history had begun by m, but has no base that early. A restore
-// must not fall back to an earlier history of the name then.
+// lacksBaseFor reports whether the keyspace existed at m, although the history has no base that
+// early. A restore must not fall back to an earlier history of the name then. Three things show
+// that the keyspace existed: changes from that time, a marker that the retention has left in place
+// of the first base (kindBegan), and the field First of the first base.
 func (history *keyspaceHistory) lacksBaseFor(m Moment) bool {
 	has := func(k kind) bool {
 		return slices.ContainsFunc(history.pieces, func(p piece) bool {
 			return p.Kind == k && !m.precedes(p)
 		})
 	}
-	// The First of a keyspace's first base is when the keyspace began to wait for that base.
+	// In a keyspace's first base, First is the earliest time at which the keyspace can have got its
+	// name. The base itself is taken a little later.
 	awaited := func(p piece) bool {
 		return p.Kind == kindBase && !m.Time.IsZero() && p.First <= m.Time.UnixMilli()
 	}
@@ -291,7 +301,7 @@ type Span struct {
 	// Lost says that later changes of the group were shipped, and that none of them is left. Only
 	// List sets it.
 	Lost bool `json:"lost,omitzero"`
-	// Deleted says that the group is gone, so the span ends with the retention.
+	// Deleted says that the group is gone, so the span disappears once the retention has passed.
 	Deleted bool `json:"deleted,omitzero"`
 	// Bytes is the stored size of the span's objects.
 	Bytes int64 `json:"bytes"`

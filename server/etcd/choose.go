@@ -22,14 +22,21 @@ import (
 // the request.
 //
 // Three things can name a keyspace: the client's certificate, the host name that it has dialled,
-// and its login (USER@KEYSPACE) or the token from that login. selectKeyspace combines them.
+// and its login (USER@KEYSPACE) or the token from that login. selectKeyspace combines them. A link
+// from another cluster may put the name into the gRPC path instead of the host name (pathKeyspace).
 //
+// A client's certificate is "own" if the cluster's CA has issued it, and then carries rights. It is
+// "foreign" if it comes from a tenant's CA, and then admits only to keyspaces that trust that CA.
 // An anonymous caller has no certificate and is not on a plain loopback port. Such callers get the
-// same refusal whether a keyspace is missing or closed to them.
+// same refusal whether a keyspace is missing or closed to them, and the true reason goes only to
+// the log (refusalCause).
+//
+// "Auth is on" means that the keyspace checks users and roles, as after `etcdctl auth enable`.
 
-// unverifiedLogin stands for a caller whose token is not flotilla's, has ended or has no proof. As
-// in etcd, the keyspace ignores such a token while Auth is off. While Auth is on, it tells the
-// client to log in again.
+// unverifiedLogin stands for a caller whose token is not flotilla's, has expired or has no
+// signature. A Caller with a Login and without a User tells the keyspace so. As in etcd, the
+// keyspace ignores such a token while Auth is off. While Auth is on, it tells the client to log
+// in again.
 var unverifiedLogin = mvccwire.Caller{Login: 1}
 
 // choose returns the keyspace of a call other than a login, and sets c.caller.
@@ -70,9 +77,10 @@ func (c *call) choose() (*keyspace, error) {
 		c.conn.recordLogin(k.id)
 		c.caller = &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: c.needsAuth(k)}
 	case !c.admittedTo(k):
-		// Refuse here instead of leaving it to the keyspace, whose replicas of version 0.2 would
-		// not refuse. Record the cause only for a client without a token. One with a token logs in
-		// again, and that failure is logged.
+		// The caller is anonymous, has no valid token, and k is not open to such callers. Refuse
+		// here, because a replica of version 0.2 would not check the caller. Record the cause only
+		// for a client without a token. A client with a token will log in again, and that login is
+		// logged if it fails.
 		if c.token == "" {
 			c.refusalCause = errNotOpen
 		}
@@ -84,8 +92,8 @@ func (c *call) choose() (*keyspace, error) {
 		// checked. A proxy's certificate does not.
 		c.caller = nil
 	default:
-		// As in etcd, the common name of a certificate is the user. It is empty without a foreign
-		// certificate.
+		// As in etcd, the common name of a foreign certificate is the user. For other callers the
+		// name is empty.
 		c.caller = &mvccwire.Caller{User: c.conn.credential.commonName}
 	}
 
@@ -110,7 +118,8 @@ func asksForLogin(err error) bool {
 
 func (c *conn) isAnonymous() bool { return c.credential.kind == noCertificate }
 
-// loginTarget is the keyspace of a login, and how its name is to be read.
+// loginTarget is the keyspace of a login, and says how to read the login name. A name such as
+// alice@shop may mean the user alice in the keyspace shop, or a user whose name contains an @.
 type loginTarget struct {
 	keyspace *keyspace
 	// shortName is the login name without its suffix @KEYSPACE, if the suffix names this keyspace.
@@ -121,9 +130,9 @@ type loginTarget struct {
 	namesOtherKeyspace bool
 }
 
-// chooseForLogin returns the keyspace for a login with this name. An anonymous caller who names a
-// wrong keyspace gets c.keyspace, the placeholder for no keyspace. The login then fails as with a
-// wrong password.
+// chooseForLogin returns the keyspace for a login with this name. During a login, c.keyspace is a
+// placeholder that stands for no keyspace. An anonymous caller who names a wrong keyspace gets that
+// placeholder. The login then fails as with a wrong password.
 func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 	var named string
 	if at := strings.LastIndexByte(name, '@'); at > 0 && catalog.CheckKeyspaceName(name[at+1:]) == nil {
@@ -141,8 +150,8 @@ func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 	}
 	if isMismatch(err) {
 		c.refusalCause = err
-		// If the suffix was never the name of a keyspace, it may be anything that the client has
-		// typed. Log a cause that does not quote it.
+		// If no keyspace has ever had the suffix as its name, the suffix may be anything that the
+		// client has typed. Log a cause that does not quote it.
 		loginNamesMissing := status.Code(err) == codes.NotFound && named != "" && c.hostKeyspace == ""
 		if loginNamesMissing && !certauth.IsKeyspaceName(c.server.host.View(), named) {
 			c.refusalCause = errLoginMismatch
@@ -172,8 +181,9 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 		login:         login,
 		foreign:       conn.credential.kind == foreignCertificate,
 	}
-	// A certificate for one keyspace decides alone, and a host name that suggests another is only
-	// reported. For other callers, find out which keyspace the host name selects.
+	// A certificate for one keyspace decides alone. A path that names another keyspace is refused,
+	// and a host name that suggests another is only reported. For other callers, find out which
+	// keyspace the host name selects.
 	if facts.rights.Keyspace != "" {
 		if c.pathKeyspace != "" && c.pathKeyspace != facts.rights.Keyspace {
 			return nil, errOtherPath
@@ -206,25 +216,27 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 	case facts.foreign:
 		return c.cachedKeyspace(chosen.name, chosen.id)
 	case conn.lostIssuer(view):
-		// The certificate is from another cluster, which the keyspace has stopped accepting as
-		// an issuer.
+		// Another cluster has issued the certificate. A keyspace that is a copy from that cluster
+		// can accept such certificates, but this one has stopped accepting them.
 		return nil, errNotTrusted
 	case conn.credential.issuer.CA != "":
-		// Use the very keyspace that accepts the issuer, not a later one of the same name.
+		// Another cluster has issued the certificate, and the keyspace in view accepts it. Use that
+		// keyspace's id, because a later keyspace of the same name may not accept it.
 		id, _ := view.Keyspace(chosen.name)
 		return c.cachedKeyspace(chosen.name, id)
 	}
 	return c.find(chosen.name)
 }
 
-// admittedTo reports whether the caller may use k without a password while its Auth is off. k has
-// come from keyspaceFor.
+// admittedTo reports whether the caller may use k without a password while k's Auth is off. k must
+// have come from keyspaceFor, which has checked the caller's certificate. A caller without a
+// certificate is admitted only if k is open to anonymous callers.
 func (c *call) admittedTo(k *keyspace) bool {
 	return !c.conn.isAnonymous() || c.conn.admitIfOpen(k.id, c.ctx.Done())
 }
 
-// cachedKeyspace is Server.keyspaceOf, without its lock if the connection has used the
-// keyspace last.
+// cachedKeyspace returns the same as Server.keyspaceOf. It avoids that method's lock if the
+// connection's last call was for the same keyspace.
 func (c *call) cachedKeyspace(name string, id flotilla.GroupID) (*keyspace, error) {
 	if last := c.conn.lastKeyspace.Load(); last != nil && last.id == id && last.name == name {
 		return last, nil
@@ -238,8 +250,9 @@ func (c *call) cachedKeyspace(name string, id flotilla.GroupID) (*keyspace, erro
 func (c *call) find(name string) (*keyspace, error) { return c.lookUp(name, c.acceptsStaleNames()) }
 
 // acceptsStaleNames reports whether the call may conclude that a keyspace is missing while group 0
-// has no leader. A tenant is told to try again instead, since its keyspace may be new. But a health
-// check must go on to check the node, and an anonymous caller must not learn which names exist.
+// has no leader. Most callers are told to try again instead, since their keyspace may be new. There
+// are two exceptions. A health check must go on to check the node. An anonymous caller must get the
+// same answer for every name, or it would learn which names exist.
 func (c *call) acceptsStaleNames() bool { return c.isDiagnostic || c.conn.isAnonymous() }
 
 // lookUp implements find. It asks group 0 if the local catalog lacks the name. With bestEffort, the
@@ -253,13 +266,15 @@ func (c *call) lookUp(name string, bestEffort bool) (*keyspace, error) {
 		return nil, noSuchKeyspace(name)
 	}
 
+	// Anybody can cause a lookup, so the number that may wait for group 0 at a time is limited.
 	lookups := &s.noKeyspace(c.conn.rights).lookups
 	if !lookups.take(1) {
 		return nil, statusOf(&flotilla.Error{Code: flotilla.CodeOverloaded})
 	}
 	defer lookups.add(-1)
-	// Count what gRPC may buffer of the call's message while the call waits for group 0. Only a
-	// login has c.keyspace set here, and it has read its message already.
+	// While the call waits for group 0, gRPC may buffer its message, up to the flow-control window.
+	// Reserve that memory. A login needs none, because it has read its message already. Only a
+	// login has c.keyspace set at this point.
 	if c.keyspace == nil {
 		if err := c.window.open(c.conn.account.Load()); err != nil {
 			return nil, statusOf(err)

@@ -7,11 +7,20 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Step names a transition of a link.
+// Step names a transition of a link. A link ties a keyspace to the source that it follows, and is
+// part of the keyspace's replicated state. Each step is a command in the keyspace's log.
+//
+// A planned switch moves the writes from the source to the keyspace. Begin starts an attempt, which
+// a number identifies. The leader then fences the source: it raises an alarm there that stops all
+// writes, with the attempt's number as the alarm's member id. Once the keyspace has caught up,
+// Commit ends the switch. After an Abort the alarm must be lifted, and the attempt is listed in
+// Link.Unlifted until that is done. Promote is the switch for a source that cannot be reached.
+//
+// A link is "sealed" while a newer copy, its Successor, may take the keyspace's name at any moment.
+// A sealed link cannot switch. A link is "inherited" if it came with a restored cluster.
 type Step uint8
 
-// The steps, each with the fields of Change that it uses. A planned switch is Begin and then Commit
-// or Abort. Its attempt is also the member id of the alarm that fences the source meanwhile.
+// These are the steps. The comment on each begins with the fields of Change that it uses.
 const (
 	Begin Step = iota + 1 // Attempt: from Following to Switching
 	// Attempt: back to Following. The alarm may be lifted only after this has succeeded.
@@ -29,8 +38,9 @@ const (
 	Finish    // Attempt: from Switched to no link
 	Seal      // Successor: see Link.Successor
 	Unseal    // Successor: that group can no longer take the name
-	// Adopt makes an inherited link one that fences its source again, because an operator has
-	// declared it the real one. It needs level 5.
+	// Adopt turns an inherited link into an ordinary one, which may fence its source. An operator
+	// asks for that to declare that the restored cluster is the real standby, and no test. It needs
+	// upgrade level 5.
 	Adopt
 )
 
@@ -45,7 +55,7 @@ type Change struct {
 	Source             Source
 }
 
-// The fields of a Change, after ItemTerm.
+// These are the numbers of the fields of an encoded Change. Number 1 is taken by ItemTerm.
 const (
 	changeStep = iota + 2
 	changeAttempt
@@ -102,12 +112,13 @@ func ReadChange(message []byte) (Change, error) {
 	return c, nil
 }
 
+// cut shortens text to at most size bytes of valid UTF-8.
 func cut(text string, size int) string {
 	return strings.ToValidUTF8(text[:min(len(text), size)], "")
 }
 
-// After returns the link after c, for a keyspace at a revision. If the link's state does not allow
-// c, the error is mvccwire.ErrLinkChanged.
+// After returns the link as it is after the change c. revision is the keyspace's present revision.
+// If the link's state does not allow c, the error is mvccwire.ErrLinkChanged.
 func (l Link) After(c Change, revision int64) (Link, error) {
 	next, allowed := l, false
 	switch {
@@ -172,6 +183,8 @@ func (l *Link) endAttempt() {
 	}
 }
 
+// commit moves the link to Switched. c.Revision is the last revision of the fenced source, and the
+// keyspace must be exactly there.
 func (l *Link) commit(c Change, revision int64) bool {
 	if l.is(Switching, c.Attempt) && c.Revision == revision {
 		l.State, l.Final, l.Fenced = Switched, revision, true
@@ -183,17 +196,19 @@ func (l *Link) commit(c Change, revision int64) bool {
 // under way.
 func (l *Link) promote(attempt uint64, revision int64) bool {
 	if l.State == Switched {
-		// Only a repetition of the promotion succeeds. An inherited link has stored attempt 0;
-		// see below.
+		// Only a repetition of the promotion succeeds. A promoted link that was inherited has the
+		// attempt 0, whatever the command said (see below).
 		return l.Promoted && (l.Attempt == attempt || l.Attempt == 0)
 	}
 	l.endAttempt()
+	// Refuse if there is no complete copy yet, if the link is sealed, or if this attempt was
+	// aborted.
 	if l.State == Copying || l.Successor != 0 || slices.Contains(l.Unlifted, attempt) {
 		return false
 	}
 
-	// An inherited link must not fence: this may be a test of a restored standby, whose source is
-	// in production.
+	// An inherited link must not fence its source, which the attempt 0 ensures. This cluster may be
+	// a standby that was restored for a test, and whose source is in production.
 	if l.Cause == CauseInherited {
 		attempt = 0
 	}

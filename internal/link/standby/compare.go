@@ -12,8 +12,8 @@ import (
 )
 
 // side is a keyspace at one of the two clusters. Of the embedded fields, Known says that a replica
-// has answered, Fenced that another keyspace has taken over from this one, and Empty that it has
-// no data.
+// has answered, and Empty that the keyspace has no data. Fenced says that it refuses writes,
+// because another keyspace has taken over from it.
 type side struct {
 	*ops.DescribedKeyspace
 	ops.Tenant
@@ -38,10 +38,12 @@ func sidesOf(s *ops.Site) map[string]*side {
 	return sides
 }
 
-// deletedNames returns the names of the keyspaces that a cluster remembers having deleted. It
-// includes those whose certificates the cluster has revoked, because a revocation takes a name off
-// the list of deleted ones. A revocation that the cluster has only copied proves nothing: a rebuilt
-// cluster gets those from its own standby.
+// deletedNames returns the names of the keyspaces that a cluster remembers having deleted. Those
+// are the names in s.Former, and the names whose certificates the cluster has revoked, because a
+// revocation takes a name out of Former. Names that are in use again are left out.
+//
+// A revocation counts only if the cluster has made it itself (Origin is 0). A cluster that was
+// rebuilt copies revocations from its own standby, and those prove no deletion.
 func deletedNames(s *ops.Site) map[string]bool {
 	deleted := map[string]bool{}
 	for _, name := range s.Former {
@@ -64,9 +66,18 @@ type pair struct {
 	here, there *side
 }
 
-// comparison says what each keyspace that a declaration covers needs. Throughout this package,
-// "here" is this cluster, the standby, and "there" is its source. A keyspace there is an original,
-// and its follower here is a copy. The lists are sorted by name.
+// comparison says what must be done for each keyspace so that this cluster is a standby of another.
+// Throughout this package, "here" is this cluster, the standby, and "there" is its source. A
+// keyspace there is an original, and its follower here is a copy.
+//
+// The operator's declaration has the addresses of the source (Of), and says which names it covers.
+// A keyspace follows through a link, which is part of its state. In a switch, the copy takes over:
+// it begins to take writes, and fences the original, which then refuses writes. The original may
+// later become a copy in turn, so each side can be found following, fenced or writable. A
+// keyspace's policy is its access and its settings.
+//
+// compare looks at the two sides of each name, and enters the name in the lists below, or records a
+// problem for the operator. The lists are sorted by name.
 type comparison struct {
 	declared    catalog.Standby
 	here, there *ops.Site
@@ -78,8 +89,8 @@ type comparison struct {
 	// follow has the keyspaces that need a link, or other addresses in their link. incomplete has
 	// the keyspaces that have no complete copy yet, and can get one.
 	follow, incomplete []string
-	// copies follow their original, and get its policy. outdated follow this source too, but
-	// another keyspace has taken their original's name there.
+	// copies follow their original, and get its policy. outdated follow this source too, but their
+	// original has been replaced there by another keyspace of the same name.
 	copies, outdated []pair
 	// primary has the keyspaces that take their writes here.
 	primary  []string
@@ -87,11 +98,11 @@ type comparison struct {
 }
 
 // compare compares the descriptions of both clusters. It is a pure function. hadName reports
-// whether a keyspace here ever had a name.
+// whether this cluster has ever had a keyspace of the given name.
 //
-// The description there must have been read before the one here. A switch changes the standby
-// first, so the other order could show an old source that already follows, beside a standby that
-// has not switched yet.
+// The description there must have been read before the one here. In a switch, the standby takes
+// over first, and the old source begins to follow it afterwards. If the descriptions were read in
+// the other order, both could seem to follow each other.
 func compare(d catalog.Standby, here, there *ops.Site, hadName func(string) bool) *comparison {
 	c := &comparison{
 		declared: d,
@@ -128,8 +139,8 @@ func (c *comparison) needsCopy(name string) {
 }
 
 // compareUnanswered reports a keyspace that has no answering replica at one of the two clusters. If
-// it is known to be a copy, it still gets the policy of its original. Access is stored in the
-// catalog, so a suspension or a distrust can be copied without those replicas.
+// it is known to be a copy, it still gets the policy of its original. The policy is stored in the
+// catalog, so it can be copied without those replicas, for example when a tenant is suspended.
 func (c *comparison) compareUnanswered(p pair) {
 	c.problems.add(unanswered, p.name)
 	if p.here != nil && p.here.link.Follows() && p.here.isLinkedTo(p.there) {
@@ -141,7 +152,7 @@ func (c *comparison) compareUnanswered(p pair) {
 func (c *comparison) compareAbsent(p pair, hadName bool) {
 	switch {
 	case p.there.link.Follows() && hadName:
-		// The source has the copy of a keyspace that was deleted here. The other cluster
+		// The keyspace there is a copy of one that was deleted here. The other cluster
 		// reports that.
 	case p.there.link.Follows():
 		c.problems.add(sourceFollows, p.name)
@@ -166,23 +177,24 @@ func (c *comparison) compareFollower(p pair) {
 		if l.State == linkwire.Copying {
 			c.incomplete = append(c.incomplete, p.name)
 		}
-		// Leave a link that forwards as it is. Its credentials can write, and those of the
-		// declaration may not.
+		// Follow again to correct the addresses or credentials, or to adopt a link that came with a
+		// restored cluster (CauseInherited). Do not disturb a switch that is under way. Also leave
+		// a link alone that forwards writes to the source: its credentials can write, and those of
+		// the declaration may not.
 		asDeclared := slices.Equal(l.Endpoints, source.OfKeyspace(c.declared.Of, p.name)) &&
 			l.Credentials == c.declared.Credentials
-			// Follow again to correct the addresses, or to adopt a link that came with a restored
-			// cluster.
 		if (!asDeclared || l.Cause == linkwire.CauseInherited) && !l.Forward && l.State != linkwire.Switching {
 			c.follow = append(c.follow, p.name)
 		}
 	case !c.namesSource(p):
-		// The link leads to another source. In the later cases it leads to the declared one, but
-		// the original is no longer there.
+		// The link leads to another source. In the cases below it leads to the declared source, but
+		// its original is gone from there.
 		if p.there != nil && !p.there.link.Follows() {
 			c.problems.add(followsAnother, p.name)
 		}
 	case p.there == nil && (c.deleted[p.name] || link.SourceDeleted(l)):
-		// The link's own record counts too, because a rebuilt source has forgotten its deletions.
+		// The original was deleted. The link's own record of that counts too, because a rebuilt
+		// source has forgotten its deletions.
 		c.problems.add(deletedThere, p.name)
 	case p.there == nil:
 		c.problems.add(missingThere, p.name)
@@ -204,8 +216,8 @@ func (c *comparison) namesSource(p pair) bool {
 		})
 }
 
-// compareFenced handles a keyspace here from which another has taken over. It becomes a copy of the
-// one at the source.
+// compareFenced handles a keyspace here that is fenced, because another has taken over from it. It
+// becomes a copy of the keyspace at the source.
 func (c *comparison) compareFenced(p pair) {
 	switch {
 	case p.there == nil, p.there.link.Follows():
@@ -225,10 +237,12 @@ func (c *comparison) compareWritable(p pair) {
 	case p.there == nil, p.there.link.Follows(), p.there.Fenced:
 		// The source has no keyspace of this name that takes writes.
 	case p.here.link.State == linkwire.Switched && (p.here.isLinkedTo(p.there) || c.namesSource(p)):
-		// The link fences the source's keyspace, or reports why it cannot.
+		// The keyspace here has just taken over from the one there. Its link fences that keyspace,
+		// or reports why it cannot.
 	case p.there.isLinkedTo(p.here):
+		// The keyspace there has taken over from the one here.
 		c.problems.add(notFencedYet, p.name)
-	case p.there.Empty: // there is nothing to protect
+	case p.there.Empty: // the source has no data that needs a copy
 	case p.here.Empty:
 		c.problems.add(emptyInTheWay, p.name)
 	default:
@@ -246,7 +260,8 @@ func (c *comparison) isCopy(name string) bool {
 	return k.isLinkedTo(there) || c.namesSource(pair{name, k, there})
 }
 
-// plan returns c as the reply of a command. changed has the keyspaces whose policy differs, sorted.
+// plan returns c in the form that the commands show to the operator. changed has the keyspaces
+// whose policy differs from that of their original, sorted.
 func (c *comparison) plan(changed []string) ops.StandbyPlan {
 	p := ops.StandbyPlan{
 		Declared: c.declared,
@@ -257,6 +272,7 @@ func (c *comparison) plan(changed []string) ops.StandbyPlan {
 		Warnings: c.warnings(),
 	}
 	p.Declared.Life = c.there.Life
+	// A keyspace that is missing here needs a copy, even if its original has not answered.
 	for _, name := range c.problems.names[unanswered] {
 		if c.local[name] == nil {
 			p.Copy = append(p.Copy, name)

@@ -29,7 +29,7 @@ func createFile(path string, format uint64) error {
 		return err // nil if the file exists
 	}
 	dir := filepath.Dir(path)
-	f, err := os.CreateTemp(dir, filepath.Base(path)+tmpInfix+"*") // mode 0600
+	f, err := fileutil.CreateTemp(dir, filepath.Base(path)+tmpInfix)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"flotilla"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/testutil/crashpoint"
 	"flotilla/mvcc/internal/tree"
 )
@@ -187,7 +188,7 @@ func commitWithMetadata(v tree.Version, h head, s sweep) error {
 // install.
 func (m *Machine) create() (tree.Version, error) {
 	if s := m.store; !s.dirMade.Load() {
-		if err := os.MkdirAll(s.dir, 0o700); err != nil {
+		if err := fileutil.MkdirAll(s.dir); err != nil {
 			return tree.Version{}, err
 		}
 		if err := s.syncDir(filepath.Dir(s.dir)); err != nil {

@@ -209,7 +209,7 @@ check_tar() {
 		tar -xzf $tar -C /usr/local --strip-components=1
 		useradd --system --user-group --shell /usr/sbin/nologin flotilla
 		install -D -m 644 /usr/local/share/flotilla/flotilla.yaml $config
-		install -d -o flotilla -m 700 /etc/flotilla/tls /var/lib/flotilla
+		install -d -o flotilla -m 700 /etc/flotilla/tls /etc/flotilla/sources /var/lib/flotilla
 		cd /root
 		flotilla cert init --out ca
 		flotilla cert client --ca ca --out client
@@ -253,7 +253,7 @@ lost_disk_and_restore() {
 	for n in 1 2 3; do
 		on node$n flotilla snapshot restore backup.snap --node-id $n --data /var/lib/flotilla --tls-dir /etc/flotilla/tls \
 			--initial-cluster 1=node1:7400,2=node2:7400,3=node3:7400 >/dev/null
-		on node$n sh -c 'chown -R flotilla: /var/lib/flotilla && systemctl start --no-block flotilla'
+		on node$n systemctl start --no-block flotilla
 	done
 	for n in 1 2 3; do eventually on node$n flotilla health --config $config; done
 }

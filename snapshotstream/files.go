@@ -83,7 +83,7 @@ func opened(f *os.File, err error) (File, error) {
 }
 
 func (osFiles) Create(path string) (File, error) {
-	return opened(os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600))
+	return opened(fileutil.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600))
 }
 func (osFiles) Open(path string) (File, error) { return opened(os.OpenFile(path, os.O_RDWR, 0)) }
 func (osFiles) Remove(path string) error       { return os.Remove(path) }
@@ -101,7 +101,7 @@ func (osFiles) Rename(from, to string) error {
 	defer original.Close()
 
 	temp := to + tmpSuffix // a start removes it
-	copied, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	copied, err := fileutil.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func (osFiles) Rename(from, to string) error {
 }
 
 func (osFiles) Mkdir(dir string) error {
-	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := fileutil.Mkdir(dir); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
 	return nil

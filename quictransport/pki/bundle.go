@@ -142,7 +142,7 @@ type file struct {
 
 // writeFiles creates dir and replaces each file atomically, in order.
 func writeFiles(dir string, files ...file) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := fileutil.MkdirAll(dir); err != nil {
 		return fmt.Errorf("make TLS directory: %w", err)
 	}
 	for _, f := range files {

@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -25,14 +26,14 @@ func EnsureCA(dir, cluster string) error {
 	}
 
 	parent := filepath.Dir(dir)
-	if err := os.MkdirAll(parent, 0o700); err != nil {
+	if err := fileutil.MkdirAll(parent); err != nil {
 		return fmt.Errorf("make CA: %w", err)
 	}
 
 	// Write the CA to a temporary directory and rename that. If several processes do so, only the
 	// first rename succeeds.
-	staged, err := os.MkdirTemp(parent, filepath.Base(dir)+".new-")
-	if err != nil {
+	staged := dir + ".new-" + rand.Text()
+	if err := fileutil.Mkdir(staged); err != nil {
 		return fmt.Errorf("make CA: %w", err)
 	}
 	defer os.RemoveAll(staged)

@@ -67,7 +67,7 @@ type fileSystem interface {
 type osFiles struct{}
 
 func (osFiles) open(path string, flag int) (*os.File, error) {
-	return os.OpenFile(path, flag, 0o600)
+	return fileutil.OpenFile(path, flag, 0o600)
 }
 func (osFiles) rename(from, to string) error { return os.Rename(from, to) }
 func (osFiles) remove(path string) error     { return os.Remove(path) }
@@ -126,7 +126,7 @@ func makeDir(fs fileSystem, dir string) error {
 	if err := makeDir(fs, parent); err != nil {
 		return err
 	}
-	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
+	if err := fileutil.Mkdir(dir); err != nil && !errors.Is(err, os.ErrExist) {
 		return err
 	}
 	return fs.syncDir(parent)
@@ -136,7 +136,7 @@ func makeDir(fs fileSystem, dir string) error {
 // syscall.LOCK_EX or LOCK_SH.
 func lockDir(dir string, how, flags int, timeout time.Duration) (*os.File, error) {
 	path := filepath.Join(dir, lockName)
-	f, err := os.OpenFile(path, flags, 0o600)
+	f, err := fileutil.OpenFile(path, flags, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("open lock file: %w", err)
 	}

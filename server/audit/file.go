@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+
+	"flotilla/internal/sys/fileutil"
 )
 
 // file is one file of the audit log, with its rotated parts path.1 (the newest), path.2 and so on.
@@ -29,7 +31,7 @@ func (f file) append(lines []byte) (err error) {
 		}
 	}
 
-	out, err := os.OpenFile(f.path, os.O_RDWR|os.O_APPEND|os.O_CREATE, 0o600)
+	out, err := fileutil.OpenFile(f.path, os.O_RDWR|os.O_APPEND|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}

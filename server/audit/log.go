@@ -77,7 +77,7 @@ func Open(dir string, o Options) (*Log, error) {
 	}
 
 	return open(func() error {
-		err := os.MkdirAll(dir, 0o700)
+		err := fileutil.MkdirAll(dir)
 		for i := 0; i < len(stores) && err == nil; i++ {
 			err = stores[i](nil)
 		}

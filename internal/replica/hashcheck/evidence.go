@@ -176,7 +176,7 @@ func (e *evidence) refresh() error {
 }
 
 func (e *evidence) makeDir() error {
-	if err := os.MkdirAll(e.dir, 0o700); err != nil {
+	if err := fileutil.MkdirAll(e.dir); err != nil {
 		return err
 	}
 	return fileutil.SyncDir(filepath.Dir(e.dir))
@@ -313,7 +313,7 @@ func (c *stateCopy) append(p []byte) (err error) {
 		if err := c.evidence.makeDir(); err != nil {
 			return err
 		}
-		c.file, err = os.OpenFile(c.path+unfinishedSuffix, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+		c.file, err = fileutil.OpenFile(c.path+unfinishedSuffix, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 		if err != nil {
 			return err
 		}

@@ -29,7 +29,7 @@ func (o Ownership) path(id wire.GroupID) string {
 }
 
 func (o Ownership) create() error {
-	if err := os.Mkdir(o.dir, 0o700); errors.Is(err, fs.ErrExist) {
+	if err := fileutil.Mkdir(o.dir); errors.Is(err, fs.ErrExist) {
 		return nil
 	} else if err != nil {
 		return err
@@ -83,7 +83,7 @@ func (o Ownership) Copy(id wire.GroupID, state io.WriterTo) (path string, size i
 	if err := o.create(); err != nil {
 		return "", 0, err
 	}
-	f, err := os.OpenFile(o.path(id)+".copying", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	f, err := fileutil.OpenFile(o.path(id)+".copying", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return "", 0, err
 	}

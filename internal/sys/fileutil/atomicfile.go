@@ -9,7 +9,7 @@ import (
 // WriteAtomic replaces the file at path by data, with mode 0600. Content and name are durable when
 // it returns nil. Calls for one path must not overlap: they share the temporary file path+".new".
 func WriteAtomic(path string, data []byte) error {
-	f, err := os.OpenFile(path+".new", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
+	f, err := OpenFile(path+".new", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
@@ -20,7 +20,18 @@ func WriteAtomic(path string, data []byte) error {
 // locked. Each call has its own temporary file, so calls may overlap, but a crash can leave that
 // file behind permanently.
 func WriteAtomicMode(path string, data []byte, mode os.FileMode) error {
-	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".tmp*")
+	return writeThrough(CreateTemp, path, data, mode)
+}
+
+// WriteOwn is WriteAtomicMode with mode 0600, for a file that must stay this user's even in the
+// directory of another.
+func WriteOwn(path string, data []byte) error {
+	return writeThrough(os.CreateTemp, path, data, 0o600)
+}
+
+// writeThrough replaces path by a temporary file that create makes beside it.
+func writeThrough(create func(dir, prefix string) (*os.File, error), path string, data []byte, mode os.FileMode) error {
+	f, err := create(filepath.Dir(path), filepath.Base(path)+".tmp")
 	if err != nil {
 		return err
 	}

@@ -6,3 +6,10 @@ const (
 	PlentyBytes = plentyBytes
 	CacheTime   = cacheTime
 )
+
+// GiveNewDir is the second half of Mkdir, for inherit_test.go.
+func GiveNewDir(path string) error {
+	parent, name := openForeignDir(path)
+	defer parent.Close()
+	return parent.giveNewDir(name)
+}

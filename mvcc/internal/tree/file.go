@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/sys/pagecache"
 	"flotilla/internal/testutil/crashpoint"
 )
@@ -87,7 +88,7 @@ func (v Version) Garbage() int64 {
 
 // Create makes an empty file, which the caller holds.
 func (p *Pool) Create(path string) (Version, error) {
-	fd, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+	fd, err := fileutil.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return Version{}, err
 	}

@@ -60,7 +60,7 @@ func makeFolder(path string) error {
 	if err := makeFolder(filepath.Dir(path)); err != nil {
 		return err
 	}
-	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := fileutil.Mkdir(path); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
 	return fileutil.SyncDir(filepath.Dir(path))
@@ -84,7 +84,7 @@ func (d directory) mounted() error {
 
 func (d directory) Put(ctx context.Context, key string, r io.Reader) error {
 	d.requests.Add(1)
-	f, err := os.CreateTemp(d.path(partialFolder), "")
+	f, err := fileutil.CreateTemp(d.path(partialFolder), "")
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s is not the backup's directory here: it must be one file system that every node has mounted",
 			d.root)

@@ -29,7 +29,7 @@ func nextSteps(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrest
 		{
 			What: "Keep the old nodes off. They cannot enter the new cluster, but a quorum of them would serve clients beside it.",
 		},
-		{"Start this node.", []string{serveCommand(s)}},
+		{"Start this node, as the user who owns its data directory.", []string{serveCommand(s)}},
 	}
 	if joins := joinCommands(s, node, r); len(joins) > 0 {
 		steps = append(steps, step{

@@ -311,7 +311,7 @@ func certToken(_ context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 
 	path := filepath.Join(dir, httpTokenFile)
 	if !shell.Exists(path) {
-		if err := os.MkdirAll(dir, 0o700); err != nil {
+		if err := fileutil.MkdirAll(dir); err != nil {
 			return err
 		}
 		if err := fileutil.WriteAtomicMode(path, []byte(rand.Text()+"\n"), 0o600); err != nil {

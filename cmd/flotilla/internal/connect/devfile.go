@@ -78,7 +78,7 @@ func (d DevFile) Write() (holder int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	return 0, fileutil.WriteAtomicMode(devFileName, append(raw, '\n'), 0o600)
+	return 0, fileutil.WriteOwn(devFileName, append(raw, '\n')) // ReadDevFile refuses another user's
 }
 
 // RemoveDevFile removes the file if it names this process. Another dev may have replaced it.

@@ -63,7 +63,7 @@ func (d *systemd) ended(err error) error {
 	}
 	e := exit.Classify(err)
 	if e.Name == "file" && errors.Is(err, fs.ErrPermission) {
-		e = exit.Named(exit.Usage, e.Name, err, "the service's user must own its files; after a restore as root, run chown -R on the data directory")
+		e = exit.Named(exit.Usage, e.Name, err, "the service's user must own its files: run chown -R on the data directory and the certificates")
 		err = e
 	}
 	d.status = strings.ReplaceAll(strings.TrimSpace("stopped: "+e.Error()+"\n"+e.Hint), "\n", "; ")

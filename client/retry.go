@@ -26,13 +26,23 @@ type backoff struct {
 	// refusal is why a node could not serve the last try, or nil. It explains the failure if the
 	// caller's deadline cuts off the next try.
 	refusal error
+	// leaderlessSince is when a node first said that the group has no leader, or zero.
+	leaderlessSince time.Time
 }
 
 func newBackoff() backoff { return backoff{next: firstBackoff, quick: quickTries} }
 
 // wait sleeps after a try that ended with failed. The delay is jittered, and the next one is twice
-// as long. It returns nil to try again, or the error to give up with once ctx has ended.
+// as long. It returns nil to try again, or the error to give up with once ctx has ended, or
+// the limit of ops.WithLeaderWait has passed.
 func (b *backoff) wait(ctx context.Context, failed error) error {
+	if limit, isSet := ops.LeaderWait(ctx); isSet && wire.CodeOf(failed) == wire.CodeNoLeader {
+		if b.leaderlessSince.IsZero() {
+			b.leaderlessSince = time.Now()
+		} else if time.Since(b.leaderlessSince) >= limit {
+			return failed
+		}
+	}
 	if b.refusal != nil && endedBy(ctx, failed) {
 		return wrapEnd(ctx, failed, b.refusal)
 	}

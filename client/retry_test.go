@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
 
@@ -158,4 +159,22 @@ func thenSilent(kind protocol.Kind, replies ...*protocol.Reply) script {
 		}
 		return success(n, 1, q)
 	}
+}
+
+func TestLeaderWaitEndsARequestWithTheRefusal(t *testing.T) {
+	leaderless := func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+		if q.Kind == protocol.KindCommand {
+			return refusal(wire.CodeNoLeader)
+		}
+		return success(n, 1, q)
+	}
+	withFakeCluster(t, "lone", 1, leaderless, func(s *fakeCluster) {
+		const limit = 10 * time.Second
+		c, began := s.dial(1), time.Now()
+		ctx := ops.WithLeaderWait(s.ctxWithTimeout(time.Minute), limit)
+		_, err := ops.ShowStandby.Call(ctx, c, ops.StandbyRequest{})
+		if took := time.Since(began); wire.CodeOf(err) != wire.CodeNoLeader || took < limit || took > 2*limit {
+			s.Errorf("after %v: %v", took, err)
+		}
+	})
 }

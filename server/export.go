@@ -41,7 +41,7 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 	defer stop()
 	ctx := out.ctx
 	if t.group == ops.NewestReachableCatalog {
-		ctx = catalogsync.BestEffort(ctx)
+		ctx = catalogsync.EvenAlone(ctx)
 		t.group = wire.MetadataGroup
 	}
 

@@ -66,15 +66,24 @@ func (s *Syncer) AwaitLeaderless(ctx context.Context, alone bool) error {
 
 type bestEffortKey struct{}
 
+// effort is the value of bestEffortKey.
+type effort struct{ evenAlone bool }
+
 // BestEffort marks the context of work that uses the cluster but does not change its catalog. While
 // group 0 has no leader, such work relies on the newest reachable catalog, and does not fail. That
 // catalog may lack a change that was made beyond a partition, so it must not be used to decide
 // a change.
 func BestEffort(ctx context.Context) context.Context {
-	return context.WithValue(ctx, bestEffortKey{}, true)
+	return context.WithValue(ctx, bestEffortKey{}, effort{})
 }
 
-// IsBestEffort reports whether ctx comes from BestEffort.
+// EvenAlone is BestEffort for the way back from a disaster. A node that reaches no peer then relies
+// on its own catalog. For other work it refuses, so that the client asks another node.
+func EvenAlone(ctx context.Context) context.Context {
+	return context.WithValue(ctx, bestEffortKey{}, effort{evenAlone: true})
+}
+
+// IsBestEffort reports whether ctx comes from BestEffort or EvenAlone.
 func IsBestEffort(ctx context.Context) bool { return ctx.Value(bestEffortKey{}) != nil }
 
 // Strict undoes BestEffort.
@@ -86,7 +95,7 @@ func Strict(ctx context.Context) context.Context {
 // place of CodeNoLeader if all of these hold:
 //
 //   - ctx comes from BestEffort.
-//   - This node has a recent report from a peer.
+//   - This node has a recent report from a peer, or ctx comes from EvenAlone.
 //   - Its catalog has caught up with those that its peers offer. TolerateNoLeader waits a while
 //     for that.
 func (s *Syncer) TolerateNoLeader(ctx context.Context, err error) error {
@@ -94,7 +103,7 @@ func (s *Syncer) TolerateNoLeader(ctx context.Context, err error) error {
 		return err
 	}
 	peers := s.peerSummary()
-	if !peers.hasPeers {
+	if !peers.hasPeers && !ctx.Value(bestEffortKey{}).(effort).evenAlone {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*awaitSnapshotElections*s.cfg.ElectionTimeout)

@@ -169,7 +169,7 @@ func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (Backup
 
 	plan, err := b.planRestrictions(ctx)
 	if err != nil && ctx.Err() == nil {
-		plan.Notes = append(plan.Notes, err.Error())
+		plan.Failure = err.Error()
 	}
 	return plan, ctx.Err()
 }

@@ -264,6 +264,43 @@ func TestRecoveryTakesWhatOnlyTheBackupHas(t *testing.T) {
 	})
 }
 
+func TestALoneSurvivorComparesItsOwnCatalog(t *testing.T) {
+	simulateLagging(t, catalog.Backup{}, nil, func(t *testing.T, c *lagging) {
+		testenv.Must(t, c.admin.SetKeyspaceSuspended(t.Context(), "shop", true))
+		c.loseOthers()
+		want := []string{"repeated from the backup's later catalog: the suspension of keyspace shop"}
+		for _, dryRun := range []bool{true, false} {
+			began := time.Now()
+			result, err := c.recover(t.Context(), disaster.BackupOptions{}, dryRun)
+			if took := time.Since(began); err != nil || took > 20*time.Second || !slices.Equal(result.Notes, want) {
+				t.Errorf("with a dry run %v, after %v: %q, %v", dryRun, took, result.Notes, err)
+			}
+		}
+	})
+}
+
+// unreadablePlan is a backup whose restrictions cannot be planned, but can be repeated.
+type unreadablePlan struct{ *disaster.Bucket }
+
+func (unreadablePlan) Check(context.Context, []*ops.GroupRecovery) (disaster.BackupPlan, error) {
+	return disaster.BackupPlan{Failure: "it cannot be read"}, nil
+}
+
+func TestAFailureOfThePlanIsNotReportedAfterASuccess(t *testing.T) {
+	simulateLagging(t, catalog.Backup{}, nil, func(t *testing.T, c *lagging) {
+		c.loseOthers()
+		b := disaster.NewBackup(c.admin, disaster.BackupOptions{})
+		defer b.Close()
+		for _, dryRun := range []bool{true, false} {
+			q := disaster.Request{Gone: []flotilla.NodeID{2, 3}, DryRun: dryRun, Backup: unreadablePlan{b}}
+			result, err := disaster.Recover(t.Context(), c.admin, q)
+			if err != nil || slices.Contains(result.Notes, "it cannot be read") != dryRun {
+				t.Errorf("with a dry run %v: %q, %v", dryRun, result.Notes, err)
+			}
+		}
+	})
+}
+
 func TestRepeatWithTheKeyFindsTheEarlierLife(t *testing.T) {
 	key, err := age.GenerateX25519Identity()
 	testenv.Must(t, err)

@@ -75,8 +75,13 @@ func (b *Bucket) savedCatalog(ctx context.Context, life string) (*catalog.View, 
 	return r.NewestCatalog(ctx)
 }
 
+// catalogWait is how long liveCatalog asks survivors that refuse for lack of a leader. One that is
+// alone and runs version 0.5 refuses until group 0 is recovered.
+const catalogWait = 3 * time.Second
+
 func (b *Bucket) liveCatalog(ctx context.Context) (view *catalog.View, err error) {
 	err = b.call(ctx, func(ctx context.Context) error {
+		ctx = ops.WithLeaderWait(ctx, catalogWait)
 		return b.cluster.Export(ctx, ops.NewestReachableCatalog, func(r io.Reader) error {
 			d, err := snapshotstream.NewDecoder(r)
 			if err == nil {

@@ -157,6 +157,7 @@ func (r *run) checkBackup(ctx context.Context) error {
 	}
 	plan, err := r.request.Backup.Check(ctx, groups)
 	r.note(plan.Notes...)
+	r.noteFailure(plan.Failure)
 	r.restricts = plan.Restricts
 	r.Groups = slices.DeleteFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.Done })
 	return err

@@ -26,6 +26,8 @@ type run struct {
 	needsLevel bool
 	// restricts is BackupPlan.Restricts of the latest plan.
 	restricts bool
+	// failure is the note that stems from BackupPlan.Failure, or empty.
+	failure string
 	// drained are the survivors that have to take replicas again.
 	drained []wire.NodeID
 }
@@ -84,6 +86,15 @@ func (r *run) note(notes ...string) {
 	}
 }
 
+// noteFailure replaces the note on the failure of an earlier plan. An empty text only removes it.
+func (r *run) noteFailure(text string) {
+	r.Notes = slices.DeleteFunc(r.Notes, func(n string) bool { return n == r.failure })
+	r.failure = text
+	if text != "" {
+		r.note(text)
+	}
+}
+
 // carryOut executes the plan: it recovers group 0, finalizes the upgrade if necessary, repeats the
 // restrictions that only the backup has, and then recovers the other groups.
 func (r *run) carryOut(ctx context.Context) error {
@@ -111,6 +122,9 @@ func (r *run) carryOut(ctx context.Context) error {
 	if backup != nil {
 		var notes []string
 		notes, restrictErr = backup.Restrict(ctx)
+		if restrictErr == nil {
+			r.noteFailure("")
+		}
 		r.note(notes...)
 	}
 

@@ -61,6 +61,9 @@ type BackupPlan struct {
 	Notes []string
 	// Restricts says that Backup.Restrict would repeat a revocation or another restriction.
 	Restricts bool
+	// Failure says why that is not known, or is empty. It holds only until the next plan or
+	// Backup.Restrict, which try again.
+	Failure string
 }
 
 // Result is a plan, or what has become of it. Done says that group 0 works without the lost nodes.

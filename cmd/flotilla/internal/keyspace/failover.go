@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
@@ -19,6 +20,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 )
+
+// minLeaderWait is how long a command for a site waits for a group that has no leader, unless
+// --timeout is longer. It allows for several elections.
+const minLeaderWait = 10 * time.Second
 
 func followingFlag() cli.Flag {
 	return cmdline.Text("following", "", "with --all, select the keyspaces that follow one of `URL[,URL]` instead of the declared site")
@@ -65,6 +70,7 @@ func withSite(
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		c.BaseCtx = ops.WithLeaderWait(c.BaseCtx, max(c.Timeout, minLeaderWait))
 		site, err := failover.Find(c.BaseCtx, c, choice)
 		switch {
 		case errors.Is(err, failover.ErrUndeclared):

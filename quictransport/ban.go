@@ -1,12 +1,15 @@
 package quictransport
 
 import (
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/quic-go/quic-go"
 
 	"flotilla/raft/wire"
 )
@@ -69,6 +72,30 @@ func (t *Transport) banLocked(id wire.NodeID) *CloseError {
 		return t.removalLocked(id)
 	}
 	return nil
+}
+
+// certificateOf returns the certificate that the other side of qc has shown, or nil.
+func certificateOf(qc *quic.Conn) *x509.Certificate {
+	if chain := qc.ConnectionState().TLS.PeerCertificates; len(chain) > 0 {
+		return chain[0]
+	}
+	return nil
+}
+
+// refuseRevoked returns the refusal of a node whose certificate is revoked, and nil for any other.
+// Unlike a ban, it ends when the node shows another certificate.
+func (t *Transport) refuseRevoked(node wire.NodeID, certificate *x509.Certificate) *CloseError {
+	if certificate == nil || t.cfg.Revoked == nil {
+		return nil
+	}
+	err := t.cfg.Revoked(certificate)
+	if err == nil {
+		return nil
+	}
+	return &CloseError{
+		Reason: ReasonIdentity,
+		Text:   fmt.Sprintf("node %d: %v: issue a new one with 'flotilla cert node'", node, err),
+	}
 }
 
 func (t *Transport) removalLocked(id wire.NodeID) *CloseError {

@@ -2,6 +2,7 @@ package quictransport
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -58,6 +59,9 @@ type Config struct {
 	// Registration returns what the catalog says about a peer. A peer whose catalog is newer is
 	// accepted in spite of Generations. It must not block. If nil, Generations alone decides.
 	Registration func(wire.NodeID) wire.Registration
+	// Revoked returns an error if the certificate of a peer or a joiner is revoked. Such a node is
+	// refused, and loses its connection within Limits.Beacon. It must not block. May be nil.
+	Revoked func(*x509.Certificate) error
 	// Profile is sent to every peer.
 	Profile framing.Profile
 	// Upgraded reports whether peers without Profile.Upgraded are refused. It must not block. May

@@ -2,6 +2,7 @@ package quictransport
 
 import (
 	"context"
+	"crypto/x509"
 	"fmt"
 	"math"
 	"sync"
@@ -30,6 +31,8 @@ type conn struct {
 	t    *Transport
 	qc   *quic.Conn
 	peer wire.NodeID
+	// certificate is the one that the peer has shown.
+	certificate *x509.Certificate
 	// dialed is true when this side dialled.
 	dialed bool
 	// preface is sent first on every lane.
@@ -80,6 +83,7 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 		t:            t,
 		qc:           qc,
 		peer:         peer,
+		certificate:  certificateOf(qc),
 		dialed:       dialed,
 		ctx:          qc.Context(),
 		validated:    make(chan struct{}),
@@ -201,10 +205,15 @@ func (c *conn) openLane(kind framing.Lane, index uint8, urgency int8) (*quic.Sen
 // markAlive records that a frame has arrived from the peer.
 func (c *conn) markAlive() { c.lastReceived.Store(int64(c.t.now())) }
 
-// checkHealth runs at each tick. It closes the connection if the peer is silent or keeps sending
-// stale frames, or if a lane is stuck. Otherwise it sends a beacon, an empty frame that shows the
-// peer that this node is alive.
+// checkHealth runs at each tick. It closes the connection if the peer's certificate has been
+// revoked, if the peer is silent or keeps sending stale frames, or if a lane is stuck. Otherwise it
+// sends a beacon, an empty frame that shows the peer that this node is alive.
 func (c *conn) checkHealth(now clock) {
+	if refusal := c.t.refuseRevoked(c.peer, c.certificate); refusal != nil {
+		c.fail(refusal.Reason, refusal.Text)
+		return
+	}
+
 	limits := &c.t.limits
 	if now.since(clock(c.lastReceived.Load())) > limits.Silence {
 		c.fail(ReasonSilence, fmt.Sprintf("nothing heard for %v", limits.Silence))

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -118,7 +119,7 @@ func (t *Transport) respondToJoin(ctx context.Context, qc *quic.Conn, from Joine
 	}
 
 	kind := byte(joinResponse)
-	reply, err := t.cfg.Join(ctx, from, request)
+	reply, err := t.joinUnlessRevoked(ctx, from, certificateOf(qc), request)
 	if err == nil && len(reply) > maxJoinReply {
 		err = &wire.Error{Code: wire.CodeTooLarge, Detail: fmt.Sprintf("a reply of %d bytes", len(reply))}
 	}
@@ -130,6 +131,27 @@ func (t *Transport) respondToJoin(ctx context.Context, qc *quic.Conn, from Joine
 		return err
 	}
 	return s.Close()
+}
+
+// joinUnlessRevoked calls Config.Join for a joiner whose certificate is not revoked. It checks
+// again afterwards, because a member that lags may learn of a revocation while it admits the
+// joiner. The refusal is a *wire.Error, since a joiner takes a closed connection for a reason to
+// try again.
+func (t *Transport) joinUnlessRevoked(
+	ctx context.Context,
+	from Joiner,
+	certificate *x509.Certificate,
+	request []byte,
+) (reply []byte, err error) {
+	refusal := t.refuseRevoked(from.Name.Node, certificate)
+	if refusal == nil {
+		reply, err = t.cfg.Join(ctx, from, request)
+		refusal = t.refuseRevoked(from.Name.Node, certificate)
+	}
+	if refusal != nil {
+		return nil, &wire.Error{Code: wire.CodeUnsafe, Detail: refusal.Text}
+	}
+	return reply, err
 }
 
 // readSized reads one length-prefixed frame of at most limit bytes.

@@ -120,8 +120,7 @@ func (t *Transport) NodeOfSerial(serial string) wire.NodeID {
 
 	t.mu.Unlock()
 	for id, c := range conns {
-		certs := c.qc.ConnectionState().TLS.PeerCertificates
-		if len(certs) > 0 && certs[0].SerialNumber.Text(16) == serial {
+		if c.certificate != nil && c.certificate.SerialNumber.Text(16) == serial {
 			return id
 		}
 	}

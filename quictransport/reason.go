@@ -37,7 +37,7 @@ const (
 	ReasonVersion Reason = 8
 	// ReasonGeneration: the other side's data directory is not the one known under its id.
 	ReasonGeneration Reason = 9
-	// ReasonIdentity: the certificate and the preface name different nodes.
+	// ReasonIdentity: the certificate is revoked, or names another node than the preface does.
 	ReasonIdentity Reason = 10
 	// ReasonSilence: nothing was received for too long, or the other side's port is closed and it
 	// does not answer.

@@ -159,6 +159,9 @@ func (c *conn) identify(p *framing.Preface) error {
 	if ban := t.ban(c.peer); ban != nil {
 		return ban
 	}
+	if refusal := t.refuseRevoked(c.peer, c.certificate); refusal != nil {
+		return refusal
+	}
 	if _, ok := p.Versions.Negotiate(t.preface.Versions); !ok {
 		return &CloseError{
 			Reason: ReasonVersion,

@@ -15,6 +15,7 @@ import (
 	"flotilla/internal/recovery/carry"
 	"flotilla/internal/recovery/saved"
 	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -90,6 +91,12 @@ func run(cfg *Config, src saved.Stream) (Restored, error) {
 	}
 
 	old, _ := src.Catalog()
+	// The revocations are restored too, so no other node would accept this one.
+	if err := certauth.CheckRevoked(old, credentials.Certificate.Leaf); err != nil {
+		return Restored{}, &birth.ConfigError{
+			Text: fmt.Sprintf("node %d: %v: issue a new one with 'flotilla cert node'", cfg.NodeID, err),
+		}
+	}
 	b := &builder{cfg: cfg, src: src, last: max(src.Manifest().Epoch, old.Epoch, src.Epoch())}
 	b.plan = birth.Refounding{
 		Plan: birth.Plan{Name: name, Nodes: cfg.Nodes, Authority: birth.AuthorityOf(credentials)},

@@ -31,9 +31,9 @@ func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) erro
 // so far. Give r.Kind and r.Name. A zero Until is the expiry of the cluster's CA. A certificate
 // that is issued after the call has returned is not concerned.
 //
-// Peers do not check revocations, so the certificate of a node that is not removed is refused with
-// CodeUnsafe, if it is known as such. The call is safe to repeat. It is refused with CodeConflict
-// while a node may run version 0.2 or older.
+// The certificate of a member is refused with CodeUnsafe, if it is known as such: remove the node
+// first. The call is safe to repeat. It is refused with CodeConflict while a node may run version
+// 0.2 or older.
 func (a *Admin) Revoke(ctx context.Context, r catalog.Revocation) error {
 	r.At = math.MaxUint64
 	return a.RepeatRevocation(ctx, r)
@@ -120,8 +120,9 @@ func checkRoomForPastTenant(v *catalog.View, name string) error {
 	return nil
 }
 
-// checkNotNodeCertificate refuses to revoke the certificate of a node that is not removed. Peers do
-// not check revocations, so its holder could still take part as a node.
+// checkNotNodeCertificate refuses to revoke the certificate of a member, because its groups might
+// lose their quorum. Below upgrade level 6 it also refuses that of a node which the cluster does
+// not know: a peer of an older version would still let that node in.
 func (a *Admin) checkNotNodeCertificate(ctx context.Context, r catalog.Revocation) error {
 	id := r.Node
 	if id == wire.NoNode && r.Kind == catalog.RevokedSerial && a.s.cfg.NodeOfSerial != nil {
@@ -134,12 +135,14 @@ func (a *Admin) checkNotNodeCertificate(ctx context.Context, r catalog.Revocatio
 		return err
 	}
 
-	if n, _ := a.s.cfg.Meta.View().Topology.Find(id); n.State == catalog.NodeRemoved {
+	v := a.s.cfg.Meta.View()
+	n, known := v.Topology.Find(id)
+	if n.State == catalog.NodeRemoved || !known && v.Level() >= level.Version06 {
 		return nil
 	}
 	return &wire.Error{
 		Code: wire.CodeUnsafe,
-		Detail: fmt.Sprintf("this is a certificate of node %d, and peers refuse only nodes that are removed: "+
+		Detail: fmt.Sprintf("this is a certificate of node %d, which is not removed: "+
 			"run `flotilla member remove %[1]d` first (after `member add`, if it has never joined)", id),
 	}
 }

@@ -184,7 +184,7 @@ func (h *host) survivor() *recovery.Survivor {
 }
 
 // operateRecovery is one attempt of the recovery command, which the operator repeats until it
-// succeeds. Its calls to the survivors may be late or lost.
+// succeeds. Its calls to the survivors may be late, repeated or lost.
 func (s *Sim) operateRecovery() {
 	d := &s.disaster
 	if d.recovered {
@@ -204,10 +204,27 @@ func (s *Sim) operateRecovery() {
 	}
 }
 
+// asSent returns the state that an order names. Some orders come from version 0.5, and name none.
+func (s *Sim) asSent(planned recovery.LogEnd) recovery.LogEnd {
+	if chance(s.rng, 200) {
+		return recovery.LogEnd{}
+	}
+	return planned
+}
+
 // callSurvivor runs do on node n after a delay, unless the call is lost. Sometimes a survivor
 // crashes soon afterwards, so that every step of the recovery gets interrupted in some run.
+//
+// Lost or not, the call may also arrive much later, several times, and after restarts.
 func (s *Sim) callSurvivor(n wire.NodeID, do func(*host) error) {
 	h := s.hosts[n-1]
+	for chance(s.rng, 500) {
+		s.after(span(s.rng, s.plan.Election, s.plan.Length), func() {
+			if h.up && h.stage == stageMember {
+				s.later(h, func() { s.tracef("node %d answers a late order: %v", n, do(h)) })
+			}
+		})
+	}
 	if !chance(s.rng, 700) {
 		return
 	}
@@ -233,7 +250,7 @@ func (s *Sim) recoverCatalog(answering []*host) bool {
 	step, err := recovery.NextOrRemove(d.gone, reports)
 	s.tracef("recovery: %+v, %v", step, err)
 	for _, n := range step.ShutOutAt {
-		s.callSurvivor(n, func(h *host) error { return h.survivor().ShutOut(d.gone) })
+		s.callSurvivor(n, func(h *host) error { return h.survivor().ShutOut(step.NodesOrder(d.gone)) })
 	}
 	if d.partitioned && (step.Leader != wire.NoNode || step.Remove) {
 		if !step.Remove {
@@ -243,8 +260,10 @@ func (s *Sim) recoverCatalog(answering []*host) bool {
 	}
 	if step.Leader != wire.NoNode {
 		if chance(s.rng, 300) { // as if chosen from outdated reports
-			step.Leader = pick(s.rng, step.Order.Survivors...)
+			other := pick(s.rng, reports...)
+			step.Leader, step.Order.For = other.Node, other.LogEnd()
 		}
+		step.Order.For = s.asSent(step.Order.For)
 		s.callSurvivor(step.Leader, func(h *host) error { return h.survivor().Lead(step.Order) })
 	}
 
@@ -291,7 +310,8 @@ func (s *Sim) recoverGroup(id wire.GroupID, answering []*host) bool {
 		if chance(s.rng, 300) {
 			step.Source = pick(s.rng, step.Survivors...)
 		}
-		order := recovery.GroupOrder{Group: id, Survivors: step.Survivors, First: first}
+		source := answers[step.Source].Report
+		order := recovery.GroupOrder{Group: id, Survivors: step.Survivors, First: first, For: s.asSent(source.LogEnd())}
 		s.callSurvivor(step.Source, func(h *host) error { return h.survivor().LeadGroup(order) })
 	}
 	return history.back

@@ -77,18 +77,17 @@ func (s *Survivor) reportGroups(ids []wire.GroupID) []ReplicaReport {
 	return reports
 }
 
-// GroupOrder instructs a survivor to become the leader of a data group, and to begin its term with
-// the command First.
-type GroupOrder struct {
-	Group     wire.GroupID
-	Survivors []wire.NodeID
-	First     []byte
-}
-
-// LeadGroup begins to carry out o, unless that is under way or done.
+// LeadGroup begins to carry out o, unless that is under way or done, or o is late.
 func (s *Survivor) LeadGroup(o GroupOrder) error {
 	status, _ := s.Engine.GroupStatus(o.Group)
 	if isMajority(o.Survivors, &status.Members) && status.Leader != wire.NoNode {
+		return nil
+	}
+	v := s.View()
+	g, _ := v.FindGroup(o.Group)
+	r := Report{Removed: removedNodes(v)}
+	s.describeReplica(&r, o.Group, &status)
+	if o.isLate(&r, &g) {
 		return nil
 	}
 	defer crashpoint.Here(crashpoint.RescueOrdered)
@@ -116,8 +115,8 @@ func FirstOfKeyspace(shipped int64, now time.Time) []byte {
 //
 // After an error no step may be taken, and the plan only describes the replicas.
 //
-// As for Next, the answers need not be current. Safety rests on every survivor refusing the
-// removed nodes.
+// As for Next, the answers may be outdated. Safety rests on every survivor refusing the removed
+// nodes, and on the order naming the end of the source's log in these answers.
 func NextGroup(
 	g *catalog.Group,
 	nodes []wire.NodeID,
@@ -147,17 +146,11 @@ func NextGroup(
 	if len(unanswered) > 0 {
 		return ops.GroupRecovery{Group: g.ID, Keyspace: g.Name}, noAnswerError(unanswered)
 	}
-	hasQuorum := func(m *wire.Membership) bool {
-		return isMajority(without(m.Members(), union(removed, g.Lost)), m)
-	}
 	if len(members.Voters) == 0 {
 		members = g.Members
 	}
 
-	if !plan.Done && hasQuorum(&members) {
-		// If the catalog has a newer membership, that one needs a quorum too.
-		plan.Done = members.Index >= g.Members.Index || hasQuorum(&g.Members)
-	}
+	plan.Done = plan.Done || keepsQuorum(g, &members, removed)
 	if plan.Done || len(replicas) == 0 {
 		return plan, nil
 	}
@@ -171,6 +164,15 @@ func NextGroup(
 	}
 	plan.Source, plan.KeptUpTo = source.Node, source.Last
 	return plan, checkGroup(g, replicas, &source, removed)
+}
+
+// keepsQuorum reports whether a group has a quorum without the removed nodes and its lost replicas.
+// members is what a replica acts on. If the catalog has later ones, those need a quorum too.
+func keepsQuorum(g *catalog.Group, members *wire.Membership, removed []wire.NodeID) bool {
+	hasQuorum := func(m *wire.Membership) bool {
+		return isMajority(without(m.Members(), union(removed, g.Lost)), m)
+	}
+	return hasQuorum(members) && (members.Index >= g.Members.Index || hasQuorum(&g.Members))
 }
 
 // checkGroup returns why the replicas must not elect source, or nil.

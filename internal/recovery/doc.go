@@ -34,6 +34,7 @@
 //
 //	survivor.go   what a node reports and does; it has no clock, so the simulator runs it too
 //	next.go       the checks and the next step, as a pure function
+//	orders.go     the orders, and the state that each is planned for
 //	run.go        the calls between nodes, and the loop
 //	summary.go    the summary for the operator
 //	datagroup.go  the report on a data group, and its next step as a pure function

@@ -129,6 +129,8 @@ type rescue struct {
 	// step is the plan according to the latest reports, and leader is the leader that they name.
 	step   *groupPlan
 	leader wire.NodeID
+	// sourceEnd is the end of the log of step.Source in those reports.
+	sourceEnd LogEnd
 	// refusedSince is zero unless the last step was a refusal.
 	refusedSince time.Time
 }
@@ -147,6 +149,8 @@ func (gs Groups) runRound(ctx context.Context, rescues []*rescue) {
 	for i, answers := range askReplicas(ctx, gs.At, nodes, replicasRequest{Groups: ids}) {
 		r := rescues[i]
 		r.step = planGroup(v, ids[i], nodes, answers)
+		source := answers[r.step.Source].Report
+		r.sourceEnd = source.LogEnd()
 		r.leader = wire.NoNode
 		for n, a := range answers {
 			if a.Report.Leads {
@@ -198,7 +202,7 @@ func (gs Groups) takeStep(ctx context.Context, r *rescue) {
 		step.KeptUpTo < p.KeptUpTo && step.remains.LastTerm <= p.remains.LastTerm:
 		p.err = refusal("its replicas have changed since they were compared with the backup: repeat the command")
 	default:
-		order := GroupOrder{p.Group, step.Survivors, gs.FirstOfKV}
+		order := GroupOrder{p.Group, step.Survivors, gs.FirstOfKV, r.sourceEnd}
 		if p.Keyspace != "" {
 			order.First = FirstOfKeyspace(p.Backup.Revision, time.Now())
 		}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/epoch"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/voters"
 	"flotilla/raft/wire"
@@ -24,6 +25,8 @@ type Step struct {
 	// Remove says that group 0 has its quorum, and is to remove the lost nodes by ordinary commits.
 	// Only NextOrRemove sets it.
 	Remove bool
+	// Epoch is the one that ShutOutAt and Remove are planned for.
+	Epoch epoch.Epoch
 	// Done says that group 0 works without the lost nodes, and that all its members know it.
 	Done bool
 }
@@ -31,9 +34,9 @@ type Step struct {
 // Next returns the next step in recovering group 0 from the loss of the nodes in gone, or the
 // reason to refuse. reports has one entry for each node that answered, and must not be empty.
 //
-// The reports need not be current or of the same moment. Safety rests on only one fact in them,
-// which stays true permanently: that every survivor has shut out the lost nodes. The election
-// itself checks whose log is the most up to date.
+// The reports may be outdated, and of different moments. That every survivor has shut out the lost
+// nodes never ceases to be true, and the election checks whose log is the most up to date. For the
+// rest, each order names the state that it is planned for (orders.go).
 func Next(gone []wire.NodeID, reports []Report) (Step, error) {
 	all, survivors := merge(reports)
 	working := slices.DeleteFunc(without(union(survivors, all.Connected), all.ShutOut), func(n wire.NodeID) bool {
@@ -71,9 +74,9 @@ func NextOrRemove(gone []wire.NodeID, reports []Report) (Step, error) {
 	allListed := len(without(gone, all.Recovery.Gone)) == 0
 	switch {
 	case len(stillAccepting) > 0:
-		return Step{ShutOutAt: stillAccepting}, nil
+		return Step{ShutOutAt: stillAccepting, Epoch: all.Epoch}, nil
 	case !allRemoved, listsGone(all.Level) && !allListed:
-		return Step{Remove: true}, nil
+		return Step{Remove: true, Epoch: all.Epoch}, nil
 	}
 	return Step{Done: step.Done}, nil
 }
@@ -105,8 +108,11 @@ func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 	}
 
 	step.Done = false
+	step.Epoch = all.Epoch
 	if len(step.ShutOutAt) == 0 {
-		step.Leader = mostUpToDate(reports).Node
+		leader := mostUpToDate(reports)
+		step.Leader = leader.Node
+		step.Order.For = leader.LogEnd()
 		step.Order.Survivors = survivors
 		step.Order.Command = catalog.Recover{
 			Gone:     gone,

@@ -31,10 +31,10 @@ var (
 	reportService  = peerrpc.NewService("flotilla.recovery.report", peerrpc.Empty, peerrpc.Record[Report](&codec))
 	groupsService  = peerrpc.NewService("flotilla.recovery.groups", peerrpc.Empty, peerrpc.Record[groupList](&codec))
 	shutOutService = peerrpc.NewService(
-		"flotilla.recovery.shut-out", peerrpc.Record[ops.LostNodes](&codec), peerrpc.Empty,
+		"flotilla.recovery.shut-out", peerrpc.Record[NodesOrder](&codec), peerrpc.Empty,
 	)
 	removeService = peerrpc.NewService(
-		"flotilla.recovery.remove", peerrpc.Record[ops.LostNodes](&codec), peerrpc.Empty,
+		"flotilla.recovery.remove", peerrpc.Record[NodesOrder](&codec), peerrpc.Empty,
 	)
 	leadService = peerrpc.NewService("flotilla.recovery.lead", peerrpc.Record[Order](&codec), peerrpc.Empty)
 )
@@ -48,11 +48,11 @@ func (s *Survivor) Serve(at peerrpc.Server) {
 	groupsService.Serve(at, func(context.Context, wire.NodeID, none) (groupList, error) {
 		return s.groups(), nil
 	})
-	shutOutService.Serve(at, func(_ context.Context, _ wire.NodeID, q ops.LostNodes) (none, error) {
-		return none{}, s.ShutOut(q.Nodes)
+	shutOutService.Serve(at, func(_ context.Context, _ wire.NodeID, o NodesOrder) (none, error) {
+		return none{}, s.ShutOut(o)
 	})
-	removeService.Serve(at, func(ctx context.Context, _ wire.NodeID, q ops.LostNodes) (none, error) {
-		return none{}, s.remove(ctx, q.Nodes)
+	removeService.Serve(at, func(ctx context.Context, _ wire.NodeID, o NodesOrder) (none, error) {
+		return none{}, s.remove(ctx, o)
 	})
 	leadService.Serve(at, func(_ context.Context, _ wire.NodeID, o Order) (none, error) {
 		return none{}, s.Lead(o)
@@ -108,13 +108,13 @@ func Run(ctx context.Context, at Node, q ops.LostNodes) (ops.Recovery, error) {
 func runStep(ctx context.Context, at Node, gone []wire.NodeID, step *Step) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	for a := range shutOutService.Each(ctx, at, step.ShutOutAt, ops.LostNodes{Nodes: gone}) {
+	for a := range shutOutService.Each(ctx, at, step.ShutOutAt, step.NodesOrder(gone)) {
 		if wire.CodeOf(a.Err) == wire.CodeUnsafe {
 			return a.Err
 		}
 	}
 	if step.Remove {
-		_, err := removeService.Call(ctx, at, at.NodeID(), ops.LostNodes{Nodes: gone})
+		_, err := removeService.Call(ctx, at, at.NodeID(), step.NodesOrder(gone))
 		if wire.CodeOf(err) == wire.CodeUnsafe {
 			return err
 		}

@@ -151,9 +151,14 @@ func (s *Survivor) shutOut() []wire.NodeID {
 	return s.Gone
 }
 
-// ShutOut has this node refuse some others forever. It fails if one of them is connected.
-func (s *Survivor) ShutOut(gone []wire.NodeID) error {
-	self := s.View().Identity.NodeID
+// ShutOut has this node refuse some others forever, unless o is late. It fails if one of them is
+// connected.
+func (s *Survivor) ShutOut(o NodesOrder) error {
+	v := s.View()
+	if o.isLate(v) {
+		return nil
+	}
+	gone, self := o.Nodes, v.Identity.NodeID
 	if running := common(gone, union(s.Connected(), []wire.NodeID{self})); len(running) > 0 {
 		return stillRunning(running)
 	}
@@ -173,20 +178,13 @@ func (s *Survivor) ShutOut(gone []wire.NodeID) error {
 	return nil
 }
 
-// Order instructs a survivor to become the leader of group 0. All Survivors have shut out the nodes
-// that Command names.
-type Order struct {
-	Survivors []wire.NodeID
-	Command   catalog.Recover
-}
-
-// Lead begins to carry out o, unless that is under way or done.
+// Lead begins to carry out o, unless that is under way or done, or o is late.
 func (s *Survivor) Lead(o Order) error {
 	r := s.Report()
 	if open := without(o.Command.Gone, r.ShutOut); len(open) > 0 {
 		return refusal("node %d has not shut out nodes %s: repeat the command", r.Node, ops.NodeList(open))
 	}
-	if r.isRecovered(o.Command.Gone, o.Survivors) {
+	if r.isRecovered(o.Command.Gone, o.Survivors) || o.isLate(&r) {
 		return nil
 	}
 	command, err := catalog.Encode(o.Command)
@@ -197,11 +195,17 @@ func (s *Survivor) Lead(o Order) error {
 	return s.Engine.Rescue(wire.MetadataGroup, o.Survivors, command)
 }
 
-// remove takes nodes out of a cluster whose group 0 has its quorum. Before the upgrade is
-// finalized, the catalog can only mark them as removed, and cannot list them as shut out.
-func (s *Survivor) remove(ctx context.Context, gone []wire.NodeID) error {
+// remove takes nodes out of a cluster whose group 0 has its quorum, unless o is late or this node
+// has not shut them out. Before the upgrade is finalized, the catalog can only mark them as
+// removed, and cannot list them as shut out.
+func (s *Survivor) remove(ctx context.Context, o NodesOrder) error {
+	v, gone := s.View(), o.Nodes
+	if o.isLate(v) || len(without(gone, union(s.shutOut(), v.Recovery().Gone))) > 0 {
+		return nil
+	}
+
 	changes := []catalog.Change{catalog.ShutOut{Gone: gone}}
-	if !listsGone(s.View().Level()) {
+	if !listsGone(v.Level()) {
 		changes = nil
 		for _, id := range gone {
 			changes = append(changes, catalog.SetNodeState{ID: id, State: catalog.NodeRemoved})

@@ -39,6 +39,16 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
+		Name:   "late-order-obeyed",
+		Breaks: "lets the order of a finished recovery elect its survivor again, without the new voters",
+		Killer: "internal/recovery TestLateOrderElectsNobody",
+		Edits: []Edit{{
+			"internal/recovery/orders.go",
+			"return e != r.LogEnd()",
+			"return e != r.LogEnd() && !FAULT",
+		}},
+	},
+	{
 		Name: "keyspace-key-outlives-lease", Breaks: "keeps the keys of a lease that has ended",
 		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
@@ -150,57 +149,6 @@ func (r *runner) withSnapshotOf(ctx context.Context, pin func(context.Context) (
 	}
 	defer snapshot.Close()
 	return use(progressReader{snapshot, r}, revision)
-}
-
-// discardReplaced calls discardSurplus until it succeeds once, so that replaced copies do not
-// pile up.
-func (r *runner) discardReplaced(ctx context.Context) {
-	for syncutil.Sleep(ctx, discardInterval) == nil {
-		if r.discardSurplus(ctx) == nil {
-			return
-		}
-	}
-}
-
-// discardSurplus deletes older copies of this keyspace that a newer copy has replaced. It deletes
-// all empty ones. Of those with data it keeps the oldest and the newest until they expire, because
-// the check of the keys (lineage.go) can miss a restore of the source. It also keeps a keyspace
-// that a restore has replaced, which may have writes of its own.
-func (r *runner) discardSurplus(ctx context.Context) (failed error) {
-	ctx, cancel := context.WithTimeout(ctx, discardInterval)
-	defer cancel()
-	var surplus, withData []flotilla.GroupID
-	name := r.name()
-	for g := range r.m.host.View().Live() {
-		if name == "" || g.FormerName != name || !g.Access.Suspended {
-			continue
-		}
-		reading, cancel := context.WithTimeout(ctx, tryTimeout)
-		l, _, err := r.m.node.ReadLink(reading, g.ID)
-		cancel()
-		switch {
-		case err != nil || !l.Follows() || l.Successor == 0:
-			failed = errors.Join(failed, err)
-		case l.State == linkwire.Copying:
-			surplus = append(surplus, g.ID)
-		default:
-			withData = append(withData, g.ID)
-			// A replaced copy expires only once it is retired. A crash may have prevented
-			// that step.
-			if !r.m.node.Retired(ctx, g.ID) {
-				_, err := r.m.host.Group(g.ID).Propose(ctx, mvccwire.Retire(true))
-				failed = errors.Join(failed, err)
-			}
-		}
-	}
-
-	if len(withData) > 2 { // group ids rise, so the oldest comes first
-		surplus = append(surplus, withData[1:len(withData)-1]...)
-	}
-	for _, id := range surplus {
-		failed = errors.Join(failed, r.m.host.Admin().DiscardKeyspace(ctx, id))
-	}
-	return failed
 }
 
 // pinMember chooses a member that has a quorum, and returns its revision.

@@ -50,6 +50,7 @@
 //	wayback.go    turning a fenced keyspace into the standby of the one that has taken over
 //	follow.go     the loop that connects, copies or waits
 //	copy.go       copying a snapshot
+//	replaced.go   which of the replaced copies expire, and which stay
 //	session.go    one connection to one member, and the probes of that member
 //	stream.go     receiving revisions, and replaying them in batches
 //	queue.go      the revisions between those two steps

@@ -176,8 +176,20 @@ func (r *runner) checkLineage(ctx context.Context, read keyReader, revision, com
 		readAt, descent.exact = descent.copied, true
 	}
 
+	if err := traceLineage(ctx, r.rangeOfCopy, read, &descent, readAt); err != nil {
+		return err
+	}
+	if err := descent.result(); err != nil || descent.newest == nil {
+		return err
+	}
+	return checkValue(ctx, r.rangeOfCopy, read, descent.newest)
+}
+
+// traceLineage passes all keys to the lineage: those that readCopy has at its revision copied, and
+// those that read has at readAt.
+func traceLineage(ctx context.Context, readCopy, read keyReader, descent *lineage, readAt int64) error {
 	for from, more := []byte{0}, true; more; {
-		ours, err := r.rangeOfCopy(ctx, &pb.RangeRequest{
+		ours, err := readCopy(ctx, &pb.RangeRequest{
 			Key:      from,
 			RangeEnd: []byte{0},
 			Limit:    lineagePage,
@@ -202,23 +214,19 @@ func (r *runner) checkLineage(ctx context.Context, read keyReader, revision, com
 			Serializable: true,
 			Revision:     readAt,
 		}
-		if err := r.checkPage(ctx, read, &descent, ours.Kvs, page); err != nil {
+		if err := checkPage(ctx, readCopy, read, descent, ours.Kvs, page); err != nil {
 			return err
 		}
 		from = end
 	}
-
-	if err := descent.result(); err != nil || descent.newest == nil {
-		return err
-	}
-	return r.checkValue(ctx, read, descent.newest)
+	return nil
 }
 
 // checkPage passes the keys of one range to the lineage: first each key of the source, then each
 // key that only the copy has. ours has the copy's keys, and page is the request for the source's.
-func (r *runner) checkPage(
+func checkPage(
 	ctx context.Context,
-	read keyReader,
+	readCopy, read keyReader,
 	descent *lineage,
 	ours []*mvccpb.KeyValue,
 	page *pb.RangeRequest,
@@ -226,6 +234,7 @@ func (r *runner) checkPage(
 	unmatched := make(map[string]*mvccpb.KeyValue, len(ours))
 	for _, kv := range ours {
 		unmatched[string(kv.Key)] = kv
+		descent.lastPut = max(descent.lastPut, kv.ModRevision)
 	}
 
 	for {
@@ -252,7 +261,7 @@ func (r *runner) checkPage(
 			continue
 		}
 		// Read the key again, because a keys-only range omits its lease.
-		whole, err := r.rangeOfCopy(ctx, &pb.RangeRequest{Key: kv.Key, Revision: descent.copied})
+		whole, err := readCopy(ctx, &pb.RangeRequest{Key: kv.Key, Revision: descent.copied})
 		if err != nil {
 			return err
 		}
@@ -264,9 +273,9 @@ func (r *runner) checkPage(
 }
 
 // checkValue compares the value of a key that has the same revisions on both sides.
-func (r *runner) checkValue(ctx context.Context, read keyReader, kv *mvccpb.KeyValue) error {
+func checkValue(ctx context.Context, readCopy, read keyReader, kv *mvccpb.KeyValue) error {
 	request := &pb.RangeRequest{Key: kv.Key, Serializable: true, MaxModRevision: kv.ModRevision}
-	ours, err := r.rangeOfCopy(ctx, request)
+	ours, err := readCopy(ctx, request)
 	if err != nil {
 		return err
 	}

@@ -31,12 +31,17 @@ type lineage struct {
 	hasGapWrite bool
 	// puts counts the writes since the copy's revision that the versions show.
 	puts int64
+	// lastPut is the highest mod revision among the copy's keys.
+	lastPut int64
+	// wentOn says that a key was written right after the copy's revision, and so before any bump.
+	wentOn bool
 }
 
 // present examines a key of the source. ours is the same key in the copy, or nil.
 func (l *lineage) present(ours, theirs *mvccpb.KeyValue) error {
 	for _, revision := range []int64{theirs.CreateRevision, theirs.ModRevision} {
 		l.hasGapWrite = l.hasGapWrite || l.copied < revision && revision <= l.compacted
+		l.wentOn = l.wentOn || l.copied < revision && revision < l.copied+minBump
 	}
 	switch {
 	case theirs.CreateRevision > l.copied: // created after the copy
@@ -61,6 +66,14 @@ func (l *lineage) missing(ours *mvccpb.KeyValue) {
 	if ours.Lease == 0 || l.exact {
 		l.lost = max(l.lost, ours.CreateRevision)
 	}
+}
+
+// hasLastWrite reports whether the keys of a source that was recovered or restored prove that it
+// has kept the copy's last put. Call it after the last key. A later write proves that only if it is
+// from before a bump. Otherwise it may have been made after the loss.
+func (l *lineage) hasLastWrite() bool {
+	bumped := l.compacted-l.copied >= minBump
+	return l.newest.GetModRevision() == l.lastPut || bumped && l.wentOn
 }
 
 // result returns an error if the source counts as restored. Call it after the last key.

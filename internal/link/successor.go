@@ -163,14 +163,14 @@ func (r *runner) recoveredInPlace(ctx context.Context, s source.Standing) urlAns
 		return urlAnswer{}
 	}
 	compacted, err := member.CompactRevision(ctx)
-	if err != nil || compacted-r.revision() < minBump || !revisions.Bumped(r.revision(), compacted) {
+	if err != nil || !revisions.Skipped(r.revision(), compacted) {
 		return urlAnswer{}
 	}
 	return urlAnswer{s, member.String(), revision}
 }
 
-// copySuccessor replaces the keyspace by a snapshot of its source's successor. The old copy stays
-// for a day.
+// copySuccessor replaces the keyspace by a snapshot of its source's successor. The runner of the
+// new copy decides whether the old one may expire (replaced.go).
 func (r *runner) copySuccessor(ctx context.Context, a urlAnswer) error {
 	client, err := r.dialOne(a.url, a.ClusterID, a.Tenant)
 	if err != nil {
@@ -194,7 +194,7 @@ func (r *runner) copySuccessor(ctx context.Context, a urlAnswer) error {
 		if err != nil {
 			return quotaProblem(fmt.Errorf("copy the source after its restore: %w", err))
 		}
-		r.log.Warn("the source was restored, and a new copy has replaced the keyspace; the old one stays for a day",
+		r.log.Warn("the source was restored, and a new copy has replaced the keyspace; the old one stays for a day or longer",
 			"old_revision", r.revision(), "new_group", imported.Group, "revision", imported.Revision)
 		return nil
 	})

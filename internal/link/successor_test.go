@@ -25,7 +25,6 @@ import (
 	"flotilla/internal/link"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/recovery/keyspacerestore"
-	"flotilla/internal/recovery/revisions"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/testutil/crashpoint"
 	"flotilla/internal/testutil/probe"
@@ -165,16 +164,13 @@ func TestStandbyCopiesItsSourceAgainAfterEachKindOfRestore(t *testing.T) {
 		}
 		var state bytes.Buffer
 		a.ok(state.ReadFrom(a.saved("default")))
-		for _, restoreSource := range []func(){
+		for i, restoreSource := range []func(){
 			func() {
 				a.Kill(1)
 				a.rebuild(path, 1e9)
 			},
 			func() { // a recovery in place
-				id, _ := a.running().Host.View().Keyspace("default")
-				a.ok(a.running().Host.Group(id).Propose(
-					ctx, mvccwire.Recover(revisions.Fresh(0, time.Now()), time.Now().UnixMilli()),
-				))
+				a.recoverInPlace()
 				a.put("k", "saved")
 			},
 			func() { a.restore("default", bytes.NewReader(state.Bytes()), false) },
@@ -197,8 +193,9 @@ func TestStandbyCopiesItsSourceAgainAfterEachKindOfRestore(t *testing.T) {
 			b.awaitValue("saved")
 			b.awaitCurrent()
 			kept := b.replaced()
-			if len(kept) == 0 || kept[len(kept)-1].ID != old || !b.running().Keyspaces.Retired(ctx, old) {
-				t.Fatalf("group %d should be kept for a day: %+v", old, kept)
+			lostNothing := i == 1
+			if len(kept) == 0 || kept[len(kept)-1].ID != old || b.running().Keyspaces.Retired(ctx, old) != lostNothing {
+				t.Fatalf("group %d should be kept, and expire: %t: %+v", old, lostNothing, kept)
 			}
 		}
 	})

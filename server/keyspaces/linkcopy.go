@@ -12,6 +12,7 @@ import (
 	"flotilla/internal/cluster/catalogsync"
 	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/recovery/revisions"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
@@ -99,12 +100,15 @@ func (n *Node) CopyAgainIf(ctx context.Context, g flotilla.GroupID, snapshot io.
 		return flotilla.Imported{}, err
 	}
 	setClusterID := func(link *linkwire.Link) { link.ClusterID = clusterID }
-	return n.replaceCopy(ctx, g, snapshot, summary.Revision, setClusterID, check)
+	return n.replaceCopy(ctx, g, snapshot, summary.Revision, setClusterID, check, true)
 }
 
 // CopyAnew is CopyAgain for a source that need not continue the history of g. The snapshot must
 // have reached the revision minRevision. edit adjusts the link of the new group. Without a snapshot
 // the new group is empty, and waits for its first copy.
+//
+// With a snapshot, g does not expire until it is retired, because it may have writes that the
+// source has lost.
 func (n *Node) CopyAnew(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -112,10 +116,11 @@ func (n *Node) CopyAnew(
 	minRevision int64,
 	edit func(*linkwire.Link),
 ) (flotilla.Imported, error) {
-	return n.replaceCopy(ctx, g, snapshot, minRevision, edit, nil)
+	return n.replaceCopy(ctx, g, snapshot, minRevision, edit, nil, snapshot == nil)
 }
 
-// replaceCopy implements CopyAgainIf and CopyAnew.
+// replaceCopy implements CopyAgainIf and CopyAnew. With expires it retires g, unless the source
+// seems to have been recovered or restored since.
 func (n *Node) replaceCopy(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -123,6 +128,7 @@ func (n *Node) replaceCopy(
 	minRevision int64,
 	edit func(*linkwire.Link),
 	check func(*flotilla.Group, mvccwire.Summary) error,
+	expires bool,
 ) (flotilla.Imported, error) {
 	old, _, err := n.ReadLink(ctx, g)
 	if err != nil {
@@ -156,6 +162,7 @@ func (n *Node) replaceCopy(
 			s, err := dryrun.Summary(ctx, n.host.Group(successor))
 			if err == nil {
 				err = check(n.host.Group(successor), s)
+				expires = expires && !revisions.Skipped(summary.Revision, s.Compacted)
 			}
 			if err != nil {
 				return err
@@ -182,20 +189,22 @@ func (n *Node) replaceCopy(
 	install := func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
 		imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, g, r, seal)
 		if err == nil {
-			n.retireCopy(g, old.State)
+			n.retireCopy(g, old.State, expires)
 		}
 		return imported, err
 	}
 	return n.createWith(ctx, name, share, withLink(produce, next, minRevision), install)
 }
 
-// retireCopy lets a copy that a newer one has replaced expire, as after a restore. It is not
+// retireCopy lets a copy that a newer one has replaced expire, if expires says so. It is not
 // deleted immediately, because it may have the only trace of keys that the source has lost. But the
 // empty keyspace from before the first copy is deleted as soon as the nodes know of its successor.
-func (n *Node) retireCopy(g flotilla.GroupID, was linkwire.State) {
+func (n *Node) retireCopy(g flotilla.GroupID, was linkwire.State, expires bool) {
 	notified, cancel := context.WithTimeout(n.ctx, swapTimeout)
 	defer cancel()
-	n.retire(notified, g)
+	if expires || was == linkwire.Copying {
+		n.retire(notified, g)
+	}
 	catalogsync.Unconfirmed(notified, n.host, n.host.View())
 	if was != linkwire.Copying {
 		return

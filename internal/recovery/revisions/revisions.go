@@ -59,6 +59,13 @@ func Bumped(from, to int64) bool {
 	return FromClock(to) || Long(from) && (to-from)%safetyMargin < writesBetween
 }
 
+// Skipped reports whether a keyspace that had the revision from, and is compacted at to, looks as
+// if a bump lay between. A shorter way is more likely to be one of writes.
+func Skipped(from, to int64) bool {
+	const shortest = 500_000
+	return to-from >= shortest && Bumped(from, to)
+}
+
 // Floor returns the lowest revision for the successor of a keyspace that was last seen with a
 // revision at a time. It is 0 if the keyspace was behind the clock, because Fresh is then above
 // it anyway.

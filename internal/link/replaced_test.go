@@ -1,0 +1,100 @@
+//go:build integration
+
+package link_test
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla"
+	"flotilla/client/protocol"
+	"flotilla/internal/link"
+	"flotilla/internal/recovery/revisions"
+	"flotilla/internal/status/findings"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/server/etcd/etcdtest"
+)
+
+// recoverInPlace does to the keyspace "default" what a recovery does that loses nothing.
+func (w *testCluster) recoverInPlace() {
+	id, _ := w.running().Host.View().Keyspace("default")
+	first := mvccwire.Recover(revisions.Fresh(0, time.Now()), time.Now().UnixMilli())
+	w.ok(w.running().Host.Group(id).Propose(w.t.Context(), first))
+}
+
+// The source comes back again and again, and its clients overwrite the key before the standby
+// looks.
+func TestReplacedCopyStaysExactlyIfItHasLostWrites(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		time.Sleep(27 * 365 * 24 * time.Hour) // the clock gives revisions from 2025 on
+		ctx := t.Context()
+		a := newTestClusterOf(t, etcdtest.Simulate(t, etcdtest.Options{}), 1)
+		b := a.standbySite(1)
+		a.put("other", "saved")
+		a.put("k", "saved")
+		b.follow(link.Options{})
+
+		var kept []flotilla.GroupID
+		for _, c := range []struct {
+			name string
+			// lost is what only the standby gets, and unseen what only the source has.
+			lost, unseen func()
+		}{
+			{name: "nothing is lost"},
+			{name: "an update", lost: func() { a.put("k", "lost") }},
+			{name: "a new key", lost: func() { a.put("new", "lost") }},
+			{name: "a deletion", lost: func() {
+				a.ok(a.source.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("other")}))
+			}},
+			{name: "a role", lost: func() { a.ok(a.source.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "r"})) }},
+			{name: "the standby has lagged", unseen: func() { a.put("k", "unseen") }},
+		} {
+			var saved bytes.Buffer
+			a.ok(saved.ReadFrom(a.saved("default")))
+			if c.lost != nil {
+				c.lost()
+			}
+			time.Sleep(7 * time.Second) // users are polled
+			b.awaitCurrent()
+
+			old := b.id()
+			b.setProxies(refuse)
+			if c.unseen != nil {
+				c.unseen()
+			}
+			if c.lost != nil {
+				a.restore("default", &saved, false)
+				kept = append(kept, old)
+			} else {
+				a.recoverInPlace()
+			}
+			a.put("k", c.name)
+			b.setProxies(pass)
+			b.awaitValue(c.name)
+
+			time.Sleep(17 * time.Second) // until surplus copies are deleted, and status has asked
+			if b.id() == old || b.running().Keyspaces.Retired(ctx, old) != (c.lost == nil) {
+				t.Errorf("%s: group %d has become %d, and the copies are %+v", c.name, old, b.id(), b.replaced())
+			}
+			status, err := b.Client().Survey(ctx)
+			b.ok(status, err)
+			named := slices.ContainsFunc(status.Findings, func(f protocol.Finding) bool {
+				return f.Code == findings.ReplacedKept.Code
+			})
+			if named != (kept != nil) {
+				t.Errorf("%s: the findings are %+v", c.name, status.Findings)
+			}
+		}
+
+		for _, id := range kept {
+			if b.running().Host.View().NameOf(id) == "" || b.running().Keyspaces.Retired(ctx, id) {
+				t.Errorf("a later runner has given up group %d", id)
+			}
+		}
+	})
+}

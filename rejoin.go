@@ -169,6 +169,6 @@ func (h *Host) openRecovery(ctx context.Context) error {
 			return nil
 		},
 	}
-	survivor.Serve(h)
+	survivor.Serve(probe.From(ctx).RecoveryServer(h, h.cfg.Dir))
 	return nil
 }

@@ -54,6 +54,7 @@ func crossingSteps() []crossingStep {
 		memberSteps,
 		faultSteps,
 		recoverySteps,
+		orderSteps,
 	)
 }
 
@@ -201,6 +202,7 @@ func (w *crossing) take(step crossingStep, k *tenant) {
 		w.addAnyClient()
 	}
 	step.do(w, k)
+	w.deliverLateOrders()
 	w.check()
 	w.random = rand.New(rand.NewPCG(w.seed, uint64(len(w.history))))
 }

@@ -23,6 +23,7 @@
 //   - tenants_test.go: keyspaces, rights, settings and the backup
 //   - nodes_test.go: members, groups and faults
 //   - recover_test.go: recoveries, and what they may lose
+//   - orders_test.go: the orders of recoveries, delayed and repeated
 //   - links_test.go: following a source, switching, and the way back
 //   - sites_test.go: the second site, and the loss of a site or of the network between the two
 //   - declared_test.go: declaring a standby site and failing over, and what a declaration must do

@@ -204,6 +204,7 @@ type crossingRun struct {
 	program level.Level
 	// probes has that of each node which has started, among others that no node has got.
 	probes []*probe.Node
+	orders orderLog
 	// writes counts the keys that were made up.
 	writes int
 
@@ -269,7 +270,7 @@ type programContext struct {
 }
 
 func (p programContext) Context() context.Context {
-	node := &probe.Node{TopLevel: p.w.program}
+	node := &probe.Node{TopLevel: p.w.program, BeforeRecoveryCall: p.w.orders.intercept}
 	p.w.probes = append(p.w.probes, node)
 	return probe.With(p.TB.Context(), node)
 }

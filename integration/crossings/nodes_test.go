@@ -205,13 +205,7 @@ var faultSteps = []crossingStep{
 	{"partition", nil, when(14, func(w *crossing) bool {
 		return !slices.ContainsFunc(w.sites, (*crossing).partitioned) && len(w.in(up)) > 2
 	}), func(w *crossing, _ *tenant) {
-		side := someOf(w, 1+w.random.IntN((len(w.in(up))-1)/2), w.in(up))
-		w.note("%v", side)
-		w.heal = w.cluster.Partition(side...)
-		for _, id := range side {
-			w.nodes[id] = cutOff
-		}
-		w.awaitElections()
+		w.cutOff(someOf(w, 1+w.random.IntN((len(w.in(up))-1)/2), w.in(up)))
 	}},
 	{"heal", nil, when(8, (*crossing).partitioned), func(w *crossing, _ *tenant) {
 		w.endPartition()
@@ -280,6 +274,16 @@ func (w *crossing) lose(ids []flotilla.NodeID) {
 	for _, id := range ids {
 		w.kill(id)
 	}
+}
+
+// cutOff begins a partition between some nodes and the operator's side.
+func (w *crossing) cutOff(side []flotilla.NodeID) {
+	w.note("%v", side)
+	w.heal = w.cluster.Partition(side...)
+	for _, id := range side {
+		w.nodes[id] = cutOff
+	}
+	w.awaitElections()
 }
 
 func (w *crossing) endPartition() {

@@ -9,12 +9,13 @@ import (
 	"net"
 
 	"flotilla/catalog/steward"
+	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
-// Node is a test's access to one node. The test may set CatalogSpace, TopLevel and ClientSocket
-// before Open. If Open succeeds, it has set the other fields.
+// Node is a test's access to one node. The test may set the first four fields before Open. If
+// Open succeeds, it has set the others.
 type Node struct {
 	// CatalogSpace tells the catalog how many bytes its disk has left. If it is nil, the catalog
 	// asks the operating system.
@@ -25,6 +26,9 @@ type Node struct {
 	// ClientSocket opens the sockets from which package server asks the peers for their status. If
 	// it is nil, real sockets are used.
 	ClientSocket func() net.PacketConn
+	// BeforeRecoveryCall, if set, sees each call of a recovery that reaches the node with the data
+	// directory dir. If it fails, so does the call, without any effect.
+	BeforeRecoveryCall func(ctx context.Context, dir, service string, request []byte) error
 
 	// Steward is the node as its steward sees it.
 	Steward steward.Engine
@@ -47,6 +51,29 @@ type Node struct {
 	FetchFailed func(wire.GroupID) bool
 	// Paused has the node act as if its process had just woken from a long pause.
 	Paused func()
+}
+
+// RecoveryServer returns at, whose handlers are preceded by n.BeforeRecoveryCall if that is set.
+func (n *Node) RecoveryServer(at peerrpc.Server, dir string) peerrpc.Server {
+	if n.BeforeRecoveryCall == nil {
+		return at
+	}
+	return interceptor{n, at, dir}
+}
+
+type interceptor struct {
+	node *Node
+	at   peerrpc.Server
+	dir  string
+}
+
+func (i interceptor) Handle(service string, handler peerrpc.Func) {
+	i.at.Handle(service, func(ctx context.Context, from wire.NodeID, request []byte) ([]byte, error) {
+		if err := i.node.BeforeRecoveryCall(ctx, i.dir, service, request); err != nil {
+			return nil, err
+		}
+		return handler(ctx, from, request)
+	})
 }
 
 // SkipDecoyHashes makes an *etcd.Server refuse the logins of unknown users without the cost of a

@@ -1,7 +1,7 @@
 // Command s3server is the server of S3 that the scripts for the packages and the chart back up to.
 // It keeps the bucket "backups" in memory, and prints its address.
 //
-//	s3server ADDRESS CERTIFICATE KEY
+//	s3server [-days N] [-page-time DURATION] [-latency DURATION] ADDRESS CERTIFICATE KEY
 //
 // It is as restrictive as the strictest providers. It speaks only TLS and deletes only one key at a
 // time. Unless it is called by its IP address, it demands the bucket's name in the host. It wants
@@ -10,24 +10,33 @@ package main
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"log"
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
 	"strings"
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
+
+	"flotilla/internal/testutil/s3age"
 )
 
 const bucket = "backups"
 
-func main() { log.Fatal(run(os.Args[1:])) }
+func main() {
+	var age s3age.Age
+	flag.IntVar(&age.Days, "days", 0, "days of history to list in the folder of each keyspace")
+	flag.DurationVar(&age.PageTime, "page-time", 0, "time that a page of a listing takes")
+	flag.DurationVar(&age.Latency, "latency", 0, "time that any other request takes")
+	flag.Parse()
+	log.Fatal(run(age, flag.Args()))
+}
 
-func run(args []string) error {
+func run(age s3age.Age, args []string) error {
 	if len(args) != 3 {
 		return errors.New("usage: s3server ADDRESS CERTIFICATE KEY")
 	}
@@ -40,7 +49,11 @@ func run(args []string) error {
 		return err
 	}
 	fmt.Println(l.Addr())
-	return http.ServeTLS(l, restrict(gofakes3.New(backend).Server()), args[1], args[2])
+	s3 := gofakes3.New(backend).Server()
+	if young := s3; age != (s3age.Age{}) {
+		s3 = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { age.Serve(w, r, young) })
+	}
+	return http.ServeTLS(l, restrict(s3), args[1], args[2])
 }
 
 // restrict refuses the requests that a strict provider would refuse, and passes the others to s3.

@@ -41,6 +41,8 @@ type Bucket interface {
 	Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error)
 	// List yields the objects below a folder, whose name ends with a slash. Those of one folder
 	// come one after the other. If the listing is incomplete, its last element is an error.
+	// Given the key of an object, it yields that object if it exists, and perhaps others whose keys
+	// begin alike.
 	List(ctx context.Context, folder string) iter.Seq2[Object, error]
 	// Delete removes objects. It is not an error if they are gone already.
 	Delete(ctx context.Context, keys []string) error

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"iter"
 	"net/http"
 	"net/url"
 	"strings"
@@ -144,37 +143,6 @@ func (b *s3) Get(ctx context.Context, key string, offset, length int64) (io.Read
 		return nil, errors.New("the endpoint ignores the range of a request")
 	}
 	return readCloser{io.LimitReader(body, length), body}, nil
-}
-
-func (b *s3) List(ctx context.Context, folder string) iter.Seq2[Object, error] {
-	return func(yield func(Object, error) bool) {
-		var first string
-		err := b.addressing.do(func() error {
-			for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{
-				Prefix:     b.prefix + folder,
-				Recursive:  true,
-				FetchOwner: new(false),
-			}) {
-				if o.Err != nil {
-					return o.Err
-				} else if o.Key == first { // Such a listing would never end.
-					return errors.New("the endpoint repeats the first page of a listing")
-				}
-				first = cmp.Or(first, o.Key)
-				// Consoles and copying tools create such objects for folders.
-				if strings.HasSuffix(o.Key, "/") {
-					continue
-				}
-				if !yield(Object{strings.TrimPrefix(o.Key, b.prefix), o.Size}, nil) {
-					return nil
-				}
-			}
-			return ctx.Err() // The client ends a canceled listing without an error.
-		})
-		if err != nil {
-			yield(Object{}, explain(err))
-		}
-	}
 }
 
 func (b *s3) Close() { b.transport.current.Load().CloseIdleConnections() }

@@ -284,6 +284,7 @@ func (gs Groups) compare(ctx context.Context, plans []*groupPlan, reply *ops.Gro
 	compared, err := gs.CompareBackup(ctx, remains)
 	if err != nil {
 		reply.BackupError = cmp.Or(err.Error(), "unknown error")
+		reply.Listed = ops.ListedSoFar(err)
 		return
 	}
 

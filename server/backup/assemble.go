@@ -82,7 +82,7 @@ func (r *Reader) AssembleAt(
 ) (Assembled, error) {
 	var a *assembly
 	err := reread(ctx, func() error {
-		p, err := r.newPlan(ctx, at)
+		p, err := r.newPlan(ctx, at, wholeHistory)
 		if err != nil {
 			return err
 		}
@@ -226,6 +226,9 @@ func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err 
 	source := a.keyspaces[id]
 	err = reread(ctx, func() (err error) {
 		s, err = a.replayWithFallback(ctx, source.history, source.chain, a.moment)
+		if source.inventoried && (isPieceError(err) || IsUnsound(err)) {
+			s, err = a.replayListed(ctx, source, s)
+		}
 		if !isTransient(err) {
 			return err
 		}
@@ -254,6 +257,31 @@ func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err 
 		delete(a.keyspaces, id)
 		a.addFault(id, fmt.Errorf("keyspace %s is left out: %w", name, err))
 		return nil, errLeftOut
+	}
+	return s, err
+}
+
+// replayListed replays the latest state of a keyspace again from a listing, after the inventory has
+// led to a fault and to the state failed, which may be nil. Its results are those of
+// replayWithFallback.
+func (a *assembly) replayListed(ctx context.Context, source *keyspaceSource, failed *State) (*State, error) {
+	if failed != nil {
+		if err := failed.Close(); err != nil {
+			return nil, err
+		}
+	}
+	if err := a.relist(ctx, source.history); err != nil {
+		return nil, err
+	}
+
+	source.inventoried = false
+	c, err := a.chainOf([]*keyspaceHistory{source.history})
+	if err != nil {
+		return nil, err
+	}
+	s, err := a.replayWithFallback(ctx, source.history, c, a.moment)
+	if err == nil {
+		_, err = watermarks{c.base.Group: {To: source.chain.end.To}}.completeUntil(c)
 	}
 	return s, err
 }

@@ -102,12 +102,22 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 		return err
 	}
 
+	listed := newInventory()
+	listed.replaces, err = listInventory(ctx, t.bucket, t.cluster)
+	if err != nil {
+		return err
+	}
+
 	// List the folder, and compare each group with its position.
 	mixtures := mixtureSearch{reader: readerOf(t.bucket, t.cluster)}
-	err = t.eachGroup(ctx, func(history *keyspaceHistory) error {
+	formerMixtures := mixtureSearch{reader: mixtures.reader}
+	err = readerOf(t.bucket, t.cluster).eachGroup(ctx, wholeHistory, func(history *keyspaceHistory) error {
+		listed.add(history.pieces...)
 		e := history.pieces[0].extent
 		if _, exists := view.Keyspace(e.Name); exists {
 			mixtures.add(ctx, history)
+		} else if e.Name != "" {
+			formerMixtures.add(ctx, history)
 		}
 		if at, known := shipped[e.Group]; known && at.Name == e.Name {
 			history.pieces = slices.DeleteFunc(history.pieces, s.audits.isDamaged)
@@ -120,7 +130,11 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 		return err
 	}
 
-	s.audits.setMixed(mixtures.result(ctx))
+	mixed := mixtures.result(ctx)
+	s.audits.setMixed(mixed)
+	// Only the whole history shows a mixture, so readers must go on listing such a folder.
+	listed.complete = mayCompleteInventory(view) && len(mixed)+len(formerMixtures.result(ctx)) == 0
+
 	// Advance the watermarks.
 	var incomplete []string
 	var list []auditResult
@@ -153,10 +167,12 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 		return !stored[g] && isDeleted(view, g)
 	})
 	_, err = s.register(ctx, t)
-	if err := errors.Join(err, s.putWatermarks(ctx, t, watermarks)); err != nil {
+	err = errors.Join(err, listed.store(ctx, t.bucket, t.cluster), s.putWatermarks(ctx, t, watermarks))
+	if err != nil {
 		return err
 	}
-	return t.bucket.Delete(ctx, old)
+	intents, err := listIntents(ctx, t.bucket, t.cluster, "")
+	return errors.Join(err, listed.deleteFulfilled(ctx, t, intents), t.bucket.Delete(ctx, old))
 }
 
 // compareWith returns what the history lacks, given that its group was shipped up to the

@@ -101,7 +101,7 @@ func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, restart boo
 			defer s.tracker.setPendingBase(at.Group, 0, false)
 		}
 
-		err = putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(w *objectWriter) error {
+		err = t.putPiece(ctx, e, func(w *objectWriter) error {
 			return w.add(e, s.parentHashAt(e.Group, e.To), func(to io.Writer) error {
 				_, err := capture.WriteTo(s.node.Tenant(at.Group).Share.Writer(ctx, to))
 				return err
@@ -221,7 +221,7 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 		e.Revision = deletions(s.host.View())
 	}
 
-	err := putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(w *objectWriter) error {
+	err := t.putPiece(ctx, e, func(w *objectWriter) error {
 		return w.add(e, parentHash{}, func(to io.Writer) error {
 			header, err := s.host.Group(id).Export(ctx, to)
 			after.Index = header.Index

@@ -19,10 +19,23 @@ func (r *Reader) RevisionBump(ctx context.Context, name string, saved, live int6
 	if revisions.FromClock(live) {
 		return 0, nil
 	}
-	spans, err := r.List(ctx, name)
-	var history []revisions.Seen
-	for _, s := range spans {
-		history = append(history, revisions.Seen{Revision: s.ToRevision, At: s.To})
+	seen, err := r.LastRevisions(ctx, name)
+	return revisions.BumpAbove(seen[name], saved), err
+}
+
+// LastRevisions returns the revisions at which the keyspaces of a name, or of all names, end in the
+// backup, oldest first. It needs no key. It is for `flotilla cluster restore`.
+func (r *Reader) LastRevisions(ctx context.Context, name string) (map[string][]revisions.Seen, error) {
+	histories, err := r.historiesFor(ctx, name, newestState)
+	return lastRevisions(histories), err
+}
+
+func lastRevisions(histories []*keyspaceHistory) map[string][]revisions.Seen {
+	seen := map[string][]revisions.Seen{}
+	for _, history := range histories {
+		for _, span := range history.spans() {
+			seen[span.Name] = append(seen[span.Name], revisions.Seen{Revision: span.ToRevision, At: span.To})
+		}
 	}
-	return revisions.BumpAbove(history, saved), err
+	return seen
 }

@@ -107,33 +107,16 @@ func (s *Shipper) Compare(ctx context.Context, groups []ops.Remains) (ops.Backup
 	return result, nil
 }
 
-// compare lists the backup, and returns what it has of each of the groups.
-func (s *Shipper) compare(
-	ctx context.Context,
-	groups []survivors,
-) (*comparison, map[wire.GroupID]ops.BackupCopy, error) {
-	c := &comparison{view: s.host.View()}
-	if c.view.Backup().IsZero() {
-		return c, nil, nil
+// withTimeToAnswer returns a context that ends early enough for a request to be answered.
+func withTimeToAnswer(ctx context.Context) (context.Context, context.CancelFunc) {
+	if deadline, ok := ctx.Deadline(); ok {
+		return context.WithTimeout(ctx, time.Until(deadline)*3/4)
 	}
+	return context.WithCancel(ctx)
+}
 
-	var copies map[wire.GroupID]ops.BackupCopy
-	err := s.readLives(
-		ctx,
-		c.view.Backup(),
-		reachTimeout,
-		func(ctx context.Context, t *target, lives map[wire.ClusterID]foundLife) (err error) {
-			err = s.listLives(ctx, t, c, lives, groups)
-			if err == nil {
-				copies, err = s.findCopies(ctx, c, groups)
-			}
-			return err
-		},
-	)
-	if err != nil {
-		return nil, nil, err
-	}
-	return c, copies, nil
+func (s *Shipper) tooSlow(b catalog.Backup) error {
+	return fmt.Errorf("node %d cannot read %s in time", s.host.NodeID(), b.To)
 }
 
 // readLives lists the lives of a backup, and then calls read. The listing must answer within reach.
@@ -145,12 +128,7 @@ func (s *Shipper) readLives(
 	reach time.Duration,
 	read func(context.Context, *target, map[wire.ClusterID]foundLife) error,
 ) error {
-	limit := maintenanceTimeout
-	if deadline, ok := ctx.Deadline(); ok {
-		limit = time.Until(deadline) * 3 / 4
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := withTimeToAnswer(ctx)
 	defer cancel()
 	done := make(chan error, 1)
 	silence := time.NewTimer(reach)
@@ -187,7 +165,7 @@ func (s *Shipper) readLives(
 	case <-silence.C:
 	case <-ctx.Done():
 	}
-	return fmt.Errorf("node %d cannot read %s in time", s.host.NodeID(), b.To)
+	return s.tooSlow(b)
 }
 
 // listLives fills c.lives and c.shipped. It does not list an earlier life that cannot change
@@ -227,7 +205,9 @@ func (s *Shipper) listLives(
 			life.forks = unchecked
 		}
 		if err == nil && (len(groups) > 0 || len(life.forks) > 0) {
+			s.comparisons.lendIndexes(life.Reader)
 			err = life.list(ctx, c.view, groups)
+			s.comparisons.keepIndexes(life.Reader)
 		}
 		if err != nil {
 			return err
@@ -280,7 +260,7 @@ func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []surviv
 	}
 
 	for name := range names {
-		if err := l.eachKeyspace(ctx, name, visit); err != nil {
+		if err := l.eachKeyspace(ctx, name, newestState, visit); err != nil {
 			return err
 		}
 	}

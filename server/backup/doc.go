@@ -35,6 +35,8 @@
 //	parenthash.go      the hash that links a section to the history before it
 //	lives.go           the lives of clusters at a location, and choosing one
 //	watermarks.go      up to when each keyspace is complete
+//	inventory.go       the objects that the newest states need, in place of a listing
+//	intents.go         announcing the uploads that the inventory does not have yet
 //
 // At the nodes:
 //
@@ -51,6 +53,7 @@
 //	unverified.go      checking its last pieces against the Raft logs
 //	reconcile.go       checking it against a recovered catalog
 //	compare.go         comparing it with the survivors of a lost quorum
+//	comparejob.go      letting a comparison outlast a request
 //	survivorlogs.go    whether a survivor's log has the backup's last command
 //	leftbehind.go      what a recovery has left in an earlier life
 //	audit.go           comparing the folder with what was shipped

@@ -80,15 +80,9 @@ func (f *forged) ship(released bool, batches ...[]timedWrite) {
 			}
 		}
 
-		check(f.t, putObject(
-			f.t.Context(),
-			f.target.bucket,
-			e.key(f.target.cluster),
-			f.target.writer(),
-			func(w *objectWriter) error {
-				return w.addSmall(e, parentHash{}, content)
-			},
-		))
+		check(f.t, f.target.putPiece(f.t.Context(), e, func(w *objectWriter) error {
+			return w.addSmall(e, parentHash{}, content)
+		}))
 	}
 }
 
@@ -216,18 +210,12 @@ func TestBaseThatIsDatedTooEarlyIsNoEarlierState(t *testing.T) {
 
 		e := f.base.extent
 		e.To, e.Revision, e.First, e.Last = s.index, s.Revision, f.time(50).UnixMilli(), f.time(50).UnixMilli()
-		check(t, putObject(
-			t.Context(),
-			f.target.bucket,
-			e.key(f.target.cluster),
-			f.target.writer(),
-			func(w *objectWriter) error {
-				return w.add(e, parentHash{}, func(to io.Writer) error {
-					_, err := s.WriteTo(to)
-					return err
-				})
-			},
-		))
+		check(t, f.target.putPiece(t.Context(), e, func(w *objectWriter) error {
+			return w.add(e, parentHash{}, func(to io.Writer) error {
+				_, err := s.WriteTo(to)
+				return err
+			})
+		}))
 		f.expectMoments([]timedWrite{{100, 0}, {200, 0}}, []int{60, 150}, []int{1000})
 	})
 }

@@ -270,7 +270,7 @@ func (s *Shipper) shipFinalFlushes(ctx context.Context, t *target, list []finalF
 			e.First, e.Last = f.began.UnixMilli(), f.began.UnixMilli()
 			err := s.guard.Persist(e.Group, workFinalFlushes, func() error {
 				content := encodeChanges(&e, f.commands, nil)
-				return putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(w *objectWriter) error {
+				return t.putPiece(ctx, e, func(w *objectWriter) error {
 					return w.addSmall(e, f.parentHash, content)
 				})
 			})

@@ -246,7 +246,8 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 		return state, err
 	}
 
-	err := t.eachGroup(ctx, func(history *keyspaceHistory) error {
+	r, mayComplete := readerOf(t.bucket, t.cluster), mayCompleteInventory(s.host.View())
+	visit := func(history *keyspaceHistory) error {
 		last := slices.MaxFunc(history.pieces, func(a, b piece) int {
 			return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.Last, b.Last))
 		})
@@ -254,11 +255,24 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 			last = ends[0]
 		}
 		state.Unverified = append(state.Unverified, unverifiedPiece{last.extent, startedAt})
-		if readerOf(t.bucket, t.cluster).checkRevisions(ctx, history) != nil {
+		if r.checkRevisions(ctx, history) != nil {
 			state.Fork = "it is mixed in keyspace " + last.Name
 		}
 		return nil
-	})
+	}
+	err := r.eachGroup(ctx, newestState, visit)
+	// Without its past, a history may seem mixed although it is not.
+	if err == nil && state.Fork != "" && r.tookInventory {
+		state.Fork, state.Unverified = "", nil
+		err = r.eachGroup(ctx, wholeHistory, visit)
+	}
+
+	// An empty folder gets its inventory immediately. If that fails, the first audit stores one.
+	if err == nil && mayComplete && len(state.Unverified) == 0 && !r.tookInventory {
+		ctx, cancel := context.WithTimeout(ctx, shipInterval)
+		defer cancel()
+		_ = (&inventory{complete: true}).store(ctx, t.bucket, t.cluster)
+	}
 	return state, err
 }
 
@@ -289,11 +303,11 @@ func readerOf(b bucket.Bucket, life wire.ClusterID) *Reader {
 
 // eachGroup visits what the folder has of each group, in packs or sorted, as a restore would
 // find it.
-func (t *target) eachGroup(ctx context.Context, visit func(*keyspaceHistory) error) error {
-	if err := readerOf(t.bucket, t.cluster).eachKeyspace(ctx, "", visit); err != nil {
+func (r *Reader) eachGroup(ctx context.Context, need scope, visit func(*keyspaceHistory) error) error {
+	if err := r.eachKeyspace(ctx, "", need, visit); err != nil {
 		return err
 	}
-	return eachHistory(ctx, t.bucket, t.cluster, groupsFolder(t.cluster), visit)
+	return eachHistory(ctx, r.bucket, r.cluster, groupsFolder(r.cluster), visit)
 }
 
 // whileFollowed returns a context for long work, which ends when the backup's settings change. This

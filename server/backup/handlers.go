@@ -19,7 +19,7 @@ func init() {
 func handleReview(b ops.BackupRecovery, ctx context.Context, q ops.KeyspaceRequest) (ops.BackupReview, error) {
 	review, err := b.Review(ctx, q.Keyspace)
 	if err != nil {
-		review.Error = err.Error()
+		review.Error, review.Listed = err.Error(), ops.ListedSoFar(err)
 	}
 	review.Keyspaces = review.Keyspaces[:min(len(review.Keyspaces), ops.MaxGroupsPerRequest)]
 	return review, nil

@@ -12,6 +12,8 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/format/level"
+	testprobe "flotilla/internal/testutil/probe"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
@@ -47,6 +49,8 @@ type cluster struct {
 	source Source
 	// change, if set, edits a node's configuration.
 	change func(*flotilla.Config)
+	// top, unless 0, is the highest upgrade level that the nodes know.
+	top level.Level
 }
 
 // newCluster returns one whose nodes are not started yet.
@@ -113,7 +117,7 @@ func (c *cluster) start(id flotilla.NodeID) {
 	if c.change != nil {
 		c.change(&cfg)
 	}
-	s, kill, err := startNode(c.t.Context(), cfg)
+	s, kill, err := startNode(testprobe.With(c.t.Context(), &testprobe.Node{TopLevel: c.top}), cfg)
 	check(c.t, err)
 	c.nodes[id], c.kills[id] = s, kill
 }

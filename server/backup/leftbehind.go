@@ -31,12 +31,12 @@ func settledKey(life wire.ClusterID) string { return recoveriesFolder(life) + "s
 // and otherwise about the changes that recoveries of group 0 have lost. An error means that the
 // backup cannot be read.
 func (s *Shipper) Review(ctx context.Context, name string) (review ops.BackupReview, _ error) {
-	view, reached := s.host.View(), s.host.Reached()
+	view, reached, hadLeader := s.host.View(), s.host.Reached(), s.catalogHasLeader()
 	var groups []survivors
 	id, exists := view.Keyspace(name)
 	if g, _ := view.FindGroup(id); exists && !hasMajority(g.Members.Voters, reached) {
 		groups = []survivors{{group: id, name: name, nodes: s.reachedMembers(&g)}}
-	} else if exists || view.Recovery().Index == 0 && s.catalogHasLeader() {
+	} else if exists || view.Recovery().Index == 0 && hadLeader {
 		return review, nil
 	}
 
@@ -47,6 +47,9 @@ func (s *Shipper) Review(ctx context.Context, name string) (review ops.BackupRev
 
 	review = c.review()
 	if name == "" {
+		if s.catalogHasLeader() && hadLeader {
+			s.comparisons.setNamed(view, review.Lives())
+		}
 		return review, nil
 	}
 
@@ -69,7 +72,13 @@ func (c *comparison) review() ops.BackupReview {
 // have lost. It removes nothing. It ignores lives that Review does not name, because the cluster
 // may still be writing to those.
 func (s *Shipper) Settle(ctx context.Context, lives []string) error {
-	c, _, err := s.compare(ctx, nil)
+	view := s.host.View()
+	var err error
+	if !s.comparisons.hasNamed(view, lives) {
+		var review ops.BackupReview
+		review, err = s.Review(ctx, "")
+		lives = slices.DeleteFunc(review.Lives(), func(life string) bool { return !slices.Contains(lives, life) })
+	}
 	if err != nil || !s.catalogHasLeader() {
 		return &wire.Error{
 			Code:   wire.CodeConflict,
@@ -78,22 +87,19 @@ func (s *Shipper) Settle(ctx context.Context, lives []string) error {
 		}
 	}
 
-	review := c.review()
-	t, err := s.open(c.view.Backup())
+	t, err := s.open(view.Backup())
 	if err != nil {
 		return err
 	}
 	defer t.close()
 
-	for _, life := range review.Lives() {
+	for _, life := range lives {
 		id, _ := parseID(life)
-		if slices.Contains(lives, life) {
-			err := t.bucket.Put(ctx, settledKey(id), strings.NewReader(formatTime(time.Now().UnixMilli())))
-			if err != nil {
-				return &wire.Error{
-					Code:   wire.CodeConflict,
-					Detail: fmt.Sprintf("node %d cannot write to %s: %v", s.host.NodeID(), t.settings.To, err),
-				}
+		err := t.bucket.Put(ctx, settledKey(id), strings.NewReader(formatTime(time.Now().UnixMilli())))
+		if err != nil {
+			return &wire.Error{
+				Code:   wire.CodeConflict,
+				Detail: fmt.Sprintf("node %d cannot write to %s: %v", s.host.NodeID(), t.settings.To, err),
 			}
 		}
 	}

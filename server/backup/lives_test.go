@@ -159,6 +159,7 @@ func TestMixedHistoriesAreRefused(t *testing.T) {
 		histories, err := r.histories(t.Context(), "a")
 		check(t, err)
 		to := &target{bucket: r.bucket, cluster: r.cluster}
+		dropInventory(t, to)
 		end := histories[0].chains()[0].end
 		for name, x := range map[string]struct {
 			from, to flotilla.Index

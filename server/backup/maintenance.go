@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -17,6 +18,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/byteio"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
@@ -180,7 +182,15 @@ func (s *Shipper) sortPacks(ctx context.Context, t *target) error {
 		b := &batch{limit: min(maxSpoolBytes, free/8), log: s.log.Warn}
 		packs, err = b.sort(ctx, t, s.dir, packs)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+
+	// An inventory that is not merged only takes longer to read, and the next audit replaces it.
+	if err := t.mergeInventory(ctx); err != nil && ctx.Err() == nil {
+		s.log.Warn("the inventory of the backup cannot be merged", "error", err)
+	}
+	return nil
 }
 
 func listPacks(ctx context.Context, b bucket.Bucket, c wire.ClusterID) (packs []bucket.Object, _ error) {
@@ -208,6 +218,10 @@ type batch struct {
 	// damaged are the sections that fail their checksums. Each gets an object of its own, so that
 	// it displaces no intact copy and a restore can name it.
 	damaged []locatedSection
+
+	// stored are the objects that the batch has made. mu guards it.
+	mu     sync.Mutex
+	stored []piece
 }
 
 // sort sorts as many of the packs as fit into the batch, and returns the rest.
@@ -258,6 +272,13 @@ func (b *batch) sort(
 	}
 	if err := putting.Wait(); err != nil {
 		return nil, err
+	}
+	if len(b.stored) > 0 {
+		added := newInventory()
+		added.add(b.stored...)
+		if err := added.store(ctx, t.bucket, t.cluster); err != nil {
+			return nil, err
+		}
 	}
 	return packs, t.bucket.Delete(ctx, b.toDelete)
 }
@@ -386,18 +407,23 @@ func (b *batch) put(ctx context.Context, t *target, run []locatedSection) error 
 		return fmt.Errorf("a pack has a section of kind %d for %.64q", e.Kind, e.Name)
 	}
 
-	return putObject(
-		ctx,
-		verifyingBucket{retryingBucket{t.bucket}},
-		extentOf(run).key(t.cluster),
-		t.writer(),
-		func(w *objectWriter) error {
-			for _, s := range run {
-				if err := w.addEncoded(s.section, io.NewSectionReader(b.spool, s.offset, s.Length)); err != nil {
-					return err
-				}
+	key := extentOf(run).key(t.cluster)
+	var written byteio.CountingWriter
+	err := putObject(ctx, verifyingBucket{retryingBucket{t.bucket}}, key, t.writer(), func(w *objectWriter) error {
+		written.To, w.out = w.out, &written
+		for _, s := range run {
+			if err := w.addEncoded(s.section, io.NewSectionReader(b.spool, s.offset, s.Length)); err != nil {
+				return err
 			}
-			return nil
-		},
-	)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.stored = append(b.stored, piece{extent: extentOf(run), object: bucket.Object{Key: key, Size: written.N}})
+	return nil
 }

@@ -59,6 +59,8 @@ const (
 	// kindBegan holds nothing. It has the time and the revision of the group's first base, which
 	// the retention has removed.
 	kindBegan
+	// kindInventory is a part of the inventory, and belongs to no group.
+	kindInventory
 )
 
 // extent says which part of a group's history a section or an object has.

@@ -305,9 +305,11 @@ func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error
 		return s.possiblePasts(view, names, q.Unread), nil
 	}
 
+	bounded, cancel := context.WithTimeout(ctx, maintenanceTimeout)
+	defer cancel()
 	var pasts ops.Pasts
 	err := s.readLives(
-		ctx,
+		bounded,
 		view.Backup(),
 		shipInterval,
 		func(ctx context.Context, t *target, found map[wire.ClusterID]foundLife) error {

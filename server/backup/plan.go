@@ -42,6 +42,8 @@ type remark struct {
 type keyspaceSource struct {
 	history *keyspaceHistory
 	chain   chain
+	// inventoried says that history is what the inventory has, and not yet a listing.
+	inventoried bool
 }
 
 func (p *plan) addWarning(id wire.GroupID, format string, args ...any) {
@@ -53,7 +55,7 @@ func (p *plan) addFault(id wire.GroupID, err error) {
 }
 
 // newPlan finds the catalog of a time, or the latest, and the pieces of each group in it.
-func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
+func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, error) {
 	p := &plan{
 		Reader:    r,
 		moment:    Moment{Time: at},
@@ -70,7 +72,8 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 
 	// An error is tolerated: without watermarks, less of the backup counts as complete.
 	p.watermarks, _, _ = readWatermarks(ctx, r.bucket, r.cluster)
-	histories, err := r.histories(ctx, "")
+	r.tookInventory = false
+	histories, err := r.historiesFor(ctx, "", need)
 	if err != nil {
 		return nil, err
 	}
@@ -277,7 +280,7 @@ func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceH
 	if err := checkSuccessors(histories, c, p.moment.Time); err != nil {
 		p.addFault(id, err)
 	}
-	p.keyspaces[id] = &keyspaceSource{historyOf(histories, c), c}
+	p.keyspaces[id] = &keyspaceSource{historyOf(histories, c), c, p.tookInventory}
 }
 
 // chainOf is like chooseChain, but for the latest state it also accepts a chain that ends at a gap.

@@ -38,16 +38,18 @@ type Terms struct {
 // in place of a damaged one. If the name has passed to another group, the result admits only the
 // clients that both groups admit. The errors are those of Restore.
 func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (policy Terms, err error) {
-	err = reread(ctx, func() error {
-		all, err := r.allSnapshots(ctx)
-		if err != nil {
+	err = r.newestFirst(ctx, func(need scope) error {
+		return reread(ctx, func() error {
+			all, err := r.allSnapshots(ctx)
+			if err != nil {
+				return err
+			}
+			histories, err := r.historiesFor(ctx, name, need)
+			if err == nil {
+				policy, err = r.findPolicy(ctx, all[wire.MetadataGroup], name, id, histories)
+			}
 			return err
-		}
-		histories, err := r.histories(ctx, name)
-		if err == nil {
-			policy, err = r.findPolicy(ctx, all[wire.MetadataGroup], name, id, histories)
-		}
-		return err
+		})
 	})
 	return policy, err
 }

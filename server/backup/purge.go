@@ -83,7 +83,7 @@ func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ 
 	for range purgePasses {
 		var keys []string
 		packs := map[string]bucket.Object{}
-		err := r.eachKeyspace(ctx, "", func(history *keyspaceHistory) error {
+		err := r.eachKeyspace(ctx, "", wholeHistory, func(history *keyspaceHistory) error {
 			for _, p := range history.pieces {
 				if !slices.Contains(ids, p.Group) {
 					break
@@ -102,7 +102,7 @@ func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ 
 		}
 
 		if len(keys)+len(packs) == 0 {
-			return done, r.unreadableSince(0)
+			return done, cmp.Or(r.dropFromInventory(ctx, ids), r.unreadableSince(0))
 		}
 		// Delete whole objects first, because that needs no space in a full bucket.
 		if err := r.bucket.Delete(ctx, keys); err != nil {

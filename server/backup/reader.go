@@ -15,6 +15,7 @@ import (
 	"filippo.io/age"
 	"golang.org/x/sync/errgroup"
 
+	"flotilla/internal/recovery/saved"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/util/syncutil"
 	"flotilla/internal/util/textutil"
@@ -66,6 +67,10 @@ type Reader struct {
 	packs      map[string][]locatedSection
 	unreadable map[string]error
 	spool      *spool
+	// inventory is the one that was read last. tookInventory is set whenever one takes the place
+	// of a listing.
+	inventory     *inventory
+	tookInventory bool
 	// freeSpace replaces the query of the file system, in tests.
 	freeSpace func(dir string) (int64, error)
 }
@@ -129,7 +134,7 @@ func (r *Reader) Life() string { return r.cluster.String() }
 func (r *Reader) List(ctx context.Context, name string) (spans []Span, err error) {
 	// An error is tolerated: without watermarks, List only cannot show that an end is lost.
 	watermarks, _, _ := readWatermarks(ctx, r.bucket, r.cluster)
-	err = r.eachKeyspace(ctx, name, func(history *keyspaceHistory) error {
+	err = r.eachKeyspace(ctx, name, wholeHistory, func(history *keyspaceHistory) error {
 		spans = append(spans, history.spans()...)
 		if c, found := history.newestChain(); found && c.afterGap == nil {
 			_, lost := watermarks.completeUntil(c)
@@ -143,9 +148,14 @@ func (r *Reader) List(ctx context.Context, name string) (spans []Span, err error
 	return spans, err
 }
 
-// histories returns the histories of a name, or of all, by name and then by age.
-func (r *Reader) histories(ctx context.Context, name string) (histories []*keyspaceHistory, err error) {
-	err = r.eachKeyspace(ctx, name, func(history *keyspaceHistory) error {
+// histories returns the whole histories of a name, or of all, by name and then by age.
+func (r *Reader) histories(ctx context.Context, name string) ([]*keyspaceHistory, error) {
+	return r.historiesFor(ctx, name, wholeHistory)
+}
+
+// historiesFor is like histories, for a reader that may need less.
+func (r *Reader) historiesFor(ctx context.Context, name string, need scope) (histories []*keyspaceHistory, err error) {
+	err = r.eachKeyspace(ctx, name, need, func(history *keyspaceHistory) error {
 		histories = append(histories, history)
 		return nil
 	})
@@ -155,20 +165,16 @@ func (r *Reader) histories(ctx context.Context, name string) (histories []*keysp
 
 // eachKeyspace visits the histories of a name, or of all. It reads the packs before the folders, so
 // a section that moves meanwhile is seen twice instead of being missed.
-func (r *Reader) eachKeyspace(ctx context.Context, name string, visit func(*keyspaceHistory) error) error {
-	type key struct {
-		name  string
-		group wire.GroupID
-	}
+func (r *Reader) eachKeyspace(ctx context.Context, name string, need scope, visit func(*keyspaceHistory) error) error {
 	packs, err := r.readPacks(ctx)
 	if err != nil {
 		return err
 	}
 
-	packed := map[key][]piece{}
+	packed := map[historyID][]piece{}
 	for _, o := range packs {
 		for i, s := range r.packs[o.Key] {
-			if k := (key{s.Extent.Name, s.Extent.Group}); name == "" || k.name == name {
+			if k := (historyID{s.Extent.Name, s.Extent.Group}); name == "" || k.Name == name {
 				packed[k] = append(packed[k], piece{
 					extent: s.Extent,
 					object: o,
@@ -178,8 +184,8 @@ func (r *Reader) eachKeyspace(ctx context.Context, name string, visit func(*keys
 		}
 	}
 
-	err = eachHistory(ctx, r.bucket, r.cluster, keyspacesFolder(r.cluster, name), func(history *keyspaceHistory) error {
-		k := key{history.pieces[0].Name, history.pieces[0].Group}
+	err = r.eachSorted(ctx, name, need, func(history *keyspaceHistory) error {
+		k := historyID{history.pieces[0].Name, history.pieces[0].Group}
 		history.pieces = append(history.pieces, packed[k]...)
 		delete(packed, k)
 		return visit(history)
@@ -211,6 +217,7 @@ func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 				sections := known[o.Key]
 				if sections == nil {
 					sections, err = r.indexOf(failing, o)
+					saved.Progress(ctx)(1)
 				}
 				if errors.Is(err, ErrDamaged) { // The damage may have happened in transit.
 					sections, err = r.indexOf(failing, o)

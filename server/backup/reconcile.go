@@ -126,7 +126,7 @@ func (t *target) findLostChanges(
 	view *catalog.View,
 	forks []catalog.Fork,
 ) (found string, _ error) {
-	err := t.eachGroup(ctx, func(history *keyspaceHistory) error {
+	err := readerOf(t.bucket, t.cluster).eachGroup(ctx, newestState, func(history *keyspaceHistory) error {
 		for _, p := range history.pieces {
 			for _, f := range forks {
 				found = cmp.Or(found, lostAt(f, view, p.extent))

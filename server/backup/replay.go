@@ -82,10 +82,23 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return nil, err
 	}
+	read := func(need scope) error {
+		s, err = r.restore(ctx, name, m, need)
+		return err
+	}
+	if m == (Moment{}) {
+		err = r.newestFirst(ctx, read)
+	} else {
+		err = read(wholeHistory)
+	}
+	return s, err
+}
+
+func (r *Reader) restore(ctx context.Context, name string, m Moment, need scope) (s *State, err error) {
 	err = reread(ctx, func() error {
 		// An error is tolerated: without watermarks, less of the backup counts as complete.
 		watermarks, _, _ := readWatermarks(ctx, r.bucket, r.cluster)
-		histories, err := r.histories(ctx, name)
+		histories, err := r.historiesFor(ctx, name, need)
 		if err == nil {
 			histories, err = r.unmixed(ctx, histories, m)
 		}

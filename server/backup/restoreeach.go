@@ -34,16 +34,38 @@ type plannedRestore struct {
 	err       error
 }
 
-// planRestores lists the backup once, and returns a plan for each of the copies.
-func (r *Reader) planRestores(ctx context.Context, copies []ops.BackupCopy) ([]plannedRestore, error) {
+// planRestores returns a plan for each of the copies whose index is wanted. It lists the backup
+// once, or only their names if they are few and no inventory will do.
+func (r *Reader) planRestores(
+	ctx context.Context,
+	copies []ops.BackupCopy,
+	wanted func(i int) bool,
+	need scope,
+) (_ []plannedRestore, err error) {
+	var names []string
+	for i, k := range copies {
+		if wanted(i) && !slices.Contains(names, k.Name) {
+			names = append(names, k.Name)
+		}
+	}
+	if need == newestState || len(names) > fetchesAtOnce {
+		names = []string{""}
+	}
+
 	byName := map[string][]*keyspaceHistory{}
-	all, err := r.histories(ctx, "")
-	for _, history := range all {
-		byName[history.pieces[0].Name] = append(byName[history.pieces[0].Name], history)
+	for i := 0; i < len(names) && err == nil; i++ {
+		var histories []*keyspaceHistory
+		histories, err = r.historiesFor(ctx, names[i], need)
+		for _, history := range histories {
+			byName[history.pieces[0].Name] = append(byName[history.pieces[0].Name], history)
+		}
 	}
 
 	plans := make([]plannedRestore, len(copies))
 	for i, k := range copies {
+		if !wanted(i) {
+			continue
+		}
 		planned := &plans[i]
 		planned.histories = slices.DeleteFunc(slices.Clone(byName[k.Name]), func(history *keyspaceHistory) bool {
 			return history.pieces[0].Group > k.Group
@@ -61,9 +83,23 @@ func (r *Reader) planRestores(ctx context.Context, copies []ops.BackupCopy) ([]p
 }
 
 // CheckCopies predicts, for each of the copies of keyspaces, the error that RestoreCopies would
-// meet, or nil. It reads only a listing and one object. It is for `flotilla cluster recover`.
+// meet, or nil. It reads only a listing or the inventory, and one object. It is for `flotilla
+// cluster recover`.
 func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]error, error) {
-	plans, err := r.planRestores(ctx, copies)
+	plans := slices.Repeat([]plannedRestore{{err: ErrNoMoment}}, len(copies))
+	var err error
+	_ = r.newestFirst(ctx, func(need scope) (unplanned error) { // The errors are in plans and err.
+		var found []plannedRestore
+		found, err = r.planRestores(ctx, copies, func(i int) bool { return plans[i].err != nil }, need)
+		for i := range plans {
+			if plans[i].err != nil {
+				plans[i] = found[i]
+				unplanned = cmp.Or(unplanned, found[i].err)
+			}
+		}
+		return unplanned
+	})
+
 	problems := make([]error, len(plans))
 	keyErr := error(nil)
 	tried := false
@@ -89,8 +125,32 @@ func (r *Reader) RestoreCopies(
 	use func(i int, s *State, bump int64) error,
 ) []error {
 	problems := slices.Repeat([]error{bucket.ErrMissing}, len(copies))
+	unsound := func(err error) bool { return IsUnsound(err) || isPieceError(err) }
+	_ = r.newestFirst(ctx, func(need scope) error { // The errors are in problems.
+		for i, err := range problems {
+			if unsound(err) {
+				problems[i] = bucket.ErrMissing
+			}
+		}
+		r.restoreMissing(ctx, copies, problems, need, use)
+		if i := slices.IndexFunc(problems, unsound); i >= 0 {
+			return problems[i]
+		}
+		return nil
+	})
+	return problems
+}
+
+// restoreMissing restores the copies whose problem is transient, and gives each its new problem.
+func (r *Reader) restoreMissing(
+	ctx context.Context,
+	copies []ops.BackupCopy,
+	problems []error,
+	need scope,
+	use func(i int, s *State, bump int64) error,
+) {
 	_ = reread(ctx, func() error { // The errors are in problems.
-		plans, err := r.planRestores(ctx, copies)
+		plans, err := r.planRestores(ctx, copies, func(i int) bool { return isTransient(problems[i]) }, need)
 		var chains []chain
 		for _, planned := range plans {
 			chains = append(chains, planned.chain)
@@ -122,7 +182,6 @@ func (r *Reader) RestoreCopies(
 		restoring.Wait()
 		return errors.Join(problems...)
 	})
-	return problems
 }
 
 func (r *Reader) restorePlanned(ctx context.Context, planned plannedRestore, use func(*State, int64) error) error {
@@ -142,12 +201,7 @@ func (r *Reader) restorePlanned(ctx context.Context, planned plannedRestore, use
 		return fmt.Errorf("%w; it is intact up to revision %d", err, s.Revision)
 	}
 
-	var seen []revisions.Seen
-	for _, history := range planned.histories {
-		for _, span := range history.spans() {
-			seen = append(seen, revisions.Seen{Revision: span.ToRevision, At: span.To})
-		}
-	}
+	seen := lastRevisions(planned.histories)[planned.chain.base.Name]
 	return use(s, revisions.BumpAbove(seen, s.Revision))
 }
 

@@ -93,9 +93,7 @@ func applyRetentionOnce(
 
 // putEmpty stores an object whose name carries all its information.
 func putEmpty(ctx context.Context, t *target, e extent) error {
-	return putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(*objectWriter) error {
-		return nil
-	})
+	return t.putPiece(ctx, e, func(*objectWriter) error { return nil })
 }
 
 // safelyExpired is like expired, but first verifies the oldest base that stays, since it replaces

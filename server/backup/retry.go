@@ -10,6 +10,7 @@ import (
 	"path"
 	"time"
 
+	"flotilla/internal/recovery/saved"
 	"flotilla/internal/util/syncutil"
 	"flotilla/server/backup/bucket"
 )
@@ -134,7 +135,8 @@ func (b retryingBucket) List(ctx context.Context, folder string) iter.Seq2[bucke
 		var failing outage
 		yieldedIn := map[string]int{}
 		for try := 0; ; try++ {
-			err := eachFolder(b.Bucket.List(ctx, folder), func(name string, objects []bucket.Object) bool {
+			listing := withProgress(ctx, b.Bucket.List(ctx, folder))
+			err := eachFolder(listing, func(name string, objects []bucket.Object) bool {
 				if in, yielded := yieldedIn[name]; yielded && in < try {
 					return true
 				}
@@ -154,6 +156,21 @@ func (b retryingBucket) List(ctx context.Context, folder string) iter.Seq2[bucke
 				return
 			}
 		}
+	}
+}
+
+// withProgress reports the objects of a listing to whoever watches ctx. The end of the listing
+// counts as one, so that an empty folder is progress too.
+func withProgress(ctx context.Context, listing iter.Seq2[bucket.Object, error]) iter.Seq2[bucket.Object, error] {
+	return func(yield func(bucket.Object, error) bool) {
+		report := saved.Progress(ctx)
+		for o, err := range listing {
+			if !yield(o, err) || err != nil {
+				return
+			}
+			report(1)
+		}
+		report(1)
 	}
 }
 

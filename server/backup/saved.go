@@ -26,10 +26,21 @@ const spoolReserve = 4
 // keyspace is read only when it is opened. Closing the result closes r.
 func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error) {
 	var p *plan
-	err := reread(ctx, func() (err error) {
-		p, err = r.newPlan(ctx, at)
-		return err
-	})
+	makePlan := func(need scope) error {
+		return reread(ctx, func() (err error) {
+			p, err = r.newPlan(ctx, at, need)
+			return err
+		})
+	}
+	need := wholeHistory
+	if at.IsZero() && !saved.IsThorough(ctx) {
+		need = newestState
+	}
+	err := makePlan(need)
+	// Only a listing tells what a fault means.
+	if err == nil && r.tookInventory && slices.ContainsFunc(p.remarks, func(x remark) bool { return x.fault != nil }) {
+		err = makePlan(wholeHistory)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -124,7 +135,14 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 
 	g.Lacks = "writes after " + formatTime(until.UnixMilli())
 	g.FindTerm = func(ctx context.Context) wire.Term {
-		return p.lastTerm(ctx, p.keyspaces[id].history, c.end.To)
+		source := p.keyspaces[id]
+		term := p.lastTerm(ctx, source.history, c.end.To)
+		// The last command may precede the base, where the inventory ends.
+		if term == 0 && source.inventoried && len(source.history.ofKind(kindChanges)) > 0 {
+			_ = p.relist(ctx, source.history) // After an error the term stays unknown.
+			term = p.lastTerm(ctx, source.history, c.end.To)
+		}
+		return term
 	}
 	g.Open = func(ctx context.Context) (saved.State, error) {
 		a := &assembly{plan: p}

@@ -90,6 +90,7 @@ type Shipper struct {
 	audits       audits
 	finalFlushes finalFlushes
 	leftBehind   leftBehind
+	comparisons  comparisons
 	past         *pastSearch
 	jumps        jumpWatch
 	began        time.Time

@@ -212,6 +212,8 @@ type GroupPlans struct {
 	// OnlyInBackup are the keyspaces that the catalog has lost. Only the first page of a plan
 	// has them.
 	OnlyInBackup []GroupRecovery `max:"groups"`
+	// Listed, unless 0, says that BackupError is a StillListing, and has its Objects.
+	Listed uint64 `record:",optional"`
 }
 
 // GroupWithoutQuorum is a data group that has lost its quorum. Survivors are the remaining nodes

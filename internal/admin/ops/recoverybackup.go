@@ -2,6 +2,7 @@ package ops
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -23,6 +24,28 @@ type Remains struct {
 	Source        wire.NodeID
 	LastTerm      wire.Term
 	Last, Applied wire.Index
+}
+
+// StillListing says that a node needs more time than one request has to compare the backup. It goes
+// on listing for some seconds, so the same request gets further when it is sent again.
+type StillListing struct {
+	Node  wire.NodeID
+	Place string
+	// Objects counts what the node has listed so far. It is not 0.
+	Objects uint64
+}
+
+// Error is for a client that does not ask again.
+func (e *StillListing) Error() string {
+	return fmt.Sprintf("node %d cannot read %s in time, and has listed %d objects", e.Node, e.Place, e.Objects)
+}
+
+// ListedSoFar returns the Objects of a StillListing, and 0 for any other error.
+func ListedSoFar(err error) uint64 {
+	if still, ok := errors.AsType[*StillListing](err); ok {
+		return still.Objects
+	}
+	return 0
 }
 
 // BackupComparison is the result of CompareBackup.
@@ -160,6 +183,8 @@ type BackupReview struct {
 	LaterCatalogs []string
 	// Error says why the backup cannot be read.
 	Error string `cut:"text"`
+	// Listed, unless 0, says that Error is a StillListing, and has its Objects.
+	Listed uint64 `record:",optional"`
 }
 
 // Lives returns the lives that r names, sorted.

@@ -137,9 +137,9 @@ func (s *sources) noteOtherLives(lives []backup.Life) {
 // addHistory records the revisions that r has for each keyspace name. A restored keyspace must
 // continue above them.
 func (s *sources) addHistory(ctx context.Context, r *backup.Reader) error {
-	spans, err := r.List(ctx, "")
-	for _, span := range spans {
-		s.history[span.Name] = append(s.history[span.Name], revisions.Seen{Revision: span.ToRevision, At: span.To})
+	last, err := r.LastRevisions(ctx, "")
+	for name, seen := range last {
+		s.history[name] = append(s.history[name], seen...)
 	}
 	return err
 }

@@ -13,6 +13,7 @@ import (
 	"flotilla/internal/format/property"
 	"flotilla/internal/recovery/carry"
 	"flotilla/internal/recovery/revisions"
+	"flotilla/internal/recovery/saved"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )
@@ -108,6 +109,9 @@ func Run(ctx context.Context, q Request) (Result, error) {
 		return Result{}, err
 	}
 
+	if q.DryRun {
+		ctx = saved.Thorough(ctx)
+	}
 	s, err := openSources(ctx, &q)
 	defer s.close()
 	if err != nil {

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/saved"
 	"flotilla/raft/wire"
 )
 
@@ -17,6 +19,23 @@ func call[Request, Reply any](ctx context.Context, r *run, op ops.Command[Reques
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
 	return op.Call(ctx, r.cluster, q)
+}
+
+// whileListing repeats a request for as long as a node says that it is still listing the backup,
+// and has got further within the timeout. request returns how many objects that node has listed,
+// or 0 if it is done.
+func whileListing(ctx context.Context, timeout time.Duration, request func() (listed uint64, _ error)) error {
+	var most uint64
+	for progressed := time.Now(); ; {
+		listed, err := request()
+		if listed > most {
+			saved.Progress(ctx)(listed - most)
+			most, progressed = listed, time.Now()
+		}
+		if err != nil || listed == 0 || time.Since(progressed) >= timeout {
+			return err
+		}
+	}
 }
 
 // plan fills the result with what the recovery would do. It changes nothing.
@@ -69,7 +88,11 @@ func (r *run) planGroups(ctx context.Context) error {
 	var groups []ops.GroupRecovery
 	r.BackupError, r.needsLevel = "", false
 	for q := (ops.LostGroups{Gone: r.lost.Nodes, WithoutBackup: r.request.WithoutBackup}); ; {
-		page, err := call(ctx, r, ops.PlanGroups, q)
+		var page ops.GroupPlans
+		err := whileListing(ctx, r.request.Timeout, func() (_ uint64, err error) {
+			page, err = call(ctx, r, ops.PlanGroups, q)
+			return page.Listed, err
+		})
 		if err != nil {
 			return err
 		}

@@ -103,7 +103,9 @@ func restoreCluster(
 	p := sh.Progress()
 	p.Waiting("reading what is left")
 	q.Progress = func(done, all int) { p.Waiting(fmt.Sprintf("%d of %d groups", done, all)) }
+	ctx, endListing := ShowListing(ctx, sh)
 	r, err := clusterrestore.Run(ctx, q)
+	endListing()
 	p.End()
 	switch {
 	case errors.Is(err, clusterrestore.ErrLoss):

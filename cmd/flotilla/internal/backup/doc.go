@@ -6,6 +6,7 @@
 //	backup.go           configures, lists, verifies and assembles the continuous backup
 //	source.go           finds and opens the backup that a command reads
 //	lives.go            lists the lives (histories) in a backup, and finds the cluster's own
+//	listing.go          shows the progress of a long listing
 //	purge.go            removes a deleted keyspace from the backup
 //	restore.go          keyspace restore; see flotilla/internal/recovery/keyspacerestore
 //	restoreconfirm.go   says what a restore changes, and asks for confirmation

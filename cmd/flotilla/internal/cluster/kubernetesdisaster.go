@@ -60,7 +60,9 @@ func kubernetesRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 		q.Gone = work.Gone
 		q.DryRun = work.DryRun
 		q.Backup = bucket
+		ctx, endListing := backup.ShowListing(ctx, sh)
 		r, err := disaster.Recover(ctx, c, q)
+		endListing()
 		if err == nil || exit.HasCause[*disaster.IncompleteError](err) {
 			fmt.Fprintln(sh.Out, recoveryAccount(&r, !q.DryRun, q.DryRun))
 		}

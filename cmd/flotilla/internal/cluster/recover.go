@@ -84,7 +84,9 @@ func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		defer bucket.Close()
 
 		request.Backup, request.Timeout = bucket, c.Timeout
+		ctx, endListing := backup.ShowListing(c.BaseCtx, sh)
 		request.Confirm = func(plan *disaster.Result) error {
+			endListing()
 			if yes {
 				return nil
 			} else if sh.Interactive {
@@ -95,7 +97,8 @@ func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 				ops.NodeList(plan.Gone),
 			))
 		}
-		r, err := disaster.Recover(c.BaseCtx, c, request)
+		r, err := disaster.Recover(ctx, c, request)
+		endListing()
 		if err == nil || exit.HasCause[*disaster.IncompleteError](err) {
 			if err := sh.Show(c.Mode, recoveryText(&r, !request.DryRun, request.DryRun), reportOf(&r)); err != nil {
 				return err

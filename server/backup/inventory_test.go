@@ -1,0 +1,233 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
+	"flotilla/internal/testutil/s3age"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/s3test"
+)
+
+// backUpToS3 starts a node with a keyspace that has a base and a change in its folder.
+func (c *cluster) backUpToS3() (*s3test.Server, *target, []ops.Remains) {
+	server := s3test.Simulate(c.t)
+	at := server.Location
+	c.source.Location = at
+	c.startAll()
+	g := c.create("a")
+	c.configure(catalog.Backup{Endpoint: at.Endpoint, Region: at.Region, Credentials: at.Credentials})
+	c.apply(g, put("k", "v", 0))
+	c.wait(shipInterval)
+	c.sort()
+	return server, c.openTarget(), []ops.Remains{{Group: g, Keyspace: "a"}}
+}
+
+func (c *cluster) openTarget() *target {
+	to, err := c.nodes[1].open(c.nodes[1].host.View().Backup())
+	check(c.t, err)
+	c.t.Cleanup(to.close)
+	return to
+}
+
+func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		server, to, lost := c.backUpToS3()
+		s, ctx := c.nodes[1], t.Context()
+		compared, err := s.Compare(ctx, lost)
+		check(t, err)
+		copies := []ops.BackupCopy{compared.Copies[lost[0].Group]}
+		ways := map[string]func() error{
+			"comparing": func() error {
+				_, err := s.Compare(ctx, lost)
+				return err
+			},
+			"recovering": func() error {
+				r := c.reader()
+				problems, err := r.CheckCopies(ctx, copies)
+				restored := r.RestoreCopies(ctx, copies, func(int, *State, int64) error { return nil })
+				return errors.Join(err, problems[0], restored[0])
+			},
+			"restoring a keyspace": func() error {
+				r := c.reader()
+				state, err := r.Restore(ctx, "a", Moment{})
+				check(t, err)
+				_, bumpErr := r.RevisionBump(ctx, "a", state.Revision, 0)
+				_, err = r.Terms(ctx, "a", state.Group)
+				return errors.Join(err, bumpErr, state.Close())
+			},
+			"restoring the cluster": func() error {
+				all, err := c.reader().Saved(ctx, time.Time{})
+				check(t, err)
+				state, err := all.Groups[lost[0].Group].Open(ctx)
+				check(t, err)
+				return state.Close()
+			},
+			"a cold start": func() error {
+				_, err := s.listHistory(ctx, to)
+				return err
+			},
+		}
+
+		requests := func(days int, way func() error) int64 {
+			var n atomic.Int64
+			aged := s3test.Aged(s3age.Age{Days: days, PageTime: 100 * time.Millisecond})
+			server.Fail(aged.If(func(*http.Request) bool { return n.Add(1) > 0 }))
+			check(t, way())
+			return n.Load()
+		}
+		for name, way := range ways {
+			if day, year := requests(1, way), requests(365, way); year > day || year > 40 {
+				t.Errorf("%s takes %d requests after a day, and %d after a year", name, day, year)
+			}
+		}
+	})
+}
+
+// dropInventory leaves the folder as version 0.5 or an earlier one would have written it.
+func dropInventory(t *testing.T, to *target) {
+	parts, err := listInventory(t.Context(), to.bucket, to.cluster)
+	check(t, err)
+	check(t, (&inventory{replaces: parts}).deleteReplaced(t.Context(), to.bucket))
+}
+
+// Version 0.5 sorts without the inventory, and may run until the upgrade is finalized.
+func TestInventoryIsNotCompleteBesideVersion05(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.top = level.Version05
+		c.startAll()
+		c.createBackedUp("a")
+		c.sort()
+		check(t, c.nodes[1].audit(t.Context(), c.openTarget()))
+		c.expectSameEnd(false)
+	})
+}
+
+func TestLongComparisonGoesOnInTheNextRequest(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		server, to, lost := c.backUpToS3()
+		dropInventory(t, to)
+		server.Fail(s3test.Aged(s3age.Age{Days: 100, PageTime: 2 * time.Second}))
+
+		var listed []uint64
+		for len(listed) < 10 {
+			ctx, cancel := context.WithTimeout(t.Context(), 12*time.Second)
+			compared, err := c.nodes[1].Compare(ctx, lost)
+			cancel()
+			if still, ok := errors.AsType[*ops.StillListing](err); ok {
+				listed = append(listed, still.Objects)
+				continue
+			}
+			check(t, err)
+			found := compared.Copies[lost[0].Group]
+			if found.Revision != 2 || len(listed) < 2 || listed[1] <= listed[0] {
+				t.Errorf("the backup has %+v, after listing %v objects", found, listed)
+			}
+			return
+		}
+		t.Errorf("the comparison does not end, and has listed %v objects", listed)
+	})
+}
+
+// dyingBucket takes only some more changes, as if its node crashed then.
+type dyingBucket struct {
+	bucket.Bucket
+	left *atomic.Int64
+}
+
+func (b dyingBucket) Put(ctx context.Context, key string, r io.Reader) error {
+	if b.left.Add(-1) < 0 {
+		return context.Canceled
+	}
+	return b.Bucket.Put(ctx, key, r)
+}
+
+func (b dyingBucket) Delete(ctx context.Context, keys []string) error {
+	if b.left.Add(-1) < 0 {
+		return context.Canceled
+	}
+	return b.Bucket.Delete(ctx, keys)
+}
+
+// expectSameEnd checks that the newest state of keyspace a is what a listing shows.
+func (c *cluster) expectSameEnd(wantInventory bool) {
+	c.t.Helper()
+	r := c.reader()
+	end := func(need scope) (last wire.Index) {
+		check(c.t, r.eachKeyspace(c.t.Context(), "a", need, func(history *keyspaceHistory) error {
+			for _, p := range history.pieces {
+				last = max(last, p.To)
+			}
+			return nil
+		}))
+		return last
+	}
+	if got, want := end(newestState), end(wholeHistory); got != want || r.tookInventory != wantInventory {
+		c.t.Fatalf("the backup ends at %d and seems to end at %d; from the inventory: %t", want, got, r.tookInventory)
+	}
+}
+
+func TestNoCrashHidesAnObjectFromTheInventory(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g, s, ctx := c.createBackedUp("a"), c.nodes[1], t.Context()
+		to, left := c.openTarget(), new(atomic.Int64)
+		to.bucket = dyingBucket{to.bucket, left}
+		large := extent{Kind: kindBase, Group: g, Name: "a", To: 1000, Last: time.Now().UnixMilli()}
+		for _, work := range []func() error{
+			func() error {
+				c.apply(g, put("k", "v", 0))
+				c.wait(shipInterval)
+				return s.sortPacks(ctx, to)
+			},
+			func() error { return s.audit(ctx, to) },
+			func() error {
+				large.To++
+				return errors.Join(putEmpty(ctx, to, large), to.mergeInventory(ctx))
+			},
+		} {
+			for changes := int64(0); changes == 0 || left.Load() < 0; changes++ {
+				left.Store(changes)
+				_ = work()
+				c.expectSameEnd(true)
+			}
+		}
+		if files := slices.Concat(c.files("inventory/*"), c.files("intents/*")); len(files) != 1 {
+			t.Errorf("a reader has to fetch %q", files)
+		}
+	})
+}
+
+func TestInventoryThatCannotBeTrustedIsNotUsed(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		want := c.apply(g, put("k", "v", 0))
+		c.wait(shipInterval)
+		c.sort()
+		for _, harm := range []func(string) error{os.Remove, func(file string) error { return os.Truncate(file, 50) }} {
+			check(t, harm(c.files("inventory/*")[0]))
+			want = c.apply(g, put("k", "v", 0))
+			c.wait(shipInterval)
+			c.sort()
+			c.expectSameEnd(false)
+			c.expect("a", Moment{}, want)
+			check(t, c.nodes[1].audit(t.Context(), c.openTarget()))
+			c.expectSameEnd(true)
+		}
+
+		_, err := c.reader().Purge(t.Context(), []flotilla.GroupID{g})
+		check(t, err)
+		c.expectSameEnd(true)
+	})
+}

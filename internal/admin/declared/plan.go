@@ -8,7 +8,9 @@ import (
 	"strconv"
 	"strings"
 
+	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/tenant/retention"
 	"flotilla/internal/util/textutil"
 )
@@ -48,17 +50,16 @@ type Change struct {
 	// From is empty for what is added, and To for what is removed.
 	From string `json:"from,omitempty"`
 	To   string `json:"to,omitempty"`
+
+	// effect is zero unless the change is one of access.
+	effect certauth.Effect
 }
 
 // Creates reports whether c is the creation of a keyspace.
 func (c Change) Creates() bool { return c.Field == "keyspace" }
 
 // TakesAccessAway reports whether c locks clients out.
-func (c Change) TakesAccessAway() bool {
-	return c.Field == "trust" && c.To == "" ||
-		c.Field == "open" && c.To == "false" ||
-		c.Field == "suspended" && c.To == "true"
-}
+func (c Change) TakesAccessAway() bool { return c.effect == certauth.Restricts }
 
 // String returns c as a line of a diff.
 func (c Change) String() string {
@@ -219,18 +220,34 @@ func (p *planner) keyspace(want *Keyspace, trust []ops.TrustedCA, current *ops.D
 
 	p.changeSettings(name, want.Settings, byName(current.Settings), current.Trials)
 	p.addWarnings(current.Warnings)
+	access := certauth.CompareAccess(current.Access(), wantedAccess(want, trust, current))
 	if want.Trust != nil {
-		p.changeTrust(trust, current)
+		p.changeTrust(trust, current, access.Of(certauth.TrustedCA))
 	}
-	if want.Open != nil && *want.Open != current.Open {
-		p.toggle(name, "open", *want.Open, Target.SetKeyspaceOpen)
+	for _, c := range access.Of(certauth.Openness) {
+		p.toggle(name, "open", *want.Open, c.Effect, Target.SetKeyspaceOpen)
 	}
-	if want.Suspended != nil && *want.Suspended != current.Suspended {
-		p.toggle(name, "suspended", *want.Suspended, Target.SetKeyspaceSuspended)
+	for _, c := range access.Of(certauth.Suspension) {
+		p.toggle(name, "suspended", *want.Suspended, c.Effect, Target.SetKeyspaceSuspended)
 	}
 	if p.exists(name) {
 		p.changeQuota(resizing, want, current.Quota, current.Size)
 	}
+}
+
+// wantedAccess returns the access that want declares. What it leaves out stays as in current.
+func wantedAccess(want *Keyspace, trust []ops.TrustedCA, current *ops.DescribedKeyspace) catalog.Access {
+	access := current.Access()
+	if want.Trust != nil {
+		access.Authorities = ops.Authorities(trust)
+	}
+	if want.Open != nil {
+		access.Open = *want.Open
+	}
+	if want.Suspended != nil {
+		access.Suspended = *want.Suspended
+	}
+	return access
 }
 
 // changeSettings plans the changes to the settings of a keyspace, or of the cluster if keyspace is
@@ -238,7 +255,7 @@ func (p *planner) keyspace(want *Keyspace, trust []ops.TrustedCA, current *ops.D
 // node's verdict on each value that differs.
 func (p *planner) changeSettings(keyspace string, written, current map[string]string, trials []ops.Trial) {
 	for _, t := range trials {
-		change := Change{keyspace, t.Name, current[t.Name], t.Value}
+		change := Change{Keyspace: keyspace, Field: t.Name, From: current[t.Name], To: t.Value}
 		when := creating
 		if t.Early {
 			when = protecting
@@ -288,7 +305,12 @@ func (p *planner) changeQuota(when phase, want *Keyspace, current, size int64) {
 		p.refuse(fieldRef{name, "quota"}, "quota %v", err)
 	}
 
-	change := Change{name, "quota", textutil.FormatBinarySize(current), textutil.FormatBinarySize(quota)}
+	change := Change{
+		Keyspace: name,
+		Field:    "quota",
+		From:     textutil.FormatBinarySize(current),
+		To:       textutil.FormatBinarySize(quota),
+	}
 	set := Target.SetKeyspaceQuota
 	if current == 0 {
 		change.From, set = "unknown", setUnknownQuota
@@ -306,8 +328,13 @@ func (p *planner) changeQuota(when phase, want *Keyspace, current, size int64) {
 }
 
 // toggle plans a change of the field "open" or "suspended".
-func (p *planner) toggle(name, field string, to bool, set func(Target, context.Context, string, bool) error) {
-	change := Change{name, field, strconv.FormatBool(!to), strconv.FormatBool(to)}
+func (p *planner) toggle(
+	name, field string,
+	to bool,
+	effect certauth.Effect,
+	set func(Target, context.Context, string, bool) error,
+) {
+	change := Change{name, field, strconv.FormatBool(!to), strconv.FormatBool(to), effect}
 	when := admitting
 	if change.TakesAccessAway() {
 		when = protecting

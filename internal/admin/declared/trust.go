@@ -30,7 +30,7 @@ type issuer struct {
 
 type issuers map[certauth.ID]*issuer
 
-// parsed returns a certificate that File.declaration has checked.
+// parsed returns a certificate that File.declaration or StateOf has checked.
 func parsed(ca ops.TrustedCA) *x509.Certificate {
 	cert, _ := x509.ParseCertificate(ca.DER)
 	return cert
@@ -77,19 +77,21 @@ func (p *planner) addWarnings(warnings []string) {
 	}
 }
 
-// changeTrust plans the changes that make want the keyspace's list of trusted CAs. It adds CAs
+// changeTrust plans the changes, which make want the keyspace's list of trusted CAs. It adds CAs
 // before it removes any, so that a rotation locks nobody out. A CA is removed first only where the
 // list would otherwise exceed catalog.MaxAuthorities.
-func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspace) {
+func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspace, changes certauth.Difference) {
 	if current.TrustRefusal != "" {
 		p.refuse(fieldRef{current.Name, "trust"}, "trust: %s", current.TrustRefusal)
 	}
 	for _, ca := range want {
-		i := indexOf(current.Trust, ca.DER)
-		if i < 0 {
+		isNew := slices.ContainsFunc(changes, func(c certauth.AccessChange) bool {
+			return c.CA == catalog.Authority(ca.DER)
+		})
+		if isNew {
 			p.addTrust(current.Name, parsed(ca))
 		}
-		if ca.Home && (i < 0 || !current.Trust[i].Home) {
+		if ca.Home && (isNew || !current.Trust[indexOf(current.Trust, ca.DER)].Home) {
 			p.add(
 				bindingCAs,
 				Change{Keyspace: current.Name, Field: "home", To: nameOf(parsed(ca))},
@@ -102,10 +104,8 @@ func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspa
 	}
 
 	kept := len(want)
-	for _, cert := range p.plan.State.Keyspaces[current.Name].Trust {
-		if indexOf(want, cert.Raw) >= 0 {
-			continue
-		}
+	for _, c := range changes.That(certauth.Restricts) {
+		cert := parsed(ops.TrustedCA{DER: []byte(c.CA)})
 		when := admitting
 		kept++
 		if kept > catalog.MaxAuthorities {
@@ -122,7 +122,7 @@ func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspa
 		p.trustBytes -= len(cert.Raw)
 		p.add(
 			when,
-			Change{Keyspace: current.Name, Field: "trust", From: nameOf(cert)},
+			Change{Keyspace: current.Name, Field: "trust", From: nameOf(cert), effect: c.Effect},
 			func(ctx context.Context, c Target) error {
 				return c.DistrustAuthorities(ctx, current.Name, sha256.Sum256(cert.Raw))
 			},
@@ -150,7 +150,8 @@ func (p *planner) addTrust(name string, cert *x509.Certificate) {
 	}
 
 	p.trustBytes += len(cert.Raw)
-	p.add(when, Change{Keyspace: name, Field: "trust", To: nameOf(cert)}, func(ctx context.Context, c Target) error {
+	change := Change{Keyspace: name, Field: "trust", To: nameOf(cert), effect: certauth.Widens}
+	p.add(when, change, func(ctx context.Context, c Target) error {
 		return c.TrustAuthorities(ctx, name, cert)
 	})
 }

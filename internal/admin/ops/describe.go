@@ -95,3 +95,21 @@ type DescribedKeyspace struct {
 	// Deleted says that the keyspace does not exist, and that this cluster remembers deleting it.
 	Deleted bool `record:",optional"`
 }
+
+// Access returns who may access the keyspace.
+func (k *DescribedKeyspace) Access() catalog.Access {
+	return catalog.Access{
+		Open:        k.Open,
+		Suspended:   k.Suspended,
+		Authorities: Authorities(k.Trust),
+		Issuers:     k.Issuers,
+	}
+}
+
+// Authorities returns the CAs of trust as the catalog has them, in the same order.
+func Authorities(trust []TrustedCA) (all []catalog.Authority) {
+	for _, ca := range trust {
+		all = append(all, catalog.Authority(ca.DER))
+	}
+	return all
+}

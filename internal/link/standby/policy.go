@@ -19,6 +19,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/replica/guard"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/quictransport/pki"
 	"flotilla/server/keyspaces"
 )
@@ -54,6 +55,8 @@ type policyPlan struct {
 	plan *declared.Plan
 	// issuers has the new list of issuers for each keyspace whose list must change.
 	issuers map[string][]catalog.Issuer
+	// suspended says which originals are suspended.
+	suspended map[string]bool
 	// untrusted has the keyspaces with a CA that this cluster refuses, and refusal the reason for
 	// one of them.
 	untrusted []string
@@ -63,13 +66,23 @@ type policyPlan struct {
 // planPolicy plans the changes of policy for some pairs, each of which must have a keyspace at
 // the source.
 func (c *comparison) planPolicy(ctx context.Context, local localCluster, pairs []pair) (*policyPlan, error) {
-	policy := &policyPlan{issuers: map[string][]catalog.Issuer{}}
+	policy := &policyPlan{issuers: map[string][]catalog.Issuer{}, suspended: map[string]bool{}}
 	differing := ops.Description{}
 	for _, p := range pairs {
-		if want := c.issuersOf(p.there); p.here != nil && !slices.Equal(want, p.here.Issuers) {
-			policy.issuers[p.name] = want
+		if p.here == nil {
+			differing.Keyspaces = append(differing.Keyspaces, *p.there.DescribedKeyspace)
+			continue
 		}
-		if p.here == nil || !samePolicy(p) {
+
+		// A file cannot declare issuers, so they are set separately.
+		access := c.accessChanges(p)
+		ofIssuers := len(access.Of(certauth.TrustedIssuer))
+		if ofIssuers > 0 {
+			policy.issuers[p.name] = c.issuersOf(p.there)
+			policy.suspended[p.name] = p.there.Suspended
+		}
+		sameSettings := p.here.Quota == p.there.Quota && slices.Equal(p.here.Settings, p.there.Settings)
+		if len(access) > ofIssuers || !sameSettings {
 			differing.Keyspaces = append(differing.Keyspaces, *p.there.DescribedKeyspace)
 		}
 	}
@@ -100,19 +113,11 @@ func (c *comparison) planPolicy(ctx context.Context, local localCluster, pairs [
 	return policy, err
 }
 
-// samePolicy compares everything but the issuers.
-func samePolicy(p pair) bool {
-	return sameAccess(p) && p.here.Quota == p.there.Quota && slices.Equal(p.here.Settings, p.there.Settings)
-}
-
-func sameAccess(p pair) bool {
-	return sameTrust(p) && p.here.Open == p.there.Open && p.here.Suspended == p.there.Suspended
-}
-
-func sameTrust(p pair) bool {
-	return slices.EqualFunc(p.here.Trust, p.there.Trust, func(a, b ops.TrustedCA) bool {
-		return bytes.Equal(a.DER, b.DER)
-	})
+// accessChanges returns the changes that give a copy the access of its original.
+func (c *comparison) accessChanges(p pair) certauth.Difference {
+	want := p.there.Access()
+	want.Issuers = c.issuersOf(p.there)
+	return certauth.CompareAccess(p.here.Access(), want)
 }
 
 // canTrust reports whether this cluster lets the copy trust a CA of its original, and records a
@@ -203,10 +208,7 @@ func (c *comparison) heldBack() (names []string) {
 		sameSetting := func(name string) bool {
 			return settingOf(p.here.Settings, name) == settingOf(p.there.Settings, name)
 		}
-		if !sameAccess(p) ||
-			!slices.Equal(p.here.Issuers, c.issuersOf(p.there)) ||
-			!sameSetting("audit-writes") ||
-			!sameSetting("compaction") {
+		if len(c.accessChanges(p)) > 0 || !sameSetting("audit-writes") || !sameSetting("compaction") {
 			names = append(names, p.name)
 		}
 	}
@@ -273,15 +275,9 @@ func (pp *policyPlan) apply(ctx context.Context, local localCluster) error {
 	return errors.Join(failure, setting.Wait())
 }
 
-// awaitsSuspension reports whether the plan suspends a keyspace, and that has not happened.
+// awaitsSuspension reports whether the original of a copy is suspended, and the copy is not.
 func (pp *policyPlan) awaitsSuspension(local localCluster, name string) bool {
 	view := local.node.Host().View()
 	id, _ := view.Keyspace(name)
-	return !view.IsSuspended(id) &&
-		slices.Contains(pp.plan.Changes, declared.Change{
-			Keyspace: name,
-			Field:    "suspended",
-			From:     "false",
-			To:       "true",
-		})
+	return pp.suspended[name] && !view.IsSuspended(id)
 }

@@ -10,6 +10,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/keyspacerestore"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -95,22 +96,14 @@ func (b *Bucket) liveCatalog(ctx context.Context) (view *catalog.View, err error
 
 // lostRevocations returns the unexpired revocations that later has and live lacks.
 func (b *Bucket) lostRevocations(live, later *catalog.View) (changes []lostChange) {
-	for _, r := range later.Revocations() {
-		known, found := live.FindRevocation(r.Kind, r.Name)
-		isKnown := found && (r.Kind != catalog.RevokedKeyspace || known.At >= r.At)
-		if certauth.IsRecord(r) || r.Until < uint64(time.Now().Unix()) || isKnown {
+	for c := range certauth.CompareRevocations(live.Revocations(), later.Revocations()) {
+		if c.Effect != certauth.Restricts {
 			continue
 		}
-
-		changes = append(changes, lostChange{"the revocation " + r.String(), func(ctx context.Context) error {
-			if r.Kind != catalog.RevokedKeyspace {
-				return b.cluster.Revoke(ctx, r)
-			}
-			_, err := ops.RepeatRevocation.Call(ctx, b.cluster, ops.RevocationRequest{
-				Keyspace: r.Name,
-				At:       r.At,
-				Until:    r.Until,
-			})
+		what := "the revocation " + c.Revocation.String()
+		changes = append(changes, lostChange{what, func(ctx context.Context) error {
+			// Nodes that can review a backup are too new for a warning.
+			_, err := keyspacerestore.RepeatRevocation(ctx, b.cluster, c.Revocation)
 			return err
 		}})
 	}
@@ -166,46 +159,46 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 
 // lostAccessChanges returns the differences in who may use the keyspace name.
 func (b *Bucket) lostAccessChanges(name string, live, later catalog.Access) (changes []lostChange) {
-	add := func(differs bool, what string, repeat func(context.Context) error) {
-		if differs {
-			changes = append(changes, lostChange{what + " keyspace " + name, repeat})
+	for _, c := range certauth.CompareAccess(live, later) {
+		lost := lostChange{what: describeChange(c) + " keyspace " + name}
+		if c.Effect == certauth.Restricts {
+			lost.repeat = func(ctx context.Context) error { return b.repeatRestriction(ctx, name, c) }
 		}
-	}
-	add(later.Suspended && !live.Suspended, "the suspension of", func(ctx context.Context) error {
-		return b.cluster.SetKeyspaceSuspended(ctx, name, true)
-	})
-	add(!later.Suspended && live.Suspended, "the resumption of", nil)
-	add(!later.Open && live.Open, "the closing of", func(ctx context.Context) error {
-		return b.cluster.SetKeyspaceOpen(ctx, name, false)
-	})
-	add(later.Open && !live.Open, "the opening of", nil)
-	for _, ca := range live.Authorities {
-		add(
-			!slices.Contains(later.Authorities, ca),
-			fmt.Sprintf("the end of the trust in the CA %.8x by", ca.Fingerprint()),
-			func(ctx context.Context) error {
-				return b.cluster.DistrustAuthorities(ctx, name, ca.Fingerprint())
-			},
-		)
-	}
-
-	for _, issuer := range live.Issuers {
-		add(
-			!slices.Contains(later.Issuers, issuer),
-			fmt.Sprintf("the end of the trust in cluster %s by", issuer.Cluster),
-			func(ctx context.Context) error {
-				return b.cluster.DistrustAuthorities(ctx, name, issuer.CA.Fingerprint())
-			},
-		)
-	}
-
-	for _, issuer := range later.Issuers {
-		add(!slices.Contains(live.Issuers, issuer), fmt.Sprintf("the trust in cluster %s by", issuer.Cluster), nil)
-	}
-	for _, ca := range later.Authorities {
-		add(!slices.Contains(live.Authorities, ca), fmt.Sprintf("the trust in the CA %.8x by", ca.Fingerprint()), nil)
+		changes = append(changes, lost)
 	}
 	return changes
+}
+
+// describeChange returns the words for c that go before the name of its keyspace.
+func describeChange(c certauth.AccessChange) string {
+	var widening, restricting string
+	switch c.Subject {
+	case certauth.Suspension:
+		widening, restricting = "the resumption of", "the suspension of"
+	case certauth.Openness:
+		widening, restricting = "the opening of", "the closing of"
+	case certauth.TrustedIssuer:
+		widening = fmt.Sprintf("the trust in cluster %s by", c.Cluster)
+		restricting = "the end of " + widening
+	case certauth.TrustedCA:
+		widening = fmt.Sprintf("the trust in the CA %.8x by", c.CA.Fingerprint())
+		restricting = "the end of " + widening
+	}
+	if c.Effect == certauth.Restricts {
+		return restricting
+	}
+	return widening
+}
+
+// repeatRestriction makes c, which restricts the access to the keyspace name.
+func (b *Bucket) repeatRestriction(ctx context.Context, name string, c certauth.AccessChange) error {
+	switch c.Subject {
+	case certauth.Suspension:
+		return b.cluster.SetKeyspaceSuspended(ctx, name, true)
+	case certauth.Openness:
+		return b.cluster.SetKeyspaceOpen(ctx, name, false)
+	}
+	return b.cluster.DistrustAuthorities(ctx, name, c.CA.Fingerprint())
 }
 
 // note tells the operator what the recovery does about c.

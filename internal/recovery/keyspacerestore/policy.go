@@ -92,20 +92,15 @@ func (a *applier) revoke(ctx context.Context) error {
 		return err
 	}
 
-	// A map, because both lists have an entry for each past tenant.
-	madeAt := map[[2]string]uint64{}
-	for _, p := range present {
-		madeAt[[2]string{p.Kind, p.Name}] = p.At
-	}
-
-	for _, r := range a.policy.Revoked {
-		at, found := madeAt[[2]string{r.Kind, r.Name}]
-		known := found && (r.Kind != catalog.RevokedKeyspace || at >= r.At)
-		if known || !a.concerns(r) || r.Until < uint64(time.Now().Unix()) {
+	for c := range certauth.CompareRevocations(present, a.policy.Revoked) {
+		r := c.Revocation
+		if c.Effect != certauth.Restricts || !a.concerns(r) {
 			continue
 		}
 		err := a.apply(ctx, "the revocation "+r.String(), func(ctx context.Context) error {
-			return a.repeat(ctx, r)
+			warnings, err := RepeatRevocation(ctx, a.cluster, r)
+			a.warnings = append(a.warnings, warnings...)
+			return err
 		})
 		if err != nil {
 			return &RevokeError{r, err}
@@ -122,30 +117,25 @@ func (a *applier) revoke(ctx context.Context) error {
 	return nil
 }
 
-// repeat makes a saved revocation again. The revocation of a keyspace keeps its original time,
-// which decides which certificates it covers.
-func (a *applier) repeat(ctx context.Context, r catalog.Revocation) error {
+// RepeatRevocation makes a saved revocation again, for a restore or a recovery. The revocation of a
+// keyspace keeps its original time, which decides which certificates it covers. Nodes that are too
+// old for that revoke all its certificates so far, and the operator gets a warning.
+func RepeatRevocation(ctx context.Context, c Cluster, r catalog.Revocation) (warnings []string, _ error) {
 	if r.Kind != catalog.RevokedKeyspace {
-		return a.cluster.Revoke(ctx, r)
+		return nil, c.Revoke(ctx, r)
 	}
-	_, err := ops.RepeatRevocation.Call(ctx, a.cluster, ops.RevocationRequest{
-		Keyspace: r.Name,
-		At:       r.At,
-		Until:    r.Until,
-	})
+	_, err := ops.RepeatRevocation.Call(ctx, c, ops.RevocationRequest{Keyspace: r.Name, At: r.At, Until: r.Until})
 	if !errors.Is(err, client.ErrUsage) {
-		return err
+		return nil, err
 	}
 
-	err = a.cluster.Revoke(ctx, r)
-	if err == nil {
-		a.warnings = append(
-			a.warnings,
-			"the nodes are too old to keep the time of "+r.String()+
-				", so it covers all its certificates so far: issue new ones",
-		)
+	if err := c.Revoke(ctx, r); err != nil {
+		return nil, err
 	}
-	return err
+	return []string{
+		"the nodes are too old to keep the time of " + r.String() +
+			", so it covers all its certificates so far: issue new ones",
+	}, nil
 }
 
 // concerns reports whether a revoked certificate might give access to the keyspace. A serial number
@@ -155,7 +145,7 @@ func (a *applier) concerns(r catalog.Revocation) bool {
 	case catalog.RevokedKeyspace:
 		return r.Name == a.name
 	case catalog.RevokedForeign:
-		return len(a.policy.Access.Authorities) > 0 && !certauth.IsRecord(r)
+		return len(a.policy.Access.Authorities) > 0
 	}
 	return r.Node == wire.NoNode
 }
@@ -175,35 +165,21 @@ type item struct {
 // items returns the requests that restore the saved properties, in the order of property.Tenant.
 func (a *applier) items() (items []item) {
 	saved := groupOf(a.policy)
+	access := a.accessChanges()
 	for _, p := range property.Tenant {
 		if p.Rules[property.FreeName] != property.Saved || p.Value(&saved) == "" {
 			continue
 		}
 		switch p.Name {
 		case property.Suspension:
-			suspend := func(ctx context.Context) error {
-				return a.cluster.SetKeyspaceSuspended(ctx, a.name, true)
-			}
-			items = append(items, item{property: p.Name, what: "its suspension", request: suspend})
+			items = append(items, a.accessItems(p.Name, access.Of(certauth.Suspension))...)
 		case property.Trust:
-			for _, der := range controllersFirst(saved.Access.Authorities) {
-				items = append(items, a.trustItem(der))
-			}
-			q := ops.IssuersRequest{Keyspace: a.name, Issuers: saved.Access.Issuers}
-			if len(q.Issuers) > 0 {
-				what := "trust in its certificates of cluster " + q.Issuers[0].Cluster
-				trust := func(ctx context.Context) error {
-					_, err := ops.SetIssuers.Call(ctx, a.cluster, q)
-					return err
-				}
-				items = append(items, item{property: p.Name, what: what, widens: true, request: trust})
-			}
+			// One request sets all issuers, so the first stands for them.
+			issuers := access.Of(certauth.TrustedIssuer)
+			trust := append(access.Of(certauth.TrustedCA), issuers[:min(len(issuers), 1)]...)
+			items = append(items, a.accessItems(p.Name, trust)...)
 		case property.Open:
-			open := func(ctx context.Context) error {
-				return a.cluster.SetKeyspaceOpen(ctx, a.name, true)
-			}
-			what := "access without a certificate"
-			items = append(items, item{property: p.Name, what: what, widens: true, request: open})
+			items = append(items, a.accessItems(p.Name, access.Of(certauth.Openness))...)
 		default:
 			value := steward.SettingOf(saved.Wishes, p.Name)
 			set := func(ctx context.Context) error {
@@ -211,6 +187,42 @@ func (a *applier) items() (items []item) {
 			}
 			items = append(items, item{property: p.Name, value: value, what: p.Name + "=" + value, request: set})
 		}
+	}
+	return items
+}
+
+// accessChanges returns the changes that give a new keyspace the saved access.
+func (a *applier) accessChanges() certauth.Difference {
+	saved := a.policy.Access
+	saved.Authorities = controllersFirst(saved.Authorities)
+	return certauth.CompareAccess(catalog.Access{}, saved)
+}
+
+// accessItems returns the requests that make some of accessChanges, which belong to the
+// property name.
+func (a *applier) accessItems(name string, changes certauth.Difference) (items []item) {
+	for _, c := range changes {
+		var it item
+		switch c.Subject {
+		case certauth.Suspension:
+			it.what = "its suspension"
+			it.request = func(ctx context.Context) error { return a.cluster.SetKeyspaceSuspended(ctx, a.name, true) }
+		case certauth.Openness:
+			it.what = "access without a certificate"
+			it.request = func(ctx context.Context) error { return a.cluster.SetKeyspaceOpen(ctx, a.name, true) }
+		case certauth.TrustedCA:
+			it = a.trustItem(c.CA)
+		case certauth.TrustedIssuer:
+			it.what = "trust in its certificates of cluster " + c.Cluster
+			it.request = func(ctx context.Context) error {
+				q := ops.IssuersRequest{Keyspace: a.name, Issuers: a.policy.Access.Issuers}
+				_, err := ops.SetIssuers.Call(ctx, a.cluster, q)
+				return err
+			}
+		}
+		it.property = name
+		it.widens = c.Effect == certauth.Widens
+		items = append(items, it)
 	}
 	return items
 }
@@ -237,11 +249,7 @@ func controllersFirst(all []catalog.Authority) []catalog.Authority {
 
 // trustItem returns the request that restores the trust in one CA.
 func (a *applier) trustItem(der catalog.Authority) item {
-	it := item{
-		property: property.Trust,
-		what:     fmt.Sprintf("trust in the CA %.8x", der.Fingerprint()),
-		widens:   true,
-	}
+	it := item{what: fmt.Sprintf("trust in the CA %.8x", der.Fingerprint())}
 	authority, err := x509.ParseCertificate([]byte(der))
 	it.request = func(context.Context) error { return err }
 	if err == nil {

@@ -24,6 +24,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/property"
 	"flotilla/internal/recovery/carry"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/server/backup"
 )
 
@@ -146,7 +147,7 @@ func (a *applier) prepare(ctx context.Context, q *Request) error {
 	}
 
 	a.policy = policy
-	if policy.Access.Open || len(policy.Access.Authorities)+len(policy.Access.Issuers) > 0 {
+	if len(a.accessChanges().That(certauth.Widens)) > 0 {
 		a.denied = q.ConfirmAccess(policy)
 	}
 	return a.revoke(ctx)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"time"
 
 	"flotilla/catalog"
 )
@@ -78,32 +77,17 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 	appliesHere := func(r catalog.Revocation) bool {
 		return r.Kind != catalog.RevokedKeyspace || m.Copies(r.Name)
 	}
-	// Copy the revocations that are missing or outdated here. Both lists have an entry for each
-	// past tenant, so an entry that is here already must cost no more than a search.
 	local := Revocations(v.Revocations())
-	atSource := make([]bool, len(local))
 	toCopy := map[string]catalog.Revocation{}
-	now := uint64(time.Now().Unix())
-	for _, r := range m.Revocations {
-		var old catalog.Revocation
-		i, found := slices.BinarySearchFunc(local, r, catalog.Revocation.Compare)
-		if found {
-			old, atSource[i] = local[i], true
-		}
-		if r.Origin == m.Self || r.Until < now {
-			continue
-		}
-
-		madeAtSource := r.Origin == 0
-		if madeAtSource {
-			r.Origin = m.Source
-		}
-
-		adopted := madeAtSource && old.Origin != 0 && old.Origin != m.Source
-		revokedAgain := r.Kind == catalog.RevokedKeyspace && r.At > old.At
-		differs := !found || adopted || r.Until > old.Until || revokedAgain
-		if differs && r.Validate() == nil && !IsRecord(r) && appliesHere(r) {
+	var ended []catalog.Revocation
+	for _, c := range slices.AppendSeq(m.adoptions(local), CompareRevocations(local, m.Revocations)) {
+		switch r := c.Revocation; {
+		case !appliesHere(r):
+		case c.Effect == Restricts && r.Origin != m.Self && r.Validate() == nil:
+			r.Origin = cmp.Or(r.Origin, m.Source)
 			toCopy[r.String()] = r
+		case c.Effect == Widens && r.Origin == m.Source:
+			ended = append(ended, r)
 		}
 	}
 
@@ -142,11 +126,28 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 	}
 
 	// End the revocations that came from the source, and that the source has ended.
-	for i, r := range local {
-		if r.Origin == m.Source && !atSource[i] && appliesHere(r) {
-			changes = append(changes, BeforeUnrevoke(v, r)...)
-			changes = append(changes, catalog.Unrevoke{Kind: r.Kind, Name: r.Name})
-		}
+	for _, r := range ended {
+		changes = append(changes, BeforeUnrevoke(v, r)...)
+		changes = append(changes, catalog.Unrevoke{Kind: r.Kind, Name: r.Name})
 	}
 	return changes
+}
+
+// adoptions returns the revocations that the source has made itself, and that this cluster has
+// copied from another origin. They are copied again, so that the source can end them.
+func (m Mirror) adoptions(local Revocations) (d Difference) {
+	ofAnother := func(r catalog.Revocation) bool { return r.Origin != 0 && r.Origin != m.Source }
+	if !slices.ContainsFunc(local, ofAnother) {
+		return nil
+	}
+	var again []catalog.Revocation
+	for _, r := range m.Revocations {
+		if r.Origin != 0 {
+			continue
+		}
+		if old, _ := local.Find(r.Kind, r.Name); ofAnother(old) {
+			again = append(again, r)
+		}
+	}
+	return slices.Collect(CompareRevocations(nil, again))
 }

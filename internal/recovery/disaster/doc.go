@@ -16,6 +16,7 @@
 //	request.go  the request, the result and the errors
 //	plan.go     the plan
 //	recover.go  the steps
+//	removed.go  `flotilla group recover`: only the groups of kv whose majority was removed
 //	backup.go   restoring the groups whose backup is newer than their survivors
 //	backupcatalog.go  repeating what restricts access in the backup's later catalog
 package disaster

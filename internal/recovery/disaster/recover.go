@@ -195,7 +195,7 @@ func (r *run) recoverGroups(ctx context.Context) {
 
 	running.Go(func() {
 		for _, g := range emptied {
-			reply, err := call(ctx, r, ops.RecoverGroup, ops.LostGroup{Group: g.Group, AcceptEmpty: true})
+			reply, err := r.recoverGroup(ctx, g)
 			g.Done, g.Successor = err == nil, reply.Successor
 			if err != nil {
 				g.Problem = err.Error()

@@ -4,16 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
-	"flotilla/catalog"
-	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/disaster"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 
@@ -43,7 +41,7 @@ func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	dryRun := s.On("dry-run")
 	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		plans, err := planGroups(ctx, c, named)
+		plans, err := disaster.PlanRemoved(ctx, c.Client, named)
 		if err != nil {
 			return err
 		}
@@ -95,61 +93,16 @@ func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	})
 }
 
-// planGroups plans the recovery of the groups ids. If ids is empty, it plans for every group whose
-// majority was removed, except keyspaces.
-func planGroups(ctx context.Context, c connect.Connection, ids []wire.GroupID) ([]ops.GroupRecovery, error) {
-	if len(ids) == 0 {
-		st, err := c.Survey(ctx)
-		if err != nil {
-			return nil, err
-		}
-		anyRemoved := slices.ContainsFunc(st.Nodes, func(n protocol.NodeStatus) bool {
-			return n.State == "removed"
-		})
-		for _, g := range st.Groups {
-			// An interrupted recovery can leave a group in a joint configuration. It shows only
-			// survivors as its voters, but still needs a quorum of the outgoing voters.
-			interrupted := anyRemoved &&
-				g.ID != wire.MetadataGroup &&
-				(g.State == protocol.GroupLeaderless || g.State == protocol.GroupElecting)
-			if g.Kind != catalog.KeyspaceKind && (interrupted || survey.MajorityRemoved(&st, &g)) {
-				ids = append(ids, g.ID)
-			}
-		}
+// recoverGroups carries out the plans, and overwrites each with its result.
+func recoverGroups(c connect.Connection, plans []ops.GroupRecovery) error {
+	err := disaster.RecoverRemoved(c.BaseCtx, c, plans, c.Timeout)
+	if err == nil {
+		return nil
 	}
-
-	plans := []ops.GroupRecovery{}
-	for _, id := range ids {
-		plan, err := ops.PlanGroupRecovery.Call(ctx, c, ops.LostGroup{Group: id})
-		if err != nil {
-			return nil, err
-		}
-		plans = append(plans, plan)
-	}
-	return plans, nil
-}
-
-// recoverGroups carries out the plans, and overwrites each with its result. A group is emptied only
-// if its plan, which the operator has confirmed, says so.
-func recoverGroups(c connect.Connection, plans []ops.GroupRecovery) (err error) {
-	for i, p := range plans {
-		if p.Done {
-			continue
-		}
-		ctx, cancel := c.OperationContext()
-		plans[i], err = ops.RecoverGroup.Call(ctx, c, ops.LostGroup{
-			Group:       p.Group,
-			AcceptEmpty: p.Source == wire.NoNode,
-		})
-		cancel()
-		if err != nil {
-			// Replace the usual hint, which may say that nothing has changed.
-			failed := exit.Classify(err)
-			failed.Hint = "groups with lower numbers may be recovered already: see 'flotilla status', and repeat the command"
-			return failed
-		}
-	}
-	return nil
+	// Replace the usual hint, which may say that nothing has changed.
+	failed := exit.Classify(err)
+	failed.Hint = "groups with lower numbers may be recovered already: see 'flotilla status', and repeat the command"
+	return failed
 }
 
 func groupRecoveryText(groups []ops.GroupRecovery) string {

@@ -357,7 +357,7 @@ func liveHashes(c connect.Connection, name string, cluster wire.ClusterID) map[w
 	}
 
 	for _, k := range runningKeyspaces(c) {
-		if k.Backup == nil || name != "" && k.Name != name {
+		if !canBeCompared(k) || name != "" && k.Name != name {
 			continue
 		}
 		if h, err := c.HashKeyspace(c.BaseCtx, k.Name); err == nil && len(h.Sum) == 32 {
@@ -370,6 +370,12 @@ func liveHashes(c connect.Connection, name string, cluster wire.ClusterID) map[w
 	}
 	awaitShipping(c, name, time.Now())
 	return hashes
+}
+
+// canBeCompared reports whether k is backed up, and has a leader to hash it. Otherwise verify would
+// wait in turn for each keyspace that has lost its quorum, just when a restore is wanted.
+func canBeCompared(k protocol.KeyspaceStatus) bool {
+	return k.Backup != nil && serving.HasLeader(k.State)
 }
 
 // awaitShipping waits, for at most shippingTimeout, until the backup has the changes made before

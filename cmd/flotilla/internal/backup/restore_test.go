@@ -80,3 +80,12 @@ func wantBackupCost(t *testing.T, costs []string, want string) {
 		t.Errorf("the costs are %q, want %q", costs, want)
 	}
 }
+
+func TestVerifyDoesNotWaitForALostQuorum(t *testing.T) {
+	for state, want := range map[string]bool{protocol.GroupShort: true, protocol.GroupLeaderless: false} {
+		k := protocol.KeyspaceStatus{State: state, Backup: &protocol.KeyspaceBackup{}}
+		if canBeCompared(k) != want {
+			t.Errorf("a keyspace that is %s is compared: %v", state, !want)
+		}
+	}
+}

@@ -37,7 +37,8 @@ type Config struct {
 
 	// Listen is the UDP address for peers and native clients; default 127.0.0.1:7400, port 0 any
 	// that is free. Conn, when set, is used instead and is closed by the node. Unless it is a
-	// *net.UDPConn, a peer's death takes an election timeout to notice.
+	// *net.UDPConn, a peer's death takes an election timeout to notice. If Listen has the machine's
+	// own name and that leads to loopback, as on Debian, the node listens on all addresses.
 	Listen string
 	Conn   net.PacketConn
 	// Advertise is what others dial. Default: the address in InitialCluster, else the one

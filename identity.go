@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"flotilla/catalog"
@@ -15,6 +17,7 @@ import (
 	"flotilla/catalog/restore"
 	"flotilla/catalog/starts"
 	"flotilla/catalog/steward"
+	"flotilla/internal/cluster/peeraddr"
 	"flotilla/quictransport"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -38,7 +41,7 @@ func (h *Host) checkFirstStart(ctx context.Context) error {
 	if err := h.openSocket(ctx); err != nil || len(h.cfg.Join) > 0 {
 		return err
 	}
-	return h.bootstrapConfig().Plan(nil, h.cfg.Listen).CheckSelf(h.cfg.NodeID, h.cfg.Advertise)
+	return h.bootstrapConfig().Plan(nil, h.dialledAddr()).CheckSelf(h.cfg.NodeID, h.cfg.Advertise)
 }
 
 // identify determines the node's id and cluster. At a restart they come from the catalog, and the
@@ -60,6 +63,7 @@ func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 	}
 
 	h.cfg = h.cfg.withDefaults()
+	h.introduce(view)
 	var err error
 	h.tls, err = h.openCertificate(ctx, !view.Born && len(h.cfg.Join) == 0)
 	if err != nil {
@@ -70,6 +74,25 @@ func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 	}
 	return nil
 }
+
+// introduce tells the address cache where the nodes are, which decides what a name in Config.Listen
+// means if it leads to loopback.
+func (h *Host) introduce(view *catalog.View) {
+	registered, _ := view.Topology.Find(h.cfg.NodeID)
+	self := peeraddr.Self{
+		Own:   []string{h.cfg.Listen, h.cfg.Advertise, h.cfg.InitialCluster[h.cfg.NodeID], registered.Addr},
+		Nodes: slices.AppendSeq(slices.Clone(h.cfg.Join), maps.Values(h.cfg.InitialCluster)),
+		Log:   h.log,
+	}
+	for _, n := range view.Topology.Nodes {
+		self.Nodes = append(self.Nodes, n.Addr)
+	}
+	peeraddr.Introduce(h.addrCache, self)
+}
+
+// dialledAddr returns the address at which others reach the open socket, unless the node advertises
+// another.
+func (h *Host) dialledAddr() string { return peeraddr.Dialled(h.addrCache, h.cfg.Listen) }
 
 // bootstrapConfig returns the Config's bootstrap settings, which package birth checks and
 // bootstraps from.
@@ -109,7 +132,7 @@ func (h *Host) bootstrapOrJoin(ctx context.Context) error {
 		return err
 	}
 
-	plan := bootstrapConfig.Plan(ca, h.cfg.Listen)
+	plan := bootstrapConfig.Plan(ca, h.dialledAddr())
 	if err := plan.CheckSelf(h.cfg.NodeID, h.cfg.Advertise); err != nil {
 		return err
 	}
@@ -276,7 +299,7 @@ func (h *Host) joiner() *steward.Joiner {
 		Node:       h.cfg.NodeID,
 		Cluster:    h.cfg.Cluster,
 		Generation: birth.NewGeneration(),
-		Addr:       cmp.Or(h.cfg.Advertise, h.cfg.Listen),
+		Addr:       cmp.Or(h.cfg.Advertise, h.dialledAddr()),
 		Version:    catalog.MarkVersion(h.cfg.Version),
 		Members:    h.cfg.Join,
 		Keyspaces:  h.cfg.Keyspaces,

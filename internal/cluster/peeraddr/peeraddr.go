@@ -68,6 +68,9 @@ type Keeper struct {
 	// own are the names that the node listens on.
 	own      []string
 	storeNow chan struct{}
+	self     Self
+	// widened has, by network, the name in whose place a socket listens on all addresses.
+	widened map[string]string
 }
 
 // Load returns a Keeper with the addresses that are stored in dir. A file that is missing or
@@ -77,6 +80,7 @@ func Load(ctx context.Context, dir string) *Keeper {
 	k := &Keeper{
 		Bucket:   dnscache.NewBucketCache(),
 		path:     filepath.Join(dir, File),
+		widened:  map[string]string{},
 		storeNow: make(chan struct{}, 1),
 	}
 	var stored entries
@@ -103,16 +107,14 @@ func (k *Keeper) Close() {
 }
 
 // ListenUDP opens a socket of the node. If the name in addr cannot be looked up, it uses the
-// address that the name had last time. Call it before Run.
+// address that the name had last time. For a name of loopback, see ownname.go. Call it before Run.
 func (k *Keeper) ListenUDP(ctx context.Context, addr string) (net.PacketConn, error) {
-	k.own = append(k.own, addr)
-	return dnscache.Listen(ctx, &k.Book, "udp", addr, udpsock.Listen)
+	return listenAsMeant(ctx, k, "udp", addr, udpsock.Listen)
 }
 
 // ListenTCP is ListenUDP for TCP.
 func (k *Keeper) ListenTCP(ctx context.Context, addr string) (net.Listener, error) {
-	k.own = append(k.own, addr)
-	return dnscache.Listen(ctx, &k.Book, "tcp", addr, net.Listen)
+	return listenAsMeant(ctx, k, "tcp", addr, net.Listen)
 }
 
 // WithAddresses returns a context for opening the node, which then stores the names that k has

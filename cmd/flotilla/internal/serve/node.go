@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"os"
+	"slices"
 	"syscall"
 	"time"
 
@@ -58,6 +60,7 @@ func startNode(ctx context.Context, o options, log *slog.Logger) (_ *node.Node, 
 	}
 	names := peeraddr.Load(ctx, o.node.Dir)
 	defer names.Close()
+	peeraddr.Introduce(names, o.self(log))
 	if o.etcd.addr != "" {
 		o.etcd.listen = func() (net.Listener, error) { return names.ListenTCP(ctx, o.etcd.addr) }
 	}
@@ -79,6 +82,21 @@ func startNode(ctx context.Context, o options, log *slog.Logger) (_ *node.Node, 
 		return node.Start(names.WithAddresses(ctx), cfg)
 	}
 	return startInPod(names.WithAddresses(ctx), cfg, release)
+}
+
+// self describes the node to the Keeper that opens its TCP ports. Only the etcd port can have a name
+// and no authentication: refuseExposedHTTP takes any name but localhost for a public address.
+func (o options) self(log *slog.Logger) peeraddr.Self {
+	c := &o.node
+	self := peeraddr.Self{
+		Own:   []string{c.Listen, c.Advertise, c.InitialCluster[c.NodeID]},
+		Nodes: slices.AppendSeq(slices.Clone(c.Join), maps.Values(c.InitialCluster)),
+		Log:   log,
+	}
+	if o.etcd.config.Plain {
+		self.Unguarded = o.etcd.addr
+	}
+	return self
 }
 
 // readyLine is the first line on stdout that scripts wait for.

@@ -10,6 +10,7 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
 	"flotilla/server/keyspaces"
 )
 
@@ -74,8 +75,15 @@ func (a Admin) Follow(ctx context.Context, q ops.FollowRequest) (ops.Followed, e
 		Quota:       q.Quota,
 		Anew:        q.Anew,
 	}
+	// Log this first. The password is sent even if the command then fails, and shows no notes.
+	exposed := source.PasswordWarning(options.Endpoints, options.Credentials)
+	for _, warning := range exposed {
+		a.Manager().log.Warn("a source is dialled without TLS", "keyspace", q.Keyspace, "detail", warning)
+	}
+
 	made, err := a.Manager().Follow(ctx, q.Keyspace, options)
 	if err == nil {
+		made.Notes = append(made.Notes, exposed...)
 		made.Notes = append(made.Notes, a.Manager().surveyNotes(ctx, made.Group)...)
 	}
 	if err == nil && reused {

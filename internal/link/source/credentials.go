@@ -9,6 +9,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -80,6 +82,32 @@ func ReadIdentity(dir string) (Identity, error) {
 		return Identity{}, err
 	}
 	return Identity{s.tlsConfig(s.serverName), s.wantsTLS(), s.serverName, s.user, s.password}, nil
+}
+
+// PasswordWarning returns a warning if the password would cross the network to these endpoints
+// without TLS, and otherwise nothing.
+func (id Identity) PasswordWarning(endpoints []string) []string {
+	if id.Password == "" {
+		return nil
+	}
+	urls, _ := ParseEndpoints(endpoints, id.WantsTLS) // their first use reports an error
+	for _, endpoint := range urls {
+		u, err := url.Parse(endpoint)
+		if err != nil || u.Scheme != "http" {
+			continue
+		}
+		if host := u.Hostname(); host != "localhost" && !net.ParseIP(host).IsLoopback() {
+			return []string{"the password travels to " + u.Host + " in plain text, so the network can read it: " +
+				"use https:// if the server has TLS"}
+		}
+	}
+	return nil
+}
+
+// PasswordWarning is Identity.PasswordWarning for a directory of credentials, which may be empty.
+func PasswordWarning(endpoints []string, dir string) []string {
+	id, _ := ReadIdentity(dir) // a directory that cannot be read gives no password
+	return id.PasswordWarning(endpoints)
 }
 
 func (s *secrets) wantsTLS() bool { return s.roots != nil || s.certificate != nil }

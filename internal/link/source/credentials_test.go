@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -62,6 +63,25 @@ func TestSeveralSourcesShareADirectory(t *testing.T) {
 		}
 	}
 	wantError(t, errOf(source.CheckCredentials(dir+"/c")), source.Credentials, "/c.ca.crt")
+}
+
+func TestPasswordInPlainTextIsWarnedOf(t *testing.T) {
+	dir := writeFiles(t, t.TempDir(), "user", "root:"+secret)
+	for urls, warns := range map[string]bool{
+		"http://etcd-1:2379":              true,
+		"etcd-1":                          true,
+		"127.0.0.1:2379,10.0.0.2:2379":    true,
+		"https://etcd-1:2379,etcd-2:2379": false,
+		"localhost,127.0.0.1,[::1]:2379":  false,
+	} {
+		got := source.PasswordWarning([]string{urls}, dir)
+		if warns != (got != nil) || warns && strings.Contains(got[0], secret) {
+			t.Errorf("%s: %q", urls, got)
+		}
+	}
+	if got := source.PasswordWarning([]string{"http://etcd-1:2379"}, ""); got != nil {
+		t.Errorf("without a password: %q", got)
+	}
 }
 
 // requireLogin makes f take writes only with token, which root gets for password. A write takes ten

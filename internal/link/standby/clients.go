@@ -9,6 +9,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/link/source"
 	"flotilla/internal/util/textutil"
 	"flotilla/server/keyspaces"
 	"flotilla/server/survey"
@@ -16,8 +17,9 @@ import (
 
 // warnings describes what the source's clients would notice after a failover to this cluster:
 // differences in TLS, certificates, compaction and request limits. It compares the etcd port of one
-// node of each cluster.
+// node of each cluster. It also warns of a password that is sent without TLS.
 func (c *comparison) warnings() (list []string) {
+	list = source.PasswordWarning(c.declared.Of, c.declared.Credentials)
 	here, there := c.here.Port, c.there.Port
 	switch {
 	case !here.Serves:

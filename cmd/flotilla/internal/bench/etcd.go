@@ -41,6 +41,7 @@ func benchEtcd(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 			continue
 		}
 
+		sh.Warn(id.PasswordWarning(urls))
 		t := &tenant{name: urls[0], metrics: map[*etcdclient.Endpoint]*meteredServer{}}
 		for _, url := range urls {
 			scheme, addr, _ := strings.Cut(url, "://")

@@ -66,10 +66,10 @@ const route = () => Object.fromEntries(location.hash.slice(1).split("&")
 const link = (content, place, className = "") => Object.assign(el("a", className, content), { href: addressOf(place) });
 const authorization = () => token ? { Authorization: "Bearer " + token } : {};
 
-function announce(tone, verdict, meaning) {
+function announce(tone, verdict, ...meaning) {
   $("banner").className = "card " + tone;
   fill("verdict", verdict);
-  fill("meaning", meaning);
+  fill("meaning", ...meaning);
   document.title = `${verdict} · ${$("cluster").textContent || "flotilla"}`;
 }
 
@@ -216,7 +216,7 @@ async function poll() {
       else show(body);
       [live, heard] = [true, new Date()];
     } else if ($("ask").hidden) {
-      announce("", "Refused", body.message);
+      announce("", "Refused", body.message, " ", runbookLink("docs/reference/node.md#http"));
     } else {
       announce("", "Token needed", token ? "That token was not accepted." : "This node shows the cluster only to holders of its HTTP token.");
     }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
@@ -136,5 +137,19 @@ func TestWaitingFounderHidesNothingInARunningCluster(t *testing.T) {
 	}}
 	if got := Of(st).Causes; len(got) != 2 {
 		t.Errorf("got %+v", got)
+	}
+}
+
+func TestReplacedKeyspaceIsCountedAsInTheOverview(t *testing.T) {
+	st := &protocol.Status{Keyspaces: make([]protocol.KeyspaceStatus, 2)}
+	st.KeyspaceTotals.Count = 2
+	for i, name := range []string{"prod", "prod" + catalog.ReplacedSuffix(2)} {
+		id := wire.GroupID(i + 1)
+		st.Keyspaces[i].Name, st.Keyspaces[i].Group = name, id
+		st.Groups = append(st.Groups, protocol.GroupStatus{ID: id, State: protocol.GroupLeaderless})
+	}
+	const want = "Keyspace prod has no leader, and takes no writes"
+	if o := Of(st); o.KeyspacesInUse != 1 || o.Causes[0].Text != want {
+		t.Errorf("%d keyspaces in use, and %q; want 1, and %q", o.KeyspacesInUse, o.Causes[0].Text, want)
 	}
 }

@@ -86,20 +86,37 @@ func (f *folder) isKeyspace(g *protocol.GroupStatus) bool {
 	return g.Kind == catalog.KeyspaceKind || f.nameOf(g.ID) != ""
 }
 
+// isInUse reports whether g is a keyspace that no restore has replaced.
+func (f *folder) isInUse(g *protocol.GroupStatus) bool {
+	return f.isKeyspace(g) && !catalog.IsReplaced(f.nameOf(g.ID), g.ID)
+}
+
+// hasAllKeyspaces reports whether groups has every keyspace that is in use.
 func (f *folder) hasAllKeyspaces(groups []*protocol.GroupStatus) bool {
+	all := f.st.KeyspaceTotals.Count
+	for i := range f.st.Keyspaces {
+		if k := &f.st.Keyspaces[i]; catalog.IsReplaced(k.Name, k.Group) {
+			all--
+		}
+	}
 	keyspaces := slices.DeleteFunc(slices.Clone(groups), func(g *protocol.GroupStatus) bool {
-		return !f.isKeyspace(g)
+		return !f.isInUse(g)
 	})
-	return len(keyspaces) > 0 && int64(len(keyspaces)) >= f.st.KeyspaceTotals.Count
+	return len(keyspaces) > 0 && int64(len(keyspaces)) >= all
 }
 
 // tenants names groups as the keyspaces that they are, and returns how many things that names.
 // Other groups are counted after them, unless every keyspace is among the groups, which
-// says enough.
+// says enough. Beside keyspaces in use, a replaced one is such another group, as in the Overview.
 func (f *folder) tenants(groups []*protocol.GroupStatus) (text string, count int) {
+	counts := f.isKeyspace
+	if slices.ContainsFunc(groups, f.isInUse) {
+		counts = f.isInUse
+	}
+
 	var names, others []string
 	for _, g := range groups {
-		if !f.isKeyspace(g) {
+		if !counts(g) {
 			others = append(others, g.ID.String())
 		} else {
 			count++

@@ -93,6 +93,8 @@ func unknownKeyHint(entries []yamlflags.Entry, known []string) string {
 		if hint != "" {
 			return hint
 		}
+	} else if slices.Contains(keys, "data") && slices.Contains(keys, "node-id") && slices.Contains(known, "endpoints") {
+		return "this is a node's file, which 'flotilla health --config' reads; here, give --endpoints h:p and --tls-dir DIR"
 	}
 	if s := nearest(strings.ToLower(keys[0]), known); s != "" {
 		return "did you mean " + s + "?"

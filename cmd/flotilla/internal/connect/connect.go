@@ -109,7 +109,9 @@ func WithEndpoints(
 }
 
 // ErrNoCluster says that neither the flags nor a running dev name a cluster.
-var ErrNoCluster = cmdline.Usagef("give --endpoints h:p and --tls-dir DIR, or run this where flotilla dev runs")("no cluster to talk to")
+var ErrNoCluster = cmdline.Usagef(
+	"give --endpoints h:p and --tls-dir DIR, or run this where flotilla dev runs; on a node, 'flotilla health' needs neither",
+)("no cluster to talk to")
 
 // findCluster takes missing endpoints and a missing TLS directory from a dev running in the working
 // directory.

@@ -47,7 +47,10 @@ func (d *devCluster) welcome(notFoundReason string) {
 	more := []string{
 		"as an etcd:       etcdctl --endpoints " +
 			strings.Join(d.etcdEndpoints(cmp.Or(d.etcd.host, loopbackHost)), ",") + " put greeting hello",
-		"in the browser:   http://" + d.nodes[0].HTTPAddr + "/",
+	}
+	// With --etcd-unsafe-host dev runs in a container, whose loopback no browser reaches.
+	if d.etcd.host == "" {
+		more = append(more, "in the browser:   http://"+d.nodes[0].HTTPAddr+"/")
 	}
 	if notFoundReason == "" && d.size > 1 { // "dev kill" finds the cluster only through the file.
 		more = append(more, fmt.Sprintf("crash a node:     %[1]s dev kill 1, then %[1]s dev restart 1", call))

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -162,6 +163,9 @@ func reload(s *cmdline.Settings, n *node.Node, level *slog.LevelVar, log *slog.L
 	certErr := n.ReloadCertificates()
 	fresh, err := s.Reload() // The file may have changed.
 	if err == nil {
+		if names := awaitingRestart(s.All, fresh.All); names != nil {
+			log.Warn("changed settings take effect only at the next start", "settings", names)
+		}
 		x := fresh.Find("log-level")
 		var l slog.Level
 		err = l.UnmarshalText([]byte(x.Value))
@@ -176,6 +180,17 @@ func reload(s *cmdline.Settings, n *node.Node, level *slog.LevelVar, log *slog.L
 		log.Error("log level not reloaded, the old one stays", "error", err)
 	}
 	return errors.Join(certErr, err)
+}
+
+// awaitingRestart names the settings that have changed, and that a reload does not apply.
+func awaitingRestart(running, fresh []cmdline.Setting) (names []string) {
+	for _, x := range fresh {
+		unchanged := func(old cmdline.Setting) bool { return old.Name == x.Name && old.Value == x.Value }
+		if x.Name != "log-level" && !slices.ContainsFunc(running, unchanged) {
+			names = append(names, x.Name)
+		}
+	}
+	return names
 }
 
 // captureLibraries redirects what net/http and quic-go write through package log to log, as

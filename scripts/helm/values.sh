@@ -28,6 +28,10 @@ says 'compaction=1000000$' render --values - <<<'controller: {compaction: 100000
 says 'compaction=24 revisions$' render --values - <<<'controller: {compaction: 24 revisions}'
 says 'https://docs.example/troubleshooting' render --set monitoring.rules=true,monitoring.docsURL=https://docs.example/
 
+step "the values that start a job also change an object that is no hook, for Argo CD"
+says 'flotilla.dev/disaster: "recover --confirm=1"' render --no-hooks --set 'disaster=recover --confirm=1'
+says 'flotilla.dev/upgrade-level: "5"' render --no-hooks --set upgradeLevel=5
+
 step "the default limits follow the volumes, and those that are set stay"
 limits() { render --show-only templates/controller.yaml "$@" | sed -n 's/^data: //p' | jq -r '."limits.json" | fromjson | .default | "\(.storage) \(.quota)"'; }
 says '^12288Mi 3072Mi$' limits

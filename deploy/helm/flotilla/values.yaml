@@ -144,7 +144,7 @@ serviceAccount:
   # Makes the account, with these annotations. The account NAME-disaster gets them too, so a cloud's role must trust both.
   create: false
   annotations: {}
-  # The default is NAME-node with create, and otherwise the namespace's default account.
+  # Only the nodes use this name. The default is NAME-node with create, and otherwise the namespace's default account.
   name: ""
 
 # These also hold for the controller and the jobs. They meet the Pod Security Standard "restricted".

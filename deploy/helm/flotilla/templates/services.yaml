@@ -5,6 +5,12 @@ metadata:
   name: {{ $name }}-peers
   namespace: {{ quote .Release.Namespace }}
   labels: {{- include "flotilla.labels" . | nindent 4 }}
+  {{- /* These values change only hooks. Argo CD does not compare hooks, and syncs automatically only if something differs. */}}
+  {{- if or .Values.disaster .Values.upgradeLevel }}
+  annotations:
+    flotilla.dev/disaster: {{ .Values.disaster | default "" | quote }}
+    flotilla.dev/upgrade-level: {{ int .Values.upgradeLevel | quote }}
+  {{- end }}
 spec:
   clusterIP: None
   # Nodes must find each other to become ready.

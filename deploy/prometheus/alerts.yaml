@@ -11,6 +11,17 @@ groups:
         annotations:
           summary: The node does not answer, or its log takes no commits. Read its log.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#node_down
+      # A pod that is pending or deleted is no target, so "up" is absent and not 0. The controller, or else the last hour, shows that
+      # there should be nodes.
+      - alert: FlotillaNodesMissing
+        expr: >-
+          count by (namespace, release) (up{job="flotilla-controller"} or last_over_time(up{job="flotilla"}[1h]))
+          unless on (namespace, release) up{job="flotilla"}
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus finds no node of the cluster. Look for pods that are pending or deleted.
+          runbook_url: http://localhost:7480/docs/troubleshooting.md#flotillanodesmissing
       - alert: FlotillaNoLeader
         expr: flotilla_leaderless_groups > 0
         for: 1m

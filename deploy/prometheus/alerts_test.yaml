@@ -12,6 +12,18 @@ tests:
         exp_samples: [{labels: '{instance="bad"}', value: 1}]
   - interval: 1m
     input_series:
+      - {series: 'up{release="vanished",instance="a",job="flotilla"}', values: 1+0x20 stale}
+      - {series: 'up{release="pending",job="flotilla-controller"}', values: 1+0x30}
+      - {series: 'up{release="down",instance="a",job="flotilla"}', values: 0+0x30}
+      - {series: 'up{release="good",job="flotilla-controller"}', values: 1+0x30}
+      - {series: 'up{release="good",instance="a",job="flotilla"}', values: 1+0x30}
+      - {series: 'up{release="good",instance="b",job="flotilla"}', values: 1+0x20 stale}
+    promql_expr_test:
+      - expr: count by (release) (ALERTS{alertname="FlotillaNodesMissing",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{release="vanished"}', value: 1}, {labels: '{release="pending"}', value: 1}]
+  - interval: 1m
+    input_series:
       - {series: 'flotilla_leaderless_groups{instance="bad"}', values: 2+0x30}
       - {series: 'flotilla_leaderless_groups{instance="good"}', values: 0+0x29 2}
     promql_expr_test:

@@ -79,7 +79,7 @@ func (k *Keeper) widens(ctx context.Context, addr string, ip netip.Addr) bool {
 	}
 	here, elsewhere := k.locatePeers(ctx)
 	if here && !elsewhere {
-		return false // the whole cluster is on this machine, perhaps with one port at several addresses
+		return false // all nodes are on this machine, and may use one port at several addresses
 	}
 
 	machine, _ := os.Hostname()

@@ -78,7 +78,7 @@ func (d DevFile) Write() (holder int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	return 0, fileutil.WriteOwn(devFileName, append(raw, '\n')) // ReadDevFile refuses another user's
+	return 0, fileutil.WriteOwn(devFileName, append(raw, '\n')) // ReadDevFile checks the owner
 }
 
 // RemoveDevFile removes the file if it names this process. Another dev may have replaced it.

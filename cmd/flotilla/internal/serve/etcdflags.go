@@ -170,7 +170,7 @@ func (o etcdOptions) url(bound string, node flotilla.Config) string {
 	machine, _ := os.Hostname()
 	host := cmp.Or(
 		shell.DialableHost(bound),
-		shell.DialableHost(o.addr), // the machine's own name, if the port listens on all addresses for it
+		shell.DialableHost(o.addr), // the machine's own name, if that stands for all addresses
 		shell.DialableHost(node.Advertise),
 		shell.DialableHost(node.InitialCluster[node.NodeID]),
 		shell.DialableHost(node.Listen),

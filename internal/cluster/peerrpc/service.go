@@ -38,6 +38,26 @@ type Server interface {
 	Handle(service string, handler Func)
 }
 
+// Intercept returns a Server that passes each call to before, and then to its handler at at. If
+// before fails, so does the call.
+func Intercept(at Server, before func(ctx context.Context, service string, request []byte) error) Server {
+	return interceptor{at, before}
+}
+
+type interceptor struct {
+	at     Server
+	before func(ctx context.Context, service string, request []byte) error
+}
+
+func (i interceptor) Handle(service string, handler Func) {
+	i.at.Handle(service, func(ctx context.Context, from wire.NodeID, request []byte) ([]byte, error) {
+		if err := i.before(ctx, service, request); err != nil {
+			return nil, err
+		}
+		return handler(ctx, from, request)
+	})
+}
+
 // Caller calls a given node, which may be this one. It is used concurrently. Exchange and
 // flotilla.Host implement it.
 type Caller interface {

@@ -58,21 +58,8 @@ func (n *Node) RecoveryServer(at peerrpc.Server, dir string) peerrpc.Server {
 	if n.BeforeRecoveryCall == nil {
 		return at
 	}
-	return interceptor{n, at, dir}
-}
-
-type interceptor struct {
-	node *Node
-	at   peerrpc.Server
-	dir  string
-}
-
-func (i interceptor) Handle(service string, handler peerrpc.Func) {
-	i.at.Handle(service, func(ctx context.Context, from wire.NodeID, request []byte) ([]byte, error) {
-		if err := i.node.BeforeRecoveryCall(ctx, i.dir, service, request); err != nil {
-			return nil, err
-		}
-		return handler(ctx, from, request)
+	return peerrpc.Intercept(at, func(ctx context.Context, service string, request []byte) error {
+		return n.BeforeRecoveryCall(ctx, dir, service, request)
 	})
 }
 

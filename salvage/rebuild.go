@@ -1,21 +1,15 @@
 package salvage
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
-	"sync"
 
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
-	"flotilla/snapshotstream"
-	"flotilla/snapshotstream/archive"
 )
 
 // replay hands the commands after the base to apply, in batches that are never empty.
@@ -136,67 +130,4 @@ func (j *job) writeState(ctx context.Context, w io.Writer, g *catalog.Group, h *
 	}
 	_, err = frozen.WriteTo(w)
 	return errors.Join(err, frozen.Close())
-}
-
-// add puts the state at the end of h into the archive. A snapshot's header holds the checksum of
-// its body, so the body first goes to the spool, an unlinked temporary file.
-func (j *job) add(ctx context.Context, f *archive.File, h *history) error {
-	spool, err := os.CreateTemp(filepath.Dir(j.cfg.Archive), ".salvage-*")
-	if err != nil {
-		return err
-	}
-	defer spool.Close()
-	if err := os.Remove(spool.Name()); err != nil {
-		return err
-	}
-
-	g, _ := j.catalog.FindGroup(h.group)
-	buffer := bufio.NewWriter(spool)
-	if err := j.writeState(ctx, buffer, &g, h); err != nil {
-		return err
-	}
-	if err := errors.Join(buffer.Flush(), context.Cause(ctx)); err != nil {
-		return err
-	}
-
-	// The format has no index 0 or term 0. A restore replaces the membership.
-	state := snapshotstream.State{
-		Group:      g.ID,
-		Index:      max(h.index, 1),
-		Term:       max(h.term, 1),
-		Membership: wire.Membership{Voters: g.Members.Voters},
-		Epoch:      snapshotstream.Epoch(j.catalog.Epoch),
-	}
-	if g.ID == wire.MetadataGroup {
-		state.Term = max(state.Term, j.catalog.EpochTerm) // only later terms raise the epoch
-	}
-	return encode(f, state, spool)
-}
-
-// encode adds body to the archive as a snapshot of state.
-func encode(f *archive.File, state snapshotstream.State, body io.ReaderAt) error {
-	header, err := snapshotstream.HeaderOf(
-		state, io.NewSectionReader(body, 0, snapshotstream.MaxBody+1), snapshotstream.DefaultChunk,
-	)
-	if err != nil {
-		return err
-	}
-
-	r, w := io.Pipe()
-	var encoding sync.WaitGroup
-	defer encoding.Wait()
-	defer r.Close()
-
-	encoding.Go(func() {
-		e, err := snapshotstream.NewEncoder(w, header)
-		if err == nil {
-			_, err = io.Copy(e, io.NewSectionReader(body, 0, int64(header.BodyLength)))
-		}
-		if err == nil {
-			err = e.Close()
-		}
-		w.CloseWithError(err)
-	})
-	_, err = f.Add(r)
-	return err
 }

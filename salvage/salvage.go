@@ -23,6 +23,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/recovery/saved"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream/archive"
 )
@@ -209,34 +210,22 @@ func (j *job) checkAccepted(context.Context) (err error) {
 }
 
 func (j *job) write(ctx context.Context) error {
-	policy := archive.Fresh
+	to := saved.Target{Path: j.cfg.Archive, Saved: time.Now(), Program: j.cfg.Version}
 	if j.cfg.Replace {
-		policy = archive.Replace
+		to.Policy = archive.Replace
+	}
+	if j.cfg.Progress != nil {
+		to.Progress = func(done, _ int) { j.cfg.Progress(j.report.Groups[done-1]) }
 	}
 
-	f, err := archive.Create(j.cfg.Archive, archive.Manifest{
-		ClusterID: j.dirs[0].view.Identity.ClusterID,
-		Cluster:   j.report.Cluster,
-		Epoch:     j.catalog.Epoch,
-		Saved:     time.Now().UTC().Truncate(time.Second),
-		Program:   j.cfg.Version,
-	}, policy)
-	if err != nil {
-		return err
-	}
-
-	for i, h := range j.histories {
-		if err := j.add(ctx, f, h); err != nil {
-			return errors.Join(fmt.Errorf("group %d: %w", h.group, err), f.Abort())
-		}
-		if j.cfg.Progress != nil {
-			j.cfg.Progress(j.report.Groups[i])
+	// A missing group may be of any kind, so its own machine must write the empty state.
+	c := j.cluster()
+	for _, h := range j.histories {
+		if g := c.Groups[h.group]; g.Open == nil {
+			g.Open = j.opener(h, g.Position)
 		}
 	}
-
-	if err := f.Commit(); err != nil {
-		return err
-	}
-	j.report.Bytes, j.report.Sum = f.Bytes(), f.Sum()
-	return nil
+	written, err := c.WriteArchive(ctx, to)
+	j.report.Bytes, j.report.Sum = written.Bytes, written.Sum
+	return err
 }

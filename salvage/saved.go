@@ -22,6 +22,11 @@ func Open(ctx context.Context, cfg Config) (*saved.Cluster, error) {
 		}
 	}
 
+	return j.cluster(), nil
+}
+
+// cluster returns what the job has found.
+func (j *job) cluster() *saved.Cluster {
 	c := &saved.Cluster{
 		ID:      j.dirs[0].view.Identity.ClusterID,
 		Name:    j.report.Cluster,
@@ -34,7 +39,7 @@ func Open(ctx context.Context, cfg Config) (*saved.Cluster, error) {
 	for i, h := range j.histories {
 		c.Groups[h.group] = j.describe(h, &j.report.Groups[i])
 	}
-	return c, nil
+	return c
 }
 
 // describe turns the verdict on a group into a saved.Group, which says in words what the group may
@@ -66,12 +71,18 @@ func (j *job) describe(h *history, found *Group) *saved.Group {
 			len(found.LostKeys))
 	}
 
-	g.Open = func(ctx context.Context) (saved.State, error) {
+	g.Open = j.opener(h, g.Position)
+	return g
+}
+
+// opener returns the saved.Group.Open of the state at the end of h. For a group without a usable
+// replica, that is the state of a new machine.
+func (j *job) opener(h *history, at saved.Position) func(context.Context) (saved.State, error) {
+	return func(ctx context.Context) (saved.State, error) {
 		entry, _ := j.catalog.FindGroup(h.group)
 		return saved.State{
-			Position: g.Position,
+			Position: at,
 			Write:    func(w io.Writer) error { return j.writeState(ctx, w, &entry, h) },
 		}, nil
 	}
-	return g
 }

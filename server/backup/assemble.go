@@ -12,15 +12,9 @@ import (
 	"time"
 
 	"flotilla/internal/recovery/saved"
-	"flotilla/internal/replica/guard"
-	"flotilla/internal/util/byteio"
 	"flotilla/raft/wire"
-	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/archive"
 )
-
-// chunkBytes is the chunk size of the snapshots in an assembled archive.
-const chunkBytes = 256 << 10
 
 // ErrPartial says that an archive was written, but lacks something that cannot be recovered from
 // the backup. It wraps the first cause too.
@@ -80,6 +74,7 @@ func (r *Reader) AssembleAt(
 	program string,
 	report func(done, all int),
 ) (Assembled, error) {
+	to := saved.Target{Path: path, Policy: policy, Saved: cmp.Or(at, time.Now()), Program: program, Progress: report}
 	var a *assembly
 	err := reread(ctx, func() error {
 		p, err := r.newPlan(ctx, at, wholeHistory)
@@ -101,7 +96,7 @@ func (r *Reader) AssembleAt(
 		// An archive begins with the list of its groups, so start again if a group drops out.
 		for {
 			a = &assembly{plan: p}
-			if err := a.write(ctx, path, policy, program, report); !errors.Is(err, errLeftOut) {
+			if err := a.write(ctx, to); !errors.Is(err, errLeftOut) {
 				return err
 			}
 		}
@@ -123,83 +118,44 @@ func (r *Reader) AssembleAt(
 	return a.result, err
 }
 
-// write creates the archive at path. It leaves no file if it fails.
-func (a *assembly) write(
-	ctx context.Context,
-	path string,
-	policy archive.Policy,
-	program string,
-	report func(done, all int),
-) error {
-	name := a.life.name(ctx, a.bucket)
-	catalogSnapshot, err := a.catalog.without(a.leftOut())
-	if err != nil {
-		return err
+// write creates the archive. It leaves no file if it fails.
+func (a *assembly) write(ctx context.Context, to saved.Target) error {
+	c := a.catalogOnly(ctx)
+	for id, snapshot := range a.snapshots {
+		c.Groups[id] = &saved.Group{Open: func(ctx context.Context) (saved.State, error) {
+			return saved.State{Encoded: func(use func(io.Reader) error) error {
+				return a.readPieces(ctx, []piece{snapshot}, func(_ extent, content io.Reader) error {
+					return use(content)
+				})
+			}}, nil
+		}}
 	}
-
-	savedAt := cmp.Or(a.moment.Time.UTC(), time.Now().UTC()).Truncate(time.Second)
-	f, err := archive.Create(
-		path,
-		archive.Manifest{
-			ClusterID: a.Cluster(),
-			Cluster:   name,
-			Epoch:     a.catalog.Epoch,
-			Saved:     savedAt,
-			Program:   program,
-		},
-		policy,
-	)
-	if err != nil {
-		return err
+	for id := range a.keyspaces {
+		c.Groups[id] = &saved.Group{Open: func(ctx context.Context) (saved.State, error) {
+			return a.openKeyspace(ctx, id)
+		}}
 	}
-
-	if err := a.fill(ctx, f, catalogSnapshot, report); err != nil {
-		return errors.Join(err, f.Abort())
-	}
-	return f.Commit()
+	to.Without = a.leftOut()
+	_, err := c.WriteArchive(ctx, to)
+	return err
 }
 
-// fill adds the catalog to the archive, and then a snapshot of each group in the order that the
-// archive asks for.
-func (a *assembly) fill(
-	ctx context.Context,
-	f *archive.File,
-	catalogSnapshot io.Reader,
-	report func(done, all int),
-) error {
-	if _, err := f.Add(catalogSnapshot); err != nil {
-		return err
+// openKeyspace returns the state of a keyspace, and counts it in the result.
+func (a *assembly) openKeyspace(ctx context.Context, id wire.GroupID) (saved.State, error) {
+	s, err := a.stateOf(ctx, id)
+	if errors.Is(err, errLeftOut) {
+		err = cmp.Or(a.dryRunAfter(ctx, id), err)
 	}
-	add := func(snapshot io.Reader) error {
-		_, err := f.Add(snapshot)
-		return err
+	if err != nil {
+		return saved.State{}, err
 	}
-	all := len(slices.Collect(f.Catalog().Live()))
-	for done := 1; ; done++ {
-		if report != nil {
-			report(done, all)
-		}
-		id, more := f.Next()
-		if !more {
-			return nil
-		}
 
-		var err error
-		if a.keyspaces[id] != nil {
-			err = a.addKeyspace(ctx, id, add)
-		} else if snapshot, found := a.snapshots[id]; !found {
-			err = a.addState(id, 0, 0, saved.WriteEmptyKV, add)
-		} else {
-			err = a.readPieces(ctx, []piece{snapshot}, func(_ extent, content io.Reader) error {
-				return add(content)
-			})
-		}
-		if errors.Is(err, errLeftOut) {
-			return cmp.Or(a.dryRunAfter(ctx, id), err)
-		} else if err != nil {
-			return err
-		}
+	a.result.Keyspaces++
+	if s.Time.After(a.result.Newest) {
+		a.result.Newest = s.Time.UTC()
 	}
+	a.result.Avoided = append(a.result.Avoided, s.Avoided...)
+	return s.saved(), nil
 }
 
 // dryRunAfter replays the keyspaces after id without writing them, to find all that drop out too.
@@ -284,56 +240,4 @@ func (a *assembly) replayListed(ctx context.Context, source *keyspaceSource, fai
 		_, err = watermarks{c.base.Group: {To: source.chain.end.To}}.completeUntil(c)
 	}
 	return s, err
-}
-
-func (a *assembly) addKeyspace(ctx context.Context, id wire.GroupID, add func(io.Reader) error) error {
-	s, err := a.stateOf(ctx, id)
-	if err != nil {
-		return err
-	}
-	defer s.Close()
-	a.result.Keyspaces++
-	if s.Time.After(a.result.Newest) {
-		a.result.Newest = s.Time.UTC()
-	}
-	a.result.Avoided = append(a.result.Avoided, s.Avoided...)
-	return a.addState(id, s.index, s.term, s.machine.WriteState, add)
-}
-
-// addState encodes the state that write produces as a snapshot, and passes the snapshot to add. It
-// calls write twice, because a snapshot begins with its length and checksum, and a temporary copy
-// would take scratch space.
-func (a *assembly) addState(
-	id wire.GroupID,
-	index wire.Index,
-	term wire.Term,
-	write func(io.Writer) error,
-	add func(io.Reader) error,
-) error {
-	at := a.catalog.state // A restore replaces the members, so the catalog's will do.
-	at.Group = id
-	at.Index = max(index, 1)
-	at.Term = max(term, 1)
-	at.Membership = wire.Membership{Voters: at.Membership.Voters}
-	var header snapshotstream.Header
-	err := piped(write, func(body io.Reader) (err error) {
-		header, err = snapshotstream.HeaderOf(at, body, chunkBytes)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-
-	return piped(func(w io.Writer) error {
-		e, err := snapshotstream.NewEncoder(w, header)
-		if err != nil {
-			return err
-		}
-		return cmp.Or(write(e), e.Close())
-	}, add)
-}
-
-// piped is byteio.Pipe for a producer that may panic.
-func piped(produce func(io.Writer) error, consume func(io.Reader) error) error {
-	return byteio.Pipe(func(w io.Writer) error { return guard.Catch(func() error { return produce(w) }) }, consume)
 }

@@ -13,7 +13,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
-	"flotilla/snapshotstream/archive"
 )
 
 var errNoCatalog = fmt.Errorf("%w: the catalog is missing; restore single keyspaces into a new cluster", ErrNoMoment)
@@ -155,16 +154,4 @@ func savedBy(snapshots []piece, at time.Time) int {
 	return sort.Search(len(snapshots), func(i int) bool {
 		return !at.IsZero() && snapshots[i].Last > at.UnixMilli()
 	})
-}
-
-// without returns a snapshot of the catalog in which the groups ids are deleted.
-func (c savedCatalog) without(ids []wire.GroupID) (io.Reader, error) {
-	var state, snapshot bytes.Buffer
-	if _, err := c.WriteState(&state); err != nil {
-		return nil, err
-	}
-	if err := archive.Encode(&snapshot, c.state, bytes.NewReader(state.Bytes())); err != nil {
-		return nil, err
-	}
-	return archive.Without(&snapshot, ids)
 }

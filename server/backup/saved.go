@@ -48,22 +48,12 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 	// Use the newest backup settings, so that restoring an earlier moment does not advise old
 	// encryption keys, or none.
 	p.catalog.Groups[0].Backup = p.newest.Backup()
-	state, endSpool := p.catalog.state, func() {}
-	cluster := &saved.Cluster{
-		ID:      r.Cluster(),
-		Name:    r.life.name(ctx, r.bucket),
-		Catalog: p.catalog.View,
-		Epoch:   max(p.catalog.Epoch, epoch.Epoch(state.Epoch)),
-		Groups: map[wire.GroupID]*saved.Group{wire.MetadataGroup: {
-			Position: saved.Position{Index: state.Index, Term: state.Term, Committed: state.Index},
-			From:     r.url,
-			Lacks:    "changes after " + formatTime(p.catalog.saved),
-		}},
-		Close: sync.OnceFunc(func() {
-			endSpool()
-			r.Close()
-		}),
-	}
+	cluster := p.catalogOnly(ctx)
+	endSpool := func() {}
+	cluster.Close = sync.OnceFunc(func() {
+		endSpool()
+		r.Close()
+	})
 	for g := range p.catalog.Live() {
 		if g.ID != wire.MetadataGroup {
 			cluster.Groups[g.ID] = &saved.Group{From: r.url}
@@ -98,6 +88,33 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 		endSpool = r.beginSpool(chains, scratchReserve+spoolReserve*largest)
 	}
 	return cluster, nil
+}
+
+// catalogOnly returns the cluster of the plan with group 0 as its only group.
+func (p *plan) catalogOnly(ctx context.Context) *saved.Cluster {
+	state := p.catalog.state
+	return &saved.Cluster{
+		ID:      p.Cluster(),
+		Name:    p.life.name(ctx, p.bucket),
+		Catalog: p.catalog.View,
+		Epoch:   max(p.catalog.Epoch, epoch.Epoch(state.Epoch)),
+		Groups: map[wire.GroupID]*saved.Group{wire.MetadataGroup: {
+			Position: saved.Position{Index: state.Index, Term: state.Term, Committed: state.Index},
+			From:     p.url,
+			Lacks:    "changes after " + formatTime(p.catalog.saved),
+		}},
+	}
+}
+
+// saved returns s in the form of package saved.
+func (s *State) saved() saved.State {
+	return saved.State{
+		Position:   saved.Position{Index: s.index, Term: s.term},
+		Notes:      s.Avoided,
+		Write:      s.machine.WriteState,
+		Repeatable: true,
+		Close:      s.Close,
+	}
 }
 
 // sortRemarks gives each remark of the plan to its group, or else to the cluster.
@@ -154,12 +171,8 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 			return saved.State{}, err
 		}
 
-		state := saved.State{
-			Position: saved.Position{Index: s.index, Term: s.term, Committed: g.Committed},
-			Notes:    s.Avoided,
-			Write:    s.machine.WriteState,
-			Close:    s.Close,
-		}
+		state := s.saved()
+		state.Committed = g.Committed
 		if len(a.truncated) > 0 {
 			state.Fault = a.truncated[0].Error()
 		}

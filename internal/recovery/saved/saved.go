@@ -1,6 +1,7 @@
 // Package saved describes the surviving data of a lost cluster in one form, whether the source is a
 // backup, an archive or data directories. So a restore can take each group from the source that has
-// the most of it, and write it without a copy in between.
+// the most of it, and write it without a copy in between. Any source becomes an archive by
+// Cluster.WriteArchive.
 package saved
 
 import (
@@ -75,8 +76,13 @@ type State struct {
 	Fault string
 	// Notes name damage that has cost nothing.
 	Notes []string
-	// Write writes the body of a snapshot. It is called at most once.
-	Write func(io.Writer) error
+	// Write writes the body of a snapshot. It is called at most once, unless Repeatable says that
+	// it writes the same bytes each time.
+	Write      func(io.Writer) error
+	Repeatable bool
+	// Encoded, if not nil, passes the state to use as a whole snapshot. WriteArchive then copies
+	// that, and needs neither Write nor the Position.
+	Encoded func(use func(snapshot io.Reader) error) error
 	// Close frees the scratch space. It may be nil.
 	Close func() error
 }

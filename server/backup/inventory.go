@@ -374,7 +374,7 @@ func (r *Reader) dropFromInventory(ctx context.Context, ids []wire.GroupID) erro
 
 	key, err := rest.put(ctx, r.bucket, r.cluster)
 	if err == nil {
-		err = r.chownLikeFolder(key)
+		err = r.checkOwner(key)
 	}
 	if err != nil {
 		return fmt.Errorf("store the inventory: %w", err)

@@ -8,13 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 
 	"flotilla/catalog"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )
@@ -149,7 +148,7 @@ func (r *Reader) repack(ctx context.Context, o bucket.Object, toDelete func(loca
 			},
 		)
 		if err == nil {
-			err = r.chownLikeFolder(key)
+			err = r.checkOwner(key)
 		}
 		if err != nil {
 			return errors.Join(err, r.bucket.Delete(ctx, []string{key}))
@@ -175,17 +174,11 @@ func (r *Reader) fetchVerbatim(ctx context.Context, o bucket.Object) ([]byte, er
 	return stored, err
 }
 
-// chownLikeFolder gives a new file in a directory the owner of its folder. The nodes could not read
-// one that root has written.
-func (r *Reader) chownLikeFolder(key string) error {
-	if bucket.IsS3(r.url) || os.Geteuid() != 0 {
+// checkOwner fails if root has written an object into a directory, and could not give it to the
+// owner of its folder. The nodes could not read it.
+func (r *Reader) checkOwner(key string) error {
+	if bucket.IsS3(r.url) {
 		return nil
 	}
-	var folder, file syscall.Stat_t
-	path := filepath.Join(r.url, key)
-	err := cmp.Or(syscall.Stat(filepath.Dir(path), &folder), syscall.Stat(path, &file))
-	if err == nil && file.Uid != folder.Uid {
-		err = os.Lchown(path, int(folder.Uid), int(folder.Gid))
-	}
-	return err
+	return fileutil.CheckOwner(filepath.Join(r.url, key))
 }

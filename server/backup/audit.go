@@ -25,9 +25,6 @@ const (
 	idleAuditInterval = 24 * time.Hour
 	// markerCheckInterval is how often checkMarker runs while anything is shipped.
 	markerCheckInterval = 5 * time.Minute
-	// An audit that has failed, or has found something missing, is repeated after auditRetryDelay.
-	// The delay doubles up to sortInterval.
-	auditRetryDelay = 3 * shipInterval
 	// maxHoles bounds the holes of one keyspace that an audit reports, and perAudit is how many
 	// results fit into one call.
 	maxHoles = 32
@@ -294,32 +291,32 @@ func (s *Shipper) latestIndexes(ctx context.Context) map[flotilla.GroupID]flotil
 type auditSchedule struct {
 	periodicTask
 	checkMarker periodicTask
-	// retryDelay is the delay before the next audit while the folder is incomplete.
-	retryDelay time.Duration
 }
+
+// errIncomplete has an audit repeated like one that has failed, because it has found something
+// missing.
+var errIncomplete = errors.New("the folder is incomplete")
 
 // auditIfDue audits at an interval while anything is shipped, and also when the operator or a
 // missing marker asks for it.
 func (s *Shipper) auditIfDue(schedule *auditSchedule, settings catalog.Backup, interval time.Duration) {
 	shipments := s.shipments.Load()
-	waited := time.Since(schedule.last)
 	wanted := s.audits.wanted.Swap(false)
-	retryDue := schedule.retryDelay != 0 && waited >= schedule.retryDelay
-	due := wanted || schedule.due(interval, shipments) || waited >= idleAuditInterval || retryDue
+	due := wanted || schedule.due(interval, shipments) || time.Since(schedule.last) >= idleAuditInterval
 	if !due {
 		if schedule.done && schedule.checkMarker.due(markerCheckInterval, shipments) {
-			schedule.checkMarker = periodicTask{time.Now(), shipments, s.runWork(workAuditing, settings, s.checkMarker)}
+			schedule.checkMarker.finish(shipments, s.runWork(workAuditing, settings, s.checkMarker))
 		}
 		return
 	}
 
-	schedule.checkMarker = periodicTask{time.Now(), shipments, true}
-	done := s.runWork(workAuditing, settings, s.audit) && len(s.audits.incompleteGroups()) == 0
-	schedule.periodicTask = periodicTask{time.Now(), shipments, done}
-	schedule.retryDelay = min(max(2*schedule.retryDelay, auditRetryDelay), sortInterval)
-	if done {
-		schedule.retryDelay = 0
+	schedule.checkMarker.finish(shipments, nil)
+	err := s.runWork(workAuditing, settings, s.audit)
+	if err == nil && len(s.audits.incompleteGroups()) > 0 {
+		err = errIncomplete
 	}
+	schedule.finish(shipments, err)
+	schedule.retryDelay = min(schedule.retryDelay, sortInterval) // hasFailed relies on this.
 }
 
 // checkMarker asks for an audit if the marker object or the series entry that register stores is

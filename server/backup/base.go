@@ -49,6 +49,19 @@ func (j *jobs) has(g flotilla.GroupID) bool {
 	return j.running[g]
 }
 
+// areIdle reports whether no job runs, and any that has failed would have been begun again by now
+// if it were still needed.
+func (j *jobs) areIdle() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, at := range j.failed {
+		if time.Since(at) < 2*jobBackoff {
+			return false
+		}
+	}
+	return len(j.running) == 0
+}
+
 // beginJob runs do in the background for a group. It does nothing if the group has a job already,
 // if its last job has just failed, or if too many jobs run. The next round then asks again.
 func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duration, do func(context.Context) error) {

@@ -22,6 +22,7 @@ import (
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/storage"
 )
 
 const (
@@ -46,6 +47,11 @@ const (
 	putsAtOnce = 4
 	// maintenanceTimeout bounds one batch, and one run of the retention.
 	maintenanceTimeout = time.Hour
+	// A task that has failed is repeated after minRetryDelay, and the delay doubles with each
+	// failure. While the bucket throttles, it stops at maxThrottledDelay: such a run gives up at its
+	// first call, and the warning is to end soon after the throttling.
+	minRetryDelay     = 3 * shipInterval
+	maxThrottledDelay = time.Minute
 )
 
 // periodicTask is work that is repeated at an interval, but only if something has changed.
@@ -55,10 +61,26 @@ type periodicTask struct {
 	// last run has succeeded.
 	changeCount uint64
 	done        bool
+	// retryDelay is 0 unless the last run has failed.
+	retryDelay time.Duration
 }
 
 func (c *periodicTask) due(interval time.Duration, changeCount uint64) bool {
+	if c.retryDelay != 0 {
+		interval = min(interval, c.retryDelay)
+	}
 	return time.Since(c.last) >= interval && (!c.done || changeCount != c.changeCount)
+}
+
+// finish records the outcome of a run that has seen changeCount changes.
+func (c *periodicTask) finish(changeCount uint64, err error) {
+	delay := min(max(2*c.retryDelay, minRetryDelay), retentionInterval)
+	if err == nil {
+		delay = 0
+	} else if errors.Is(err, storage.ErrThrottled) {
+		delay = min(delay, maxThrottledDelay)
+	}
+	*c = periodicTask{last: time.Now(), changeCount: changeCount, done: err == nil, retryDelay: delay}
 }
 
 // runMaintenance sorts packs, applies the retention and audits while this node is the coordinator.
@@ -108,7 +130,11 @@ func (s *Shipper) runMaintenance() {
 		quarter := time.Duration(settings.KeepSeconds) * time.Second / 4
 		shipments := s.shipments.Load()
 		if sorting.due(min(sortInterval, quarter), shipments) {
-			sorting = periodicTask{time.Now(), shipments, s.runTask(settings, s.sortOrFreeSpace)}
+			sort := s.sortPacks
+			if sorting.retryDelay != 0 { // One failure does not show that space is lacking.
+				sort = s.sortOrFreeSpace
+			}
+			sorting.finish(shipments, s.runTask(settings, sort))
 		}
 		if !expiry.IsZero() && time.Now().After(expiry) {
 			retention.done = false
@@ -116,27 +142,22 @@ func (s *Shipper) runMaintenance() {
 
 		// A deletion changes the catalog, and so counts as a shipment.
 		if sorting.done && s.mayApplyRetention() && retention.due(min(retentionInterval, quarter), shipments) {
-			retention = periodicTask{
-				time.Now(),
-				shipments,
-				s.runTask(settings, func(ctx context.Context, t *target) (err error) {
-					expiry, err = s.retain(ctx, t)
-					return err
-				}),
-			}
+			retention.finish(shipments, s.runTask(settings, func(ctx context.Context, t *target) (err error) {
+				expiry, err = s.retain(ctx, t)
+				return err
+			}))
 		}
 		s.auditIfDue(&audits, settings, min(retentionInterval, quarter))
 	}
 }
 
-// runTask runs one task, and reports whether it has succeeded.
-func (s *Shipper) runTask(settings catalog.Backup, do func(context.Context, *target) error) bool {
+// runTask is runWork for sorting and the retention.
+func (s *Shipper) runTask(settings catalog.Backup, do func(context.Context, *target) error) error {
 	return s.runWork(workMaintenance, settings, do)
 }
 
-// runWork opens the bucket, calls do, and records the outcome under the name work. It reports
-// whether do has succeeded.
-func (s *Shipper) runWork(work string, settings catalog.Backup, do func(context.Context, *target) error) bool {
+// runWork opens the bucket, calls do, and records the outcome under the name work.
+func (s *Shipper) runWork(work string, settings catalog.Backup, do func(context.Context, *target) error) error {
 	t, err := s.open(settings)
 	if err == nil {
 		defer t.close()
@@ -147,15 +168,16 @@ func (s *Shipper) runWork(work string, settings catalog.Backup, do func(context.
 	if s.ctx.Err() == nil && s.host.View().Backup().Equal(settings) {
 		s.workErrors.record(work, err)
 	}
-	return err == nil
+	return err
 }
 
 // sortOrFreeSpace is sortPacks for a bucket or a disk that may be full. Sorting needs space on
 // both, and the retention needs none. So after a failure it runs the retention first, and then
-// sorts the oldest packs one at a time, which needs the least space.
+// sorts the oldest packs one at a time, which needs the least space. That takes many more
+// requests, so it is no remedy for throttling.
 func (s *Shipper) sortOrFreeSpace(ctx context.Context, t *target) error {
-	if s.sortPacks(ctx, t) == nil {
-		return nil
+	if err := s.sortPacks(ctx, t); err == nil || errors.Is(err, storage.ErrThrottled) {
+		return err
 	}
 	var sweepErr error
 	if s.mayApplyRetention() {
@@ -244,7 +266,8 @@ func (b *batch) sort(
 	var readErrs []error
 	for ; len(packs) > 0 && b.hasRoomFor(packs[0]); packs = packs[1:] {
 		err := b.addPack(ctx, t, packs[0])
-		if errors.Is(err, errUndelivered) && len(readErrs) < maxUndelivered {
+		onlyThisPack := errors.Is(err, errUndelivered) && !errors.Is(err, storage.ErrThrottled)
+		if onlyThisPack && len(readErrs) < maxUndelivered {
 			b.log("a pack of the backup cannot be read", "object", packs[0].Key, "error", err)
 			readErrs = append(readErrs, fmt.Errorf("%s: %w", packs[0].Key, err))
 		} else if err != nil {

@@ -96,6 +96,10 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 	if ctx.Err() == nil {
 		s.workErrors.record(workShipping, errors.Join(append(failures, err)...))
 	}
+	// The renewal of a base is repeated only with the keyspace's next change, which may never come.
+	if err == nil && s.jobs.areIdle() {
+		s.workErrors.endThrottling(workBases)
+	}
 	return p.more && err == nil
 }
 

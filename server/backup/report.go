@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -14,6 +15,7 @@ import (
 	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/storage"
 )
 
 // keyspaceStatus returns how far the backup of a keyspace has come. It returns nil unless there is
@@ -221,6 +223,16 @@ func (t *workErrors) record(work string, err error) {
 		if was == nil {
 			t.log.Warn("the backup fails", "at", work, "error", err)
 		}
+	}
+}
+
+// endThrottling ends the failure of a kind of work if throttling was its cause.
+func (t *workErrors) endThrottling(work string) {
+	t.mu.Lock()
+	throttled := errors.Is(t.of[work], storage.ErrThrottled)
+	t.mu.Unlock()
+	if throttled {
+		t.record(work, nil)
 	}
 }
 

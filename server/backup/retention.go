@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/server/backup/internal/storage"
 )
 
 const dayMillis = 24 * 60 * 60 * 1000
@@ -23,7 +24,8 @@ func applyRetention(
 	now time.Time,
 ) (next time.Time, err error) {
 	next, err = applyRetentionOnce(ctx, t, view, now)
-	if err != nil { // A full bucket accepts the marker objects only after the first deletions.
+	// A full bucket accepts the marker objects only after the first deletions.
+	if err != nil && !errors.Is(err, storage.ErrThrottled) {
 		next, err = applyRetentionOnce(ctx, t, view, now)
 	}
 	return next, err

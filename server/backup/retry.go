@@ -13,6 +13,7 @@ import (
 	"flotilla/internal/recovery/saved"
 	"flotilla/internal/util/syncutil"
 	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/storage"
 )
 
 const (
@@ -87,6 +88,8 @@ func (d *download) Read(b []byte) (int, error) {
 		case failing.shouldRetry(d.ctx, err):
 		case d.ctx.Err() != nil:
 			d.err = fmt.Errorf("%w (%v)", d.ctx.Err(), err)
+		case errors.Is(err, storage.ErrThrottled):
+			d.err = fmt.Errorf("%w: %w", errUndelivered, storage.ErrThrottled)
 		default:
 			// The cause is not wrapped, because it may be an EOF or the cancellation of a stalled
 			// request, which callers would misread.

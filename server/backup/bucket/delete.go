@@ -22,7 +22,7 @@ const (
 
 func (b *s3) Delete(ctx context.Context, keys []string) error {
 	for some := range slices.Chunk(keys, deletesAtOnce) {
-		if err := b.addressing.do(func() error { return b.deleteSome(ctx, some) }); err != nil {
+		if err := b.do(ctx, func() error { return b.deleteSome(ctx, some) }); err != nil {
 			return explain(err)
 		}
 	}

@@ -55,11 +55,12 @@ func childOf(folder, key string) string {
 // list passes the objects below a folder to visit, until that returns false. Unless it is
 // recursive, it passes each subfolder in place of its objects.
 func (b *s3) list(ctx context.Context, folder string, recursive bool, visit func(Object) bool) error {
-	var first string
-	return b.addressing.do(func() error {
+	var first, last string
+	return b.doWhileAdvancing(ctx, &last, func() error {
 		for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{
 			Prefix:     b.prefix + folder,
 			Recursive:  recursive,
+			StartAfter: last,
 			FetchOwner: new(false),
 		}) {
 			if o.Err != nil {
@@ -67,7 +68,7 @@ func (b *s3) list(ctx context.Context, folder string, recursive bool, visit func
 			} else if o.Key == first { // Such a listing would never end.
 				return errors.New("the endpoint repeats the first page of a listing")
 			}
-			first = cmp.Or(first, o.Key)
+			first, last = cmp.Or(first, o.Key), max(last, o.Key)
 			// Consoles and copying tools create such objects for folders.
 			if strings.HasSuffix(o.Key, "/") && (recursive || o.Key == b.prefix+folder) {
 				continue

@@ -30,6 +30,7 @@ type s3 struct {
 	client       *minio.Client
 	transport    *transport
 	addressing   *addressing
+	pacer        *pacer
 	name, prefix string
 	// These are the constants of the same names, except in tests.
 	partBytes    int64
@@ -70,12 +71,13 @@ func openS3(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, 
 		return nil, err
 	}
 
+	pacer := newPacer(checkingTransport{transport, requests})
 	client, err := minio.New(endpoint.Host, &minio.Options{
 		Creds:              keys,
 		Secure:             secure,
 		Region:             l.Region,
 		MaxRetries:         tries,
-		Transport:          checkingTransport{transport, requests},
+		Transport:          pacer,
 		BucketLookupViaURL: addressing.lookup,
 	})
 	if err != nil {
@@ -84,7 +86,7 @@ func openS3(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, 
 	// By default the client replaces a host of Amazon's by its twin for IPv6, which firewalls and
 	// private endpoints do not know.
 	client.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack."))
-	return &s3{client, transport, addressing, name, prefix, partBytes, abortTimeout}, nil
+	return &s3{client, transport, addressing, pacer, name, prefix, partBytes, abortTimeout}, nil
 }
 
 // isPlainEndpoint reports whether u is an HTTP or HTTPS URL without a user and without a path.
@@ -126,7 +128,7 @@ func (b *s3) Get(ctx context.Context, key string, offset, length int64) (io.Read
 
 	var body io.ReadCloser
 	var header http.Header
-	err := b.addressing.do(func() (err error) {
+	err := b.do(ctx, func() (err error) {
 		body, _, header, err = minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+key, o)
 		return err
 	})

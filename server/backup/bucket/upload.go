@@ -44,14 +44,14 @@ func (b *s3) Put(ctx context.Context, key string, r io.Reader) error {
 		return err
 	}
 	if size := int64(len(part)); size < b.partBytes {
-		return explain(b.addressing.do(func() error {
+		return explain(b.do(ctx, func() error {
 			_, err := core.PutObject(ctx, b.name, key, bytes.NewReader(part), size, md5Of(part), "", putOptions)
 			return err
 		}))
 	}
 
 	var upload string
-	err = b.addressing.do(func() (err error) {
+	err = b.do(ctx, func() (err error) {
 		upload, err = core.NewMultipartUpload(ctx, b.name, key, putOptions)
 		return err
 	})
@@ -78,8 +78,13 @@ func (b *s3) putParts(ctx context.Context, key, upload string, part []byte, rest
 			return fmt.Errorf("an object of S3 cannot have more than %d bytes", maxParts*b.partBytes)
 		}
 		number := len(sent) + 1
-		result, err := core.PutObjectPart(ctx, b.name, key, upload, number, bytes.NewReader(part), int64(len(part)),
-			minio.PutObjectPartOptions{Md5Base64: md5Of(part), DisableContentSha256: true})
+		options := minio.PutObjectPartOptions{Md5Base64: md5Of(part), DisableContentSha256: true}
+		var result minio.ObjectPart
+		err := b.do(ctx, func() (err error) {
+			content := bytes.NewReader(part)
+			result, err = core.PutObjectPart(ctx, b.name, key, upload, number, content, content.Size(), options)
+			return err
+		})
 		if err != nil {
 			return err
 		}
@@ -89,6 +94,8 @@ func (b *s3) putParts(ctx context.Context, key, upload string, part []byte, rest
 			return err
 		}
 	}
-	_, err := core.CompleteMultipartUpload(ctx, b.name, key, upload, sent, minio.PutObjectOptions{})
-	return err
+	return b.do(ctx, func() error {
+		_, err := core.CompleteMultipartUpload(ctx, b.name, key, upload, sent, minio.PutObjectOptions{})
+		return err
+	})
 }

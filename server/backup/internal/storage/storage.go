@@ -1,0 +1,10 @@
+// Package storage describes what an S3 server does besides storing objects: it throttles requests,
+// and its lifecycle rules expire and archive objects. Package bucket reports these things, and
+// package backup acts on them.
+package storage
+
+import "errors"
+
+// ErrThrottled says that the server has asked for fewer requests for so long that a call has given
+// up. Another kind of request would not help.
+var ErrThrottled = errors.New("the bucket throttles requests")

@@ -263,7 +263,11 @@ func TestForkMarkerSurvivesARestart(t *testing.T) {
 		r := c.reader()
 		check(t, r.bucket.Put(t.Context(), forksFolder(r.cluster)+"1", strings.NewReader("")))
 		c.startAll()
-		c.wait(3 * shipInterval)
+		for range 3 * shipInterval / pollInterval {
+			if c.wait(pollInterval); c.findings() != nil {
+				t.Fatalf("beginning a life is no failure, but status has %v", c.findings())
+			}
+		}
 		c.lives(2)
 	})
 }

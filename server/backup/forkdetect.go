@@ -211,16 +211,24 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 			strings.NewReader(formatTime(time.Now().UnixMilli())),
 		) == nil
 	}
-	if s.leads(wire.MetadataGroup) && s.mayBeginLife() {
-		next := newLifeID()
-		// Only a recovered cluster links the new life to the old one. A recovery must take nothing
-		// from a life that was left only because of a revert.
-		if s.host.View().Recovery().Index != 0 {
-			next = nextLifeID(t.cluster)
-		}
-		err = errors.Join(err, s.beginLife(ctx, *t, next))
+	switch {
+	case !s.mayBeginLife() || !s.catalogHasLeader():
+		return err
+	case !s.leads(wire.MetadataGroup):
+		return nil // The leader begins the life, or reports why it cannot.
 	}
-	return err
+
+	next := newLifeID()
+	// Only a recovered cluster links the new life to the old one. A recovery must take nothing from
+	// a life that was left only because of a revert.
+	if s.host.View().Recovery().Index != 0 {
+		next = nextLifeID(t.cluster)
+	}
+	if failure := s.beginLife(ctx, *t, next); failure != nil {
+		return errors.Join(err, failure)
+	}
+	s.log.Warn("the backup has another history of this cluster", "reason", known.Fork)
+	return nil
 }
 
 func (s *Shipper) leads(g flotilla.GroupID) bool {

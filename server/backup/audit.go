@@ -106,6 +106,7 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	}
 
 	// List the folder, and compare each group with its position.
+	archives, ctx := newArchiveSearch(ctx, t.bucket)
 	mixtures := mixtureSearch{reader: readerOf(t.bucket, t.cluster)}
 	formerMixtures := mixtureSearch{reader: mixtures.reader}
 	err = readerOf(t.bucket, t.cluster).eachGroup(ctx, wholeHistory, func(history *keyspaceHistory) error {
@@ -115,6 +116,9 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 			mixtures.add(ctx, history)
 		} else if e.Name != "" {
 			formerMixtures.add(ctx, history)
+		}
+		if err := archives.removeArchived(ctx, history); err != nil {
+			return err
 		}
 		if at, known := shipped[e.Group]; known && at.Name == e.Name {
 			history.pieces = slices.DeleteFunc(history.pieces, s.audits.isDamaged)
@@ -126,6 +130,12 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	if err != nil || s.followSeries() != t.settings.Series {
 		return err
 	}
+
+	archived, err := archives.result(ctx)
+	if err != nil {
+		return err
+	}
+	s.audits.lifecycle.Store(&lifecycleReport{t.harmfulRules(ctx), archived})
 
 	mixed := mixtures.result(ctx)
 	s.audits.setMixed(mixed)

@@ -264,7 +264,8 @@ func TestForkMarkerSurvivesARestart(t *testing.T) {
 		check(t, r.bucket.Put(t.Context(), forksFolder(r.cluster)+"1", strings.NewReader("")))
 		c.startAll()
 		for range 3 * shipInterval / pollInterval {
-			if c.wait(pollInterval); c.findings() != nil {
+			c.wait(pollInterval)
+			if c.findings() != nil {
 				t.Fatalf("beginning a life is no failure, but status has %v", c.findings())
 			}
 		}

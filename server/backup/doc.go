@@ -57,6 +57,7 @@
 //	survivorlogs.go    whether a survivor's log has the backup's last command
 //	leftbehind.go      what a recovery has left in an earlier life
 //	audit.go           comparing the folder with what was shipped
+//	lifecycle.go       the bucket's lifecycle rules, and archived objects
 //	refill.go          shipping again what is missing
 //	finalflush.go      the last commands of a deleted keyspace
 //	rekey.go           continuing with new encryption keys

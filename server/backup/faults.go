@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/storage"
 )
 
 // errGarbled says that a piece failed its checksum once, and passed when it was fetched again. The
@@ -82,7 +83,7 @@ func (r *Reader) bucketResponds(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, maxBackoff)
 	defer cancel()
 	_, err := r.fetch(ctx, r.marker.Key, 0, 1)
-	return err == nil
+	return err == nil || errors.Is(err, storage.ErrArchived)
 }
 
 // confirmDamage fetches a piece that seems damaged again, and finds out which of its sections are

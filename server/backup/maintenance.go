@@ -48,8 +48,8 @@ const (
 	// maintenanceTimeout bounds one batch, and one run of the retention.
 	maintenanceTimeout = time.Hour
 	// A task that has failed is repeated after minRetryDelay, and the delay doubles with each
-	// failure. While the bucket throttles, it stops at maxThrottledDelay: such a run gives up at its
-	// first call, and the warning is to end soon after the throttling.
+	// failure. While the bucket throttles, it stops at maxThrottledDelay: such a run gives up at
+	// its first call, and the warning is to end soon after the throttling.
 	minRetryDelay     = 3 * shipInterval
 	maxThrottledDelay = time.Minute
 )
@@ -111,6 +111,7 @@ func (s *Shipper) runMaintenance() {
 			s.workErrors.record(workLeftBehind, nil)
 			s.audits.setIncomplete(nil)
 			s.audits.setMixed(nil)
+			s.audits.lifecycle.Store(nil)
 			s.leftBehind.forget()
 			audits = auditSchedule{periodicTask: retention}
 			continue
@@ -332,7 +333,7 @@ func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 	if len(bad) > 0 && !old {
 		err = fmt.Errorf("%w: a section fails its checksum", ErrDamaged)
 	}
-	if errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign) {
+	if errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign) || errors.Is(err, storage.ErrArchived) {
 		b.log("a pack of the backup cannot be read", "object", o.Key, "error", err)
 		if old {
 			b.toDelete = append(b.toDelete, o.Key)

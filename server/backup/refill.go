@@ -28,6 +28,8 @@ type audits struct {
 	losses atomic.Int64
 	// damaged has the pieceID of each piece that sorting or the retention has found damaged.
 	damaged sync.Map
+	// lifecycle is from this node's last audit, or nil.
+	lifecycle atomic.Pointer[lifecycleReport]
 
 	mu      sync.Mutex
 	results map[flotilla.GroupID]auditResult

@@ -138,7 +138,8 @@ func (r *Reader) restore(ctx context.Context, name string, m Moment, need scope)
 		}
 
 		// The replay has reached the end of the backup. Check that no later state is missing.
-		if err := r.unreadableSince(c.end.Last); err != nil {
+		complete, _ := watermarks.completeUntil(c) // Its error is checked below.
+		if err := r.unreadableSince(complete.UnixMilli()); err != nil {
 			return errors.Join(
 				fmt.Errorf("%w; it may have later changes, so restore what it has with --revision %d, or move it away",
 					err, s.Revision),

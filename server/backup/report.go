@@ -117,6 +117,9 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 		)
 	}
 
+	if text, next, found := s.audits.lifecycle.Load().describe(); found {
+		warn(findings.BackupLifecycle, text, next)
+	}
 	if text, next, found := s.leftBehind.describe(s.host.View()); found {
 		warn(findings.BackupLeftBehind, text, next)
 	}

@@ -128,6 +128,8 @@ func (l *keyspaceHistory) safelyExpired(
 			return p.object == next
 		})
 		return (&keyspaceHistory{rest}).safelyExpired(ctx, t, deleted, now)
+	case errors.Is(err, storage.ErrArchived):
+		return nil, due, nil // All stays until a later base can be verified. The audit warns.
 	case err != nil:
 		return nil, due, fmt.Errorf("read %s: %w", next.Key, err)
 	}

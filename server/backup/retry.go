@@ -85,6 +85,8 @@ func (d *download) Read(b []byte) (int, error) {
 			return n, nil
 		case errors.Is(err, bucket.ErrMissing):
 			d.err = err
+		case errors.Is(err, storage.ErrArchived):
+			d.err = fmt.Errorf("%w: %w", errUndelivered, err)
 		case failing.shouldRetry(d.ctx, err):
 		case d.ctx.Err() != nil:
 			d.err = fmt.Errorf("%w (%v)", d.ctx.Err(), err)

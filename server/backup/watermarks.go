@@ -14,6 +14,7 @@ import (
 	"flotilla"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/storage"
 )
 
 // watermark says how far the backup of a keyspace is known to be complete (ADR 0050). Audits and
@@ -66,7 +67,7 @@ func (mark watermark) asOf(now int64) watermark {
 }
 
 // readWatermarks returns the merged watermarks of the folder, and the keys of their objects. An
-// object that is damaged or gone adds nothing, so less counts as complete.
+// object that is damaged, archived or gone adds nothing, so less counts as complete.
 func readWatermarks(
 	ctx context.Context,
 	b bucket.Bucket,
@@ -87,7 +88,7 @@ func readWatermarks(
 		}
 
 		content, err := fetch(ctx, b, o.Key, 0, o.Size)
-		if errors.Is(err, bucket.ErrMissing) {
+		if errors.Is(err, bucket.ErrMissing) || errors.Is(err, storage.ErrArchived) {
 			continue
 		} else if err != nil {
 			return nil, nil, fmt.Errorf("read %s: %w", o.Key, err)

@@ -53,6 +53,7 @@ var (
 	SourceStillFenced   = warning("source_still_fenced", "FlotillaSourceStillFenced")
 	BackupFailing       = warning("backup_failing", "FlotillaBackupFailing")
 	BackupIncomplete    = warning("backup_incomplete", "FlotillaBackupLostObjects")
+	BackupLifecycle     = warning("backup_lifecycle")
 	BackupBehind        = warning("backup_behind", "FlotillaBackupBehind")
 	DiskLow             = warning("disk_low", "FlotillaDiskLow")
 	CertificateExpiring = warning(

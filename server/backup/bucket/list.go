@@ -9,6 +9,8 @@ import (
 	"sync"
 
 	"github.com/minio/minio-go/v7"
+
+	"flotilla/server/backup/internal/storage"
 )
 
 // The pages of one listing can only be fetched one after the other. So once a listing has passed
@@ -73,7 +75,9 @@ func (b *s3) list(ctx context.Context, folder string, recursive bool, visit func
 			if strings.HasSuffix(o.Key, "/") && (recursive || o.Key == b.prefix+folder) {
 				continue
 			}
-			if !visit(Object{strings.TrimPrefix(o.Key, b.prefix), o.Size}) {
+			key := strings.TrimPrefix(o.Key, b.prefix)
+			storage.Listed(ctx, key, storage.Class(o.StorageClass), o.LastModified)
+			if !visit(Object{key, o.Size}) {
 				return nil
 			}
 		}

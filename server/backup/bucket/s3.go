@@ -16,6 +16,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 
 	"flotilla/internal/sys/dnscache"
+	"flotilla/server/backup/internal/storage"
 )
 
 const (
@@ -135,6 +136,8 @@ func (b *s3) Get(ctx context.Context, key string, offset, length int64) (io.Read
 	switch r := minio.ToErrorResponse(err); {
 	case missing(err):
 		return nil, ErrMissing
+	case isArchived(err):
+		return nil, storage.ErrArchived
 	case r.StatusCode == http.StatusRequestedRangeNotSatisfiable: // the object ends before offset
 		return http.NoBody, nil
 	case err != nil:

@@ -1,0 +1,48 @@
+package bucket
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/lifecycle"
+
+	"flotilla/server/backup/internal/storage"
+)
+
+// isArchived reports whether the server refuses to deliver an object because it is archived.
+func isArchived(err error) bool { return minio.ToErrorResponse(err).Code == "InvalidObjectState" }
+
+// HarmfulRules implements storage.RuleReader.
+func (b *s3) HarmfulRules(ctx context.Context, folder string) (harmful []storage.Rule, _ error) {
+	var config *lifecycle.Configuration
+	err := b.do(ctx, func() (err error) {
+		config, err = b.client.GetBucketLifecycle(ctx, b.name)
+		return err
+	})
+	if minio.ToErrorResponse(err).Code == "NoSuchLifecycleConfiguration" {
+		return nil, nil
+	} else if err != nil {
+		return nil, explain(err)
+	}
+
+	for _, r := range config.Rules {
+		expires := r.Expiration.Days != 0 || !r.Expiration.Date.IsZero() || r.AllVersionsExpiration.Days != 0
+		class := storage.Class(r.Transition.StorageClass)
+		archives := class == storage.Glacier || class == storage.DeepArchive
+		if (expires || archives) && appliesBelow(&r, b.prefix+folder) {
+			harmful = append(harmful, storage.Rule{ID: r.ID, Archives: archives})
+		}
+	}
+	return harmful, nil
+}
+
+// appliesBelow reports whether a rule applies to any objects that Put may store below a folder.
+// These have all sizes, and no tags.
+func appliesBelow(r *lifecycle.Rule, folder string) bool {
+	filter := &r.RuleFilter
+	prefix := cmp.Or(filter.And.Prefix, filter.Prefix, r.Prefix)
+	overlaps := strings.HasPrefix(folder, prefix) || strings.HasPrefix(prefix, folder)
+	return r.Status == "Enabled" && overlaps && filter.Tag.IsEmpty() && len(filter.And.Tags) == 0
+}

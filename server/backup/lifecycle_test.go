@@ -1,0 +1,153 @@
+package backup
+
+import (
+	"crypto/rand"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/minio/minio-go/v7/pkg/lifecycle"
+
+	"flotilla/server/backup/internal/s3test"
+	"flotilla/server/backup/internal/storage"
+)
+
+func ruleOf(r lifecycle.Rule, filter lifecycle.Filter) []lifecycle.Rule {
+	r.ID, r.Status, r.RuleFilter = "rule", "Enabled", filter
+	return []lifecycle.Rule{r}
+}
+
+func moveTo(class string) lifecycle.Rule {
+	return lifecycle.Rule{Transition: lifecycle.Transition{Days: 30, StorageClass: class}}
+}
+
+// auditNow has node 1 audit, and returns the findings that follow.
+func (c *cluster) auditNow() []string {
+	c.t.Helper()
+	s := c.nodes[1]
+	check(c.t, s.runWork(workAuditing, s.host.View().Backup(), s.audit))
+	return c.findings()
+}
+
+// Under each rule, an audit calls a keyspace whole exactly if it can be restored, and the newest
+// state comes back.
+func TestAuditTellsTheTruthUnderLifecycleRules(t *testing.T) {
+	var (
+		all      lifecycle.Filter
+		allSizes = lifecycle.Filter{ObjectSizeGreaterThan: 1}
+		expire   = lifecycle.Rule{Expiration: lifecycle.Expiration{Days: 30}}
+		tidy     = lifecycle.Rule{
+			Expiration:                     lifecycle.Expiration{DeleteMarker: true},
+			NoncurrentVersionTransition:    lifecycle.NoncurrentVersionTransition{NoncurrentDays: 1, StorageClass: "GLACIER"},
+			NoncurrentVersionExpiration:    lifecycle.NoncurrentVersionExpiration{NoncurrentDays: 7},
+			AbortIncompleteMultipartUpload: lifecycle.AbortIncompleteMultipartUpload{DaysAfterInitiation: 1},
+		}
+		elsewhere = slices.Concat(
+			ruleOf(expire, lifecycle.Filter{Prefix: "logs/"}),
+			ruleOf(expire, lifecycle.Filter{Tag: lifecycle.Tag{Key: "temporary", Value: "yes"}}),
+		)
+	)
+	type bucket = s3test.Lifecycle
+	for name, x := range map[string]struct {
+		bucket *bucket
+		// lost are the keyspaces that cannot be restored after the rules have struck.
+		lost string
+		// warns is the next step of the lasting warning.
+		warns string
+	}{
+		"expiration":          {&bucket{Rules: ruleOf(expire, all)}, "large small", "remove_rule"},
+		"delete markers":      {&bucket{Rules: ruleOf(expire, all), Versioned: true}, "large small", "remove_rule"},
+		"archive":             {&bucket{Rules: ruleOf(moveTo("GLACIER"), all)}, "large", "remove_rule"},
+		"archive, all sizes":  {&bucket{Rules: ruleOf(moveTo("DEEP_ARCHIVE"), allSizes), HideRules: true}, "large small", "restore_objects"},
+		"archive tier":        {&bucket{Rules: ruleOf(moveTo("INTELLIGENT_TIERING"), all), ArchiveTierDays: 90}, "large", "restore_objects"},
+		"readable classes":    {&bucket{Rules: slices.Concat(ruleOf(moveTo("GLACIER_IR"), allSizes), ruleOf(moveTo("INTELLIGENT_TIERING"), all))}, "", ""},
+		"the manual's rules":  {&bucket{Rules: ruleOf(tidy, all), Versioned: true}, "", ""},
+		"filters that differ": {&bucket{Rules: elsewhere}, "", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 1, func(t *testing.T, c *cluster) {
+				c.startWithS3(x.bucket.Serve)
+				noise := make([]byte, 160<<10)
+				_, _ = rand.Read(noise) // rand.Read never fails.
+				want := map[string]recordedState{
+					"large": c.apply(c.create("large"), put("k", string(noise), 0)),
+					"small": c.apply(c.create("small"), put("k", "v", 0)),
+				}
+				c.configureS3(DefaultKeep)
+				c.sort()
+				c.auditNow()
+				c.wait(time.Second)
+				x.bucket.Pass(100)
+
+				restorable := map[string]bool{}
+				if r, err := Open(t.Context(), c.source); err == nil {
+					for name := range want {
+						s, err := r.Restore(t.Context(), name, Moment{})
+						restorable[name] = err == nil && s.Close() == nil
+					}
+					r.Close()
+				}
+
+				struck := time.Now()
+				if slices.Contains(c.auditNow(), "backup_incomplete") != (x.lost != "") {
+					t.Errorf("status has %v", c.findings())
+				}
+				for name := range want {
+					g, _ := c.nodes[1].host.View().Keyspace(name)
+					whole := !c.nodes[1].keyspaceStatus(g).Whole.Before(struck.Truncate(time.Millisecond))
+					if whole != restorable[name] || whole == strings.Contains(x.lost, name) {
+						t.Errorf("%s is called whole: %v, and could be restored: %v", name, whole, restorable[name])
+					}
+				}
+
+				c.wait(2 * shipInterval)
+				found := c.auditNow()
+				for name, state := range want {
+					c.expect(name, Moment{}, state)
+				}
+				_, next, _ := c.nodes[1].audits.lifecycle.Load().describe()
+				if next.Name != x.warns || len(found) != min(len(x.warns), 1) {
+					t.Errorf("after the refill, status has %v with %+v", found, next)
+				}
+				if tidies := x.bucket.Versioned && x.lost == ""; tidies {
+					x.bucket.Pass(8)
+					if x.bucket.Hidden() != 0 {
+						t.Errorf("%d hidden objects are left", x.bucket.Hidden())
+					}
+				}
+
+				// Following the advice ends the warning.
+				x.bucket.Rules = nil
+				x.bucket.Restore()
+				if found := c.auditNow(); found != nil {
+					t.Errorf("after the advice, status has %v", found)
+				}
+			})
+		})
+	}
+}
+
+func TestAnArchivedPackHoldsNothingUp(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		rules := ruleOf(moveTo("GLACIER"), lifecycle.Filter{ObjectSizeGreaterThan: 1})
+		bucket := &s3test.Lifecycle{Rules: rules, HideRules: true}
+		c.startWithS3(bucket.Serve)
+		want := c.apply(c.create("a"), put("k", "v", 0))
+		c.configureS3(DefaultKeep)
+		bucket.Pass(30)
+
+		began := time.Now()
+		if _, err := c.restored("a", Moment{}); !errors.Is(err, storage.ErrArchived) || time.Since(began) > time.Second {
+			t.Errorf("after %v: %v", time.Since(began), err)
+		}
+		c.auditNow()
+		c.wait(2 * shipInterval)
+		c.sort()
+		if found := c.auditNow(); !slices.Equal(found, []string{"backup_lifecycle"}) {
+			t.Errorf("status has %v", found)
+		}
+		c.expect("a", Moment{}, want)
+	})
+}

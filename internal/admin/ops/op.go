@@ -11,6 +11,7 @@
 //	op.go              the columns of a row, and how rows are found
 //	table.go           the rows, with the records of the commands
 //	command.go         encodes and sends the typed request and reply of a command
+//	leaderwait.go      how long the client waits for a group without a leader
 //	part.go            commands that an optional part of a node carries out
 //	partaudit.go       their texts in the audit log
 //	describe.go        the read behind `flotilla apply`

@@ -30,9 +30,12 @@ type lostChange struct {
 
 // review asks a node what recoveries of group 0 have lost, or would lose.
 func (b *Bucket) review(ctx context.Context) (review ops.BackupReview, err error) {
-	err = b.call(ctx, func(ctx context.Context) error {
-		review, err = ops.ReviewBackup.Call(ctx, b.cluster, ops.KeyspaceRequest{})
-		return err
+	err = whileListing(ctx, b.options.Timeout, func() (uint64, error) {
+		err := b.call(ctx, func(ctx context.Context) (err error) {
+			review, err = ops.ReviewBackup.Call(ctx, b.cluster, ops.KeyspaceRequest{})
+			return err
+		})
+		return review.Listed, err
 	})
 	if err == nil && review.Error != "" {
 		err = errors.New(review.Error)

@@ -245,7 +245,17 @@ func (r *run) rescue(ctx context.Context, groups []*ops.GroupRecovery) {
 		}
 
 		slices.Sort(q.Groups)
-		reply, err := call(ctx, r, ops.RecoverGroups, q)
+		var reply ops.GroupPlans
+		err := whileListing(ctx, r.request.Timeout, func() (_ uint64, err error) {
+			reply, err = call(ctx, r, ops.RecoverGroups, q)
+			if q.WithoutBackup { // The node has gone on without the comparison.
+				return 0, err
+			}
+			if reply.Listed > 0 {
+				lastProgress = time.Now()
+			}
+			return reply.Listed, err
+		})
 		if err != nil {
 			problem = fmt.Sprintf("%s (%v)", problem, err)
 			break

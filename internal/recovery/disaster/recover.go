@@ -26,8 +26,8 @@ type run struct {
 	needsLevel bool
 	// restricts is BackupPlan.Restricts of the latest plan.
 	restricts bool
-	// failure is the note that stems from BackupPlan.Failure, or empty.
-	failure string
+	// failureNote is the position in Notes of BackupPlan.Failure, counted from 1, or 0.
+	failureNote int
 	// drained are the survivors that have to take replicas again.
 	drained []wire.NodeID
 }
@@ -88,10 +88,13 @@ func (r *run) note(notes ...string) {
 
 // noteFailure replaces the note on the failure of an earlier plan. An empty text only removes it.
 func (r *run) noteFailure(text string) {
-	r.Notes = slices.DeleteFunc(r.Notes, func(n string) bool { return n == r.failure })
-	r.failure = text
+	if r.failureNote != 0 {
+		r.Notes = slices.Delete(r.Notes, r.failureNote-1, r.failureNote)
+		r.failureNote = 0
+	}
 	if text != "" {
-		r.note(text)
+		r.Notes = append(r.Notes, text)
+		r.failureNote = len(r.Notes)
 	}
 }
 

@@ -263,7 +263,12 @@ func TestForkMarkerSurvivesARestart(t *testing.T) {
 		r := c.reader()
 		check(t, r.bucket.Put(t.Context(), forksFolder(r.cluster)+"1", strings.NewReader("")))
 		c.startAll()
-		c.wait(3 * shipInterval)
+		for range 3 * shipInterval / pollInterval {
+			c.wait(pollInterval)
+			if c.findings() != nil {
+				t.Fatalf("beginning a life is no failure, but status has %v", c.findings())
+			}
+		}
 		c.lives(2)
 	})
 }

@@ -17,21 +17,31 @@ const (
 	// Every replica must refuse the same commands, so changing this limit changes the format.
 	maxCommandResponse = 64 << 20
 
-	// Batches differ between replicas, so their size must not decide what is applied. Beyond
-	// maxBatchResponses, a command takes effect, but its response is dropped if it is longer than
-	// smallResponse.
+	// maxBatchResponses bounds the responses of one batch together. Batches differ between
+	// replicas, so their size must not decide what is applied. Beyond the limit a command therefore
+	// still takes effect, but its response is dropped if it is longer than smallResponse.
 	maxBatchResponses = 256 << 20
 	smallResponse     = 1 << 10
 )
 
 // Apply implements flotilla.StateMachine. The changes are in memory when it returns, and reach the
 // file later. It fails only if the file cannot be read or written, and has then changed nothing.
+//
+// A keyspace's state has three parts. The head has counters and settings, such as the revision, the
+// quota and the alarms. The file has the keys as of the last flush. The recent layer, in memory,
+// has the changes since then. Readers see the state through a view, which is immutable.
+//
+// Apply makes a draft, which is a working copy of the current view. It carries out each command on
+// the draft, and then publishes the draft as the next view. A command that is refused is rolled
+// back, and the refusal becomes its response. A failure of the file is not returned from step to
+// step. It is noted in d.data.Err, and the whole draft is then dropped.
 func (m *Machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	return m.ApplyMetered(batch, nil)
 }
 
-// ApplyMetered is Apply within what meter allows. A command whose response gets no memory still
-// takes effect, and is answered with ErrAnswerDropped. A nil meter allows everything.
+// ApplyMetered is Apply within the memory and processor time that meter allows. A command whose
+// response gets no memory still takes effect, and is answered with ErrAnswerDropped. A nil meter
+// allows everything.
 func (m *Machine) ApplyMetered(batch []flotilla.Command, meter Meter) ([][]byte, error) {
 	if len(batch) == 0 {
 		return nil, nil
@@ -42,7 +52,8 @@ func (m *Machine) ApplyMetered(batch []flotilla.Command, meter Meter) ([][]byte,
 			return nil, err
 		}
 	}
-	// Try to apply the batch in memory. If its changes do not fit, apply it straight to the file.
+	// Try to apply the batch in memory (large is false). If its changes do not fit, apply it again,
+	// straight to the file.
 	results, err := m.applyBatch(batch, meter, false)
 	if err == errOverflow {
 		return m.applyLarge(batch, meter)
@@ -50,9 +61,8 @@ func (m *Machine) ApplyMetered(batch []flotilla.Command, meter Meter) ([][]byte,
 	return results, err
 }
 
-// applyBatch applies batch to a draft (a working copy of the state), publishes the draft as the
-// next view (the immutable state that readers see), and then notifies the observers. If large is
-// set, the changes go straight to the file. Only applyLarge may set it.
+// applyBatch applies batch to a draft, publishes the draft as the next view, and then notifies the
+// observers. If large is set, the changes go straight to the file. Only applyLarge may set it.
 func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) ([][]byte, error) {
 	m.writeMu.Lock()
 	defer m.writeMu.Unlock()
@@ -64,9 +74,10 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 
 	before := d.Revision
 	d.meter, d.progress = meter, &m.progress
-	// Bound the memory that this batch may add to the recent layer, which holds the unflushed
-	// changes. Beyond the limit, a large batch spills to the file, and any other ends with
-	// errOverflow.
+	// Bound the memory that this batch may add to the recent layer, whose present size is base. At
+	// the limit, a large batch spills: it moves its changes to the file and goes on. Any other
+	// batch ends with errOverflow. Below minSpill bytes a batch stays in memory, even if the meter
+	// has none left.
 	d.overflow.limit = d.data.Recent.Bytes + overfullShare*m.store.options.FlushBytes
 	d.overflow.base = d.data.Recent.Bytes
 	d.overflow.minSpill = m.store.options.FlushBytes / minSpillPart
@@ -114,8 +125,9 @@ func (d *draft) applyAll(batch []flotilla.Command, maxResponses int) [][]byte {
 			return nil
 		}
 
-		// In two cases the command keeps its effect, and only its response is replaced: a fenced
-		// keyspace must not confirm a lease renewal, and a response may not fit in memory.
+		// In two cases the command keeps its effect, and only its response is replaced. A keyspace
+		// that is fenced, because another has taken over from it, must not confirm a lease renewal.
+		// And a response may not fit in memory.
 		if err == nil && d.refusesRenewal(c.Data) {
 			err = mvccwire.ErrCorrupt
 		} else if err == nil && d.dropsResponse(maxResponses) {
@@ -128,8 +140,9 @@ func (d *draft) applyAll(batch []flotilla.Command, maxResponses int) [][]byte {
 	return results
 }
 
-// dropsResponse reports whether the current response cannot be returned: either a part of it got no
-// memory, or it would take the responses of the batch beyond maxResponses bytes.
+// dropsResponse reports whether the current response, d.out, cannot be returned. Either some of its
+// bytes were left out for lack of memory (d.skipped), or it would exceed maxResponses together with
+// the batch's earlier responses (d.kept).
 func (d *draft) dropsResponse(maxResponses int) bool {
 	overLimit := d.kept+int64(len(d.out)) > int64(maxResponses)
 	return d.skipped > 0 || overLimit && len(d.out) > smallResponse
@@ -150,14 +163,16 @@ func (d *draft) apply(c flotilla.Command) error {
 		if d.data.Err == nil {
 			d.data = tree.Reader{Map: d.beforeCommand()}
 		}
-		// A replayed change did not fit this keyspace. The link must remember that despite the
-		// rollback.
+		// The command replayed a change from the source that this keyspace follows, and the change
+		// contradicts the keyspace's state. Record that in the link to the source, after the
+		// rollback so that the record stays.
 		if reason, diverged := err.(divergence); diverged {
 			err = d.recordDivergence(reason, c.Data)
 		}
 	}
 
-	// Reset the per-command state, and update the NOSPACE alarm.
+	// Reset what the draft keeps for one command. Then raise the NOSPACE alarm if the command
+	// exceeded the quota, or clear it if the command has made space.
 	d.changes = 0
 	d.undo = d.undo[:0]
 	d.overflow.before = nil
@@ -165,8 +180,9 @@ func (d *draft) apply(c flotilla.Command) error {
 	return err
 }
 
-// command checks whether the caller and the keyspace's condition (retired, linked, corrupt) allow
-// c, and carries it out. After an error it may leave changes behind, which apply reverts.
+// command checks whether the caller and the keyspace's condition allow c, and carries it out. A
+// keyspace refuses some commands while it is retired, while it follows a source (is linked), and
+// under the alarm CORRUPT. After an error command may leave changes behind, which apply reverts.
 func (d *draft) command(c flotilla.Command) error {
 	op, message := split(c.Data)
 	if !isCommand(op) {
@@ -175,10 +191,12 @@ func (d *draft) command(c flotilla.Command) error {
 	if err := d.identify(op, message); err != nil {
 		return err
 	}
+	// A recovery from a lost quorum must succeed in any condition, so it comes before the checks.
 	if op == mvccwire.OpRecover {
 		return d.recover(message)
 	}
-	// A retired keyspace refuses clients' writes, unless the command is marked as an exception.
+	// A retired keyspace is one that a restore has replaced. It refuses clients' writes,
+	// unless the proposing node has marked the command to say that it knows of the retirement.
 	if d.Retired && isClientWrite(op, message) {
 		if _, marked := mvccwire.CutDespiteRetirement(message); !marked {
 			return mvccwire.ErrRetired
@@ -204,7 +222,9 @@ func (d *draft) command(c flotilla.Command) error {
 	}
 
 	if op == mvccwire.OpPut || op == mvccwire.OpDeleteRange || op == mvccwire.OpTxn {
-		// An exact command is checked against the quota again after each of its puts.
+		// Normally only the size of the request is checked against the quota. A command that is
+		// marked as exact (mvccwire.Exact) is checked again after each put, with the size that was
+		// really stored.
 		d.exact = isExact(c.Data)
 		return d.writeKeys(op, message)
 	}
@@ -233,6 +253,7 @@ func (d *draft) command(c flotilla.Command) error {
 		if term := flotilla.Term(fields[ownfield.ExpireTerm]); term != 0 && term != c.Term {
 			return mvccwire.ErrLeaseNotFound
 		}
+		// The stamp identifies the lease's last renewal. A lease that was renewed since then stays.
 		return d.expire(fields[ownfield.ExpireLease], uint64(fields[ownfield.ExpireStamp]))
 	case mvccwire.OpAlarm:
 		a := state.Alarm{
@@ -251,9 +272,9 @@ func (d *draft) command(c flotilla.Command) error {
 	return nil
 }
 
-// isClientWrite reports whether a client relies on the effect of a command. Nodes also propose the
-// other commands on their own. One of those is a renewal of lease 0, which only marks a place in
-// the log.
+// isClientWrite reports whether a command is one whose effect a client relies on. The other
+// commands are those that nodes also propose on their own. Among them is the renewal of lease 0,
+// which renews nothing and only marks a place in the log.
 func isClientWrite(op mvccwire.Op, message []byte) bool {
 	switch op {
 	case mvccwire.OpPut, mvccwire.OpDeleteRange, mvccwire.OpTxn, mvccwire.OpLeaseGrant,

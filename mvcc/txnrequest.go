@@ -14,8 +14,15 @@ const MaxTxnOps = 1 << 16
 // maxTxnDepth bounds the nesting of transactions.
 const maxTxnDepth = 256
 
-// txnRequest is a decoded etcd TxnRequest. An operation in a branch is a *rangeRequest,
-// *putRequest, *deleteRequest or *txnRequest.
+// txnRequest is a decoded etcd TxnRequest. A transaction has a list of comparisons and two
+// branches. If all comparisons hold, the operations of the success branch run, and otherwise those
+// of the failure branch. An operation is a *rangeRequest, *putRequest, *deleteRequest or, nested,
+// another *txnRequest. A path is one choice of a branch at each level.
+//
+// This file decodes the protobuf message by hand. mvccwire.Fields walks over its fields. For each,
+// Number is the field number, and the value is in Bytes, or in Int if Bytes is nil. Package
+// etcdfield names the field numbers. The traits say whether the whole transaction only reads, and
+// whether those reads may all be stale (serializable).
 type txnRequest struct {
 	compares  []compare
 	branches  [2][]any // success and failure
@@ -25,7 +32,8 @@ type txnRequest struct {
 	succeeded bool  // set by chooseBranches
 }
 
-// etcd's CompareTarget. The operand of a target is in field firstOperand+target.
+// etcd's CompareTarget: the property of a key that is compared. The operand, with which it is
+// compared, is in the field with the number firstOperand+target.
 const (
 	targetVersion = iota
 	targetCreate
@@ -44,6 +52,9 @@ const (
 	resultNotEqual
 )
 
+// compare is one comparison of a transaction: it compares the target of the keys in span with an
+// operand, and holds if that gives result. The operand is value for targetValue, and
+// otherwise number.
 type compare struct {
 	span
 	result, target int32
@@ -65,8 +76,9 @@ func parseTxn(message []byte, maxOps int) (t txnRequest, err error) {
 // parse decodes one level of a transaction. It makes one pass over the message for each list, so
 // that the first error is the same in whatever order the fields come.
 func (t *txnRequest) parse(message []byte, maxOps, depth int) error {
-	// Count the comparisons, and the operations in each branch. As in etcd, the longest list counts
-	// against maxOps, and nested transactions get the rest.
+	// Count the comparisons, and the operations in each branch; counts is indexed by field number.
+	// As in etcd, the longest of the three lists is taken off maxOps, and each nested transaction
+	// may have the rest.
 	var counts [etcdfield.TxnRequestFailure + 1]int
 	f := mvccwire.Fields{Rest: message}
 	for f.Next() {
@@ -109,7 +121,8 @@ func (t *txnRequest) parse(message []byte, maxOps, depth int) error {
 	return nil
 }
 
-// addBranchCost updates t's traits, writes and cost for one branch. Any write clears the traits.
+// addBranchCost updates t's traits, writes and cost for one branch. After any write, the
+// transaction is neither read-only nor serializable.
 func (t *txnRequest) addBranchCost(branch []any) {
 	writes, cost := 0, int64(0)
 	for _, op := range branch {
@@ -187,8 +200,8 @@ func parseCompare(message []byte) (c compare, err error) {
 		case f.Number == etcdfield.CompareRangeEnd:
 			c.end = f.Bytes
 		case f.Number <= etcdfield.CompareLease:
-			// The remaining fields are a oneof of operands. operand is the target that this one is
-			// for.
+			// The remaining fields are the operands, of which the last one counts. Note in operand
+			// for which target it is meant.
 			operand = int32(f.Number - firstOperand)
 			c.number = f.Int
 			c.value = f.Bytes
@@ -211,12 +224,17 @@ type writeSet struct {
 	deletes []span
 }
 
-// writeSetOf returns the keys that a branch may write, and refuses a branch that may write a key
-// twice. It overlooks what etcd overlooks: a delete whose end is "\x00", and a nested delete after
-// a nested put. So one revision can have several changes of a key.
+// writeSetOf returns the keys that a branch may write, and refuses a branch that may write a
+// key twice.
+//
+// It must accept all that etcd accepts, so it misses the same two overlaps as etcd does. One is a
+// put within a delete whose end is "\x00", which stands for no upper bound. The other is a nested
+// put whose key a later nested transaction deletes. So one revision can have several changes of
+// a key.
 func writeSetOf(branch []any) (all writeSet, err error) {
-	// Gather the branch's own writes. Its puts are kept apart, and are checked last, against all
-	// deletes. The puts of a nested transaction are checked only against the deletes known by then.
+	// Gather the branch's own writes. Its own puts are checked last, against all deletes. The puts
+	// of a nested transaction are checked only against the branch's own deletes, and those of
+	// earlier nested transactions.
 	var ownPuts [][]byte
 	for _, op := range branch {
 		switch op := op.(type) {

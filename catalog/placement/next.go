@@ -65,9 +65,22 @@ type Step struct {
 	To wire.NodeID
 }
 
-// Next returns the next step for the leader of group id. A stale v is safe: Next changes a
-// membership only if v and the leader agree on it, and the change is refused for any other
-// membership.
+// Next returns the next step for the leader of group id. The catalog says which nodes are wanted as
+// the group's voters and learners, and the leader moves the real membership towards that, one step
+// at a time. To move a replica, it adds the new node as a learner, waits until that is promoted,
+// and then removes the old voter.
+//
+// v is the catalog, and w is what the leader knows. The group's row in the catalog has
+// these fields:
+//
+//   - Voters, Learners and Leader are what is wanted.
+//   - Members is the membership that a leader has last reported. A membership's Index is that of
+//     the log entry that made it, so the higher one is newer.
+//   - Lost lists the members that have lost their disk.
+//   - Left lists the former members that may still have their old replica (LeftAt is not 0).
+//
+// A stale v is safe. Next changes a membership only if v and the leader agree on it, and the change
+// is refused for any other membership.
 func Next(v *catalog.View, id wire.GroupID, w View) Step {
 	g, found := v.FindGroup(id)
 	m := &w.Members
@@ -83,7 +96,7 @@ func Next(v *catalog.View, id wire.GroupID, w View) Step {
 
 	d := stepInput{v: v, g: &g, w: &w, m: m}
 	if slices.Contains(g.Lost, w.Self) {
-		return d.handOver() // another data directory has replaced this one
+		return d.handOver() // this node counts as having lost its disk, so it must not lead
 	}
 
 	for _, rule := range [...]func(*stepInput) Step{
@@ -132,16 +145,18 @@ func (d *stepInput) removeDeparted() Step { return d.removeMembers(d.removed) }
 // removeMembers removes the first voter for which gone is true, or else all such learners.
 //
 // A voter whose replica is lost stays while the other live voters are not a quorum. Its removal
-// could not be committed, and would wait in the log. If the damage then passed, the voter's own
-// vote would commit that removal.
+// could not be committed, and would wait in the log. If the replica then turned out to be usable
+// after all, its own acknowledgement would commit its removal.
 func (d *stepInput) removeMembers(gone func(wire.NodeID) bool) Step {
 	for _, n := range d.m.Voters {
 		switch {
 		case !gone(n) || len(d.m.Voters) == 1:
 			// Keep a voter that is not gone, and the last voter.
 		case !d.removed(n) && !d.othersServe(n):
-			// Keep a lost voter for now, as explained above.
+			// Keep a lost voter for now, as explained above. A voter whose node was removed from
+			// the cluster cannot return, and is not kept.
 		case n == d.w.Self:
+			// The leader does not remove itself. It hands over, and its successor removes it.
 			if s := d.handOver(); s.Kind != Nothing {
 				return s
 			}
@@ -160,13 +175,13 @@ func (d *stepInput) othersServe(n wire.NodeID) bool {
 	}).HasQuorum()
 }
 
-// add adds all wanted nodes that are not members, as learners. A former member must first have
-// destroyed its old replica.
+// add adds all wanted nodes that are not members, as learners. A former member is added only after
+// it has destroyed its old replica, which takes it off the list Left.
 func (d *stepInput) add() Step {
 	absent := func(n wire.NodeID) bool {
 		return !d.m.Contains(n) && !d.removed(n) && !slices.Contains(d.g.Lost, n) && d.g.LeftAt(n) == 0
 	}
-	// Wanted voters come first, because the group may not have space for all.
+	// Wanted voters come first, because a group has at most wire.MaxMembers members.
 	fresh := append(filter(d.g.Voters, absent), filter(d.g.Learners, absent)...)
 	return d.change(
 		wire.ChangeAddLearner,
@@ -183,9 +198,9 @@ func (d *stepInput) dropLearners() Step {
 	})...)
 }
 
-// dropVoter demotes or removes an unwanted voter. It waits until all wanted voters vote, so a move
-// never reduces redundancy. The remaining voters must have a quorum. The leader goes last, and
-// hands over first.
+// dropVoter demotes or removes an unwanted voter. It waits until all wanted voters have become
+// voters, so a move never reduces redundancy. The remaining voters must have a quorum. The leader
+// goes last, and hands over first.
 func (d *stepInput) dropVoter() Step {
 	if !d.allWantedVote() {
 		return Step{}
@@ -211,7 +226,7 @@ func (d *stepInput) dropVoter() Step {
 	return Step{}
 }
 
-// allWantedVote reports whether all wanted voters vote.
+// allWantedVote reports whether all nodes that are wanted as voters are voters.
 func (d *stepInput) allWantedVote() bool {
 	return len(d.g.Voters) > 0 &&
 		!slices.ContainsFunc(d.g.Voters, func(n wire.NodeID) bool {
@@ -227,9 +242,11 @@ func (d *stepInput) keepsQuorumWithout(n wire.NodeID) bool {
 	return d.v.QuorumWithout(&g, n, catalog.Departed, d.caughtUp)
 }
 
-// transferToPreferred hands leadership to the preferred leader, if that is fit to lead. Group 0
-// prefers an initial member. The log of a node that joined later begins where it joined, and so
-// lacks the entries that a member needs if it has been down since before then.
+// transferToPreferred hands leadership to the preferred leader, if that is fit to lead.
+//
+// Group 0 prefers one of its initial members, for which SinceOf is 0. The log of a node that joined
+// later begins where it joined. As the leader, that node could not send the earlier entries to a
+// member that has been down since before then.
 func (d *stepInput) transferToPreferred() Step {
 	to := d.g.Leader
 	if d.g.ID == wire.MetadataGroup && d.g.SinceOf(d.w.Self) != 0 {
@@ -258,8 +275,9 @@ func (d *stepInput) transferToPreferred() Step {
 }
 
 // handOver moves leadership away: to the preferred leader, else to a wanted voter, else to any
-// voter. Within the wanted voters, and within the others, nodes that decline to lead come last.
-// Such a node accepts the leadership only from a leader that declines to lead too.
+// voter. Among the wanted voters, and again among the others, it tries those that decline to lead
+// (View.Unfit) last. Such a node accepts the leadership only if the present leader declines to
+// lead too.
 func (d *stepInput) handOver() Step {
 	wanted := slices.Concat([]wire.NodeID{d.g.Leader}, d.g.Voters)
 	for _, n := range slices.Concat(
@@ -302,7 +320,9 @@ func (d *stepInput) removed(n wire.NodeID) bool {
 	return node.State == catalog.NodeRemoved
 }
 
-// change returns a step that applies kind to the first wire.MaxChanges nodes of list.
+// change returns a step that applies kind to the first wire.MaxChanges nodes of list. The change
+// names the present membership as its base, so that Raft refuses it if the membership has changed
+// meanwhile.
 func (d *stepInput) change(kind wire.ChangeKind, list ...wire.NodeID) Step {
 	if len(list) == 0 {
 		return Step{}

@@ -15,9 +15,24 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// The fence is etcd's alarm CORRUPT at the source, which makes the source refuse writes. A switch
-// raises it, with the id of its attempt as the member id. This file keeps the fence up after the
-// switch, and reports a breach: a fence that was lifted, or a source that has changed despite it.
+// A keyspace that follows a source takes over from it in a switch. From then on the source must
+// take no writes, or the two would differ. The fence ensures that: it is etcd's alarm CORRUPT at
+// the source, which makes the source refuse writes.
+//
+// Each try at a switch is an attempt, and has an id. An alarm names a member, and the fence has the
+// attempt's id in that place, so a keyspace can recognize its own alarms. A promotion is a switch
+// while the source is unreachable; its fence is raised when the source comes back.
+//
+// This file is the part of the runner, the code at the keyspace's leader, that looks after fences.
+// It lifts those of aborted attempts, and keeps the fence up after a switch. It also reports a
+// breach: a fence that was lifted, or a source that has changed despite it. It works from these
+// fields of the link, which is the keyspace's replicated record of its source:
+//
+//   - Attempt is the id of the running or successful attempt, or 0 if there must be no fence.
+//   - Fenced says that the alarm of Attempt has been seen at the source.
+//   - Unlifted has the aborted attempts whose alarms may still stand.
+//   - Final is the last revision that the keyspace took from the source.
+//   - Cause and Reason are the kind and the text of the breach that was recorded last.
 //
 // These are the problems that a fence can have.
 var (
@@ -36,8 +51,9 @@ const (
 	// fenceInterval is how often the fence is checked while one matters. Each check costs etcd a
 	// write to its WAL for each member.
 	fenceInterval = 2 * time.Second
-	// Once one member has refused a write, a check waits watchGrace for the others, or pauseGrace
-	// while clients wait for the switch.
+	// A check tries a write at each member of the source. Once one member has refused it, the check
+	// waits watchGrace for the others. During a switch it waits only pauseGrace, because clients'
+	// writes are paused meanwhile.
 	watchGrace = time.Second
 	pauseGrace = 100 * time.Millisecond
 	// raisedAgainFor is how long status reports a fence that was lifted and raised again. It
@@ -48,9 +64,10 @@ const (
 	sourceTimeout = 6 * time.Second
 )
 
-// raisingAgain is the activity whose problem reports a fence that was lifted and raised again.
-// Problems are listed in the order of their activities' names. This name sorts after "fence", so
-// the problem of a fence that is down right now is listed first.
+// A runner reports one problem for each of its named activities (setProblem). raisingAgain is the
+// activity whose problem is a fence that was lifted and raised again. Problems are listed in the
+// order of their activities' names. This name sorts after "fence", so the problem of a fence that
+// is down right now is listed first.
 const raisingAgain = "raising the fence again"
 
 // watchFence calls reconcileFence whenever the link changes, and every fenceInterval while the link
@@ -73,9 +90,9 @@ func (r *runner) watchFence(ctx context.Context) {
 	}
 }
 
-// reconcileFence waits for an attempt under way. Then it verifies the fence if the keyspace has
-// switched, and otherwise lifts the fences of aborted attempts. It reports any problem in the
-// status, and also returns it.
+// reconcileFence waits until no attempt is running; an attempt holds r.fencing. Then it verifies
+// the fence if the keyspace has switched, and otherwise lifts the fences of aborted attempts. It
+// reports any problem in the status, and also returns it.
 func (r *runner) reconcileFence(ctx context.Context) (err error) {
 	if err := r.fencing.Acquire(ctx, 1); err != nil {
 		return err
@@ -113,6 +130,7 @@ func (r *runner) verifyFence(ctx context.Context, l linkwire.Link) error {
 			"the link was restored from a snapshot of a cluster, so this keyspace never fences the source: see that it is shut down",
 		}
 	}
+	// The source has not been fenced yet, as after a promotion.
 	if !l.Fenced {
 		if err := r.raiseFence(ctx, l); err != nil {
 			return &Problem{
@@ -142,8 +160,9 @@ func (r *runner) verifyFence(ctx context.Context, l linkwire.Link) error {
 	return err
 }
 
-// raiseFence fences the source of a switched keyspace. The alarm may be sent more than once,
-// because a late copy only fences again.
+// raiseFence fences the source of a switched keyspace, through one member that has just answered
+// (Pin). Unlike an attempt that may still be aborted, it may send the alarm more than once: a
+// duplicate that arrives late only fences a source that is to stay fenced.
 func (r *runner) raiseFence(ctx context.Context, l linkwire.Link) error {
 	member, _, err := r.source.Pin(ctx)
 	if err == nil {
@@ -171,12 +190,12 @@ func (r *runner) raiseFence(ctx context.Context, l linkwire.Link) error {
 	return err
 }
 
-// mayFence returns nil if this keyspace is still the one that takes the writes. That guards against
-// two mistakes:
-//   - A deposed leader fences a source that an operator has taken back into use after the link
-//     has ended.
-//   - A later switch has fenced this keyspace, and this keyspace fences the one that has
-//     taken over.
+// mayFence returns nil if this keyspace is still the one that takes the writes. That prevents two
+// mistakes:
+//   - The link has ended, and an operator has taken the source back into use. A deposed leader that
+//     has not heard of this would fence the source.
+//   - The source has taken over again in a later switch, and has fenced this keyspace. Fencing the
+//     source too would leave no side that takes writes.
 func (r *runner) mayFence(ctx context.Context, l linkwire.Link) error {
 	switch now, _, err := r.m.node.ReadLink(ctx, r.id); {
 	case err != nil:
@@ -186,7 +205,8 @@ func (r *runner) mayFence(ctx context.Context, l linkwire.Link) error {
 	case r.machine.Head().Fenced():
 		return errors.New("the keyspace is fenced itself, and leaves the source as it is")
 	case l.Fenced && r.m.host.View().IsSuspended(r.id):
-		// The link of a declared standby keeps running while its keyspace is suspended.
+		// Suspending a keyspace does not stop its link if that belongs to a declared standby
+		// (package standby), so the suspension must be checked here.
 		return errors.New("the keyspace is suspended, and leaves the source as it is until it is resumed")
 	}
 	return nil
@@ -246,8 +266,8 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 	}
 
 	revision, err := r.source.Revision(ctx)
-	// Unsupported means that the source has become a follower. It takes no writes, and needs
-	// no fence.
+	// Raise a lifted fence again. The exception is a source that answers with Unsupported: it has
+	// become a follower, which takes no writes and needs no fence.
 	if !holds && source.KindOf(err) != source.Unsupported {
 		if err := r.raiseFence(ctx, l); err != nil {
 			detail := fmt.Sprintf("the fence was lifted, so both sides take writes (split brain), and it cannot be raised again: %.200v",
@@ -283,7 +303,9 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 	}
 
 	auth, err := r.source.Auth(ctx)
-	// etcd's Auth revision begins at 1, and a keyspace's at 0.
+	// Each change of users or roles raises the source's Auth revision, and l.AuthRevision is the
+	// one that the keyspace has copied. Known is false if the source could not be asked. An Auth
+	// revision of 1 is no change, because etcd begins to count at 1, and a keyspace at 0.
 	if err == nil && auth.Known && auth.Revision > max(l.AuthRevision, 1) {
 		return Problem{Written, "users or roles were changed at the source, and the keyspace lacks those changes"}, nil
 	}
@@ -291,8 +313,8 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 }
 
 // reportRaisedAgain keeps a fence that was lifted and raised again in the status for a while. The
-// operator must learn of it: the cause may lift the fence again, and once the link has ended,
-// nothing raises it. The caller holds r.fencing.
+// operator must learn of it, because whatever lifted the fence may do so again after the link has
+// ended, when nothing raises it any more. The caller holds r.fencing.
 func (r *runner) reportRaisedAgain() {
 	var problem error
 	if time.Since(r.raisedAgain) < raisedAgainFor {

@@ -59,7 +59,9 @@ import (
 // replica, which is enough on a leader. Core.Rouse works from any replica, because a follower then
 // wakes its leader too.
 
-// sleepState is what the worker keeps about the sleep of one group.
+// sleepState is what the worker keeps about the sleep of one group. The group's view is its
+// published role, term, leader and members. A replica is unfit if it should not lead, as with a
+// hung disk or a stuck machine.
 type sleepState struct {
 	ticking bool // the group is in worker.ticking
 	// slept says that the group has slept since its view last changed, so other replicas may still
@@ -70,10 +72,11 @@ type sleepState struct {
 	// leader learns when it is fit again.
 	unfit bool
 
-	requiredTicks int32 // ticks since requiredTracker.index last moved by time
+	requiredTicks int32 // ticks since the required index (behind.go) last advanced by age
 	awakeFor      int32 // ticks for which it stays awake after a request
-	// observedTicks counts the ticks since the group woke, or since the state of a member became
-	// uncertain. A follower counts as present only if it has answered within them.
+	// observedTicks counts the ticks since the group woke, or since wakeIfReliesOn was told of a
+	// change at a member's node. Answers from before then prove nothing, so a follower counts as
+	// present only if it has answered within these ticks.
 	observedTicks int32
 	members       []wire.NodeID // the other members, as the beacons count them
 }
@@ -111,9 +114,12 @@ func (w *worker) tickSleep(g *group) {
 			}
 		}
 	case w.draining || g.localCondition() == Stuck || slices.ContainsFunc(v.members.Learners, g.awaitsPromotion):
-		// The leader stays awake to hand its leadership over, or to promote a learner.
+		// The leader stays awake to hand its leadership over, because its node is closing
+		// (draining) or its machine is stuck. It also stays awake to promote a learner.
 		g.core.Wake()
 	case sleep.awakeFor == 0 && !w.stalled && g.hasNoWork() && g.core.SleepAmong(g.presence):
+		// No request has come for a while, the disk does not hang, and no work is left. The
+		// followers allow sleep too, so SleepAmong has put the core to sleep.
 		sleep.slept = true
 	}
 
@@ -143,10 +149,11 @@ func (g *group) awaitsPromotion(n wire.NodeID) bool {
 
 // presence tells the leader's core how to count follower n, from which it last heard quiet
 // ticks ago:
-//   - Present: beacons pass both ways, and the replica there has answered since its state was last
-//     uncertain.
+//   - Present: beacons pass both ways (alive), the node does not refuse the group, and its replica
+//     has answered within observedTicks.
 //   - Absent: its node is gone, and the group will be woken when the node is back.
-//   - Doubtful: anything else. This keeps the group awake.
+//   - Doubtful: anything else, including a node that may run a version without beacons (noBeacons).
+//     This keeps the group awake.
 func (g *group) presence(n wire.NodeID, quiet int) raft.Presence {
 	_, refuses := g.refused[n]
 	switch p := g.e.beacons.peerState(n); {
@@ -158,8 +165,9 @@ func (g *group) presence(n wire.NodeID, quiet int) raft.Presence {
 	return raft.Doubtful
 }
 
-// hasNoWork reports whether no request waits for the worker and the machine has applied all that it
-// was given. That is a condition for sleep, and says nothing about whether the core sleeps.
+// hasNoWork reports whether no request waits for the worker, and the machine has applied the last
+// entry that it was given (handedOut). That is a condition for sleep, and says nothing about
+// whether the core sleeps.
 func (g *group) hasNoWork() bool {
 	requests := len(g.incoming) + g.pending.len() + len(g.transfer) + len(g.reads.waiting) + len(g.reads.rounds)
 	return requests == 0 && g.snaps.applied >= g.handedOut
@@ -177,12 +185,12 @@ func (g *group) finishSleep() (stopTicking bool) {
 		return false
 	}
 	g.setAsleep(true)
-	// All that is applied becomes required (behind.go). Ticks would do that after a while, but they
-	// stop here.
+	// A replica counts as behind if it lacks the required index (behind.go). Ticks would raise that
+	// index to the applied one after a while. They stop here, so raise it now.
 	g.required.index = max(g.required.index, g.snaps.applied)
 	g.storeCommit()
-	// Config.Promote can change its answer without notice, so a leader with learners goes
-	// on asking.
+	// A leader with learners is still ticked, because Config.Promote may allow a promotion at any
+	// time, and must be polled for that.
 	v := g.view.Load()
 	return g.snaps.needsNoTicks() && !g.sleep.unfit && (v.role != raft.Leader || len(v.members.Learners) == 0)
 }
@@ -194,6 +202,7 @@ func (g *group) publishWake() {
 	}
 }
 
+// setAsleep records for status and metrics whether g sleeps. It does not change the core.
 func (g *group) setAsleep(asleep bool) {
 	if g.asleep.Load() == asleep {
 		return
@@ -245,19 +254,22 @@ func (p *applyPool) freeQueue(g *group) {
 	}
 }
 
-// attachBeaconState writes into a MsgSleep which process sends it, and how many wake-ups that
-// process has raised for the receiver so far. The follower's checkSleep can then recognize a
-// MsgSleep that was overtaken by a restart or a wake-up.
+// attachBeaconState writes two values into a MsgSleep. Context gets the bootID, which identifies
+// this run of the node's process. Hint gets the number of wake-ups that the process has announced
+// to the receiver so far. The follower's checkSleep can then recognize a MsgSleep that was
+// overtaken by a restart or a wake-up.
 func (w *worker) attachBeaconState(m *wire.Message) {
 	m.Context = w.e.beacons.bootID
 	m.Hint = wire.Index(w.e.beacons.peerState(m.To).wakeUpsOut)
 }
 
-// checkSleep runs after the MsgSleep m has put a follower to sleep. The follower relies on the
-// beacons to tell it when its leader is gone. If that notification may have come before m, it will
-// not come again, so the group is woken immediately. That is so if the leader's node is lost, has
-// restarted since it sent m, or has sent a wake-up since. attachBeaconState explains m.Context
-// and m.Hint.
+// checkSleep runs after the MsgSleep m has put a follower to sleep. A sleeping follower relies on
+// the beacons to tell it when its leader is gone. They tell it only once, so if that has happened
+// before m arrived, the follower would sleep without a leader. checkSleep therefore wakes the group
+// in three cases:
+//   - The leader's node is lost.
+//   - It has restarted since it sent m, so that its bootID differs from m.Context.
+//   - It has sent a wake-up after m, so that the count received here (wakeUpsIn) exceeds m.Hint.
 func (w *worker) checkSleep(g *group, m *wire.Message) {
 	g.sleep.slept = true
 	if p := w.e.beacons.peerState(m.From); !p.alive || m.Context != p.bootID || uint64(m.Hint) < p.wakeUpsIn {

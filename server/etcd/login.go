@@ -22,13 +22,14 @@ const (
 	// about a second, each further step doubles that, and nothing can interrupt it. etcd's default
 	// is 10.
 	maxCost = 14
-	// Passwords may keep half of the processors busy, and the signatures of tokens an eighth.
+	// Checking passwords may keep half of the processors busy, and checking the signatures of
+	// tokens an eighth.
 	passwordShare, signatureShare = 0.5, 0.125
-	// waitingPasswords and waitingSignatures bound one queue. A client may send many requests at
-	// once with a new token.
+	// waitingPasswords and waitingSignatures are how many checks may wait in one queue. The second
+	// is higher because a client may send many requests at once with a new token.
 	waitingPasswords, waitingSignatures = 1024, 4096
-	// loginTimeout is how long a login waits for its hash. It is longer than a request's timeout,
-	// because etcd's Go client does not repeat its first login.
+	// loginTimeout is how long a login waits for the check of its password. It is longer than a
+	// request's timeout, because etcd's Go client does not repeat its first login.
 	loginTimeout = 30 * time.Second
 	// decoyHash is a hash of cost 10 that matches no password. The login of an unknown user is
 	// checked against it, so that it takes as long as any other.
@@ -55,11 +56,24 @@ var errCostlyHash = status.Errorf(
 	maxCost,
 )
 
-// authenticate serves etcd's Authenticate: it checks the password and answers with a token. While
-// the keyspace has Auth off, it may answer with an unsigned token that only names the keyspace.
+// authenticate serves etcd's Authenticate: it checks the password and answers with a token, which
+// the client sends with its later requests.
 //
-// The keyspace may be named in the request itself, so the call begins without one. c.keyspace is
-// only the placeholder that holds the limits of such calls.
+// A login also chooses the keyspace, since its name may have the form USER@KEYSPACE. So the call
+// begins without a keyspace, and c.keyspace is only the placeholder that holds the limits of such
+// calls. The steps are:
+//
+//  1. chooseForLogin finds the keyspace. to.shortName is the name without its suffix, if the suffix
+//     names that keyspace. to.namesOtherKeyspace says that the suffix names another keyspace than
+//     the client's certificate or host name does.
+//  2. findUser reads the user's password hash from the keyspace.
+//  3. If the keyspace has Auth (etcd's users and roles) on, the password is checked, and the token
+//     is signed. With Auth off, the token is unsigned and only names the keyspace.
+//  4. enter makes the last check of access, and assigns the connection to the keyspace.
+//
+// An anonymous caller is one without a client certificate. It must not learn which keyspaces and
+// users exist. So a wrong keyspace gives it the placeholder, whose group is nil, and its login then
+// fails like one with a wrong password.
 func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	var request pb.AuthenticateRequest
 	if err := decode(message, &request); err != nil {
@@ -82,12 +96,13 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 
 	owner := c.asOwner(k)
 	defer owner.releaseResponse()
-	// The caller has no identity yet, so owner reads the user with all rights. The login also
-	// counts in the keyspace's metrics through owner.
+	// The caller has no identity yet, so the user is read through owner, a second call that has all
+	// rights. owner also counts the login in the keyspace's metrics.
 	owner.stopwatch.Start()
 	counted := owner.count(c.server.methods[pb.Auth_Authenticate_FullMethodName])
 	defer func() { counted.end(statusOf(err)) }()
 
+	// The read is linearizable (not stale), so that a changed password counts immediately.
 	user, state, err := owner.findUser(request.Name, to.shortName, false)
 	defer func() { c.auditLogin("Authenticate", k, user, state, err) }()
 	if err != nil {
@@ -95,6 +110,7 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	}
 
 	owner.stopwatch.Enter(diagnose.Execution)
+	// Note whether the login must fail because the keyspace admits nobody by password alone.
 	c.recordLockout(k, state)
 	t := token{keyspace: k.name, clusterID: k.clusterID}
 	if c.needsNoPassword(k, state) {
@@ -102,15 +118,17 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 		case to.namesOtherKeyspace:
 			return nil, errTwoKeyspaces
 		case state.HasUsers && to.shortName == "":
-			// Answer as etcd does while Auth is off. The client continues without a token. It needs
-			// none to find its keyspace, because its login has no suffix @KEYSPACE.
+			// The keyspace has users, so the login is taken for a real one and not for a mere
+			// choice of keyspace. Answer as etcd does while Auth is off. The client continues
+			// without a token, and needs none to find its keyspace, because its login has no suffix
+			// @KEYSPACE.
 			return nil, rpctypes.ErrGRPCAuthNotEnabled
 		}
 	} else {
 		if err := c.checkPassword(k, request.Name, state.Credentials, request.Password); err != nil {
 			return nil, err
 		}
-		counted.login = user // only after the check, since people type passwords as names
+		counted.login = user // only after the check, since people may type a password as the name
 		c.recordUnsafeProxy(k)
 		t, err = c.server.issue(k, user, state.Revision)
 		if err != nil {
@@ -124,8 +142,10 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	return encode(&pb.AuthenticateResponse{Header: owner.header(state.keyRevision), Token: t.text()})
 }
 
-// issue returns a token for a user. login is the Auth revision at which its password was found
-// right. A token that was issued a moment ago is used again.
+// issue returns a signed token for a user. login is the Auth revision, which counts the changes of
+// users and roles, at which the password was found right. A token that was issued a moment ago
+// (k.issued) is handed out again. k.tokens, the tokens in use at this node, gets the token, so that
+// its signature need not be checked here.
 func (s *Server) issue(k *keyspace, user string, login uint64) (token, error) {
 	t, found := k.issued.find(user, login)
 	if !found {
@@ -145,10 +165,10 @@ func (s *Server) issue(k *keyspace, user string, login uint64) (token, error) {
 	return t, nil
 }
 
-// chooseByPassword is choose for a scrape of /metrics that brings a name and a password, since
-// Prometheus cannot ask for a token. The user is read from a replica's own state, because a scrape
-// must succeed without a leader. Scrapes come every few seconds, so a series of them counts like a
-// token in use, and is audited as one login.
+// chooseByPassword finds the keyspace for a scrape of /metrics, and checks the name and password
+// that the scrape brings. Prometheus cannot ask for a token, so it sends them each time. The user
+// is read from a replica's own, possibly stale, state, because a scrape must succeed without
+// a leader.
 func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 	c.keyspace = c.server.noKeyspace(c.conn.rights)
 	to, err := c.chooseForLogin(name)
@@ -157,8 +177,9 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 		return nil, err
 	}
 
-	// A trusted certificate that asks for a keyspace which it cannot reach must not get the metrics
-	// of another.
+	// A foreign certificate is one from a CA that keyspaces trust, and not from the cluster's. If
+	// its holder names a keyspace that the certificate does not lead to, it must not get the
+	// metrics of the certificate's keyspace instead.
 	wrongKeyspace := to.namesOtherKeyspace && c.conn.credential.kind == foreignCertificate
 	// A caller that its certificate or a loopback port lets in needs no password.
 	if !c.conn.isAnonymous() && !wrongKeyspace {
@@ -185,8 +206,8 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 	}
 
 	err = c.checkPassword(k, name, state.Credentials, password)
-	// Record the series of scrapes as if it were a token, so that only its first scrape and the
-	// failures are audited. No real token has this prefix.
+	// Scrapes come every few seconds, so audit only the first of a series, and the failures. To
+	// recognize a series, record it among the tokens in use. No real token has this prefix.
 	series := digestOf("scrape " + string(state.Hash))
 	if err != nil || !k.tokens.use(series, time.Now()) {
 		c.auditLogin(scrapeAction, k, user, state, err)
@@ -204,7 +225,8 @@ func (c *call) needsNoPassword(k *keyspace, state authState) bool {
 }
 
 // findUser returns the user of a login: the one with the whole name, or else the one with the short
-// name, if that is not empty.
+// name, which lacks the suffix @KEYSPACE and may be empty. stale allows a read from a replica that
+// is behind. For the placeholder keyspace it finds nobody.
 func (c *call) findUser(whole, short string, stale bool) (user string, state authState, err error) {
 	if c.keyspace.group == nil {
 		return "", state, nil
@@ -217,15 +239,15 @@ func (c *call) findUser(whole, short string, stale bool) (user string, state aut
 	return short, state, err
 }
 
-// checkPassword fails unless Auth is on and password is the user's. Neither the error nor the time
-// tells an anonymous caller why.
+// checkPassword fails unless Auth is on (user.Enabled) and password is the user's. Neither the
+// error nor the time taken tells an anonymous caller why.
 func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials, password string) error {
 	cost, err := bcrypt.Cost(user.Hash)
 	hash := user.Hash
 	usable := user.Enabled && !user.NoPassword && err == nil && cost <= maxCost
 	switch {
-	// If the user's hash cannot be used, a known caller is told why. Anybody else gets a check
-	// against the decoy.
+	// If the user's hash cannot be used, a caller with a certificate may be told why. In all other
+	// such cases the password is checked against the decoy, and the login fails afterwards.
 	case usable:
 	case user.NoPassword && !c.conn.isAnonymous():
 		return mvccwire.ErrNoPasswordUser
@@ -247,6 +269,7 @@ func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials
 	})
 	switch {
 	case err == nil && (!usable || !matches):
+		// Note the keyspace and the real reason for the log. The caller gets neither.
 		c.requestedKeyspace = k.name
 		if k.group != nil && !user.Enabled {
 			c.refusalCause = errNotOpen
@@ -261,7 +284,8 @@ func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials
 }
 
 // checkToken reports whether a node has issued t for k, and t has not expired. It verifies the
-// signature only when this node first sees the token. The keyspace decides with each request
+// signature only when this node first sees the token. After that the token's digest is in k.tokens,
+// the tokens in use, and each use extends its time there. The keyspace decides with each request
 // whether the login is still valid, and what its user may do.
 func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (verified bool, _ error) {
 	s := c.server
@@ -291,7 +315,8 @@ func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (verified bo
 	if !verified {
 		return false, err
 	}
-	// An old token is still valid if some node has seen it in use.
+	// A token expires tokenTTL after its last use at any node. So a token that was issued longer
+	// ago is valid only if another node has it in use, and its login has not ended.
 	if time.Since(t.issued).Abs() > tokenTTL {
 		if used, err := c.usedElsewhere(k, digest); !used || c.loginHasEnded(k, t) {
 			return false, err

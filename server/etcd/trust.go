@@ -20,8 +20,8 @@ const (
 	// trustWait bounds how long a handshake waits for the catalog, in case a CA has only just been
 	// trusted at another node.
 	trustWait = time.Second
-	// manyCandidates is the number of CAs from which a certificate's search for its issuer waits
-	// for other such searches.
+	// manyCandidates is the number of possible issuers above which the search for a certificate's
+	// issuer is costly. Such searches run one at a time.
 	manyCandidates = 16
 )
 
@@ -32,8 +32,8 @@ type trustedCA struct {
 	serial uint64
 }
 
-// trustIndex has the CAs of one state of the catalog. serial is the highest serial that a CA has
-// got so far. The index is immutable.
+// trustIndex has the trusted CAs of one state of the catalog, by their encoding and by their
+// subject. serial is the highest serial that a CA has got so far. The index is immutable.
 type trustIndex struct {
 	byDER     map[catalog.Authority]*trustedCA
 	bySubject map[string][]*trustedCA
@@ -44,8 +44,9 @@ type trustIndex struct {
 	view *catalog.View
 }
 
-// trustState is the newest view that anyone has asked about, and its index. Views that differ in no
-// Access share one index.
+// trustState is the newest view of the catalog that anyone has asked about, and its index. A new
+// index is made only if the Access of some group has changed. An Access says who may use a
+// keyspace, and includes the CAs that it trusts.
 type trustState struct {
 	view  *catalog.View
 	index *trustIndex
@@ -53,19 +54,27 @@ type trustState struct {
 
 // trust finds the keyspaces that accept a foreign certificate, which is one from another CA than
 // the cluster's. Each keyspace lists the CAs that it trusts in the catalog. A CA may also be bound
-// to one keyspace, which its clients reach if they name none.
+// to one keyspace name, called its home. Its clients reach that keyspace if they name none.
+//
+// The search has three steps:
+//
+//  1. at returns the index of all trusted CAs.
+//  2. check looks up the CAs that are named as an issuer in the client's chain (candidates), and
+//     verifies the chain against each. Those that pass are the certificate's signers.
+//  3. The keyspaces that trust any signer accept the certificate.
 //
 // Every call needs the answer, so a connection keeps its trustResult for as long as the index of
 // CAs is the same. When the index changes, the connection checks signatures only against the CAs
 // that are new, which it recognizes by their serials.
 type trust struct {
 	state atomic.Pointer[trustState]
-	// mu is held while the state is replaced, and searching during a search among many CAs.
+	// mu is held while the state is replaced. searching is held during a search among more than
+	// manyCandidates CAs.
 	mu, searching sync.Mutex
 }
 
-// at returns the state for view, or for a newer one. It never goes back, so a caller with an old
-// view cannot revive a trust.
+// at returns the state for view, or for a newer view. It never goes back, so a caller with an old
+// view cannot bring back a CA that has since been distrusted.
 func (t *trust) at(view *catalog.View) *trustState {
 	if s := t.state.Load(); s != nil && s.view.Topology.Version >= view.Topology.Version {
 		return s
@@ -107,7 +116,8 @@ func (index *trustIndex) next(view *catalog.View) *trustIndex {
 				ca = index.byDER[der]
 				if ca == nil {
 					cert, err := x509.ParseCertificate([]byte(der))
-					// A node of another version was able to parse this CA. Here it lets nobody in.
+					// The node that accepted this CA could parse it, but may run another version.
+					// Skip the CA, so that it lets nobody in here.
 					if err != nil {
 						continue
 					}
@@ -133,10 +143,10 @@ type trustResult struct {
 	// boundKeyspace is the name of the keyspace among groups that the client reaches without naming
 	// any, or "".
 	boundKeyspace string
-	// isBound says that the holder is bound to a name, even if that keyspace is gone or distrusts
-	// the CA.
+	// isBound says that the certificate's CAs have a home, even if that keyspace is gone or
+	// distrusts them.
 	isBound bool
-	// expires is when the first of those chains expires.
+	// expires is when the first of the chains to the signers expires.
 	expires time.Time
 	// chainErr is why a chain to a CA was not valid.
 	chainErr error
@@ -183,12 +193,13 @@ func (t *trust) check(x *trustIndex, chain []*x509.Certificate, was *trustResult
 }
 
 // bindingOf merges the bindings of a certificate's CAs. The result names the keyspace that its
-// holder reaches without naming any.
+// holder reaches without naming any. A signer without a stored binding inherits one from the
+// keyspaces that trust it.
 //
-// CAs in the chain that nobody trusts any more count too. Otherwise the clients of a deleted
-// keyspace would land in another keyspace that trusts a parent or an intermediate CA. That part of
-// the chain is unverified, which is safe: a binding only chooses among the keyspaces that the
-// client could name anyway.
+// The stored bindings of all other CAs in the chain count too, even if no keyspace trusts those CAs
+// any more. Otherwise the clients of a deleted keyspace would land in another keyspace that trusts
+// a parent or an intermediate CA. That part of the chain is unverified, which is safe: a binding
+// only chooses among the keyspaces that the client could name anyway.
 func (index *trustIndex) bindingOf(chain []*x509.Certificate, signers []*trustedCA) (bound certauth.Binding) {
 	for _, ca := range signers {
 		b, stored := certauth.Find(index.view, certauth.IDOf(ca.cert))
@@ -281,8 +292,8 @@ func (c *conn) trustedBy(view *catalog.View) []flotilla.GroupID {
 }
 
 // trustResultAt returns the trust result for the connection's foreign certificate, as of view or
-// later. If a keyspace has revoked its trust, or the operator has moved the clients, it also closes
-// the connection, which ends the streams in the former keyspace.
+// later. It also closes the connection if a keyspace has revoked its trust, or if the certificate
+// is now bound to another keyspace. That ends the client's streams in the former keyspace.
 func (c *conn) trustResultAt(view *catalog.View) *trustResult {
 	t := &c.listener.trust
 	if result := c.trustResult.Load(); result != nil && result.index == t.at(view).index {
@@ -318,8 +329,9 @@ func (c *conn) trustResultAt(view *catalog.View) *trustResult {
 	return result
 }
 
-// awaitTrust returns when the foreign certificate of a new connection ends, or why no keyspace
-// accepts it.
+// awaitTrust returns the time at which the foreign certificate of a new connection expires, or the
+// reason why no keyspace accepts it. If none does, this node's catalog may be behind, so it catches
+// up once and looks again. l.catchUps limits how often handshakes can cause that.
 func (l *listener) awaitTrust(ctx context.Context, c *conn) (expires time.Time, _ error) {
 	if len(c.trustedBy(l.view())) == 0 && l.catchUps.Allow() {
 		ctx, cancel := context.WithTimeout(ctx, trustWait)
@@ -348,7 +360,8 @@ func (c *conn) recheck() {
 	c.disconnectIfClosed()
 }
 
-// followAccess has all connections and streams checked again whenever an Access has changed.
+// followAccess has all connections and streams checked again whenever the Access of any group has
+// changed.
 func (s *Server) followAccess() {
 	var checked *trustIndex
 	for view := range s.host.Topology(s.ctx) {

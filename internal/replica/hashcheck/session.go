@@ -18,16 +18,27 @@ import (
 
 // session is one member's part in one round of comparing hashes. The member takes a "sample": it
 // has its replica write out its state at an agreed log entry. The hash of that state is the
-// member's "vote". The leader collects the votes and sends them to all members, and each judges its
-// own replica. Checker.runSession carries a session out, and the leader's calls only read it and
-// signal it.
+// member's "vote". The group's leader runs the round with four kinds of call to each member:
 //
-// The invariants:
+//  1. stepAsk asks whether the replica is due for a check (statusOf).
+//  2. stepBegin starts a session. Its sample is taken at the first entry without commands after the
+//     index in the field after.
+//  3. stepPoll is repeated until the member has its vote.
+//  4. stepEnd brings the votes of all members, and each judges its own replica (conclude).
 //
-//   - A session holds the node's one slot from begin until its machine has stopped writing. If the
-//     machine hangs, the node takes no further part in any check, rather than pile up
-//     frozen states.
+// A replica is "outvoted" if a majority agrees on another hash. If the hashes differ and none has a
+// majority, the state is "disputed". A replica that is outvoted in two rounds in a row is taken out
+// of service and rebuilt, after a copy of its state has been saved as "evidence". c.checkLog
+// remembers the last result of each group.
+//
+// Checker.runSession carries a session out, and the leader's calls only read it and signal it. The
+// invariants:
+//
+//   - A node has one slot, so that it runs one session at a time. A session holds it from begin
+//     until its machine has stopped writing. If the machine hangs, the node takes no further part
+//     in any check, rather than pile up samples that never end.
 //   - The result concerns the replica that was sampled, never one that has taken its place.
+//     Sample.InService reports whether the sampled replica still runs.
 //   - A session ends automatically if the leader stops polling.
 type session struct {
 	leader wire.NodeID
@@ -40,7 +51,7 @@ type session struct {
 	bytes  atomic.Uint64 // hashed so far
 
 	waiting chan struct{} // closed once the sample waits for its entry
-	voted   chan struct{} // closed once own is set
+	voted   chan struct{} // closed once own, this member's vote, is set
 	over    chan struct{} // closed once the session takes no further part
 	own     vote
 	sample  Sample // set before waiting is closed
@@ -55,10 +66,10 @@ type suspicion struct {
 // statusOf answers stepAsk: it says whether the replica of g is due for a check. It is due in
 // these cases:
 //   - Its last check has found a difference that is unconfirmed or disputed.
-//   - Its state has changed since the last check. A change of members counts too, because the new
-//     replicas have not had a check.
-//   - It was outvoted but kept in service, and its state can now be saved as evidence, which its
-//     repair has been waiting for.
+//   - Its state has changed since the last check; replica.Changed is the index of the last change.
+//     A change of members counts too, because the new replicas have not had a check.
+//   - It was outvoted but kept in service, and there is now room to save its state as evidence. A
+//     further check can then take it out of service.
 func (c *Checker) statusOf(g wire.GroupID) memberStatus {
 	replica, _ := c.cfg.Node.Replica(g)
 	last := c.checkLog.of(g)
@@ -75,6 +86,8 @@ func (c *Checker) statusOf(g wire.GroupID) memberStatus {
 	return checked
 }
 
+// suspicionOf returns the unconfirmed difference of g, if the replica in which it was found
+// still runs.
 func (c *Checker) suspicionOf(g wire.GroupID) (suspicion, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -87,7 +100,7 @@ func (c *Checker) suspicionOf(g wire.GroupID) (suspicion, bool) {
 func (c *Checker) begin(ctx context.Context, leader wire.NodeID, q *request) memberStatus {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.ElectionTimeout)
 	defer cancel()
-	// Note whether the latest session has ended already. It should then free the slot soon.
+	// Note whether the latest session is over already. Such a session should free the slot soon.
 	holder := c.current.Load()
 	wasOver := holder != nil && isClosed(holder.over)
 	select {
@@ -176,7 +189,8 @@ func (c *Checker) runSession(sessionCtx context.Context, s *session) {
 	defer stop()
 
 	w := &hasher{ctx: ctx, checker: c, session: s, hash: sha256.New()}
-	// The last round outvoted this replica, so this round decides. Keep the state as evidence.
+	// The last round outvoted this replica, so this round may take it out of service. Copy the
+	// state while it is hashed, in case it is needed as evidence.
 	if earlier, suspected := c.suspicionOf(s.group); suspected && earlier.outvoted {
 		w.copy = c.evidence.newCopy(s.group)
 	}
@@ -266,8 +280,9 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 
 	c.results[result].Add(1)
 	if result == inconclusive {
-		// If a member has hashed at another index, one of the two missed the entry. That is worth
-		// another round, so leave the replica due.
+		// If a member has hashed at another index, it or this member has missed the agreed entry.
+		// Another round may succeed, so leave the replica due. In any other case, do not try again
+		// until the replica changes.
 		if !slices.ContainsFunc(votes, func(o vote) bool { return o.Index != s.own.Index }) {
 			c.recordAttempt(s, s.own.Index)
 		}
@@ -293,6 +308,7 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 	case result == outvoted:
 		c.quarantineIfSafe(s, sample, votes, &replica.Members, state)
 	default:
+		// Two rounds in a row have found a difference without a majority.
 		c.checkLog.set(lastCheck{Group: s.group, Index: s.own.Index, Disputed: true})
 		c.cfg.Log.Error("the replicas of a group differ and no majority agrees: nothing is discarded", "group", s.group,
 			"hashes", describe(votes), "next", "see docs/reference/recovery.md#replicas-that-differ")
@@ -339,7 +355,7 @@ func (c *Checker) quarantineIfSafe(
 		return
 	}
 
-	c.checkLog.forget(s.group) // it is no longer KeptInService
+	c.checkLog.forget(s.group) // clears KeptInService, if an earlier round has set it
 	c.cfg.Log.Error("a replica differs from a majority of its group, and is rebuilt",
 		"group", s.group, "hashes", describe(votes),
 		"evidence", c.evidence.path(s.group, reportSuffix))

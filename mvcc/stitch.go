@@ -21,19 +21,26 @@ const (
 	// keys that the leaf lacks.
 	extraRawBytes = 32 << 10
 
-	// The lengths of keys in the file: a byte for the table, and two numbers or one of 8 bytes.
+	// These are the lengths of keys in the file. A key has one byte for its table, and then numbers
+	// of 8 bytes: two for a record, and one for a lease or a part.
 	recordKeyBytes, leaseKeyBytes, partKeyBytes = 17, 9, 9
 )
 
 // errIncomplete says that the files that are available do not add up to a state.
 var errIncomplete = errors.New("a part of the state is intact in none of the files that were read")
 
-// repairer recovers the state of one commit of a damaged file, the base, with the help of donors,
-// which serve the entries of other files (salvage.go). It has two ways to do so. patch restores the
-// bytes of single tree nodes. writeState rebuilds the state, taking each range of keys (a fragment)
-// from whichever file has it. A range that no file has is a gap.
+// repairer recovers the state of one commit of a damaged file, the base. It gets help from donors,
+// which serve the entries of other files of the same keyspace (salvage.go). It has two ways to do
+// so. patch restores the bytes of single tree nodes. writeState rebuilds the state, taking each
+// range of keys (a fragment) from whichever file has it. A range that no file has is a gap.
 //
-// The other files may be at other indexes, and may have swept more or less history. The invariants:
+// A file is one sorted map, in which the first byte of a key names a table. A record is one change
+// of a client's key, stored under its revision, and its "pair" is the encoded key and value. The
+// index leads from a client's key to its records. Parts are the pieces of a large message from a
+// source, and are "staged" until the last one has arrived.
+//
+// The other files may be at other Raft indexes, and may have removed (swept) more or less of the
+// compacted history. The invariants are:
 //
 //   - A patch has the checksum that the parent of its node holds.
 //   - A rebuilt entry comes from a leaf with the right checksum, and is part of the base's state
@@ -57,8 +64,9 @@ func (r *repairer) patch(sync func(*os.File) error) (repaired, left int, err err
 	return r.base.Patch(tree.Donors{Fetch: r.fetchUnverified, Payload: payload, Wait: r.wait}, sync)
 }
 
-// payload returns the length of a record's pair, which is equal in all files, or 0 for an entry
-// that is no record. The numbers before the pair depend on when the file was last restored.
+// payload returns the length of a record's pair, or 0 for an entry that is no record. Only the pair
+// is equal in all files. The record's value begins with numbers that depend on when the file was
+// last restored.
 func payload(e tree.Entry) int {
 	if len(e.Key) != recordKeyBytes || e.Key[0] != tableRecords {
 		return 0
@@ -66,8 +74,9 @@ func payload(e tree.Entry) int {
 	return len(readRecord(e.Key, e.Value).pair)
 }
 
-// fetchUnverified implements tree.Donors.Fetch. It asks for nothing beyond the base's last record
-// or staged part, which donors with a later state would have.
+// fetchUnverified implements tree.Donors.Fetch. It yields each donor's entries in the range, as
+// candidates for a damaged leaf of that size. It asks for nothing beyond the base's last record or
+// staged part, because a donor with a later state has entries there that the base never had.
 func (r *repairer) fetchUnverified(from, to []byte, size int) iter.Seq[[]tree.Entry] {
 	q := fragmentQuery{
 		From:     from,
@@ -120,9 +129,13 @@ func (r *repairer) each(table byte, yield func(key, value []byte) error) error {
 	return nil
 }
 
-// next returns the best fragment that begins at from. It takes the first complete one, asking the
-// base before the donors. Failing that, it takes the one from the earliest later state. If there is
-// none, it records a gap and returns an empty fragment that spans it. So the result always reaches
+// next returns the best fragment that begins at from. A fragment has the entries below Reached. If
+// its Resume is higher, its file lacks the keys up to Resume.
+//
+// next takes the first complete fragment, asking the base before the donors. A donor whose state is
+// later than the base's may have removed some entries, and its fragment is then incomplete. If
+// there are only such fragments, next takes the one from the earliest state. If there is none, it
+// records a gap and returns an empty fragment that spans the gap. So the result always reaches
 // beyond from.
 func (r *repairer) next(from, to []byte) fragment {
 	q := fragmentQuery{From: from, To: to, Metadata: r.base.Metadata}
@@ -141,8 +154,8 @@ func (r *repairer) next(from, to []byte) fragment {
 					to = minKey(to, f.Resume)
 				}
 			case f.Ahead == 0:
-				// Ahead is 0 for a complete fragment, and otherwise the Raft index of its later
-				// state.
+				// Ahead is 0 for a complete fragment, and otherwise the Raft index of the
+				// donor's state.
 				return f
 			case partial == nil || f.Ahead < partial.Ahead:
 				partial = &f
@@ -163,9 +176,11 @@ func (r *repairer) next(from, to []byte) fragment {
 	return fragment{Reached: to}
 }
 
-// filter cuts f down to the range of q, and decides about its unfiltered records by the base's
-// index. It drops the records that the base's compaction has made obsolete, and ends the fragment
-// before a record for which the base cannot tell either. A malformed fragment becomes empty.
+// filter cuts f down to the range of q. A malformed fragment becomes empty.
+//
+// A donor marks a record as Unfiltered if it cannot tell whether the base's compaction has made the
+// record obsolete. filter looks such a record up in the base's index, and drops it if it is
+// obsolete. If the base cannot tell either, the fragment ends before that record.
 func (r *repairer) filter(f fragment, q fragmentQuery) fragment {
 	all := f.Entries
 	f.Entries, f.Reached = nil, minKey(f.Reached, q.To)
@@ -180,8 +195,9 @@ func (r *repairer) filter(f fragment, q fragmentQuery) fragment {
 		if e.Unfiltered && table == tableRecords {
 			indexed := *r.base
 
-			// Force a lookup in the index. That the base's own sweep has finished says nothing
-			// about a record from another file.
+			// Use a copy of the base that claims to be still sweeping. Otherwise survives would
+			// skip the lookup, and assume that all obsolete records are gone. That is true of the
+			// base's own records, but not of a record from another file.
 			indexed.sweep.running = true
 			if survives, known := indexed.survives(readRecord(e.Key, e.Value), indexed.Compacted); !known {
 				f.Reached, f.Resume = e.Key, append(slices.Clip(e.Key), 0)
@@ -256,7 +272,8 @@ func (r *repairer) writeState(w *state.Writer, lost []lostKey) error {
 		}
 
 		rec := readRecord(key, value)
-		// Count the record as the state's size does, in which a compacted deletion is not included.
+		// Count the record in the same way as the state's size does. That size leaves out deletions
+		// at or before the compact revision.
 		if !rec.deleted || rec.revision > r.base.Compacted {
 			r.recordBytes += int64(len(rec.pair)) + recordOverhead
 		}
@@ -290,7 +307,8 @@ func (r *repairer) missing() int64 {
 
 // isComplete reports whether writeState has found the whole state. A gap does not mean a loss,
 // because it may have hidden only obsolete records, or none. So the size decides. The exception is
-// a gap at the compact revision, whose deletions do not count in the size.
+// a gap at the compact revision. The deletions at that revision are part of the state but do not
+// count in its size, so their loss would go unnoticed.
 func (r *repairer) isComplete() bool {
 	first := revisionKey(r.base.Compacted)
 	end := revisionKey(r.base.Compacted + 1)

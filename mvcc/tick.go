@@ -14,17 +14,19 @@ const TicksPerSecond = 10
 const (
 	// A change is flushed after one to three times flushTicks, depending on its group.
 	flushTicks = 30 * TicksPerSecond
-	idleTicks  = 5 * TicksPerSecond  // an unused file is closed after this
-	graceTicks = 2 * TicksPerSecond  // compacted history stays this long, for Tail
-	retryTicks = 5 * TicksPerSecond  // the backoff after a failure
-	pruneTick  = 60 * TicksPerSecond // by then the node has made the machines of all its replicas
+	idleTicks  = 5 * TicksPerSecond // an unused file is closed after this
+	graceTicks = 2 * TicksPerSecond // compacted history stays this long, for Tail
+	retryTicks = 5 * TicksPerSecond // the backoff after a failure
+	// the one tick that removes files without a machine; all machines exist by then
+	pruneTick = 60 * TicksPerSecond
 
 	// maxMaintainedPerTick bounds the machines that write in one Tick unless memory is short, so
 	// that the log keeps its share of the disk.
 	maxMaintainedPerTick = 16
-	// Flushes take up to a twelfth of the processor time of puts, and wait for the disk besides. So
-	// Tick gets one helper goroutine for every helperProcessors processors, but at most one for
-	// every helperMemory bytes of the node's memory.
+	// Flushes take up to a twelfth of the processor time of puts, and also wait for the disk. So on
+	// a large node one goroutine cannot keep up. Tick gets one helper goroutine for every
+	// helperProcessors processors, but at most one for every helperMemory bytes of the
+	// node's memory.
 	helperProcessors = 4
 	helperMemory     = 2 << 30
 )
@@ -32,13 +34,21 @@ const (
 // maintenanceTask names the maintenance in the report of a panic.
 const maintenanceTask = "the maintenance of the file"
 
-// maintenancePlan schedules the three tasks on a machine's file: the flush writes changes from
-// memory, the sweep removes compacted history, and the rewrite copies a file that is mostly
-// garbage. Times are numbers of ticks, and 0 means that nothing is planned.
+// maintenancePlan schedules the three tasks on a machine's file:
+//   - The flush writes the "dirty" changes, which so far are only in memory and in the Raft log.
+//   - The sweep removes the history that a compaction has made unreadable.
+//   - The rewrite copies a file that is mostly garbage to a new one.
+//
+// Sweep and rewrite run in slices, over many ticks. Times are numbers of ticks, and 0 means that
+// nothing is planned.
+//
+// Tick visits only the machines in the queue Store.active. A machine that is used joins the queue
+// by way of Store.woken, and leaves it once it is idle and has no task left. m.view is a machine's
+// present state, and m.stored describes the state in its file.
 type maintenancePlan struct {
 	flush, sweep int64
 	sweepGoal    int64 // the compact revision of the planned sweep
-	pendingBytes int64 // bytes that the sweep owes; negative while it is ahead
+	pendingBytes int64 // bytes that the sweep is behind its schedule; negative while it is ahead
 	retry        int64 // after a failure, no maintenance task is tried before this tick
 	retryRewrite int64 // likewise for a rewrite, which needs much more space than the rest
 	largeNeeds   int64 // the least free space with which the last large batch may fit
@@ -59,8 +69,9 @@ func (s *Store) Tick() {
 	s.active, s.woken = append(s.active, s.woken...), nil
 	s.mu.Unlock()
 
-	// Visit each active machine. One that gets maintenance moves to served, and from there to the
-	// end of the queue. One that has become idle leaves the queue.
+	// Visit each active machine. leaves says that it is taken out of the queue. That happens to a
+	// machine that has become idle or has stopped. It also happens to one that gets maintenance,
+	// which is collected in served and put back at the end of the queue.
 	var served []*Machine
 	averageDirty := s.dirty.Load() / int64(max(len(s.active), 1))
 	var helpers errgroup.Group
@@ -90,7 +101,7 @@ func (s *Store) Tick() {
 		}
 
 		served = append(served, m)
-		// maintain takes over the lock.
+		// maintain unlocks m.fileMu when it is done, possibly on another goroutine.
 		maintain := func() error {
 			defer m.fileMu.Unlock()
 			m.runGuarded(func() { m.doMaintenance(now) })
@@ -125,8 +136,8 @@ func (m *Machine) runGuarded(do func()) bool {
 	return false
 }
 
-// paused reports whether maintenance waits because the keyspace is suspended. It does not if the
-// disk needs the space that it frees.
+// paused reports whether maintenance waits because the keyspace is suspended. On a disk that is low
+// on space it never waits, because maintenance frees space.
 func (m *Machine) paused() bool {
 	return m.store.options.Guard.Suspended(m.group) && !m.store.lowSpace.Load()
 }
@@ -134,6 +145,8 @@ func (m *Machine) paused() bool {
 // schedule plans the maintenance tasks that have come up, and reports whether any is due. If urgent
 // is set, a flush is due immediately.
 func (m *Machine) schedule(now int64, urgent bool) bool {
+	// v.Compacted is the revision of the last compaction. v.sweep.goal is the compact revision that
+	// the last sweep has reached, or is working towards.
 	plan, v := &m.plan, m.view.Load()
 	// Resume an unfinished sweep immediately. After a new compaction, plan one after a
 	// grace period.
@@ -149,9 +162,10 @@ func (m *Machine) schedule(now int64, urgent bool) bool {
 	case !m.unflushed():
 		// There is nothing to flush.
 	case urgent || m.needsOwner() || sweepWaits:
+		// needsOwner says that the file's header does not yet name its cluster and group.
 		plan.flush = now
 	case plan.flush == 0:
-		const stride = 371 // spreads neighbouring groups evenly
+		const stride = 371 // spreads the flushes of consecutive group ids over time
 		plan.flush = now + flushTicks + int64(uint64(m.group)*stride%(2*flushTicks))
 	}
 	return now >= plan.retry && (due(plan.flush, now) || due(plan.sweep, now) || m.rewriteDue(now))
@@ -159,9 +173,10 @@ func (m *Machine) schedule(now int64, urgent bool) bool {
 
 func due(tick, now int64) bool { return tick != 0 && tick <= now }
 
-// rewriteDue reports whether a rewrite is under way or should begin. A new one waits for a planned
-// sweep, so that nothing is copied only to be removed, unless the garbage is more than twice the
-// content.
+// rewriteDue reports whether a rewrite is under way or should begin. A new rewrite waits for a
+// planned sweep, so that it does not copy history that is about to be removed. It does not wait if
+// the garbage is more than twice the live content. On a disk that is low on space, a rewrite may
+// also begin in order to do the sweep's work (rewriteSweeps).
 func (m *Machine) rewriteDue(now int64) bool {
 	stored := m.view.Load().data.Stored
 	if m.rewrite != nil {
@@ -182,6 +197,7 @@ func (m *Machine) doMaintenance(now int64) {
 	var err error
 	if due(plan.flush, now) {
 		err = m.flush()
+		// The flush has panicked, which stops the machine.
 		if guard.Aborted(err) {
 			return
 		}

@@ -16,6 +16,15 @@ import (
 // named in its certificate. It is NoNode for a joiner without a certificate, which may only ask for
 // one. A join is safe to repeat. Errors are *wire.Error, and a retryable error may be retried at
 // any member.
+//
+// A join has these steps:
+//  1. A joiner without a certificate trades a join token for one (certify).
+//  2. The member that it has asked registers it in the catalog (admit), together with its
+//     generation, the number that identifies its data directory.
+//  3. The leader of group 0 adds the node to that group, and reports the new membership to the
+//     catalog.
+//  4. The joiner gets a copy of the catalog, from which its own replica of group 0 starts
+//     (Welcome).
 func (s *Steward) HandleJoin(ctx context.Context, from wire.NodeID, request []byte) ([]byte, error) {
 	req, err := readRequest(request)
 	if err != nil {
@@ -26,6 +35,7 @@ func (s *Steward) HandleJoin(ctx context.Context, from wire.NodeID, request []by
 		}
 	}
 
+	// A node whose epoch is behind may have an outdated catalog, and must not admit anybody.
 	if err := s.cfg.Administrable(); err != nil {
 		return nil, &wire.Error{Code: wire.CodeStaleEpoch, Detail: err.Error()}
 	}
@@ -55,6 +65,8 @@ func (s *Steward) handleAdmit(ctx context.Context, from wire.NodeID, req *admitR
 	if err := dialable(req.Addr); err != nil {
 		return nil, err
 	}
+	// Refuse a joiner whose version is too old for the cluster, or that cannot host the cluster's
+	// keyspaces.
 	if s.cfg.Meta.View().Bars(req.Version) {
 		return nil, errNeedsUpgrade
 	}
@@ -86,15 +98,16 @@ func (s *Steward) handleAdmit(ctx context.Context, from wire.NodeID, req *admitR
 	}
 }
 
-// admit registers the data directory in req for its node. It does not replace a directory that is
-// still connected.
+// admit registers the data directory in req for its node. It does not replace a directory from
+// which the node is still connected.
 func (s *Steward) admit(ctx context.Context, req *admitRequest) error {
 	for range maxAttempts {
 		c, err := Admission(s.cfg.Meta.View(), req.Node, req.Generation, req.Addr, req.Version)
 		if err != nil {
 			return err
 		}
-		// The node is new, or is registered with another data directory, which must not be running.
+		// c.Old is the generation that is registered for the node, or 0 for a new node. If it is
+		// not the joiner's, no process may still be running from that directory.
 		if c.Old != c.Generation {
 			if err := s.awaitDisconnected(ctx, c.ID, c.Old); err != nil {
 				return err
@@ -159,8 +172,9 @@ func Admitted(id wire.NodeID, outcome catalog.Outcome) (bool, error) {
 }
 
 // awaitDisconnected waits until node id is not connected from the data directory old. The
-// connection of a killed process stays open until the peer timeout. So only a connection that lasts
-// for several peer timeouts proves that the node is running, which is an error.
+// connection of a killed process stays open until the peer timeout (s.cfg.Silence). So only a
+// connection that lasts for several peer timeouts proves that the node is running, which is
+// an error.
 func (s *Steward) awaitDisconnected(ctx context.Context, id wire.NodeID, old wire.Generation) error {
 	// Count polls rather than elapsed time: while this process is suspended, it cannot notice that
 	// a peer has gone silent.
@@ -218,6 +232,7 @@ func Welcome(
 		return nil
 	}
 	base, err := baseOf(view)
+	// The joiner's log must not begin before the index at which it became a member.
 	if err != nil || base.Index < meta.SinceOf(id) {
 		return nil
 	}

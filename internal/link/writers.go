@@ -14,8 +14,18 @@ import (
 )
 
 // This file finds the clients that still write to the source directly, before a switch fences the
-// source. The fence would fail their writes. And etcd's fence does not stop keep-alives, so a
-// forgotten holder of a lock would go on believing that it holds the lock.
+// source. The fence is an alarm that stops all writes there, so those clients would fail. Worse,
+// etcd's alarm does not stop the renewal of leases. So a forgotten holder of a lock would go on
+// believing that it holds the lock.
+//
+// Clients that have moved to the keyspace also write to the source, because the keyspace's leader
+// forwards their requests. The leader (the runner) tells the two kinds apart with r.writers, a
+// writerLog. That log compares the events of the source with the answers to forwarded writes, and
+// an event without such an answer is "unmatched". Renewals cause no events, so they are found from
+// the remaining times of the leases.
+//
+// A switch requires that there was no direct write or renewal for some time, the "quiet period".
+// The "copy" is the keyspace that follows.
 
 const (
 	// leasesPerPoll is the number of leases whose remaining times count as read at one moment.
@@ -43,7 +53,9 @@ type writersFound struct {
 // acknowledged write is lost then, and a lock cannot have two holders: its lease starts again here
 // with its full TTL, after the last renewal that the source has confirmed.
 func (p *preflight) checkWriters(ctx context.Context) Check {
-	// A quiet period of 0 means that the operator has turned the check off.
+	// A quiet period of 0 means that the operator has turned the check off. In that case, and in a
+	// failover, the verdict depends on whether the source's fence stops renewals. A failover whose
+	// fence does not stop them goes on to the ordinary check, unless that is off.
 	if p.failover || p.quiet == 0 {
 		limited, cancel := context.WithTimeout(ctx, sourceTimeout)
 		defer cancel()
@@ -79,8 +91,9 @@ func (p *preflight) checkWriters(ctx context.Context) Check {
 	}
 }
 
-// observeWriters starts the writerLog. If the link forwards, the log ignores the revisions that the
-// source already has, because earlier leaders may have forwarded them.
+// observeWriters starts the writerLog. If the link forwards writes, the log ignores the revisions
+// that the source already has, because earlier leaders may have forwarded them. baseline is the
+// last of those revisions, and the loop retries until the source has given it.
 func (r *runner) observeWriters(ctx context.Context) {
 	var baseline int64
 	for baseline == 0 && r.link().Forward && r.link().Follows() {
@@ -99,6 +112,7 @@ func (r *runner) renewOwn(ctx context.Context, ids ...int64) (ttls []int64, err 
 	defer recorded()
 	ttls, err = r.source.Renew(ctx, ids...)
 	if err != nil {
+		// The source may have renewed the leases although the call has failed.
 		r.writers.recordUnknown(time.Now())
 		return nil, err
 	}
@@ -113,12 +127,15 @@ func (r *runner) renewOwn(ctx context.Context, ids ...int64) (ttls []int64, err 
 func (r *runner) directWriters(ctx context.Context, quiet time.Duration) (found writersFound, err error) {
 	now := time.Now()
 	from := now.Add(-quiet)
+	// Wait for the events up to the source's present revision, and for the answers to the forwarded
+	// requests that are under way. Only then does an unmatched event show a direct write.
 	revision, err := r.catchUp(ctx)
 	if err == nil {
 		err = r.writers.awaitSent(ctx)
 	}
 
 	seen := r.writers.observed(from, revision)
+	// seen.since is when the log began, and is zero if it has not begun.
 	if err != nil || seen.since.IsZero() {
 		return found, err
 	}
@@ -131,6 +148,7 @@ func (r *runner) directWriters(ctx context.Context, quiet time.Duration) (found 
 	}
 
 	found.Evidence, err = r.findEvidence(ctx, seen, from)
+	// unknownAt is when a forwarded request last ended without an answer.
 	if found.Evidence != "" && seen.unknownAt.After(from) {
 		found.Evidence += " (unless it was a forwarded request whose answer was lost)"
 	}
@@ -189,10 +207,10 @@ func (r *runner) mayBeExpiry(ctx context.Context, s unmatchedWrite, live []int64
 	return lease != 0 && !isLive, err
 }
 
-// findRenewal describes a lease that another client has renewed at the source since from, or
-// returns "". It needs no polling, because the time that a lease has used up tells when it was last
-// renewed. The source rounds the remaining time down, so the estimate is never later than the real
-// renewal.
+// findRenewal describes a lease that another client has renewed at the source after the time from,
+// or returns "". It needs no polling, because the time that a lease has used up tells when it was
+// last renewed. A lease of 60 seconds with 45 left was renewed 15 seconds ago. The source rounds
+// the remaining time down, so the estimate is never later than the real renewal.
 func (r *runner) findRenewal(ctx context.Context, ids []int64, from time.Time) (string, error) {
 	for part := range slices.Chunk(ids, leasesPerPoll) {
 		asked := time.Now()

@@ -9,9 +9,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// HandleMessages queues one frame of messages from a peer and does not block. It keeps their
-// entries, but not the slice msgs. Each message for a group that is not served here gets a refusal,
-// all in one Send.
+// HandleMessages queues one frame of messages from a peer and does not block. It keeps the log
+// entries in the messages, but not the slice msgs. Each message goes to the worker that runs its
+// group. Each message for a group that is not served here gets a refusal, and all refusals go out
+// in one Send.
 func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 	buf := e.newRoutingBuffer()
 	beacons := 0
@@ -21,6 +22,7 @@ func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 			e.stats.foreign.Add(1) // spoofed or misrouted
 			continue
 		}
+		// A beacon belongs to no group. It tells the sleeping groups that the peer is alive.
 		if beacon, ok := m.Beacon(); ok {
 			e.beacons.handleBeacon(from, beacon)
 			beacons++
@@ -56,6 +58,7 @@ func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 	}
 	if len(buf.refusals) > 0 {
 		e.stats.refusedHere.Add(uint64(len(buf.refusals)))
+		// A node whose log has failed permanently sends nothing.
 		if !e.halted.Load() {
 			// A failed send does no harm: the peer's next message is refused again.
 			_ = e.cfg.Transport.Send(from, wire.LaneControl, buf.refusals)
@@ -93,8 +96,8 @@ func (e *Engine) putBack(buf *routingBuffer) {
 	e.routingBuffers.Put(buf)
 }
 
-// refusal answers m with the reason why its group is not served here. It is never the answer to a
-// refusal.
+// refusal returns the answer to m that says why its group is not served here. m must not be a
+// refusal itself, or two nodes would refuse each other's refusals forever.
 func refusal(m *wire.Message, why wire.RefuseCode) wire.Message {
 	return wire.Message{
 		Type:    wire.MsgGroupRefused,
@@ -106,7 +109,8 @@ func refusal(m *wire.Message, why wire.RefuseCode) wire.Message {
 	}
 }
 
-// refusedBy records that a peer does not serve g. The peer's other groups are not affected.
+// refusedBy handles the refusal m, with which a peer says that it does not serve g. The peer's
+// other groups are not affected.
 func (w *worker) refusedBy(g *group, m *wire.Message) {
 	w.e.stats.refusedByPeers.Add(1)
 	if g.campaignTicks > 0 {
@@ -114,14 +118,19 @@ func (w *worker) refusedBy(g *group, m *wire.Message) {
 		return
 	}
 
+	// A sleeping group that counts on this peer must wake, to find out whether it still has a
+	// leader and a majority.
 	w.wakeIfReliesOn(g, m.From)
-	// Tell the core that the peer is unreachable, except in a new group that has committed nothing
-	// in term 1. There, the refusal of the first vote request may arrive just after the election.
-	// It must not make the leader hold back the first append, which the peer keeps (earlyMessages).
+	// Tell the core that the peer is unreachable, which makes a leader hold back its appends. The
+	// exception is a new group in term 1 that has committed nothing. There the refusal may be the
+	// late answer to the first vote request. The leader must still send its first append, which the
+	// peer keeps until its replica exists (earlyMessages).
 	if m.Term != 1 || g.commit.Load() > 0 {
 		g.core.Unreachable(m.From)
 	}
 
+	// g.refused has the last reason of each refusing peer, for at most as many peers as a group
+	// can have.
 	why := wire.RefuseCode(m.Context)
 	if g.refused[m.From] == why || len(g.refused) >= wire.MaxMembers {
 		return // report it once, not for every refused heartbeat
@@ -154,8 +163,8 @@ func (w *worker) isVoteFromNonMember(g *group, m *wire.Message) bool {
 	return v.role == raft.Leader && !v.members.Contains(m.From)
 }
 
-// HandlePeer tells the engine that a peer connected, was lost, said goodbye or died. After the last
-// two, the groups that the peer led hold elections without waiting for their timeouts.
+// HandlePeer tells the engine that a peer connected, was lost, said goodbye or died. If the peer
+// said goodbye or died, the groups that it led hold elections without waiting for their timeouts.
 func (e *Engine) HandlePeer(id wire.NodeID, event wire.PeerEvent) {
 	e.beacons.handlePeerEvent(id, event == wire.PeerUp)
 	if event == wire.PeerUp {
@@ -192,10 +201,13 @@ func (w *worker) peerLeft(id wire.NodeID, event wire.PeerEvent) {
 	}
 }
 
-// handleDeaths notifies the cores of the peers that have died. It runs after the turn's messages,
-// because the last messages of a dead leader would make its followers follow it again. Every group
-// that was active in this turn is notified too: it may have learned of that leader just now, and
-// its published view does not show that yet.
+// handleDeaths notifies the cores of the peers that have died. It runs after the worker has handled
+// this turn's messages. In the other order, the last messages of a dead leader would make its
+// followers follow it again.
+//
+// It notifies the groups whose leader has died, according to their published view. It also notifies
+// every group that was active in this turn, because such a group may have just learned of that
+// leader, and its view does not show that yet.
 func (w *worker) handleDeaths() {
 	for _, id := range w.died {
 		for _, g := range w.groups {
@@ -207,9 +219,10 @@ func (w *worker) handleDeaths() {
 	w.died = nil
 }
 
-// earlyMessages keeps the latest message of a group's first election that came before the replica
-// here was made. Nodes make the replicas of a new group within milliseconds of each other, and the
-// sender would repeat the message only at a tick. To Raft this is a delay in the network.
+// earlyMessages keeps messages of a group's first election that arrive before this node has made
+// its replica. It keeps the latest one for each group. Nodes make the replicas of a new group
+// within milliseconds of each other, but the sender would repeat a lost message only at a tick. So
+// keeping the message makes the group start sooner. To Raft this is only a delay in the network.
 type earlyMessages struct {
 	mu   sync.Mutex
 	kept map[wire.GroupID]earlyMessage
@@ -220,8 +233,9 @@ type earlyMessage struct {
 	tick int64
 }
 
-// keepEarly keeps m, whose group was not found, if it is a first request for a vote or a first
-// append. If the group has been added meanwhile, it returns that instead.
+// keepEarly keeps m, whose group was not found, if it is a request for a vote or an append at the
+// very start of the group: in term 1 and at index 0. It returns nil, unless the group has been
+// added meanwhile. In that case it returns the group, and keeps nothing.
 func (e *Engine) keepEarly(m wire.Message) *group {
 	voteOrAppend := m.Type == wire.MsgPreVote || m.Type == wire.MsgVote || m.Type == wire.MsgAppend
 	if m.Term != 1 || m.Index != 0 || !voteOrAppend {

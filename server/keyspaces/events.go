@@ -31,8 +31,9 @@ const (
 // event is a protocol.KeyspaceEvent whose text can still change.
 type event struct {
 	protocol.KeyspaceEvent
-	// keptAs is set if the event has replaced a keyspace. It is the name under which the replaced
-	// keyspace is kept, for as long as it exists.
+	// keptAs is set if the event says that one keyspace has replaced another. The replaced keyspace
+	// is kept for a while under another name, and keptAs is that name until the keyspace is
+	// deleted.
 	keptAs string
 }
 
@@ -44,7 +45,8 @@ func newEvent(code, format string, args ...any) event {
 	}}
 }
 
-// worded returns list with the final texts, which mention a replaced keyspace that is still kept.
+// worded returns the events in list with their final texts, which mention a replaced keyspace that
+// is still kept.
 func worded(list []event) []protocol.KeyspaceEvent {
 	if list == nil {
 		return nil
@@ -109,8 +111,9 @@ func (n *Node) Events() map[string][]protocol.KeyspaceEvent {
 	return all
 }
 
-// recordNameFreed records that no keyspace has this name any more. Beyond deletedNamesKept such
-// names, it forgets the events of the name that has been free for longest.
+// recordNameFreed records that no keyspace has this name any more. If there are then more than
+// deletedNamesKept such names, it forgets the events of the oldest, unless that name is in use
+// again in the view now.
 func (e *events) recordNameFreed(name string, now *catalog.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -137,8 +140,9 @@ func (e *events) forgetUnseen(now *catalog.View) {
 	}
 }
 
-// followCatalog records the changes of keyspaces in the catalog, and forgets the deleted ones. It
-// begins when the node is ready, because what the node replays before that has not happened now.
+// followCatalog records the changes of keyspaces in the catalog as events, and forgets the deleted
+// keyspaces. It begins when the node is ready. Until then the node replays old changes, which would
+// be recorded with the wrong time.
 func (n *Node) followCatalog() {
 	select {
 	case <-n.host.Ready():
@@ -148,7 +152,8 @@ func (n *Node) followCatalog() {
 
 	was := n.host.View()
 	for now := range n.host.Topology(n.ctx) {
-		// Spent is a watermark that moves when the catalog drops the entries of deleted groups.
+		// A deleted group normally appears among the changes. But the catalog may have dropped its
+		// entry already, and Spent, which is above the ids of all dropped entries, has then moved.
 		deleted := now.Spent != was.Spent
 		for g := range now.ChangedSince(was) {
 			n.events.recordGroupChange(g, was, now)
@@ -166,7 +171,8 @@ func (n *Node) followCatalog() {
 // entry in now.
 func (e *events) recordGroupChange(g *catalog.Group, was, now *catalog.View) {
 	old, _ := was.FindGroup(g.ID)
-	// First, the group's old name, if no keyspace has it any more.
+	// First look at the name that the group had. If no keyspace has that name any more, the group
+	// was deleted or renamed.
 	if _, taken := now.Keyspace(old.Name); old.Name != "" && !taken {
 		if g.Name == "" {
 			e.record(old.Name, "deleted", "deleted, with its group %d", g.ID)
@@ -174,6 +180,7 @@ func (e *events) recordGroupChange(g *catalog.Group, was, now *catalog.View) {
 			e.record(old.Name, "renamed", "its group %d is now keyspace %s", g.ID, g.Name)
 		}
 		e.recordNameFreed(old.Name, now)
+		// The group was a replaced keyspace, which had been kept under old.Name.
 		if catalog.IsReplaced(old.Name, g.ID) {
 			e.noLongerKept(old.Name)
 		}
@@ -182,7 +189,7 @@ func (e *events) recordGroupChange(g *catalog.Group, was, now *catalog.View) {
 		return
 	}
 
-	// Then its present name. before is the group that had this name in the earlier view.
+	// Then look at its present name. before is the group that had this name in the earlier view.
 	switch before, existed := was.Keyspace(g.Name); {
 	case existed && before != g.ID:
 		replaced := newEvent("replaced",
@@ -200,8 +207,9 @@ func (e *events) recordGroupChange(g *catalog.Group, was, now *catalog.View) {
 }
 
 // noLongerKept removes the mention of a replaced keyspace from its event, once that keyspace is
-// gone. It searches the events of all names: the replaced keyspace's name is derived from the
-// original name, but a long one is shortened.
+// gone. name is the name under which it was kept. The event is stored under the original name,
+// which cannot always be derived from name, because a long one is shortened. So all events are
+// searched.
 func (e *events) noLongerKept(name string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -246,7 +254,8 @@ func (e *events) recordSettingsChange(g, old *catalog.Group) {
 
 // recordElection records an event if this node has become the leader of g, so each election is
 // recorded by one node only. recorded has the term that was last recorded for each group. It
-// prevents duplicates, because a replica also changes within a term, as when it falls asleep.
+// prevents duplicates, because recordElection is called for every change of the replica, such as
+// falling asleep.
 func (n *Node) recordElection(g flotilla.GroupID, recorded map[flotilla.GroupID]flotilla.Term) {
 	defer n.guard.Recover(g, "noting events", nil)
 	if name, term := n.leadership(g); name == "" {

@@ -56,7 +56,20 @@ type Choice struct {
 	SourceLost bool
 }
 
-// Site is a source, and the keyspaces of a cluster that follow it or have switched from it.
+// Site is a source cluster, and the keyspaces of this cluster that follow it or have switched from
+// it. A failover switches them all, so that they take the writes in place of their originals at the
+// source. It is "planned" if the source is still running.
+//
+// There are two ways to say which keyspaces belong to a site. If the cluster is declared to be the
+// source's standby, the declaration has the source's addresses and says which names it covers. The
+// cluster then gives a plan, which compares its keyspaces with those of the source. Otherwise the
+// operator gives addresses, and the site has the keyspaces whose links lead there.
+//
+// Each keyspace becomes a Tenant, which is in one of these states:
+//   - Pending: the failover is to switch it.
+//   - Switched already.
+//   - Skipped: it is left out on purpose.
+//   - Absent: it should be switched, but has no usable copy. It counts as pending, and fails.
 type Site struct {
 	Source []string
 	// Tenants has the keyspace with the greatest lag first.
@@ -72,7 +85,7 @@ type Site struct {
 	declared bool
 }
 
-// Tenant is a keyspace of a site, with the result of the last command for it.
+// Tenant is a keyspace of a site. Switchover and Err are the result of the last command for it.
 type Tenant struct {
 	Name string
 	ops.Switchover
@@ -114,22 +127,27 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 		return nil, err
 	}
 
-	// The plan sorts the source's keyspaces by name: Current ones have an up-to-date copy here,
-	// Update ones have a copy whose settings are out of date, Copy ones have no complete copy yet,
-	// and Conflicts cannot get one. Orphans are copies whose original was deleted.
+	// The plan has lists of names: Current keyspaces have an up-to-date copy here, Update ones have
+	// a copy whose settings are out of date, Copy ones have no complete copy yet, and Conflicts
+	// cannot get one. Orphans are copies whose original was deleted. Without a declaration the plan
+	// is empty.
 	copies := slices.Concat(plan.Current, plan.Update)
 	for _, k := range keyspaces {
 		switch {
 		case catalog.IsReplaced(k.Name, k.Group):
-			// Leave out a replaced copy. It keeps its link, but has no clients and cannot switch.
+			// Leave out a copy that a newer one has replaced. It keeps its link, but has no clients
+			// and cannot switch.
 		case k.Link != nil && slices.Contains(copies, k.Name):
 			// The plan lists it as a copy, even if its link has other addresses than the
 			// declaration.
 			s.Tenants = append(s.Tenants, tenantOf(k))
 		case k.Link != nil && shareAMember(k.Link.Source, s.Source):
 			t := tenantOf(k)
-			// A keyspace that follows one of another name is a second follower, and must not take
-			// the original's place. If the URLs name no keyspace, only the plan can tell.
+			// The keyspace follows the source, but the plan does not list it as a copy. original is
+			// the keyspace that its URLs name. If that is another name, this keyspace is an
+			// additional follower, and must not take the original's place. If the URLs name no
+			// keyspace, skip it only if the plan lists any copies, and so has evidently been able
+			// to compare the clusters.
 			_, original := source.CutKeyspace(k.Link.Source)
 			if s.declared && !t.Switched && original != k.Name && (original != "" || len(copies) > 0) {
 				t.Skipped = "it does not follow the source's keyspace of its own name"
@@ -158,6 +176,8 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 	case len(s.Tenants) == 0:
 		return nil, fmt.Errorf("%w %s", ErrNoFollower, strings.Join(s.Source, ","))
 	}
+	// Failure says why the source could not be read. That matters only if something is left
+	// to switch.
 	if plan.Failure != "" && slices.ContainsFunc(s.Tenants, (*Tenant).Pending) {
 		return nil, fmt.Errorf("%w: %s", ErrUnreadable, plan.Failure)
 	}
@@ -168,9 +188,10 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 	return s, nil
 }
 
-// readPlan returns how far the cluster is from its declaration. Before a planned failover, it gives
-// the cluster a moment to copy what has just changed at the source, so that no new keyspace, CA or
-// suspension is left behind.
+// readPlan returns the plan, which says what the cluster lacks as a standby. Before a planned
+// failover, it gives the cluster a moment to copy what has just changed at the source, so that no
+// new keyspace, CA or suspension is left behind. If the source is lost, it returns the last plan
+// that the cluster has made.
 func readPlan(ctx context.Context, c Cluster, choice Choice) (ops.StandbyPlan, error) {
 	for end := time.Now().Add(settleTimeout); ; {
 		plan, err := ops.ShowStandby.Call(ctx, c, ops.StandbyRequest{Cached: choice.SourceLost})
@@ -209,8 +230,9 @@ func (s *Site) applyPlan(plan ops.StandbyPlan, choice Choice) {
 			if t := byName[name]; t == nil {
 				s.Tenants = append(s.Tenants, absentTenant(name, why))
 			} else if !choice.SourceLost || t.Skipped != "" {
-				// Replace the Tenant that Find has made. After the loss of the source, a usable
-				// link is kept instead, because the last plan may be older than that link.
+				// Replace the Tenant that Find has made. If the source is lost, a Tenant that is
+				// not skipped stays instead: the plan is then an old one, and the copy may have
+				// been made since.
 				*t = *absentTenant(name, why)
 			}
 		}
@@ -281,8 +303,9 @@ func (s *Site) Filter(met func(*Tenant) bool) []*Tenant {
 	return slices.DeleteFunc(slices.Clone(s.Tenants), func(t *Tenant) bool { return !met(t) })
 }
 
-// each calls do for up to limit keyspaces at a time, and stores each error in its Tenant. Once ctx
-// has ended, the remaining keyspaces get its cause as their error.
+// each calls do for the tenants, up to limit at a time, and stores each error in its Tenant. It
+// does not call do for an absent tenant. Once ctx has ended, the remaining tenants get its cause as
+// their error. done is passed to Progress.
 func (s *Site) each(
 	ctx context.Context,
 	done string,

@@ -153,6 +153,8 @@ func (l *Link) is(s State, attempt uint64) bool { return l.State == s && l.Attem
 // begin and the other transitions below change l if its state allows the step. They report whether
 // l has the step's result afterwards, so a repeated step succeeds too.
 func (l *Link) begin(attempt uint64) bool {
+	// The link must not be sealed. Unlifted must have room for this attempt, in case it is aborted.
+	// An attempt that is listed there has been aborted already.
 	if l.State == Following &&
 		l.Successor == 0 &&
 		len(l.Unlifted) < MaxUnlifted &&

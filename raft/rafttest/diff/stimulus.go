@@ -11,13 +11,23 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file gives each kind of input (a stimulus) to both halves of a pair: our core and the
-// reference, etcd's raft. Where our core behaves differently on purpose (a departure), the harness
-// checks that it was right to, counts the departure, and brings the reference into the same state.
+// This file gives each kind of input (a stimulus) to both halves of a pair. A pair is one simulated
+// node, and its halves are our core ("ours") and the reference, etcd's raft ("theirs"). w.act runs
+// one such step, and then compares the states and outputs of the halves.
+//
+// Where our core behaves differently on purpose (a departure), the harness checks that it was right
+// to, counts the departure, and brings the reference into the same state. The constants that begin
+// with dep name the departures. The functions that begin with align make up for a departure after
+// the step.
+//
+// p.now is the state of our core as the harness has last read it. Inside the function that is
+// passed to w.act, that is still the state before the stimulus. After the step, p.before has that
+// earlier state. A write to the log is "pending" until w.sync makes it durable.
 
 // deliver gives a message from the network to both halves of its receiver.
 func (w *simulation) deliver(inFlight inFlightMessage) {
 	p := w.nodes[inFlight.to]
+	// A snapshot whose membership lacks its receiver is given to neither half.
 	nonMember := inFlight.typ == wire.MsgSnapshot && !inFlight.snap.Membership.Contains(inFlight.to)
 	if nonMember {
 		w.countDeparture(depSnapshotOfOthers)
@@ -39,11 +49,13 @@ func (w *simulation) deliver(inFlight inFlightMessage) {
 	}
 
 	w.act(p, &stimulus{kind: doDeliver, m: m}, func() {
+		// Our core answers such a stale request with its own term, so expect that message.
 		if (m.typ == wire.MsgVote || m.typ == wire.MsgSnapshot) && m.term < p.now.term {
 			p.expectTermNotice(m.from)
 		}
 		isReply := m.typ == wire.MsgAppendReply || m.typ == wire.MsgHeartbeatReply
 		if p.now.role == raft.Leader && m.term == p.now.term && isReply {
+			// heard counts the ticks since the leader last heard from each peer.
 			p.heard[m.from] = 0
 		}
 
@@ -62,8 +74,9 @@ func (w *simulation) deliver(inFlight inFlightMessage) {
 	}
 }
 
-// context returns the Context that our core expects in m: its own number of a forwarded read, or,
-// in an append reply, the follower's incarnation.
+// context returns the Context that our core expects in m. For a forwarded read, that is the number
+// which the asking core gave the read. For an append reply, it is the follower's
+// incarnation (Life).
 func (w *simulation) context(m *message) uint64 {
 	switch m.typ {
 	case wire.MsgReadIndex:
@@ -88,7 +101,7 @@ func (w *simulation) deliverTheirs(p *pair, m *message) {
 	s := &p.now
 	switch {
 	case m.typ == wire.MsgTimeoutNow && m.term >= s.term && (s.lead != m.from || m.term > s.term):
-		// Ours campaigns only on the order of the leader that it knows.
+		// Ours obeys an order to campaign only if it comes from the leader that it knows.
 		w.countDeparture(depOrderOfNobody)
 		return
 	case m.typ == wire.MsgPreVoteReply && !m.reject && m.term != s.term+1:
@@ -99,8 +112,8 @@ func (w *simulation) deliverTheirs(p *pair, m *message) {
 		// Ours refuses a forwarded read unless it leads that term.
 		w.countDeparture(depReadNotLeader)
 		return
-	// The append straddles the commit index. Ours takes the part beyond it, while the reference
-	// would take nothing, so give it only that part.
+	// The append begins before the commit index and ends after it. Ours takes the entries after
+	// that index, while the reference would take none. So give the reference only those entries.
 	case m.typ == wire.MsgAppend &&
 		m.term >= s.term &&
 		m.index < s.commit &&
@@ -120,8 +133,10 @@ func (w *simulation) deliverTheirs(p *pair, m *message) {
 	p.theirs.step(m.toTheirs())
 }
 
-// heartbeatCommit returns the commit index that heartbeat m may give p, which is limited to the
-// part of the log known to equal the leader's. It also checks that our core has kept that limit.
+// heartbeatCommit returns the commit index that heartbeat m may give p. It is limited to
+// p.verified, the index up to which the log is known to equal the leader's. Under a new leader,
+// that is known only of the committed entries. heartbeatCommit also checks that our core has kept
+// that limit.
 func (w *simulation) heartbeatCommit(p *pair, m *message) wire.Index {
 	s, verified := &p.now, p.verified
 	if m.term > s.term || s.lead != m.from {
@@ -164,7 +179,7 @@ func (w *simulation) tick(p *pair) {
 		// A non-voter of ours forgets a silent leader, so make the reference forget it too.
 		if was.Role == raft.Follower && !was.Membership.IsVoter(p.id) && p.ours.core.Status().Leader != was.Leader {
 			w.countDeparture(depLearnerForgets)
-			_ = p.theirs.node.ForgetLeader() // if it fails, the states differ
+			_ = p.theirs.node.ForgetLeader() // a failure shows up when the states are compared
 		}
 	})
 }
@@ -180,8 +195,9 @@ func (w *simulation) campaign(p *pair) {
 	})
 }
 
-// equalizeApplied completes the writes of p if one half has applied more than the other, because
-// that decides whether it may campaign.
+// equalizeApplied completes the writes of p if one half has applied more than the other, or has a
+// snapshot that is not durable yet (pendingResets). Whether a half may campaign depends on what it
+// has applied.
 func (w *simulation) equalizeApplied(p *pair) {
 	if p.ours.applied != p.theirs.applied || p.ours.pendingResets > 0 || p.theirs.pendingResets > 0 {
 		w.sync(p, all)
@@ -243,6 +259,7 @@ func (w *simulation) readIndex(p *pair) {
 	w.reads++
 	id := w.reads
 	w.describe("read %d at %d", id, p.id)
+	// The read must get an index at least as high as any that is committed by this time.
 	p.asked[id] = &read{floor: w.maxCommit}
 	w.act(p, &stimulus{kind: doRead, read: id}, func() {
 		p.ours.core.ReadIndex(id)
@@ -261,10 +278,12 @@ func (w *simulation) unreachable(p *pair, peer wire.NodeID) {
 	})
 }
 
-// applyCommitHint passes on to the reference the commit index that our core has learned from
-// election message m, after checking it. It reports whether m must be withheld from the reference.
-// That is the case if m grants a vote, but the new commit index has made our core give up the
-// election.
+// applyCommitHint handles the commit index that our core's election messages carry as a hint, and
+// the reference's do not. If our core has taken a commit index from m, applyCommitHint checks it,
+// and writes it into the reference's private state.
+//
+// It reports whether m must be withheld from the reference. That is the case if m grants a vote,
+// but the new commit index has made our core give up the election.
 func (w *simulation) applyCommitHint(p *pair, m *message) bool {
 	if m.commitHint == 0 {
 		return false
@@ -337,6 +356,7 @@ func (w *simulation) alignState(p *pair, stim *stimulus) {
 	theirs := p.theirs.state()
 	switch {
 	case stim.kind == doTick && leads(was) && !leads(&p.now) && leads(&theirs):
+		// Our leader has stepped down for lack of a quorum, and the reference has not yet.
 		w.alignQuorumClock(p)
 	case p.now.role == raft.Follower &&
 		theirs.role == raft.PreCandidate &&
@@ -382,6 +402,8 @@ func (w *simulation) alignQuorumClock(p *pair) {
 		}
 	}
 
+	// In a joint configuration the leader needs a majority of both sets of voters, the new and the
+	// outgoing ones.
 	hasMajority := func(half nodeSet) bool { return 2*len((half&heard).list()) > len(half.list()) }
 	if s := &p.before; hasMajority(s.voters) && (s.outgoing == 0 || hasMajority(s.outgoing)) {
 		w.failf(p, "steps down although %v of voters %v, outgoing %v, were heard within an election timeout",
@@ -390,7 +412,7 @@ func (w *simulation) alignQuorumClock(p *pair) {
 	}
 
 	w.countDeparture(depQuorumClock)
-	// The reference accepts MsgCheckQuorum only from a local thread, and this is the id of its
+	// The reference accepts MsgCheckQuorum only from a local thread, and local is the id of its
 	// append thread. It needs two checks: the first one only forgets which followers were
 	// recently active.
 	local := ^uint64(0)
@@ -399,8 +421,8 @@ func (w *simulation) alignQuorumClock(p *pair) {
 	}
 }
 
-// alignLeave asks the reference to leave its joint configuration when ours has done so and it
-// has not.
+// alignLeave asks the reference to leave its joint configuration if our core has begun to leave it
+// and the reference has not.
 func (w *simulation) alignLeave(p *pair) {
 	ours, theirs := p.ours.log, p.theirs.log
 	// Go on only if our leader's log has an entry more than the reference's, and that entry is the
@@ -414,7 +436,7 @@ func (w *simulation) alignLeave(p *pair) {
 	if set := wire.ReadChangeSet(wire.NewReader(ours[len(theirs)].Data)); len(set.Changes) > 0 {
 		return
 	}
-	// Ours may be first only when a transfer of leadership has just ended.
+	// Ours may leave before the reference only when a transfer of leadership has just ended.
 	if p.before.transferee == 0 {
 		w.failf(p, "ours leaves a joint configuration before the reference does")
 		return

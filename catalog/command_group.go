@@ -8,6 +8,10 @@ import (
 
 // CreateGroup creates a group with the given members. ID 0 stands for the lowest id that no group
 // has ever had. An id that another group has or had is refused. Result.Value is the group's id.
+//
+// Ids are never reused. A deleted group keeps its row in the group table as a tombstone, until that
+// is garbage-collected. An import reserves an id and a name for a group whose first replica is
+// still being built from an exported state.
 type CreateGroup struct {
 	ID               wire.GroupID
 	Kind             string
@@ -21,8 +25,9 @@ type CreateGroup struct {
 // routed to the group. Result.Value is the topology's version.
 type DeleteGroup struct{ ID wire.GroupID }
 
-// PlaceGroup sets the wanted voters, learners and leader of a group. IfVersion is as in
-// SetNodeState. Result.Value is the topology's version.
+// PlaceGroup sets the wanted voters, learners and leader of a group. IfVersion, when not 0, is the
+// topology's version that the placement was decided on, and the command is refused at any other
+// version. Result.Value is the topology's version.
 type PlaceGroup struct {
 	ID               wire.GroupID
 	Voters, Learners []wire.NodeID
@@ -30,7 +35,8 @@ type PlaceGroup struct {
 	IfVersion        uint64
 }
 
-// ReportMembers records the membership that a group's leader has applied. It must not be joint. A
+// ReportMembers records the membership that a group's leader has applied. The membership must not
+// be joint, that is, in the middle of a change. Its Index is its position in the group's log. A
 // report with an index that is not higher than the known one is Unchanged. Result.Value is the
 // index known afterwards.
 type ReportMembers struct {
@@ -38,9 +44,12 @@ type ReportMembers struct {
 	Members wire.Membership
 }
 
-// ReplicaEnded records that Node has durably deleted its replica of a group. Generation is the
-// node's data directory. Index identifies the removal (Group.LeftAt); a late command about an
-// earlier removal is Unchanged. Result.Value is Index.
+// ReplicaEnded records that Node has durably deleted its replica of a group. A node that was
+// removed from a group is listed in Group.Left until then, and cannot be added to the group again.
+//
+// Generation identifies the node's data directory. Index is the index of the membership that
+// removed the node (Group.LeftAt), so a late command about an earlier removal is Unchanged.
+// Result.Value is Index.
 type ReplicaEnded struct {
 	ID         wire.GroupID
 	Node       wire.NodeID
@@ -108,7 +117,8 @@ func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 
 	if i, found := s.searchGroup(id); found {
 		old := &s.Groups[i]
-		// A repetition of the command that created the group is harmless.
+		// The id is taken. A repetition of the command that created the group is harmless. It is
+		// recognized by the same kind, name and first membership (Origin).
 		if !old.Deleted && old.Kind == g.Kind && old.Name == g.Name && old.Origin.Equal(&g.Origin) {
 			return Result{Unchanged, uint64(id)}
 		}
@@ -119,7 +129,8 @@ func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 	if _, reserved := s.FindImport(id); reserved || s.Swept(id) {
 		return Result{RefusedInvalid, uint64(id)}
 	}
-	// Nodes that were lost before a recovery of group 0 may have given out the ids below FirstFree.
+	// A recovery of group 0 may have lost the record of groups that were created shortly before.
+	// Those may have had any id below FirstFree, so these ids are skipped.
 	if id < s.Recovery().FirstFree {
 		return Result{RefusedSkipped, uint64(s.Recovery().FirstFree)}
 	}

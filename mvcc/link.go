@@ -12,12 +12,23 @@ import (
 
 // A keyspace can follow a source, which is an etcd or another keyspace, by replaying its revisions.
 // The link is the part of the state that says so, and how far a switch to this keyspace has come
-// (package linkwire).
+// (package linkwire). A link has one of these states:
+//
+//   - Copying: the keyspace is empty, and awaits its first copy of the source.
+//   - Following and Switching: the keyspace replays the source's changes (Link.Replays).
+//   - Diverged: the copy differs from the source, and is not to be trusted.
+//   - Switched: the keyspace has taken over, and takes writes itself. In all other states
+//     Link.Follows is true.
 //
 // A keyspace that follows a source must stay equal to it. What a node believes about the link may
 // be out of date, so the machine itself refuses whatever would make the two differ, in the order of
 // the log. No command creates a link: a keyspace gets it with its first state, and so never takes a
 // client's write before it is linked.
+//
+// The link lives in the head, which is the part of the state that is always in memory. head.Link is
+// its encoding, and head.link the decoded form, or nil without a link. A draft is the working copy
+// of the state on which a command or query runs, and d.out collects the response. A keyspace is
+// Retired once a restore has given its name to another keyspace.
 
 // Link returns the keyspace's link from memory. It is exported for flotilla's own packages.
 func (m *Machine) Link() linkwire.Link { return m.view.Load().currentLink() }
@@ -26,8 +37,8 @@ func (m *Machine) Link() linkwire.Link { return m.view.Load().currentLink() }
 // for flotilla's own packages.
 func (m *Machine) Fenced() bool { return m.view.Load().Fenced() }
 
-// Corrupt reports from memory whether the alarm CORRUPT is raised, also as a fence. It is exported
-// for flotilla's own packages.
+// Corrupt reports from memory whether the alarm CORRUPT is raised. That includes the alarm with
+// which another keyspace fences this one to take over. It is exported for flotilla's own packages.
 func (m *Machine) Corrupt() bool { return m.view.Load().alarmed(alarmCorrupt) }
 
 func (h *head) currentLink() linkwire.Link {
@@ -97,7 +108,8 @@ func (h *head) checkLinkedQuery(op mvccwire.Op, message []byte) error {
 		}
 		allowsStale = traits.Serializable
 	case mvccwire.OpLeaseInfo, mvccwire.OpLeases:
-		allowsStale = !h.link.Forward // a standby has no other way to show its leases
+		// a link that does not forward to its source has no other way to show leases
+		allowsStale = !h.link.Forward
 	case mvccwire.OpMayRenew:
 		if h.Retired {
 			return mvccwire.ErrRetired
@@ -108,7 +120,7 @@ func (h *head) checkLinkedQuery(op mvccwire.Op, message []byte) error {
 	}
 
 	switch barrier, inspects := linkwire.ReadBarrier(message); {
-	case inspects: // the link's own query
+	case inspects: // made by linkwire.Inspect, and answered in any state of the link
 	case !h.link.Replays() || barrier == 0 && !allowsStale:
 		// The link is not replaying the source, or the query needs a current answer and has no
 		// barrier.
@@ -119,9 +131,11 @@ func (h *head) checkLinkedQuery(op mvccwire.Op, message []byte) error {
 	return nil
 }
 
-// linkCommand carries out OpLink or OpReplay.
+// linkCommand carries out OpLink, which changes the state of the link, or OpReplay, which applies
+// changes of the source.
 func (d *draft) linkCommand(c flotilla.Command) error {
 	op, message := split(c.Data)
+	// Decode stores each field of the message at its field number.
 	var ints [linkwire.ItemTerm + 1]int64
 	var blobs [linkwire.ItemAmend + 1][]byte
 	if err := mvccwire.Decode(message, ints[:], blobs[:]); err != nil {
@@ -130,10 +144,12 @@ func (d *draft) linkCommand(c flotilla.Command) error {
 
 	switch term := flotilla.Term(ints[linkwire.ItemTerm]); {
 	case term != 0 && term != c.Term:
-		// The command was meant for another term, so its proposer no longer runs the link.
+		// The proposer has tied the command to the Raft term in which it led, and the entry has
+		// another term. So a deposed leader has proposed it, which does not run the link any more.
 		return mvccwire.ErrLinkChanged
 	case op == mvccwire.OpReplay && blobs[linkwire.ItemAmend] != nil:
-		// An amendment is a transaction that the link does not refuse. File.Rescue makes them.
+		// An amendment is a transaction that runs whatever the state of the link. File.Rescue makes
+		// them. d.exact would check the quota again after each put, which does not apply here.
 		d.exact = false
 		return d.writeKeys(mvccwire.OpTxn, blobs[linkwire.ItemAmend])
 	case op == mvccwire.OpReplay:
@@ -174,20 +190,23 @@ func (d *draft) changeLink(c linkwire.Change) error {
 	}
 
 	d.setLink(next)
-	// Once the replay has ended, the staged parts of a large revision will never be completed.
+	// A revision that is too large for one command is replayed in parts, which are stored until the
+	// last has arrived. If the link has stopped replaying, the rest will never come.
 	if d.link != nil && !next.Replays() {
 		d.dropParts()
 	}
 	return nil
 }
 
-// answerMayWrite answers OpMayWrite, which asks whether a request may be forwarded to the source.
-// It checks the rights of the caller that the request names, or else those of the query's
-// own caller.
+// answerMayWrite answers OpMayWrite, which asks whether a client's request may be forwarded to the
+// source. The query wraps that request, and the response is the link.
 func (d *draft) answerMayWrite(message []byte) error {
 	var b [linkwire.MayWriteCommand + 1][]byte
 	err := mvccwire.Decode(message, nil, b[:])
 	op, request := split(b[linkwire.MayWriteCommand])
+	// Both the query and the request inside it can name a caller. Check the rights of the request's
+	// caller, unless the query's own caller has limited rights. Such a caller must not gain rights
+	// by naming another.
 	if _, _, found := mvccwire.CutCaller(request); found && !d.caller.limited {
 		err = cmp.Or(err, d.identify(op, request))
 	}

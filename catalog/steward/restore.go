@@ -92,8 +92,8 @@ func (a *Admin) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o
 
 	err = a.admitName(ctx, name)
 	if o.Replace && errors.Is(err, ErrKeyspaceExists) {
-		// The name may be taken. Run the remaining checks on a temporary name such as the successor
-		// will have.
+		// The name is taken, which Replace allows. admitName has stopped at that, so run its
+		// remaining checks on a temporary name such as the new keyspace will have at first.
 		err = a.admitName(ctx, successorName(name))
 	}
 	if err != nil {
@@ -193,7 +193,7 @@ func (a *Admin) ReplaceKeyspaceState(
 func (a *Admin) SucceedKeyspace(ctx context.Context, name string, old wire.GroupID, state io.Reader,
 	confirm func(ctx context.Context, successor wire.GroupID) error,
 ) (wire.GroupID, error) {
-	holder := func(ctx context.Context, successor wire.GroupID) (wire.GroupID, error) {
+	findOld := func(ctx context.Context, successor wire.GroupID) (wire.GroupID, error) {
 		if err := confirm(ctx, successor); err != nil {
 			return 0, &wire.Error{
 				Code:   wire.CodeConflict,
@@ -203,14 +203,15 @@ func (a *Admin) SucceedKeyspace(ctx context.Context, name string, old wire.Group
 		}
 		return old, nil
 	}
-	id, _, err := a.replaceState(ctx, name, state, holder)
+	id, _, err := a.replaceState(ctx, name, state, findOld)
 	return id, err
 }
 
 // DiscardKeyspace deletes a keyspace that was replaced, or a successor that has not got its name
 // yet. It refuses any other.
 func (a *Admin) DiscardKeyspace(ctx context.Context, id wire.GroupID) error {
-	if _, err := a.Settings(ctx); err != nil { // this brings the catalog here up to date
+	// called only because it brings this node's catalog up to date
+	if _, err := a.Settings(ctx); err != nil {
 		return err
 	}
 	name := a.s.cfg.Meta.View().NameOf(id)
@@ -239,18 +240,29 @@ func (a *Admin) SetTenant(ctx context.Context, id wire.GroupID, tenant uint64) e
 	})
 }
 
-// replaceState replaces the keyspace called name. It imports state as a successor under a temporary
-// name, waits until the successor is on its voters, and then swaps the names. Just before the swap
-// it calls holder, which returns the group that is to lose the name, or 0.
+// replaceState replaces the keyspace called name by a new group, the successor, that begins with
+// state. The old keyspace serves until the last step, and a failure before that leaves it as it is.
+//
+//  1. It stages the state, that is, reads it into local storage.
+//  2. It imports the staged state as the successor, under a temporary name.
+//  3. It gives the successor the old keyspace's settings, and waits for its voters (prepareSwap).
+//  4. It calls findOld, which returns the group that is to lose the name, or 0 if no group has the
+//     name. An error from findOld stops the replacement.
+//  5. One catalog command, Swap, gives the name to the successor and renames the old keyspace to
+//     oldName.
+//
+// Both a successor without its final name and a replaced keyspace have an expiry time
+// (catalog.Group.Until), after which expireLoop deletes them.
 func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
-	holder func(ctx context.Context, successor wire.GroupID) (wire.GroupID, error),
+	findOld func(ctx context.Context, successor wire.GroupID) (wire.GroupID, error),
 ) (id wire.GroupID, oldName string, err error) {
 	staged, err := a.s.cfg.Keyspaces.StageState(ctx, state)
 	if err != nil {
 		return 0, "", stageError(err)
 	}
 
-	// Raise the level only after staging, so that a bad input does not raise it.
+	// Replacing needs an upgrade level that shuts out older nodes, and RequireLevel raises the
+	// cluster to it. Do that only after staging, so that a bad input does not raise the level.
 	if err := a.RequireLevel(ctx, level.Tenants, "restoring in place"); err != nil {
 		return 0, "", errors.Join(err, staged.Discard())
 	}
@@ -269,15 +281,16 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 	if err == nil {
 		asking, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
 		defer cancel()
-		old, err = holder(asking, id)
+		old, err = findOld(asking, id)
 	}
 
-	// The swap gets a timeout of its own, because holder may have taken long to read the whole
+	// The swap gets a timeout of its own, because findOld may have taken long to read the whole
 	// successor.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
 	defer cancel()
-	// Store the old keyspace's tenant id if it is only derived, because the Swap passes on only a
-	// stored id.
+	// The successor must get the old keyspace's tenant id, which identifies a keyspace across
+	// restores. The Swap passes on only a stored id (Group.Tenant). A keyspace from below upgrade
+	// level 5 has none stored, and TenantOf derives one from its group id. Store that first.
 	if g, _ := a.s.cfg.Meta.View().FindGroup(old); err == nil && old != 0 && g.Tenant == 0 {
 		err = a.SetTenant(ctx, old, a.s.cfg.Meta.View().TenantOf(old))
 	}
@@ -294,16 +307,17 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 	return id, oldName, nil
 }
 
-// prepareSwap gives the successor id the settings of the keyspace called name. It then waits until
-// all the successor's voters that are up have its state, and these are a majority.
+// prepareSwap gives the group id, a successor, the settings of the keyspace called name. It then
+// waits until the successor is on all its voters that are up, and these are a majority.
 func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string) error {
 	_, err := s.proposeUntilDone(ctx, catalog.PrepareSwap{ID: id, Name: name})
 	if err == nil {
 		err = s.retry(ctx, func() error {
 			v, alive := s.cfg.Meta.View(), s.alive()
 			g, _ := v.FindGroup(id)
-			// Stop waiting also if the group has a majority of its voters (!AwaitsVoters), and all
-			// voters that it still lacks are down.
+			// Normally the wait ends when the group has all the members that it should have
+			// (Placed). It also ends if the group is stalled: it has a majority of its voters
+			// (!AwaitsVoters), and the voters that it still lacks are all down.
 			awaited := func(n wire.NodeID) bool { return alive(n) && !g.Members.IsVoter(n) }
 			stalled := !g.Settled() && !v.AwaitsVoters(&g) && !slices.ContainsFunc(g.Voters, awaited)
 			if g.Deleted || stalled || placement.Placed(v, &g) {

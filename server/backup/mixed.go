@@ -18,9 +18,25 @@ import (
 var ErrMixed = errors.New("the backup mixes two histories of this keyspace")
 
 // minBump separates ordinary differences between revisions from jumps. A restore raises ("bumps")
-// the revision by more than minBump, and the revision in an extent lags by less.
+// the revision by more than minBump. The revision in the name of a piece may lag behind the piece's
+// last command, but by less than minBump.
 const minBump = 500_000_000
 
+// mixedError reports that the pieces p and q come from two different clusters.
+//
+// A cluster that is bootstrapped again gives out the same group ids and log indexes as the lost
+// one. If both have shipped into one folder, their objects look alike, and a restore could combine
+// them into a state that never existed. This file detects that in four ways:
+//
+//   - During a replay, each section of changes must continue the command before it
+//     (continuityCheck).
+//   - Within a group, the revision must not fall, or jump without a reason (checkRevisions).
+//   - Pieces that cover the same log indexes must have the same commands (checkOverlaps).
+//   - Groups of one name must follow each other in the order of their ids (checkUnmixed).
+//
+// A keyspaceHistory is the pieces of one group under one name. A piece is either a base, which is
+// the whole state at the log index To, or changes, which are the commands after From up to To. Its
+// Revision is the keyspace's revision at To. First and Last are its times in Unix milliseconds.
 func mixedError(p, q piece) error {
 	return &ObjectError{
 		p.object.Key,
@@ -29,8 +45,9 @@ func mixedError(p, q piece) error {
 	}
 }
 
-// continuityCheck verifies that the changes of one section continue the history that a replay has
-// applied so far. It compares parent hashes, which identify the command at an index.
+// continuityCheck verifies that one section of changes continues what a replay has applied so far.
+// The replay and the section each have a parent hash for the last applied index, which is a hash of
+// the command there. If the two differ, they come from different clusters.
 type continuityCheck struct {
 	// have is the index of the replay, and want its parent hash there.
 	have flotilla.Index
@@ -42,6 +59,9 @@ type continuityCheck struct {
 	overlaps bool
 }
 
+// newContinuityCheck begins the check of the section with the extent e. If the section begins
+// before the index have, skip computes its hash from the command there. Otherwise the hash is the
+// one that is stored with the section.
 func newContinuityCheck(have flotilla.Index, want parentHash, e extent, content io.Reader) *continuityCheck {
 	if e.From < have {
 		return &continuityCheck{have: have, want: want, overlaps: true}
@@ -103,8 +123,9 @@ func (r *Reader) checkRevisions(ctx context.Context, history *keyspaceHistory) e
 			// to minBump.
 			return mixedError(next, prev)
 		case rise/minBump <= int64(next.To-prev.To)>>10:
-			// The rise is no jump: it has at most one multiple of minBump for each 1,024 log
-			// entries in between, besides a remainder below minBump.
+			// The rise is no jump, because ordinary writes may explain it. The allowance is minBump
+			// for each 1,024 log entries in between, plus a remainder below minBump. So a long gap
+			// between two pieces permits a larger rise.
 		case revisions.Bumped(prev.Revision, next.Revision) || r.mayHaveBumped(ctx, history, prev, next):
 			// A jump, which a recovery in place or a promotion explains.
 			jumpedFrom, jumpedTo = prev.Revision, next
@@ -117,8 +138,8 @@ func (r *Reader) checkRevisions(ctx context.Context, history *keyspaceHistory) e
 }
 
 // mayHaveBumped reports whether a command may have raised the revision from that of prev to that of
-// next. Such a high revision can also belong to a second history that version 0.3 has restored, so
-// only the commands can tell.
+// next. The revisions alone cannot tell, because a second cluster that version 0.3 has restored
+// also begins at a very high revision. So it reads the commands.
 func (r *Reader) mayHaveBumped(ctx context.Context, history *keyspaceHistory, prev, next piece) bool {
 	// Walk the changes backwards from next, looking for a command that bumps. reached is the index
 	// down to which they have been searched.
@@ -134,29 +155,37 @@ func (r *Reader) mayHaveBumped(ctx context.Context, history *keyspaceHistory, pr
 				return nil
 			})
 		})
-		// An unreadable piece matters only to a replay that needs it.
+		// Give an unreadable piece the benefit of the doubt. A replay that needs the piece will
+		// fail on it anyway.
 		if found || err != nil {
 			return true
 		}
 
 		reached = c.From
-		// The search has passed prev. It stops only at a base or at a lower revision, because the
-		// revision in the name of changes may lag.
+		// Give up once the search has gone back beyond prev. If prev is a piece of changes, its
+		// revision may lag, so the bump may be in an earlier piece. The search then goes on until
+		// it meets a piece with a lower revision.
 		if reached < prev.To && (prev.Kind == kindBase || c.Revision < prev.Revision) {
 			return false
 		}
 	}
-	// The changes have run out, so the command may be in a gap. Assume so, unless the new revision
-	// looks like the work of a restore by version 0.3, which set it to the time in microseconds
-	// (nearClock; the division by 1000 gives milliseconds). A real bump gives such a revision only
-	// if the old one was long already, with more than 14 digits.
+	// No piece has the command. It may still have been in a gap of the backup. Assume so if all of
+	// this holds:
+	//
+	//   - The search has ended at a gap before it reached prev.
+	//   - next is not older than prev.
+	//   - The new revision does not look like the work of a restore by version 0.3, which set it to
+	//     the time in microseconds (nearClock; the division by 1000 gives milliseconds). The
+	//     exception is an old revision that had more than 14 digits already (Long), because a real
+	//     bump from there can also end near the clock.
 	const decade = 3650 * dayMillis
 	nearClock := next.Last-decade < next.Revision/1000 && next.Revision/1000 < next.Last+dayMillis
 	return reached > prev.To && prev.Last <= next.Last && (revisions.Long(prev.Revision) || !nearClock)
 }
 
-// unmixed returns the histories of one name, with an error if they are mixed. If m is a time before
-// the second cluster history began, it returns only the pieces of the first.
+// unmixed returns the keyspace histories of one name, with an error if they mix two clusters. If
+// they do and m is a time, it drops the pieces after m and checks again. So a moment before the
+// second cluster began can still be restored.
 func (r *Reader) unmixed(
 	ctx context.Context,
 	histories []*keyspaceHistory,
@@ -173,9 +202,10 @@ func (r *Reader) unmixed(
 	return earlier, r.checkUnmixed(ctx, earlier...)
 }
 
-// checkUnmixed looks for a second cluster history among the keyspace histories of one name, which
-// are given oldest first. A continuityCheck is not enough. It sees only the pieces of one chain,
-// and would let a restore follow the longer history although the shorter one is more recent.
+// checkUnmixed looks for pieces of a second cluster among the keyspace histories of one name, which
+// are given oldest first. A continuityCheck is not enough, because it sees only the pieces that one
+// replay reads. A restore could then follow the cluster with the longer log, although the other
+// cluster is more recent.
 func (r *Reader) checkUnmixed(ctx context.Context, histories ...*keyspaceHistory) error {
 	// before has the first piece of each earlier history.
 	var before []piece
@@ -191,9 +221,13 @@ func (r *Reader) checkUnmixed(ctx context.Context, histories ...*keyspaceHistory
 			continue
 		}
 
-		// A revision that version 0.3 has restored is the time of that restore in microseconds.
-		// Group ids rise, so a group that ended before a group with a lower id was restored belongs
-		// to another history.
+		// Compare with the groups that have lower ids. One cluster gives out rising ids, so this
+		// group must have been created after those. If it ended before one of them began, the two
+		// belong to different clusters.
+		//
+		// When the group of p began is known if version 0.3 has restored it, because its revision
+		// is then the time of that restore in microseconds. The revision is taken for such a time
+		// if p was written within a day after it.
 		for _, p := range before {
 			const longestRestore = dayMillis
 			restoredAt, last := p.Revision/1000, pieces[len(pieces)-1]
@@ -207,8 +241,9 @@ func (r *Reader) checkUnmixed(ctx context.Context, histories ...*keyspaceHistory
 	return nil
 }
 
-// checkOverlaps compares changes that overlap in the log but not in time. Clocks can cause that
-// too, so only their commands decide.
+// checkOverlaps compares pieces of changes that cover the same log indexes, but whose times do not
+// overlap. That suggests two clusters. Wrong clocks can cause it too, so it is an error only if the
+// commands differ.
 func (r *Reader) checkOverlaps(ctx context.Context, history *keyspaceHistory) error {
 	// furthest is the piece so far that reaches the highest index.
 	var furthest piece
@@ -217,7 +252,7 @@ func (r *Reader) checkOverlaps(ctx context.Context, history *keyspaceHistory) er
 			end := min(p.To, furthest.To)
 			one, err := r.lastParentHash(ctx, p, p.From, end)
 			other, otherErr := r.lastParentHash(ctx, furthest, p.From, end)
-			// An unreadable piece matters only to a replay that needs it.
+			// Ignore an unreadable piece. A replay that needs the piece will fail on it anyway.
 			if err == nil && otherErr == nil && one != other {
 				return mixedError(p, furthest)
 			}

@@ -22,19 +22,21 @@ import (
 type Question struct {
 	// Timeout bounds the wait for the members.
 	Timeout time.Duration
-	// ConnectedWithin is how old the outcome of a connection to the same address may be, whichever
-	// link has made it.
+	// ConnectedWithin is how long the outcome of an attempt to connect to an address may be reused.
+	// The attempt may have been made for another link.
 	ConnectedWithin time.Duration
 	// ServedWithin and FailedWithin say how long the outcome of an earlier read may be reused,
 	// provided that the member takes connections and the credentials are the same. A served read is
-	// reused for ServedWithin. A failed one is reused for as long as reads had been failing, up to
-	// FailedWithin.
+	// reused for ServedWithin. A failed one is reused for as long as reads had been failing before
+	// it, up to FailedWithin. After 8 seconds of failures, for example, the next read is made 8
+	// seconds later.
 	ServedWithin, FailedWithin time.Duration
 	// UntilServed ends the probe as soon as one member serves the read. The answers of the others
 	// then mean nothing.
 	UntilServed bool
-	// Insist asks again and again until Timeout. A node that cannot read the credentials then
-	// connects without any.
+	// Insist repeats a read that has failed, until its answer is conclusive or Timeout has passed.
+	// It also makes a node that cannot read the credentials connect without any. Without Insist,
+	// that node asks no member.
 	Insist bool
 }
 
@@ -64,8 +66,16 @@ type Member struct {
 	URL string
 }
 
-// Prober finds out what one node sees of sources, by trying a linearizable read at each member. A
-// thousand links may have their sources at the same addresses, so it remembers two things:
+// Prober finds out what one node sees of sources. A source is the cluster that a keyspace follows,
+// and a link is that relation. A probe has these steps:
+//
+//  1. It reads the link's credentials from their directory. What the files hold is called the
+//     secrets.
+//  2. For each member of the source, it checks that a server answers at the member's address
+//     (connect).
+//  3. It tries a linearizable read at that member (ask).
+//
+// A thousand links may have their sources at the same addresses, so a Prober remembers two things:
 //   - For each address, the outcome of the last connection. All links share it, so an address that
 //     is down is dialled once for all.
 //   - For each source, the outcome of the last read at each endpoint.
@@ -95,8 +105,9 @@ type probedSource struct {
 	members []Member
 }
 
-// probedRead is the last read at an endpoint. at is when it was made, and since is when reads began
-// to have this Kind. secrets are those that it used, or nil if it must not be reused.
+// probedRead is the last read at an endpoint. at is when it was made. since is when the current
+// series of reads with the same Kind of answer began. secrets are the credentials that the read
+// used, or nil if its answer must not be reused.
 type probedRead struct {
 	Answer
 	secrets   *secrets
@@ -135,16 +146,16 @@ func (p *Prober) Probe(ctx context.Context, cfg Config, q Question) (view View, 
 		view.Credentials, s = err.Error(), &secrets{}
 	}
 	if err == nil || q.Insist {
-		// Give the client the secrets, with a time of checking in the future, so that it reads no
-		// files itself.
+		// Give the client the secrets. It reads the files again once they have gone unchecked for a
+		// while, so date the last check in the future to prevent that.
 		c.cluster.credentials.valid = s
 		c.cluster.credentials.checked = time.Now().Add(q.Timeout)
 		ctx, cancel := context.WithTimeout(ctx, q.Timeout)
 		defer cancel()
-		one := probe{Prober: p, Question: q, known: known, secrets: s, anonymous: err != nil}
+		thisProbe := probe{Prober: p, Question: q, known: known, secrets: s, anonymous: err != nil}
 		view.Answers = make([]Answer, len(c.members))
 		err = inParallel(ctx, len(c.members), func(ctx context.Context, i int) error {
-			view.Answers[i] = one.askUntilSure(ctx, c.members[i])
+			view.Answers[i] = thisProbe.askUntilSure(ctx, c.members[i])
 			if q.UntilServed && view.Answers[i].Kind == "" {
 				cancel()
 			}
@@ -257,7 +268,8 @@ func (p probe) askUntilSure(ctx context.Context, m *member) Answer {
 func (p probe) ask(ctx context.Context, m *member) Answer {
 	read := &p.known.reads[m.index]
 	if err := p.connect(ctx, m); err != nil {
-		// Forget the last read, because another server may come back at this address.
+		// Forget the last read, because another server may come back at this address. A cancelled
+		// probe says nothing about the address, and keeps the read.
 		if !errors.Is(ctx.Err(), context.Canceled) {
 			guard.Locked(&p.mu, func() { read.secrets = nil })
 		}
@@ -279,10 +291,11 @@ func (p probe) ask(ctx context.Context, m *member) Answer {
 
 	var id uint64
 	var members []Member
+	// m.view is a client for this member alone. Asking for the revision is the linearizable read.
 	err := m.view().do(ctx, func(s *session) (err error) {
 		_, err = s.revision(ctx)
 		if err == nil {
-			id, members, _ = s.listMembers(ctx) // the read is what counts
+			id, members, _ = s.listMembers(ctx) // a failure to list them does not fail the probe
 		}
 		return err
 	})
@@ -345,12 +358,16 @@ func (p probe) connect(ctx context.Context, m *member) error {
 			// A server has answered, even if only to refuse the certificate.
 			address.failure, address.onlyFor = nil, nil
 		case ended(dialing) && time.Since(began) < failoverTimeout:
-			// This try had too little time for its failure to count for other links.
+			// The caller's deadline has cut this try short, before the time that a member normally
+			// gets (failoverTimeout). Do not store the failure, so that it does not count for
+			// other links.
 			return err
 		case ended(dialing), failedBefore && address.onlyFor != p.known:
-			// A timeout, or a failure that is not this source's alone, counts for all sources.
+			// The failure counts for all sources if it is a timeout, or if the previous try has
+			// failed too and that failure was not marked as this source's alone.
 			address.failure, address.onlyFor = errors.Unwrap(err), nil
 		default:
+			// Only this source is known to fail here, perhaps because of its tenant's limit.
 			address.failure, address.onlyFor = errors.Unwrap(err), p.known
 		}
 		address.at = time.Now()

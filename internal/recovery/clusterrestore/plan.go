@@ -16,9 +16,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// plan decides what the new cluster consists of. It takes the newest catalog among the sources
-// (backup, archives and data directories). For each group in that catalog, it collects the states
-// that the sources offer, of which choice.best picks one.
+// plan decides what the new cluster consists of. A restore can have several sources (a backup,
+// archives and data directories), which were saved at different times and may each lack something.
+// newPlan combines them in four steps:
+//
+//  1. It takes the newest catalog among the sources.
+//  2. It adopts the keyspaces that are newer than that catalog, that is, it adds them to it.
+//  3. For each group, it collects what each source has of the group. That is called an offer, and
+//     choice.best picks one offer to restore.
+//  4. It deletes from the catalog the groups that no source can restore, and records what is
+//     missing.
+//
+// A keyspace is "set aside" while it has a temporary name from a restore in place: either it has
+// been replaced, or it is being prepared to replace another. Such a keyspace is due to be deleted,
+// so the plan does not report its absence.
 type plan struct {
 	*sources
 	// base is the source of the catalog. view is a copy of that catalog, which the plan edits: it
@@ -32,14 +43,15 @@ type plan struct {
 // choice holds the states that the sources offer for one group.
 type choice struct {
 	group catalog.Group
-	// offers has one entry for each source that knows the group. An offer whose Open is nil has no
+	// offers has one entry for each source that knows the group. An offer has a state that ends at
+	// the log index Index, and Committed is the last index that its source knows to be committed.
+	// Fault describes a certain loss, and Lacks a possible one. An offer whose Open is nil has no
 	// usable state, and its Fault says why.
 	offers []*saved.Group
-	// remark is set only for a keyspace that is newer than the catalog. It is a text for the
-	// operator, and says what such a keyspace lacks.
+	// remark is set only for an adopted keyspace. It tells the operator what that keyspace lacks.
 	remark string
-	// replaces says that such a keyspace takes the place of an older one of the same name, whose
-	// properties are then lost.
+	// replaces says that an adopted keyspace takes the place of an older one of the same name,
+	// whose policy (access and settings) is then lost.
 	replaces bool
 }
 
@@ -67,8 +79,9 @@ func newPlan(ctx context.Context, s *sources) (*plan, error) {
 }
 
 // adoptNewKeyspaces adds to the catalog the keyspaces that a source has, but that were created or
-// restored after the catalog was saved, and returns a choice for each. They get no trust or
-// settings, because an earlier keyspace of that name may have been another tenant's.
+// restored after the catalog was saved, and returns a choice for each. An adopted keyspace does not
+// inherit the policy (access and settings) that the catalog has under its name, because the earlier
+// keyspace of that name may have been another tenant's.
 func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
 	adopted := map[wire.GroupID]*choice{}
 	groupByName := map[string]wire.GroupID{}
@@ -81,12 +94,14 @@ func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
 			// NewName is set only for a keyspace that the catalog may not know.
 			name := source.Groups[id].NewName
 			g, _ := p.view.FindGroup(id)
-			// Skip a group that the catalog has deleted or set aside, and one whose name the
-			// catalog gives to the same or a newer group (ids only rise). If the new group has no
-			// usable state, keep the older group of that name, and record the loss.
+			// Skip the group if the catalog has deleted it, or if a restore has taken its name
+			// (FormerName). Also skip it if the catalog gives the name to this group already, or to
+			// a newer one, which has a higher id.
 			if name == "" || g.Deleted || g.FormerName != "" || groupByName[name] >= id {
 				continue
 			} else if source.Groups[id].Open == nil && groupByName[name] != 0 {
+				// The new group has no usable state, but the catalog has an older group of that
+				// name. Keep the older group, and record the loss.
 				source.Faults = append(source.Faults, fmt.Sprintf(
 					"keyspace %s is as it was before its last restore: %s",
 					name,
@@ -102,7 +117,8 @@ func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
 			if c.replaces {
 				p.put(catalog.Group{ID: groupByName[name], Deleted: true})
 			}
-			// The restore places each group anew, but a catalog without voters is not valid.
+			// A group without voters makes the catalog invalid, so give it those of group 0. Which
+			// voters they are does not matter, because the restore places each group anew.
 			meta, _ := p.view.FindGroup(wire.MetadataGroup)
 			p.put(catalog.Group{ID: id, Kind: catalog.KeyspaceKind, Name: name, Voters: meta.Voters}.Founded())
 			adopted[id] = c
@@ -137,8 +153,8 @@ func (p *plan) dropLeftOut() (err error) {
 			p.put(catalog.Group{ID: c.group.ID, Deleted: true})
 		}
 		// Record a keyspace that is left out as missing its keys, and an adopted keyspace as
-		// missing its policy. Groups that are no keyspaces, or that nobody will miss, get
-		// no record.
+		// missing its policy (property.Terms). A group that is no keyspace gets no record, nor does
+		// one that describe leaves out of the report.
 		switch _, listed := c.describe(); {
 		case c.group.Name == "" || !listed:
 		case c.leftOut():
@@ -165,18 +181,21 @@ func (p *plan) dropLeftOut() (err error) {
 }
 
 // recordMissing records in the catalog what is not restored, so that status reports it. Such
-// records need upgrade level 5, as does the record of the missing backup, which package restore
-// adds. Raising the level is harmless, because no node of an earlier version runs in the new
-// cluster.
+// records need upgrade level 5, so it raises the level if needed. That is harmless, because no node
+// of an earlier version runs in the new cluster.
+//
+// It raises the level also if only a protection of the whole cluster is lost, such as its backup
+// (carry.ClusterMissing). Package restore adds the record for that later.
 func (p *plan) recordMissing(missing []catalog.Missing) {
-	// Leave the catalog alone if it was never upgraded, or if nothing is missing.
+	// Leave the catalog alone if it is still at the level of version 0.2 (not Upgraded), or if
+	// nothing is missing.
 	if !p.view.Upgraded || len(missing)+len(carry.ClusterMissing(property.WholeCluster, p.view)) == 0 {
 		return
 	}
 	meta, _ := p.view.FindGroup(wire.MetadataGroup)
 	if was := p.view.Level(); was < level.Version05 {
 		p.view.Finalized = level.Version05
-		// The new level stores the access in packed form.
+		// Level 5 stores group 0's Access in packed form, so convert it.
 		meta.Access = meta.Access.Packed()
 		p.notes = append(p.notes, fmt.Sprintf(
 			"the upgrade level rises from %d to %d, so that status can report what is missing: all nodes need this version",
@@ -196,7 +215,9 @@ func (p *plan) position() saved.Position {
 	return saved.Position{Index: max(at.Index, 1), Term: max(at.Term, p.base.Catalog.EpochTerm, 1)}
 }
 
-// findTerms looks up the Raft terms of the offers, if they differ in index and so must be compared.
+// findTerms fills in the Raft terms of the offers, which best needs to tell which state is newer.
+// Looking a term up takes a request to the source, so it is done only for an offer whose index
+// differs from that of another usable offer.
 func (c *choice) findTerms(ctx context.Context) {
 	for _, g := range c.offers {
 		differs := func(o *saved.Group) bool { return o.Open != nil && o.Index != g.Index }
@@ -213,6 +234,8 @@ func (c *choice) best() (best *saved.Group) {
 		case g.Open == nil:
 			// This source has no usable state.
 		case best == nil, best.Damaged && !g.Damaged, best.Damaged == g.Damaged && g.Newer(best.Position):
+			// g is the first usable state, or is intact while best is damaged, or is the newer of
+			// two that are alike in that respect.
 			best = g
 		}
 	}

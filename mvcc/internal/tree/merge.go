@@ -10,25 +10,28 @@ import (
 )
 
 const (
+	// writeBytes is how many bytes of new nodes a builder gathers before it writes them.
 	writeBytes = 256 << 10
-	// maxPending is the size in bytes of a level's pending entries above which a node is made of
-	// them. Half a node is then left over, so that an insertion into a full node leaves no
-	// tiny one.
+	// maxPending is the size in bytes of a level's pending entries (see builder) above which a node
+	// is made of them. Half a node is then left over for the next node. So an insertion into a full
+	// node does not split off a tiny one.
 	maxPending = nodeBytes * 3 / 2
 
-	// A leaf that a merge writes for at most fewChanges is split into leaves of smallLeafBytes.
-	// With still smaller leaves, the larger branches would cost more than the leaves save.
+	// A leaf that a merge rewrites for at most fewChanges changes may be split into leaves of
+	// smallLeafBytes; see builder.leafBytes. With still smaller leaves, the larger branches would
+	// cost more than the leaves save.
 	smallLeafBytes = 512
 	fewChanges     = 8
-	// minLeafEntries keeps small leaves of long keys from doubling the index, since a branch
-	// repeats the first key of each.
+	// minLeafEntries is about how many entries a small leaf keeps at least. A branch repeats the
+	// first key of each leaf, so leaves with one or two long keys would store most keys twice.
 	minLeafEntries = 8
 )
 
 var builders = sync.Pool{New: func() any { return &builder{out: make([]byte, 0, writeBytes+4*nodeBytes)} }}
 
-// Merge appends the nodes that changes alter, and returns the new version. The keys of changes must
-// rise. Nothing is durable before Commit.
+// Merge applies changes to the tree, and returns the new version. It appends new nodes to the file
+// in place of those that the changes alter, so v stays readable. The keys of changes must rise, and
+// a nil value deletes its key. Nothing is durable before Commit.
 func (v Version) Merge(changes []Entry) (Version, error) {
 	if len(changes) == 0 {
 		return v, nil
@@ -49,7 +52,8 @@ func (v Version) Append(entries iter.Seq2[[]byte, []byte]) (Version, error) {
 			b.add(0, Entry{key, value})
 		} else {
 			// Merging the first entry leaves the right edge of the tree pending, so the others can
-			// simply be added.
+			// simply be added. That merge may have chosen small leaves, and the entries that follow
+			// should fill whole ones.
 			b.mergeRoot(v.root, []Entry{{key, value}})
 			b.leaf = nodeBytes
 		}
@@ -95,10 +99,16 @@ func (b *builder) result(v Version) (Version, error) {
 
 // builder writes a new version of a tree from left to right, copy-on-write.
 //
-// Each level has a list of pending entries. When that has grown large enough, its first entries
-// become a node, and a reference to that node becomes a pending entry of the level above. A subtree
-// without changes is not rewritten: its reference is copied into the pending entries of its
+// Level 0 has the leaves. An entry of a higher level has the first key of a child node, and the
+// child's ref, which is its offset, size and checksum in the file.
+//
+// Each level has a list of pending entries. When that list has grown large enough, its first
+// entries become a node, and the ref of that node becomes a pending entry of the level above. A
+// subtree without changes is not rewritten: its ref is copied into the pending entries of its
 // parent's level.
+//
+// The file's pool has the cache of nodes that all files share. Its functions Hot and Scattered let
+// the owner of the tree say, by key, which leaves are worth caching and which may be cut small.
 type builder struct {
 	file   *File
 	levels []*level
@@ -106,8 +116,10 @@ type builder struct {
 	out    []byte // nodes that are not written yet
 	at     int64  // the offset in the file at which out goes
 	leaf   int    // the size at which leaves are currently cut
-	live   int64
-	err    error
+	// live is the bytes of the nodes that belong to the new version. The rest of the file is
+	// garbage.
+	live int64
+	err  error
 }
 
 // level is a builder's work on one level of the tree.
@@ -116,7 +128,7 @@ type level struct {
 	// old is the buffer for reading the nodes that are replaced, which mostly follow each other in
 	// the file.
 	old    window
-	cached bool // whether the last of those was in the cache
+	cached bool // whether the node that was replaced last was in the cache
 }
 
 func (b *builder) level(n int) *level {
@@ -179,12 +191,12 @@ func (b *builder) merge(r ref, buffer *window, changes []Entry) {
 		}
 
 		// Child i gets the changes below the first key of the next child.
-		own := len(changes)
+		forChild := len(changes)
 		if i+1 < n.count() {
-			own = Below(changes, n.key(i+1))
+			forChild = Below(changes, n.key(i+1))
 		}
-		b.merge(n.child(i), &b.levels[n.level()-1].old, changes[:own])
-		changes, i = changes[own:], i+1
+		b.merge(n.child(i), &b.levels[n.level()-1].old, changes[:forChild])
+		changes, i = changes[forChild:], i+1
 	}
 }
 
@@ -218,7 +230,8 @@ func (b *builder) mergeLeaf(n node, changes []Entry) {
 
 // leafBytes returns the size of the leaves that replace n. A leaf that is rewritten for only a few
 // changes is mostly copied unchanged, and probably will be again, so it is cut into small leaves.
-// Those are joined again by a merge that has many changes for them, and when the file is copied.
+// That is done only in a large file, and only for keys whose writes the pool calls scattered. Small
+// leaves are joined again by a merge that has many changes for them, and when the file is copied.
 func (b *builder) leafBytes(n node, changes int) int {
 	p := b.file.pool
 	if changes > fewChanges || b.live <= p.LargeFile || p.Scattered == nil || !p.Scattered(n.key(0)) {
@@ -307,8 +320,10 @@ func (b *builder) addToParent(start int) {
 }
 
 // cacheIfHot caches a node that this merge has just built, if the next writes are likely to read
-// it. For a large file it caches only nodes that replace cached ones, because restoring or copying
-// that file would otherwise fill the cache.
+// it. That holds for every branch, and for the leaves that Pool.Hot picks.
+//
+// If the file would take more than a quarter of the cache, only nodes that replace cached ones are
+// cached. Restoring or copying that file would otherwise fill the cache.
 func (b *builder) cacheIfHot(r ref, n node) {
 	p := b.file.pool
 	hot := p.Hot != nil && (n.level() > 0 || p.Hot(n.key(0)))

@@ -7,10 +7,19 @@ import (
 	"slices"
 )
 
-// This file puts a damaged leaf together again, from its own entries and from those of donors,
-// which are other files with much the same entries. Any of them may be damaged too, or be of an
-// earlier or later state. So each key has a few candidate values. The leaf's parent holds its size
-// and checksum, which tell which combination of candidates is the right one.
+// This file puts a damaged leaf together again. The leaf's parent holds its size and checksum, so a
+// guess at its content can be tested. The material comes from the leaf's own readable entries and
+// from donors, which are other files with much the same entries. Any of them may be damaged too, or
+// be of an earlier or later state.
+//
+//   1. Each key gets a slot with its candidate values, the likeliest first.
+//   2. A search tries combinations of candidates until one has the right size and checksum.
+//   3. If none has, the leaf may differ from its original in only one or two bits. node.corrections
+//      computes such bits from the checksum. A correction can match the checksum by chance, so it
+//      is accepted only if it is plausible.
+//
+// The payload of a value is those bytes at its end that are equal in all files that have the key
+// (Donors.Payload gives their number). The bytes before the payload may differ from file to file.
 
 const (
 	// maxUncertainKeys is for how many keys of a leaf another candidate than the likeliest
@@ -56,12 +65,12 @@ func reconstructLeaf(at nodeRange, damaged node, donors Donors) node {
 	return nil
 }
 
-// plausible reports whether there is evidence for a correction that has flipped bits to give the
-// leaf n. The payload is the end of a value that is equal in all files; see Donors.Payload.
+// plausible reports whether there is evidence for a correction. n is the leaf after the correction,
+// and bits has the positions of the one or two bits that were flipped.
 //
-// For a flip in the offsets, it is enough that n is well formed. A flip in an entry must be
-// confirmed by a donor. But bytes outside the payload may exist in this file alone, so one bit
-// there needs no confirmation.
+// For a flip in the leaf's table of offsets, it is enough that n is well formed. A flip in an entry
+// should be confirmed by a donor that has the corrected value. But bytes outside the payload may
+// exist in this file alone, so one unconfirmed flip is allowed there.
 func (n node) plausible(bits []int, donated map[string][][]byte, payload func(Entry) int) bool {
 	guessed := 0
 	for _, bit := range bits {
@@ -142,6 +151,8 @@ func newSlot(key, own []byte, donated [][]byte, payload func(Entry) int, prefer 
 	case prefer == preferDonors:
 		candidates = [][]byte{donated[len(donated)-1]}
 	case own == nil:
+		// This case and the next are for preferMajority. The leaf lacks the key, so only the
+		// donors vote.
 		candidates = [][]byte{majority(votes[0], votes[1:])}
 	default:
 		candidates = [][]byte{majority(own, votes)}
@@ -153,7 +164,8 @@ func newSlot(key, own []byte, donated [][]byte, payload func(Entry) int, prefer 
 		candidates = append(candidates, nil) // the key itself may be damaged
 	}
 
-	// Two damaged copies of a record have no majority, so try mixtures of them.
+	// With a single donor there are only two copies, which have no majority. Both may be damaged in
+	// different bytes, so try mixtures of them. That is done only for a value with a payload.
 	if len(votes) == 1 && payload(Entry{key, own}) > 0 {
 		candidates = append(candidates, blends(own, votes[0])...)
 	}
@@ -208,9 +220,10 @@ func blends(a, b []byte) (all [][]byte) {
 // search looks for the combination of candidates that gives a leaf the wanted size and checksum. It
 // tries first the combinations that depart from the likeliest candidate in the fewest slots.
 type search struct {
-	want          ref
-	slots         []*slot
-	size          int // the size of the leaf with the chosen candidates
+	want  ref
+	slots []*slot
+	size  int // the size of the leaf with the chosen candidates
+	// steps counts the calls of vary, and trials the checksums.
 	steps, trials int
 	entries       run
 	leaf          node
@@ -234,6 +247,8 @@ func newSearch(
 	return s
 }
 
+// run returns the leaf that matches, or nil. It first takes the likeliest candidate in all slots,
+// then departs from that in one slot, then in two, and so on.
 func (s *search) run() node {
 	uncertain := slices.DeleteFunc(slices.Clone(s.slots), func(s *slot) bool {
 		return len(s.candidates) == 1

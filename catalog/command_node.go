@@ -6,6 +6,15 @@ import (
 	"flotilla/raft/wire"
 )
 
+// This file has the commands of group 0 that change the nodes in the topology. A node is first
+// listed, with only an id and an address. It becomes active when it registers its generation, which
+// identifies its data directory. It may then be drained or be leaving, and is finally removed. A
+// removed node stays in the topology, so that its id is never used again.
+//
+// Each apply method checks its command and then changes s, the catalog's next view. Its Result has
+// an outcome and a Value. The comment of each command says what Value is on success. After a
+// refusal, Value is the number that caused it.
+//
 // ListNode adds a node to the topology, which then may register. Result.Value is the topology's
 // version.
 type ListNode struct {
@@ -33,8 +42,8 @@ func (c ListNode) apply(s *pendingView, _ wire.Term) Result {
 }
 
 // RegisterNode records a listed node's data directory (Generation), addresses and program version.
-// Version must pass ValidVersion, and not be too old (View.Bars). The first generation to register
-// wins, and others are refused. Result.Value is the registered generation.
+// Version must pass ValidVersion, and must not be too old for the cluster (View.Bars). The first
+// generation to register wins, and others are refused. Result.Value is the registered generation.
 type RegisterNode struct {
 	ID         wire.NodeID
 	Generation wire.Generation
@@ -65,7 +74,7 @@ func (c RegisterNode) apply(s *pendingView, _ wire.Term) Result {
 	n.Addr = c.Addr
 	n.HTTP = c.HTTP
 	n.parseVersion(c.Version)
-	if n.State == NodeListed { // a restart does not end a drain
+	if n.State == NodeListed { // any other state stays, so a restart does not end a drain
 		n.State = NodeActive
 	}
 	if n == was {
@@ -112,8 +121,9 @@ func (c SetNodeState) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// AdmitNode registers a joining data directory as node ID. Old must be the generation registered so
-// far, 0 if there is none. All replicas of the old directory count as lost. Result.Value is the
+// AdmitNode registers a joining data directory as node ID. Unlike RegisterNode, it needs no
+// listing, and can replace the node's earlier data directory. Old must be the generation registered
+// so far, 0 if there is none. All replicas of the old directory count as lost. Result.Value is the
 // registered generation, or the node's id with RefusedRemoved.
 type AdmitNode struct {
 	ID              wire.NodeID
@@ -195,8 +205,10 @@ func (c MoveNode) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// forgetRemovedReplicas drops n from Group.Left of every group, because n's disk is lost and its
-// old replicas with it. Afterwards the elements of s.Groups are writable (see ownGroups).
+// forgetRemovedReplicas drops n from Group.Left of every group. That list has the former members
+// which may still have their old replica, and n has none, since its disk is gone. s.Groups may be
+// shared with the published view, so ownGroups first copies it. The caller may then write to
+// it too.
 func (s *pendingView) forgetRemovedReplicas(n wire.NodeID) {
 	s.ownGroups()
 	for i, g := range s.Groups {

@@ -10,16 +10,28 @@ import (
 // This file chooses the members of one group. Every choice ranks the nodes in the same way, so that
 // no plan undoes another: first by whether a node is up, then by the cost of its zone, then by its
 // free space and its number of replicas.
+//
+// A zone is a set of nodes that may fail together, so a group's voters should be in different
+// zones. A group's leader zones are those in which its leader should be. In a plannedGroup, the
+// fields voters, learners and leader are the plan so far, Members is the real membership, and meta
+// is true for group 0. A nodeLoad describes one node, with these conditions:
+//
+//   - eligible: it may be given replicas.
+//   - down: it cannot be reached at present.
+//   - dead: it has been down for so long that its voters are to be replaced. Group 0 replaces its
+//     voters sooner, and deadFor covers both cases.
+//   - unstable: it keeps failing, or has only just come back from an outage.
+//   - full: it has no disk space for a new replica.
 
 // zoneCost says how badly node s would fit among the voters of g. The parameter without names a
 // voter that s would replace, and which therefore does not count. Each other voter in the zone of s
 // costs 2. If g has leader zones, and neither s nor another voter is in one of them, that costs 1.
 // So spreading the voters matters more than having a voter that may lead.
 //
-// The group's total cost is 2 for each pair of voters that share a zone, plus that 1. Replacing a
-// voter by a cheaper node lowers the total by the difference, so such replacements cannot go on
-// forever. They end at the best spread: as long as one zone has two voters more than another zone
-// with a free node, a further replacement lowers the total.
+// Think of the whole group as having a total cost: 2 for each pair of voters that share a zone,
+// plus 1 if no voter is in a leader zone. Replacing a voter by a cheaper node lowers that total, so
+// such replacements cannot go on forever. They end at the best spread: as long as one zone has two
+// voters more than another zone with a free node, a further replacement lowers the total.
 func (p *planner) zoneCost(g *plannedGroup, voters []wire.NodeID, without wire.NodeID, s *nodeLoad) (zoneCost int) {
 	if !p.zoned {
 		return 0
@@ -69,7 +81,8 @@ func (g *plannedGroup) replicasOn(s *nodeLoad) int { return s.replicas * boolToI
 
 // bestCandidate returns the best node to add to members in g: an eligible node that is not among
 // them, or nil if there is none. If without is not NoNode, the new node replaces that member. The
-// lowest id wins a tie. One of g's read replicas is taken only if that spreads the group better.
+// lowest id wins a tie. A node that has a read replica (a permanent learner) of g is taken only if
+// it is better in some other way than by its number of replicas.
 func (p *planner) bestCandidate(g *plannedGroup, members []wire.NodeID, without wire.NodeID) (best *nodeLoad) {
 	var lowest rank
 	for i := range p.nodeTable {
@@ -77,6 +90,7 @@ func (p *planner) bestCandidate(g *plannedGroup, members []wire.NodeID, without 
 		if !s.eligible || slices.Contains(members, s.id) {
 			continue
 		}
+		// Read replicas exist only in data groups, and from upgrade level 3 on (Upgraded).
 		isReadReplica := !g.meta && p.v.Upgraded && slices.Contains(g.learners, s.id)
 		// The lowest rank wins. Disk space does not count for group 0 (g.meta), which is on every
 		// node anyway.
@@ -97,7 +111,8 @@ func (p *planner) bestCandidate(g *plannedGroup, members []wire.NodeID, without 
 
 // removalRank ranks the voter n of g for removal; the voter with the highest rank is removed first.
 // A voter that is down goes first even if the spread suffers. The spread is corrected when the node
-// is back, and meanwhile the group needs voters that work. In a tie, the leader stays.
+// is back, and meanwhile the group needs voters that work. Among equals in these respects, a node
+// that is only planned as a voter goes before one that really votes. In a tie, the leader stays.
 func (p *planner) removalRank(g *plannedGroup, voters []wire.NodeID, n wire.NodeID) rank {
 	voter := p.nodeTable.find(n)
 	return rank{
@@ -114,11 +129,11 @@ func (p *planner) removalRank(g *plannedGroup, voters []wire.NodeID, n wire.Node
 // because another node would spread the group better. It returns that voter and its replacement,
 // which is nil if there is none. All voters must be eligible.
 //
-// A group without a majority is skipped. It could not move, and would only take the turn of
-// another group.
+// A group without a majority (its quorumMargin is not positive) is skipped. It could not change its
+// members, and would only hold up the move of another group.
 func (p *planner) findReplacement(g *plannedGroup, voters []wire.NodeID) (from wire.NodeID, to *nodeLoad) {
-	// Without zones and dead nodes, only group 0 can need a replacement: it also replaces voters
-	// that have been down for a shorter time.
+	// Without zones and dead nodes, only group 0 can need a replacement, because it also replaces
+	// voters that are down and not yet dead.
 	nothingToGain := !p.zoned && !p.anyDead && !g.meta
 	if nothingToGain || p.nodeTable.quorumMargin(g.Members.Voters) <= 0 {
 		return wire.NoNode, nil
@@ -174,9 +189,10 @@ func (p *planner) chooseVoters(g *plannedGroup) []wire.NodeID {
 	}
 }
 
-// readReplicas returns the learners that the data group g should have besides the given voters. If
-// no number is configured, the learners that were placed by hand stay. Below upgrade level 3 none
-// stays, because the next leader of group 0 might run a version that removes them.
+// readReplicas returns the learners that the data group g should have besides the given voters.
+// Their number is the group's setting ReadReplicas. If that is 0, the learners that were placed by
+// hand stay. Below upgrade level 3 (not Upgraded) none stays, because the next leader of group 0
+// might run a version that removes them.
 func (p *planner) readReplicas(g *plannedGroup, voters []wire.NodeID) []wire.NodeID {
 	want := int(g.Wishes.ReadReplicas)
 	// Keep the present learners where possible. One on a dead node is replaced only if a number is

@@ -22,16 +22,17 @@ type Config struct {
 	Meta   Meta
 	// Peers returns the connected nodes with the generations of their data directories.
 	Peers func() map[wire.NodeID]wire.Generation
-	// Incarnations returns the connected nodes with the numbers of their starts. If it is nil, no
-	// node is put on probation.
+	// Incarnations returns the connected nodes, each with the count of its starts. A node that
+	// keeps restarting is put on probation, and gets no leadership for a while. If Incarnations is
+	// nil, no node is.
 	Incarnations func() map[wire.NodeID]wire.Incarnation
 	// Silence is the peer timeout: how long the connection of a dead peer may stay open.
 	Silence time.Duration
 	// Administrable returns an error if this node must not act for the cluster, because its epoch
 	// is behind.
 	Administrable func() error
-	// Base returns the start of a log of group 0 that continues from view. It fails if the log was
-	// compacted beyond view or the membership is changing.
+	// Base returns where a joining node's log of group 0 is to begin, if its catalog begins as
+	// view. It fails if the log was compacted beyond view or the membership is changing.
 	Base func(view *catalog.View) (Base, error)
 	// TLS holds this node's credentials.
 	TLS *pki.Source
@@ -49,11 +50,11 @@ type Config struct {
 	Events func(StepFailed)
 	// Keyspaces is nil if the program has none.
 	Keyspaces KeyspaceHost
-	// Upgraded reports whether a node, which may be this one, said at its last connection that it
-	// is later than version 0.2. May be nil.
+	// Upgraded reports whether a node, which may be this one, said at its last connection that its
+	// version is later than 0.2. May be nil.
 	Upgraded func(catalog.Node) bool
-	// TopLevel returns the highest upgrade level that such a node said it knows, or 0 if it named
-	// none. May be nil.
+	// TopLevel returns the highest upgrade level that a node said it knows, or 0 if it named none.
+	// May be nil.
 	TopLevel func(catalog.Node) catalog.Level
 	// Raised is called when a request at this node has raised the cluster's upgrade level. It must
 	// not block. May be nil.
@@ -61,7 +62,7 @@ type Config struct {
 	// NodeOfSerial returns the running node whose certificate has a serial, in hexadecimal, or
 	// NoNode. It may be nil.
 	NodeOfSerial func(serial string) wire.NodeID
-	// EtcdFiles may be nil.
+	// EtcdFiles imports and exports keyspaces as etcd's files. May be nil.
 	EtcdFiles EtcdFiles
 	// Close shuts a data group down through its own log, so that it acknowledges nothing more. May
 	// be nil.
@@ -74,7 +75,7 @@ type Config struct {
 	// Full returns the nodes that had no space for a new replica when they were last asked, sorted.
 	// It must not block. May be nil.
 	Full func() []wire.NodeID
-	// Gauge may be nil. Nothing moves for load or disk space then.
+	// Gauge measures the load of the nodes. If it is nil, nothing moves for load or disk space.
 	Gauge Gauge
 }
 
@@ -87,9 +88,21 @@ type StepFailed struct {
 }
 
 // Steward runs the tasks that make one node match the catalog, such as creating a replica or
-// changing the members of a group that the node leads. Run is a loop of passes. Each pass gathers
-// what the node knows (observe), calls Decide, and starts the resulting tasks in goroutines
-// (start). Its methods are safe for concurrent use.
+// changing the members of a group that the node leads. Its methods are safe for concurrent use.
+//
+// Run is a loop of passes. A pass begins at each tick, which comes every LookEvery, and when Wake
+// is called. It has these steps:
+//
+//  1. observe takes the next groups from the queue, and gathers what the node knows of them. A
+//     group is queued when it has changed or was touched, so a stable group costs nothing.
+//  2. Decide, which does no I/O, turns that Observation into tasks. A task is a list of actions for
+//     one group.
+//  3. start runs each task in a goroutine, if the schedule allows it. The schedule limits the
+//     number of running tasks, and delays those that have failed.
+//
+// At the leader of group 0, Decide also plans: it chooses on which nodes the groups' replicas
+// should be. A plan depends on the topology, and on the nodes' conditions, such as being down or
+// full. It is costly, so it is skipped while neither has changed.
 type Steward struct {
 	cfg        Config
 	restorer   Restorer // nil unless cfg.EtcdFiles implements Restorer
@@ -100,14 +113,14 @@ type Steward struct {
 	precedence precedence
 	loadState  loadState
 	probation  probation
-	// balanced is the latest version of the topology that needed no new placements, and conditions
-	// are the nodes' conditions under which that was found. Only Run uses these two fields and
-	// absences.
+	// balanced is the latest version of the topology for which a plan found nothing to move.
+	// conditions are the nodes' conditions at that time. absences tracks since when nodes are down.
+	// Only Run uses these three fields.
 	balanced   uint64
 	conditions placement.Conditions
 	absences   Absences
-	// queue and planned belong to Run too. planned says that a large cluster has had its plan for
-	// this poll interval.
+	// Only Run uses queue and planned, too. planned says that the cluster is large, and has been
+	// planned since the last tick.
 	queue   *Agenda
 	planned bool
 
@@ -164,7 +177,7 @@ func (s *Steward) Run(ctx context.Context) {
 	// woken says that the pass was caused by Wake rather than by the ticker.
 	for woken := true; ctx.Err() == nil; {
 		s.startDueTasks(ctx)
-		// In a large cluster, let changes accumulate before the next pass.
+		// In a cluster with very many groups, let changes accumulate before the next pass.
 		v := s.queue.view
 		if woken && placement.Large(v) && syncutil.Sleep(ctx, time.Duration(len(v.Groups))*batchDelayPerGroup) != nil {
 			return
@@ -176,6 +189,7 @@ func (s *Steward) Run(ctx context.Context) {
 		case <-interval.C:
 			interval.Advance()
 			woken = false
+			// Queue the groups again that earlier passes have left unfinished.
 			s.queue.Tick()
 			s.planned = false
 		}
@@ -195,18 +209,20 @@ func (s *Steward) startDueTasks(ctx context.Context) {
 		o := s.observe()
 		d := Decide(o)
 		s.balanced = d.Balanced
-		// A large cluster is planned at most once for each tick. Decide was free to plan unless
-		// o.Planning was set.
+		// A large cluster is planned at most once for each tick. o.Planning tells Decide not to
+		// plan, so if it was false, this pass has had its chance.
 		s.planned = placement.Large(o.View) && (s.planned || !o.Planning)
+		// Look at the unfinished groups again after the next tick.
 		s.queue.Keep(&d)
+		// Decide has evaluated the nodes' latest reports of load, so they are no longer new.
 		if d.Weighed {
 			s.loadState.change(func() { s.loadState.loadReported = false })
 		}
 		for i := range d.Tasks {
 			s.start(ctx, &d.Tasks[i])
 		}
-		// A batch always has group 0. If it had nothing else, there was no free slot for a task, or
-		// no group was queued.
+		// Every batch includes group 0. A batch with no other group means that there was no free
+		// slot for a task, or that no group was queued.
 		more = len(o.Groups) > 1 && len(s.queue.queued) > 0
 	}
 }
@@ -224,10 +240,12 @@ func (s *Steward) observe() *Observation {
 	o.Planning = s.planned || s.mu.schedule.Running(PlanKey())
 	freeSlots := s.mu.schedule.Room()
 	s.mu.Unlock()
-	// Read the view after Planning, so that the view shows the effects of a plan that has ended.
+	// Read the view only after asking whether a plan is running. If the plan has ended, the view
+	// then shows its effects.
 	o.View = s.cfg.Meta.View()
-	// The watermark Spent has moved, so tombstones were garbage-collected, and the queue may never
-	// learn that those groups were deleted. Look for their files directly, and drop their backoffs.
+	// A deleted group stays in the catalog for a while, as a tombstone. Spent changes when
+	// tombstones are dropped, and the queue may never have seen them. So look directly for local
+	// files of such groups (Leftovers), and have the schedule forget their failed tasks.
 	if o.View.Spent != s.queue.view.Spent {
 		for _, id := range placement.Leftovers(o.View, s.cfg.Engine.Held()) {
 			s.queue.Touch(id)
@@ -237,7 +255,8 @@ func (s *Steward) observe() *Observation {
 		s.mu.Unlock()
 	}
 
-	// Gather the conditions of the nodes. If they have changed, the placement is planned again.
+	// Gather the conditions of the nodes. If they have changed, o.Balanced becomes 0, which has the
+	// placement planned again.
 	o.Conditions = s.absences.Observe(o.View, o.Alive, time.Now())
 	if s.cfg.Incarnations != nil {
 		o.Conditions.Unsteady = s.probation.observe(s.cfg.Incarnations(), s.cfg.Silence, time.Now())
@@ -257,6 +276,7 @@ func (s *Steward) observe() *Observation {
 		if r, here := s.cfg.Engine.Replica(id); here {
 			o.Replicas = append(o.Replicas, r)
 		} else if s.cfg.Engine.HasSnapshot(id) {
+			// The group has left a snapshot on this node, but no replica.
 			o.Strays = append(o.Strays, id)
 		}
 	}
@@ -268,9 +288,9 @@ func (s *Steward) observe() *Observation {
 	return o
 }
 
-// start runs t in a new goroutine, if the schedule allows it. If a task of the group has ended
-// since this pass began, t was decided on old facts and may repeat that task's work. The group is
-// then left to the next pass.
+// start runs t in a new goroutine, if the schedule allows it. It does not if the group was touched
+// since this pass began, as it is when one of its tasks ends. t was then decided on old facts, and
+// may repeat that task's work, so the group is left to the next pass.
 func (s *Steward) start(ctx context.Context, t *Task) {
 	s.mu.Lock()
 	begun := !s.mu.touched[t.Key.Group] && s.mu.schedule.Begin(t, time.Now())
@@ -334,8 +354,9 @@ func (s *Steward) propose(ctx context.Context, c catalog.Change) (catalog.Result
 	if err != nil {
 		return catalog.Result{}, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
-	// Raise the upgrade level if c needs that. A result here means that c would fail or change
-	// nothing, and is not to be proposed.
+	// Raise the cluster's upgrade level if c needs that. Since that cannot be undone, reachLevelFor
+	// first tries c out. If c would fail or change nothing, it returns that outcome, and c is not
+	// proposed.
 	if result, err := s.reachLevelFor(ctx, c); err != nil || result.Outcome != 0 {
 		return result, err
 	}

@@ -20,14 +20,15 @@ import (
 
 const (
 	// forwardBytes bounds the bytes of the requests that one node has in flight to one keyspace's
-	// leader. Each request counts as at least minForward. So a keyspace whose source hangs leaves
-	// most of the calls between two nodes free for other keyspaces.
+	// leader. Each request counts as at least minForward, which also bounds their number. Two nodes
+	// allow only so many calls between them, and a keyspace whose source hangs must leave most of
+	// those to other keyspaces.
 	forwardBytes = 512 << 10
 	minForward   = 2 << 10
 	// renewalBytes is the same bound for keep-alives.
 	renewalBytes = 128 << 10
-	// maxInline is the largest request that travels in a call. The leader fetches a larger one,
-	// since only replies are sent in chunks.
+	// maxInline is the largest request that travels in a call to the leader. Only replies can be
+	// sent in chunks, so the leader fetches a larger request with a call of its own.
 	maxInline = 64 << 10
 	// tryTimeout bounds one try of something that can be repeated. It lets the client of the source
 	// skip one hung member.
@@ -67,18 +68,24 @@ func (e blockedError) GRPCStatus() *status.Status {
 // Forwarder serves the clients that one node has for a keyspace which follows a source. It is safe
 // for concurrent use.
 //
+// Such a keyspace is a copy of its source, which is another cluster, and takes no writes of its
+// own. If its link, the replicated record of the source, has Forward set, a client's write is sent
+// to the source. It comes back to the copy with the source's other changes. This ends with a
+// switch: the source is fenced, so that it refuses writes, and the keyspace takes over. A promotion
+// is a switch while the source is unreachable.
+//
 // Any node may be cut off or paused while the others switch, and that includes the leader, which
 // talks to the source. So the Forwarder trusts no node's view of the state of the link, and puts
 // each request between two linearizable reads of the keyspace:
 //
-//  1. The first checks the caller's rights, and that the keyspace follows.
+//  1. The first read checks the caller's rights, and that the keyspace follows (check).
 //  2. The leader sends the request to the source (forward.go). It is sent again only if it has
 //     certainly had no effect.
-//  3. The second checks that the keyspace has the request's revision, or for a lease that no switch
-//     has missed it.
+//  3. The second read checks that the copy has reached the revision of the request (confirm). A
+//     lease request has no revision, so the read checks that no switch has missed its effect.
 //
 // So an acknowledged write is in the copy. Every later read and watch sees it, and it survives the
-// loss of the source.
+// loss of the source. A request is called repeatable if it does no harm to carry it out twice.
 type Forwarder struct {
 	m     *Manager
 	group *flotilla.Group
@@ -89,8 +96,8 @@ type Forwarder struct {
 	barrier  *sharedBarrier
 }
 
-// Forwarder returns a Forwarder for the keyspace g. If g is monotonic, its serializable reads see
-// the forwarded writes.
+// Forwarder returns a Forwarder for the keyspace g. If g is a monotonic handle, whose reads never
+// go back in time, even its serializable reads see the forwarded writes.
 func (m *Manager) Forwarder(g *flotilla.Group) *Forwarder {
 	return &Forwarder{
 		m:        m,
@@ -142,20 +149,22 @@ func (f *Forwarder) Send(ctx context.Context, command []byte) ([]byte, error) {
 	case q.repeatable:
 		return nil, err
 	}
-	// The source has carried out the write. Any error but a timeout would tell the client that it
-	// had no effect.
+	// The source has carried out the write, but the copy has not confirmed it. Return a timeout,
+	// because any other error would tell the client that the write had no effect.
 	return nil, rpctypes.ErrGRPCTimeout
 }
 
 // check returns nil if q may go to the source now.
 func (f *Forwarder) check(ctx context.Context, q clientRequest) error {
-	// Two kinds of request wait for the copy to catch up. A compaction that overtook the copy would
-	// force a new snapshot. And a user's right to a lease depends on the lease's current keys.
+	// Two kinds of request first wait until the copy has caught up with the source (Barrier). A
+	// compaction could otherwise remove revisions that the copy has yet to fetch, which would force
+	// a new snapshot. And a user's right to a lease depends on the keys that the lease has now.
 	if q.op == mvccwire.OpCompact || q.hasUser && q.namesLease {
 		if _, err := f.Barrier(ctx); err != nil {
 			return err
 		}
 	}
+	// The query MayWrite checks the command's form and the caller's rights, and runs nothing.
 	l, _, err := f.readLink(ctx, linkwire.MayWrite(q.command))
 	switch {
 	case err != nil:
@@ -209,6 +218,7 @@ func (f *Forwarder) askLeader(ctx context.Context, q clientRequest) (forwardRepl
 
 	request := forwardRequest{Op: q.op, Size: int64(len(q.message)), Message: q.message}
 	if len(q.message) > maxInline {
+		// The leader fetches the message from this node, by the ticket.
 		request.Message, request.Node, request.Ticket = nil, f.m.host.NodeID(), rand.Uint64()
 		f.m.largeRequests.Store(request.Ticket, q.message)
 		defer f.m.largeRequests.Delete(request.Ticket)
@@ -217,7 +227,8 @@ func (f *Forwarder) askLeader(ctx context.Context, q clientRequest) (forwardRepl
 	reply, err := forwardService.call(ctx, f.m, f.group.ID(), request)
 	switch {
 	case errors.Is(err, ErrNoLink):
-		// the retry reads the link, and learns what has become of it
+		// The link has gone. Report the request as blocked, so that Send tries again and check
+		// finds out what has become of the link.
 		return reply, errBlockedBySwitch
 	case reply.Blocked != "":
 		return reply, reply.Blocked
@@ -232,8 +243,9 @@ func (f *Forwarder) askLeader(ctx context.Context, q clientRequest) (forwardRepl
 func (f *Forwarder) compactCopy(ctx context.Context, q clientRequest) error {
 	revision := numberIn(q.message, etcdfield.CompactionRequestRevision)
 	_, err := f.m.node.Replay(ctx, f.group.ID(), 0, linkwire.Compact(revision))
-	// If the keyspace has switched meanwhile, propose the client's own command. If the machine
-	// refuses that, it is already compacted that far.
+	// If the keyspace has switched meanwhile, it takes no replayed commands. Propose the client's
+	// own command instead. A refusal of that is ignored, since it means that the keyspace is
+	// already compacted that far.
 	if errors.Is(err, mvccwire.ErrLinkChanged) {
 		_, err = f.m.node.Propose(ctx, f.group, q.command)
 	} else if errors.Is(err, mvccwire.ErrFutureRevision) {
@@ -249,14 +261,14 @@ func (f *Forwarder) confirm(ctx context.Context, q clientRequest, reply *forward
 	if err != nil {
 		return err
 	}
-	if !q.changesKeys { // a lease request reports the copy's revision, and waits for no other
+	if !q.changesKeys { // a lease request need not wait, and gets the copy's revision
 		reply.Revision = revision
 	}
 
 	switch {
 	case l.Follows() && revision < reply.Revision:
 		return errBlockedByLag
-	case l.Follows(): // the copy has the revision; and a later switch renews every lease
+	case l.Follows(): // the copy has the revision; a lease is safe, since a switch renews all
 		return nil
 	case q.repeatable: // the keyspace has switched, so the request is to run there again
 		return ErrSwitched
@@ -266,7 +278,7 @@ func (f *Forwarder) confirm(ctx context.Context, q clientRequest, reply *forward
 		return nil
 	case l.State == linkwire.Switched && !q.changesKeys && !l.Promoted:
 		// The source took the lease request before the fence, and the switch copied the leases
-		// after the fence.
+		// after the fence. A promotion could not copy them, and so may have missed the request.
 		return nil
 	}
 	// The keyspace may lack the request's effect, so the client must treat the outcome as unknown.

@@ -59,7 +59,22 @@ func (b Batch) Command(l Lease) []byte {
 	return mvccwire.AppendInt(mvccwire.Expire(l.ID, l.Stamp), ownfield.ExpireTerm, int64(b.Term))
 }
 
-// Queue holds the deadlines of one node. It is not safe for concurrent use.
+// Queue holds the deadlines of one node. It is not safe for concurrent use. Its caller does this:
+//
+//  1. It reports each applied grant or renewal with Renew, each lease's end with End, and each
+//     change of leadership with Lead.
+//  2. It calls Due, which returns a Batch of leases whose time is up in a group that this
+//     node leads.
+//  3. It proposes an expiry for each of them, and calls Done. An expiry names the lease's stamp, so
+//     it has no effect if a renewal through the log has come first.
+//
+// If a group's state is replaced, the caller calls Forget, reads the leases from the state machine,
+// and passes each to Adopt.
+//
+// Leases for which the queue has no memory belong to their group's overflow. It does not list them.
+// It only knows by when each range of stamps was applied, which gives a deadline that is never
+// early. When such a deadline has come, Due returns a Batch without leases, and the caller searches
+// the state machine for the due ones.
 type Queue struct {
 	groups map[wire.GroupID]*group    // only groups with leases
 	terms  map[wire.GroupID]wire.Term // only groups that this node leads
@@ -67,8 +82,8 @@ type Queue struct {
 	byDeadline *btree.BTreeG[entry[wire.GroupID]]
 	// tracked is the number of leases in all groups, and capacity is its limit.
 	tracked, capacity int64
-	// searchedUntil limits the rate of searches. Each lease that is looked at moves it on by
-	// searchPace, and the group's next search waits until then.
+	// searchedUntil limits the rate of searches. Each lease that a search looks at adds searchPace
+	// to this time, and the next search of that group waits until then.
 	searchedUntil time.Duration
 	// abandoned has the groups that Abandon was called for.
 	abandoned map[wire.GroupID]bool
@@ -130,12 +145,13 @@ func (q *Queue) Renew(id wire.GroupID, l Lease, now time.Duration) {
 	case g.has(l.ID):
 		g.set(l, fullTime(l, now))
 	case q.hasCapacity(g, l) && !g.overflow.covers(l):
-		// If the overflow already accounts for this stamp, a search may have found the lease, so it
-		// must stay outside the queue.
+		// A lease whose stamp the overflow covers must not come here. A search may have found it
+		// and proposed its expiry without setting dueIn, and Extend would then renew it wrongly.
 		q.add(g, l, now)
 	default:
 		g.addToOverflow(l, now)
-		// From here on, Adopt cannot tell whether a lease that it was given has been renewed since.
+		// The overflow does not record which lease was renewed. So Adopt can no longer tell whether
+		// a lease that it is given is out of date. sealed has it put all leases into the overflow.
 		g.overflow.sealed = true
 	}
 	q.schedule(id, g)
@@ -150,18 +166,21 @@ func (q *Queue) groupOf(id wire.GroupID) *group {
 	return g
 }
 
-// InMemory reports whether a lease with that TTL in seconds may be renewed without the log: every
-// new leader gives it its full time.
+// InMemory reports whether a lease with this TTL, in seconds, may be renewed without the log. That
+// holds up to Grace: a new leader gives such a lease its full time, and so need not know of the
+// renewal.
 func InMemory(ttl int64) bool { return ttl <= int64(Grace/time.Second) }
 
 // Extend gives a lease its full time at this node alone, and reports whether the holder may be told
 // so. If not, the renewal must go through the log.
 //
 // After the holder's request has arrived, the caller must have found the lease with a linearizable
-// read, and this node must have led in term both before and after that read. Then no earlier
-// leader's expiry can follow. Every later leader was elected after the request, and counts the full
-// time from its election. The only danger left is an expiry proposed in this term, and Extend
-// refuses if there may be one.
+// read, and this node must have led in term both before and after that read. Then no leader can end
+// the lease early:
+//
+//   - An earlier leader's expiry would have been applied before the read.
+//   - A later leader was elected after the request, and counts the full time from its election.
+//   - This leader may have proposed an expiry in this term. Extend refuses in that case (dueIn).
 func (q *Queue) Extend(id wire.GroupID, lease int64, term wire.Term, now time.Duration) bool {
 	g := q.groups[id]
 	if g == nil || term == 0 || q.terms[id] != term || q.abandoned[id] {
@@ -198,7 +217,8 @@ func (q *Queue) RenewAll(id wire.GroupID, now time.Duration) {
 }
 
 // Adopt adds an existing lease to the queue. It is Renew for a lease that was read from the machine
-// after Forget. If Renew has named the lease since, Adopt does nothing.
+// after Forget. If Renew has put the lease into the queue meanwhile, that entry is newer, and Adopt
+// does nothing.
 func (q *Queue) Adopt(id wire.GroupID, l Lease, now time.Duration) {
 	if _, known := q.Remaining(id, l.ID, now); !known {
 		g := q.groupOf(id)
@@ -223,7 +243,7 @@ func (q *Queue) End(id wire.GroupID, lease int64) {
 func (q *Queue) Forget(id wire.GroupID) {
 	if g := q.groups[id]; g != nil {
 		q.tracked -= int64(g.leases.Len())
-		// Keep only due, which schedule needs to find the group's entry.
+		// Keep only g.due, which schedule needs to find the group's entry in byDeadline.
 		*g = group{due: g.due}
 		q.schedule(id, g)
 	}
@@ -310,8 +330,8 @@ func (q *Queue) Due(now time.Duration) (Batch, bool) {
 }
 
 // Done ends a Batch. appliedIn is the term in which all its commands were applied, or else 0. The
-// group goes behind all other groups that are due already, so many expiries in one group starve
-// no other.
+// group's next turn comes after all other groups that are due already, so many expiries in one
+// group starve no other.
 func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
 	g := q.groups[b.Group]
 	// The group was dropped while the Batch was under way.
@@ -327,8 +347,9 @@ func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
 	if appliedIn == b.Term {
 		g.notBefore = now
 		for _, l := range b.Leases {
-			// Applying an expiry normally removes the lease, through End. A lease that is still
-			// here with the same stamp had ended before Adopt added it, so no End will come for it.
+			// Applying an expiry normally removes the lease, through End. If it is still here with
+			// the same stamp, it had already ended when Adopt added it from an older read of the
+			// machine. No End will come for it, so remove it here.
 			if g.get(l.ID).Lease == l {
 				q.remove(g, l.ID)
 			}
@@ -337,7 +358,8 @@ func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
 	q.schedule(b.Group, g)
 }
 
-// schedule repositions g in Queue.byDeadline after any change.
+// schedule repositions g in Queue.byDeadline after any change. It leaves g out while this node does
+// not lead it or a Batch is under way, and drops a group without leases altogether.
 func (q *Queue) schedule(id wire.GroupID, g *group) {
 	q.byDeadline.Delete(entry[wire.GroupID]{g.due, id})
 	switch {

@@ -19,7 +19,20 @@ const lookAhead = 10 * 60 * 1000
 
 // errClock says that a node's clock was wrong, so that the times in the backup do not show which
 // state a keyspace had at the requested time. A restore refuses such a time, and offers revisions
-// to choose from. timeline.go finds the falls: the places in a log where the times go backwards.
+// to choose from.
+//
+// A restore to a time loads a base, which is a full copy of the keyspace, and replays the commands
+// after it until one is dated later than that time. This is right only if the times rise along the
+// log. A fall is a place where they go backwards. Suppose that the commands 7, 8 and 9 are dated
+// 10:00, 11:05 and 10:10. Either 8 is dated too late or 9 too early, so the state at 10:30 may be
+// the one after 7, or the one after 9.
+//
+// A timeline (timeline.go) collects the times and finds the falls. In a fall f, the time drops from
+// f.high to f.low just after the index f.after, and the doubtful commands begin after f.since.
+//
+// A piece is a stored base or run of commands. Its extent says that it covers the indexes up to To,
+// and the times from First to Last. A history is all pieces of one keyspace. A chain is a base with
+// the commands that follow it without a gap.
 var errClock = fmt.Errorf("%w with certainty", ErrNoMoment)
 
 // checkTimes returns errClock if s may not be the state at the time at. s is the result of
@@ -54,10 +67,12 @@ func (r *Reader) checkTimes(
 		errClock, c.base.Name, formatTime(at.UnixMilli()), f, strings.Join(options, " or "))
 }
 
-// readAhead adds the commands of c after index to times, for up to lookAhead. The restore does not
-// need those pieces, so an unusable piece is no error.
+// readAhead adds the commands of c after index to times, until they are dated more than lookAhead
+// after the first. The restore does not need those pieces, so an unusable piece is no error.
 func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times *timeline) error {
 	times.pass(index, true)
+	// The call above tells times that it has seen every command up to index (true), and so does not
+	// need the extents of those pieces. rest has the pieces that go beyond index.
 	rest := slices.DeleteFunc(slices.Clone(c.changes), func(p piece) bool { return p.To <= index })
 	if len(rest) == 0 {
 		return nil
@@ -87,15 +102,20 @@ func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times
 		}
 		return err
 	})
+	// Ignore damaged or missing data, but not a failure that another try might not have.
 	if isPieceError(err) || IsUnsound(err) && !isTransient(err) {
 		return nil
 	}
 	return err
 }
 
-// choicesAt returns the revisions, by log index, that a keyspace may have had at a time that the
-// fall f puts in doubt. They are the last revision before the fall, and on each side of the fall
-// the last revision that is not dated after at. complete says that the replay reached all of them.
+// choicesAt returns the revisions, by log index, that a keyspace may have had at the time at, which
+// the fall f puts in doubt. There are up to three:
+//   - the revision just before the first command that is dated after at;
+//   - the revision just before the fall;
+//   - the revision just before the first command past the fall that is dated after at.
+//
+// complete says that the replay reached all of them.
 func (r *Reader) choicesAt(
 	ctx context.Context,
 	history *keyspaceHistory,
@@ -103,8 +123,8 @@ func (r *Reader) choicesAt(
 	at time.Time,
 ) (choices map[wire.Index]int64, complete bool) {
 	choices = map[wire.Index]int64{}
-	// Start from the newest base before the doubtful commands, or from a later one if a gap
-	// precedes the fall.
+	// Start from the newest base before the doubtful commands. If the chain from there ends at a
+	// gap before the fall, start from a base between that gap and the fall.
 	bases := history.ofKind(kindBase)
 	c := history.chainFrom(bases[0])
 	for _, base := range bases {
@@ -147,9 +167,9 @@ func (r *Reader) choicesAt(
 	return choices, s.index >= f.after && beganEarlyEnough && sawEnough
 }
 
-// checkSuccessors returns errClock if the name may already have belonged to a later keyspace than
-// the one that c restores at the time at. That is possible if the beginning of the later keyspace
-// is dated too late.
+// checkSuccessors returns errClock if, at the time at, the name may already have belonged to a
+// successor of the keyspace that c restores. A successor is a later keyspace of the same name, and
+// has a higher group id. The restore would have passed it over if its first base is dated too late.
 func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error {
 	for _, history := range histories {
 		bases := history.ofKind(kindBase)
@@ -168,8 +188,9 @@ func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error 
 				f.low, f.toNow = p.First, false
 			}
 		}
-		// The clock may have been wrong for up to noticedWithin times its error. But the successor
-		// cannot have begun before the old keyspace's last change.
+		// A wrong clock is assumed to be noticed within noticedWithin times its error, so within a
+		// day if it is an hour off. The successor may have begun that long before f.low, but not
+		// before the old keyspace's last change.
 		doubtBegins := max(c.end.Last, f.low-noticedWithin*(f.high-f.low))
 		inDoubt := doubtBegins <= at.UnixMilli() && at.UnixMilli() <= now
 		if isFuture(f.high, f.low) && inDoubt {
@@ -192,8 +213,10 @@ func explainTimes(histories []*keyspaceHistory, m Moment, err error) error {
 	return err
 }
 
-// checkSnapshotTimes adds a fault for each group that is not a keyspace, if the times of its
-// snapshots do not show which snapshot was current at the plan's moment.
+// checkSnapshotTimes checks the groups that are not keyspaces, of which the backup has only
+// snapshots. It adds a fault to the restore's plan for each group whose snapshots' times do not
+// show which of them was current at the requested time. It checks group 0, and the groups for which
+// the plan has picked a snapshot.
 func (p *plan) checkSnapshotTimes(snapshots map[wire.GroupID][]piece) {
 	for _, id := range slices.Sorted(maps.Keys(snapshots)) {
 		_, used := p.snapshots[id]

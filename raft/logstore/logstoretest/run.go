@@ -35,7 +35,16 @@ type Harness struct {
 	Check func(t testing.TB)
 }
 
-// Run tests an implementation against the contract. It calls fresh once for each test.
+// Run tests an implementation of the log store against the contract of multiraft.LogStore. It calls
+// fresh once for each test.
+//
+// A store holds the Raft logs of many groups, and changes them with batches of wire.LogUpdate. Most
+// tests build the log of group 1 with three helpers: create makes the group, entries makes entries,
+// and put makes the update that appends them. In entries(1, 2, 10, 10, 10), the first index is 1,
+// the term is 2, and three entries of 10 bytes follow.
+//
+// Many tests check the store in a loop that also crashes or reopens it. They thus check what it has
+// in memory first, and then what it recovers from its files.
 func Run(t *testing.T, fresh func(t *testing.T) *Harness) {
 	run := func(name string, test func(*testing.T, *storeUnderTest)) {
 		t.Run(name, func(t *testing.T) {
@@ -79,7 +88,8 @@ func (s *storeUnderTest) commit(batch ...wire.LogUpdate) {
 	must(s.t, s.Commit(batch))
 }
 
-// refuses checks that batch is refused and does not halt the store.
+// refuses checks that batch is refused and does not halt the store. A halted store would report
+// ErrFenced.
 func (s *storeUnderTest) refuses(what string, batch ...wire.LogUpdate) {
 	s.t.Helper()
 	if err := s.Commit(batch); !errors.As(err, new(*logstore.UpdateError)) || errors.Is(err, wire.ErrFenced) {
@@ -109,6 +119,7 @@ func testRandom(t *testing.T, s *storeUnderTest, seed uint64) {
 	for step := range steps {
 		must(t, s.Commit(m.Batch(7)))
 		m.compareSome(t, s)
+		// Each of these rare events follows about one step in 60.
 		switch m.rng.IntN(60) {
 		case 0:
 			s.reopen()
@@ -426,7 +437,8 @@ func testCompactAll(t *testing.T, s *storeUnderTest) {
 	}
 }
 
-// resetUpdate returns an update that resets group 1 to a snapshot.
+// resetUpdate returns an update that resets group 1 to a snapshot at the index to, whose entry has
+// term, and then appends es. The hard state has term 5, or the snapshot's term if that is higher.
 func resetUpdate(to wire.Index, term wire.Term, es ...wire.Entry) wire.LogUpdate {
 	return wire.LogUpdate{
 		Group:         1,
@@ -491,6 +503,8 @@ func testResetRules(t *testing.T, s *storeUnderTest) {
 	known := put(1, entries(1, 1, 1, 2, 3, 4)...)
 	known.HardState.Commit = 2
 	s.commit(create, known)
+	// The log has the entries 1 to 4, of which 2 are committed. resetUpdate(9, 3) would be legal,
+	// and each case below breaks one rule.
 	noMembership := resetUpdate(9, 3)
 	noHardState := resetUpdate(9, 3)
 	noMembership.SetMembership = false
@@ -547,6 +561,8 @@ func testResetRules(t *testing.T, s *storeUnderTest) {
 	}
 }
 
+// testDropCreate checks that a dropped group stays gone after a crash, and that a group which is
+// dropped and created in one batch keeps nothing of its old log.
 func testDropCreate(t *testing.T, s *storeUnderTest) {
 	s.commit(create, put(1, entries(1, 1, 1, 2, 3)...))
 	s.commit(wire.LogUpdate{Group: 1, Drop: true})
@@ -565,6 +581,7 @@ func testDropCreate(t *testing.T, s *storeUnderTest) {
 	}
 }
 
+// testTwice checks that several updates of one group in one batch take effect in order.
 func testTwice(t *testing.T, s *storeUnderTest) {
 	s.commit(
 		create,
@@ -583,7 +600,7 @@ func testTwice(t *testing.T, s *storeUnderTest) {
 	}
 }
 
-// testLarge: entries up to the limit.
+// testLarge checks that entries of the largest allowed size survive a crash.
 func testLarge(t *testing.T, s *storeUnderTest) {
 	s.commit(create)
 	for i := range 3 {
@@ -624,8 +641,9 @@ func testManyGroups(t *testing.T, s *storeUnderTest) {
 	}
 }
 
-// testConcurrentReaders: readers see a prefix-consistent log while the writer appends, supersedes
-// and compacts. An entry's data names index and term; the race detector does the rest.
+// testConcurrentReaders reads the log from two goroutines while a writer appends, replaces and
+// compacts entries. Each entry's data names its index and term, so a reader notices if it gets the
+// data of another entry. Data races are left to the race detector.
 func testConcurrentReaders(t *testing.T, s *storeUnderTest) {
 	s.commit(create)
 	done := make(chan struct{})
@@ -683,7 +701,7 @@ func readUntil(t *testing.T, s Store, rng *rand.Rand, done <-chan struct{}) {
 		lo := first + wire.Index(rng.IntN(int(last-first)+1))
 		es, err := s.Entries(1, dst[:0], lo, last+1, rng.IntN(20_000))
 		if errors.Is(err, wire.ErrCompacted) || errors.Is(err, wire.ErrUnavailable) {
-			continue // moved on since Bounds
+			continue // the log was compacted or shortened since Bounds
 		}
 		if err != nil {
 			t.Errorf("read [%d,%d]: %v", lo, last, err)

@@ -17,6 +17,20 @@ import (
 	"flotilla/quictransport/pki"
 )
 
+// This file decides which CAs the keyspaces of one Keyspace resource trust. A resource has a main
+// keyspace, and may have further ones, its shards. There are two kinds of CA:
+//
+//   - The resource's own CA is made by the controller, and signs the client certificates in the
+//     resource's Secrets (loadCA, syncCA).
+//   - The tenant's CAs are those listed in spec.trust (syncTenantCAs).
+//
+// The record is the Secret in which the controller keeps what the resource owns. It has a claim on
+// each keyspace. record.CA has the certificate and key of the resource's CA. record.RevokedAt is
+// the time of the last revocation of the keyspaces' certificates before that CA was made, so a
+// later revocation means that the CA must be replaced. record.Earlier has the fingerprints of CAs
+// whose keys are lost, but whose certificates clients still use. p.state has the keyspaces as the
+// cluster reports them.
+//
 // loadCA loads the resource's CA from its record, if that CA is still good. Otherwise it leaves the
 // field ca nil, and syncCA makes a new one.
 //
@@ -24,6 +38,7 @@ import (
 // may have distrusted it after a leak. While that keyspace is missing or being restored, the CA
 // stays, and its clients keep their certificates.
 func (p *reconciliation) loadCA() error {
+	// given has the claims on the keyspaces for which clients may have certificates.
 	given, main := p.record.given()
 	if main == nil || p.record.CA == "" {
 		return nil
@@ -33,7 +48,7 @@ func (p *reconciliation) loadCA() error {
 	ca, err := p.record.parseCA()
 	switch {
 	case err != nil:
-		// The record has no usable key, as after it was erased below.
+		// The record has no usable key, for example because an earlier call has erased it.
 	case exists && !p.trusts(main, ca) && actual.TrustMissing:
 		return refuse(
 			reasonKeyspaceMissing,
@@ -42,13 +57,13 @@ func (p *reconciliation) loadCA() error {
 			main.Keyspace,
 		)
 	case exists && !p.trusts(main, ca):
-		// The CA was distrusted, or this is another keyspace of the same name. The resource must be
-		// admitted to it again.
+		// The CA was distrusted, or this is another keyspace of the same name. Set the claim back
+		// to pending, so that the resource's right to the keyspace is checked again.
 		main.Phase = pending
 		later := p.unrevokedCAs(main, ca.cert.NotBefore, lastRevoked(p.observed.revoked, given))
 		if len(later) > 0 {
-			// The record is from a backup, and its CA was replaced after that. Clients have
-			// certificates of the later one.
+			// The record is from a backup, and the controller had replaced its CA after that
+			// backup. Clients have certificates of the later CAs, so those stay trusted.
 			p.record.CA, p.record.Earlier = "", later
 			return nil
 		}
@@ -74,8 +89,7 @@ func (p *reconciliation) loadCA() error {
 }
 
 // unrevokedCAs returns the fingerprints of the CAs that the main keyspace trusts, and that a
-// controller has made later than both after and revokedAt. If the record lacks their keys, they
-// stay trusted for the sake of their clients.
+// controller has made later than both of the times after and revokedAt.
 func (p *reconciliation) unrevokedCAs(main *claim, after time.Time, revokedAt uint64) (fingerprints []string) {
 	for _, ca := range p.state.Keyspaces[main.Keyspace].Trust {
 		// A certificate is backdated, so it was made at NotBefore plus backdate. revokedAt is in
@@ -100,15 +114,16 @@ func (p *reconciliation) trusts(c *claim, ca *keyPair) bool {
 	return slices.ContainsFunc(p.state.Keyspaces[c.Keyspace].Trust, ca.hasKeyOf)
 }
 
-// syncCA makes the active keyspaces trust the resource's CA, and no earlier one.
+// syncCA makes the resource's active keyspaces trust its CA, which it first makes or extends if
+// necessary. They distrust the CAs that this one supersedes.
 func (p *reconciliation) syncCA(ctx context.Context) (err error) {
 	claims := p.record.active()
 	revokedAt := p.record.RevokedAt
 	replaced := p.ca == nil && p.record.CA != ""
 	if p.ca == nil {
 		revokedAt, err = p.readLastRevoked(ctx, p.record.Claims)
-		// Do not go on without the time: a revocation that is missed now would later replace the
-		// new CA too.
+		// Do not go on without revokedAt. With too early a value, loadCA would take an old
+		// revocation for a new one, and replace the new CA too.
 		if err != nil {
 			return err
 		}
@@ -154,13 +169,16 @@ func (p *reconciliation) syncTenantCAs(ctx context.Context) (firstErr error) {
 		}
 	}
 
+	// Record the CAs before they are trusted. Only a recorded CA is distrusted again when the spec
+	// drops it.
 	p.record.Trust = union(p.record.Trust, wanted)
 	if err := p.save(ctx); err != nil {
 		return err
 	}
 
-	// A mistake in the list must not lock clients out. Until it is fixed, only CAs that the
-	// operator no longer allows are distrusted.
+	// A recorded CA is obsolete, unless changeTrust finds it among the wanted ones. But a mistake
+	// in spec.trust (firstErr) must not lock clients out. Until it is fixed, a CA is obsolete only
+	// if the operator's limits for the namespace no longer allow it.
 	obsolete := func(ca *x509.Certificate) bool {
 		return slices.Contains(p.record.Trust, fingerprint(ca)) &&
 			(firstErr == nil || !slices.Contains(p.namespaceLimits().trust, fingerprint(ca)))
@@ -176,9 +194,10 @@ func (p *reconciliation) syncTenantCAs(ctx context.Context) (firstErr error) {
 	return firstErr
 }
 
-// admitCA decides whether the resource may trust a CA. A CA's certificate is public, and the first
-// keyspace that trusts it or its parent receives its clients (ADR 0033). A tenant could thus take
-// another's clients, so only the operator can say whose CA it is.
+// admitCA decides whether the resource may trust a CA. A CA's certificate is public, so any tenant
+// could list it. The first keyspace that trusts a CA, or the CA's parent, receives those of its
+// clients that name no keyspace (ADR 0033). A tenant could thus take another's clients, so only the
+// operator can say whose CA it is.
 func (p *reconciliation) admitCA(ctx context.Context, ca *x509.Certificate) error {
 	if certauth.MadeByController(ca) {
 		return refuse(reasonNotAllowed, "spec.trust: %.100q is the CA of a Keyspace resource, and cannot be shared",
@@ -221,8 +240,8 @@ func (p *reconciliation) admitCA(ctx context.Context, ca *x509.Certificate) erro
 }
 
 // changeTrust makes a keyspace trust the wanted CAs, and distrust those others that are obsolete.
-// It names each CA, because a complete list could bring back one that the operator has just
-// distrusted.
+// It adds and removes single CAs. Writing back a complete list could bring back a CA that the
+// operator has just distrusted.
 func (p *reconciliation) changeTrust(
 	ctx context.Context,
 	c *claim,
@@ -241,7 +260,7 @@ func (p *reconciliation) changeTrust(
 	}
 
 	// Adding comes first, so that the clients of a renewed CA stay connected. If a limit refuses
-	// it, the removal must still happen.
+	// the addition (ErrUsage), the removal must still happen.
 	var addErr error
 	if len(add) > 0 {
 		addErr = p.observed.client.TrustAuthorities(ctx, c.Keyspace, add...)

@@ -88,8 +88,9 @@ func (s *View) ReplicationOf(g *Group) uint64 {
 }
 
 // ReplaceAfter returns how long a node may be down before its replicas are rebuilt elsewhere, or 0
-// for never. The default is never in a cluster that version 0.2 or older has bootstrapped, because
-// its operators do not expect it.
+// for never. If the setting is not set, it is defaultReplaceAfter. In a cluster that version 0.2 or
+// older has bootstrapped it is never instead, because the operators of such a cluster do not expect
+// nodes to be replaced automatically.
 func (s *View) ReplaceAfter() time.Duration {
 	switch seconds := s.Wishes().ReplaceAfter; {
 	case seconds == Never:
@@ -149,7 +150,8 @@ func (c SetWishes) apply(s *pendingView, _ wire.Term) Result {
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
 
-	// Drop the read replicas. Otherwise they would stay, like learners that were placed by hand.
+	// Drop the read replicas here. With the setting at 0, placement would take them for learners
+	// that were placed by hand, and keep them.
 	if was.ReadReplicas > 0 && c.Wishes.ReadReplicas == 0 {
 		g.Learners = nil
 	}
@@ -200,8 +202,9 @@ func (s *View) validZone(n Node) error {
 	return CheckZone(n.Zone)
 }
 
-// validGroupSettings checks g.Wishes. Only group 0 and keyspaces have settings, from upgrade level
-// 3 on (s.Upgraded), and some settings apply to only one of the two.
+// validGroupSettings checks g.Wishes. Only group 0 and keyspaces (the groups with a name) have
+// settings, and only from upgrade level 3 on (s.Upgraded). Some settings apply only to group 0, and
+// some only to keyspaces.
 func (s *View) validGroupSettings(g *Group) error {
 	w, clusterWide := &g.Wishes, g.ID == wire.MetadataGroup
 	switch {

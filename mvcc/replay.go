@@ -8,8 +8,17 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// divergence is an error that says which event of the source does not fit the copy, which is this
-// keyspace. Its text becomes part of the replicated state.
+// divergence is an error that says which event of the source does not fit this keyspace. Its text
+// becomes part of the replicated state.
+//
+// A keyspace that follows a source is called the copy. Its leader watches the source, and proposes
+// the source's events in commands of OpReplay. Each replica stores them under the revisions that
+// they have at the source, so the two histories are equal. An event that cannot follow from the
+// copy's state, such as the deletion of a missing key, proves that they differ. The link, the
+// keyspace's tie to its source, is then marked as diverged.
+//
+// The methods work on a draft, the working copy of the state, in which d.Revision is the last
+// complete revision. If a read of the file fails, they find nothing, and d.data.Err says why.
 type divergence string
 
 func (d divergence) Error() string { return string(d) }
@@ -25,8 +34,8 @@ func (d *draft) diverges(key []byte, what string) error {
 	return divergence(fmt.Sprintf("at revision %d the key %s %s", d.Revision+1, name, what))
 }
 
-// recordDivergence marks the link as diverged, which ends the replay permanently. The command that
-// has met the divergence must have been undone.
+// recordDivergence marks the link as diverged, which ends the replay permanently. The caller must
+// first have undone the changes of the command in which the divergence was found.
 func (d *draft) recordDivergence(reason divergence, command []byte) error {
 	var n [linkwire.ItemTime + 1]int64
 	_ = mvccwire.Decode(command[1:], n[:], nil) // linkCommand has checked it
@@ -36,7 +45,7 @@ func (d *draft) recordDivergence(reason divergence, command []byte) error {
 		Reason: string(reason),
 		Time:   n[linkwire.ItemTime],
 	}
-	_ = d.changeLink(c) // a link that replays can always diverge
+	_ = d.changeLink(c) // this step is allowed in every state in which a link replays
 	return mvccwire.ErrDiverged
 }
 
@@ -93,8 +102,8 @@ func fieldsOf(message []byte) fieldSource {
 }
 
 // replayChunk stores one revision of the source, or, if the chunk's revision is 0, its users and
-// roles. The chunk is either the whole message or one part of it (replayparts.go). A revision that
-// the keyspace has already is ignored.
+// roles. If these are too large for one command, they come in several chunks, called parts
+// (replayparts.go). A revision that the keyspace has already is ignored.
 func (d *draft) replayChunk(item mvccwire.Fields) error {
 	chunk, err := linkwire.ReadChunk(item.Bytes)
 	apply := d.replayRevision
@@ -112,7 +121,7 @@ func (d *draft) replayChunk(item mvccwire.Fields) error {
 		return apply(fieldsOf(chunk.Body))
 	}
 
-	// Stage the part. After the last one, apply all parts as one message.
+	// Keep the part in the state. After the last part, apply all of them as one message.
 	if err := d.addPart(chunk); err != nil || !chunk.Last {
 		return err
 	}
@@ -123,21 +132,22 @@ func (d *draft) replayChunk(item mvccwire.Fields) error {
 	return nil
 }
 
-// replayRevision stores events as the next revision, in the order and with the bytes that etcd has.
-// So HashKV is equal.
+// replayRevision stores events as the next revision. It keeps the order and the bytes that they
+// have in etcd, so that HashKV gives the same hash at the copy as at the source.
 func (d *draft) replayRevision(events fieldSource) error {
 	if err := events(d.replayEvent); err != nil {
 		return err
 	} else if d.changes == 0 {
 		return mvccwire.ErrMalformed
 	}
-	// Finish the revision here, because one command may carry several.
+	// Finish the revision here, because one command may carry several revisions. d.changes counts
+	// the changes of the present one.
 	d.Revision, d.changes = d.Revision+1, 0
 	return nil
 }
 
 // replayEvent stores one event of the source. The field holds the key of a deletion, or the encoded
-// pair of a put.
+// KeyValue of a put.
 func (d *draft) replayEvent(f mvccwire.Fields) error {
 	if len(f.Bytes) == 0 || len(f.Bytes) > state.MaxRecord || d.data.Err != nil {
 		return mvccwire.ErrMalformed
@@ -157,9 +167,12 @@ func (d *draft) replayEvent(f mvccwire.Fields) error {
 	return d.replayPut(kv)
 }
 
-// replayPut stores a pair of the source, after checking that it continues the copy's history of
-// that key. If the pair's lease has not arrived yet, it creates one with a placeholder TTL.
+// replayPut stores a put of the source, after checking that it continues the copy's history of that
+// key. If the put's lease has not arrived yet, it creates the lease with a placeholder TTL, which
+// replayGrant corrects later.
 func (d *draft) replayPut(kv mvccwire.KeyValue) error {
+	// old is the key's present version in the copy. old.count is what etcd calls its version, and 0
+	// if the key does not exist.
 	old, created := d.replaced(kv.Key), kv.ModRevision
 	if old.exists() {
 		created = old.created
@@ -181,6 +194,7 @@ func (d *draft) replayPut(kv mvccwire.KeyValue) error {
 	}
 
 	d.change(old, kv)
+	// The put has exceeded the keyspace's quota.
 	if d.head.freeBytes() < 0 {
 		return mvccwire.ErrNoSpace
 	}

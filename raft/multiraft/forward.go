@@ -8,9 +8,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// operation is what a request asks for. A request that this node cannot serve is forwarded to
-// another, as a forwardRequest. The numbers up to maxForwardOp are therefore part of the
-// wire format.
+// operation is what a request asks for.
+//
+// A request that this node cannot serve, such as a proposal at a follower, is forwarded to another
+// node. The sender encodes it as a forwardRequest (Engine.forward). The receiver serves it as if it
+// were its own, but never forwards it again (HandleForward, or StartForward for most proposals).
+// The reply has an index, a term and a value.
+//
+// The numbers up to maxForwardOp are therefore part of the wire format. In the comments below,
+// square brackets stand for an encoded array.
 type operation uint8
 
 const (
@@ -144,7 +150,7 @@ func (e *Engine) QueryStaleAt(ctx context.Context, to wire.NodeID, id wire.Group
 
 // ReadAt is QueryAt, or QueryStaleAt if stale is set. It also reports how far the replica on node
 // to was: the result has that replica's term, and an index that it had applied. A stale answer
-// reflects all entries up to that index. Version 0.2 leaves both numbers 0.
+// reflects all entries up to that index. A node of version 0.2 reports 0 for both numbers.
 func (e *Engine) ReadAt(
 	ctx context.Context,
 	to wire.NodeID,
@@ -163,11 +169,13 @@ func (e *Engine) ReadAt(
 // LeadsAt returns nil if node at considers itself the leader of group id. If it knows another
 // leader, the error names that one.
 func (e *Engine) LeadsAt(ctx context.Context, at wire.NodeID, id wire.GroupID) error {
-	// A transfer to itself changes nothing at a leader, and any other node refuses it.
+	// Ask the node to transfer the leadership to itself. A leader accepts that and changes nothing,
+	// and any other node refuses it.
 	return readOnly(e.TransferLeaderAt(ctx, at, id, at))
 }
 
-// readOnly turns CodeUnknownOutcome into CodeUnreachable, for a request that changes nothing.
+// readOnly turns CodeUnknownOutcome into CodeUnreachable. It is for a request that changes nothing,
+// and so cannot have had an unknown effect.
 func readOnly(err error) error {
 	if w, ok := errors.AsType[*wire.Error](err); ok && w.Code == wire.CodeUnknownOutcome {
 		c := *w
@@ -177,8 +185,8 @@ func readOnly(err error) error {
 	return err
 }
 
-// forward sends req to another node and returns its answer. It gives up when either context ends:
-// ctx is the caller's, and until must end when the engine stops, if not before.
+// forward sends req to another node and returns its answer. It gives up when either context ends.
+// ctx is the caller's. until is the engine's, or one that ends sooner.
 func (e *Engine) forward(ctx, until context.Context, to wire.NodeID, req forwardRequest) (Result, error) {
 	encoded, err := e.beginForward(&req)
 	if err != nil {
@@ -210,8 +218,8 @@ func (e *Engine) sendForward(ctx, until context.Context, to wire.NodeID, request
 // cost is the number of bytes that the request reserves while it is in progress.
 func (r *forwardRequest) cost() int64 { return int64(len(r.data) + commandOverhead) }
 
-// beginForward encodes req and adds its cost to e.bytes. The caller subtracts the cost when the
-// forward has ended.
+// beginForward encodes req and adds its cost to e.bytes, the memory that all requests of this node
+// have reserved. The caller subtracts the cost when the forward has ended.
 func (e *Engine) beginForward(req *forwardRequest) ([]byte, error) {
 	limit := LargestCommand // without a replica here, only the receiver knows the limit
 	if g := e.lookup(req.group); g != nil {
@@ -291,9 +299,10 @@ func (e *Engine) decodeForwarded(from wire.NodeID, encoded []byte) (request, err
 			wire.CodeOverloaded, "the state machine on node %d is stuck: try later", e.cfg.Self,
 		))
 	}
-	// Refuse a stale read if the state may be older than one that clients have seen, or if the read
-	// would wait for a stuck machine. g.readers is nil unless the machine answers queries while it
-	// applies.
+	// Refuse a stale read while the replica is still replaying its log, because its state may be
+	// older than one that clients have seen. Also refuse it if it would wait for a stuck machine.
+	// Only a machine that answers queries while it applies (g.readers is not nil) does not make
+	// it wait.
 	if req.op == opQueryStale {
 		condition := g.condition()
 		waitsForApplier := condition == Stuck && g.readers == nil
@@ -354,12 +363,13 @@ type forwardedProposal struct {
 	done func(reply []byte, err error)
 }
 
-// StartForward is HandleForward for a proposal, without the wait. It keeps nothing of encoded. It
-// calls done once, now or from another goroutine; done must not block. cancel gives up as the end
-// of a context does, and done has run when it returns.
+// StartForward is HandleForward for a proposal, but returns without waiting for the outcome. It
+// keeps nothing of encoded. It calls done once, before it returns or later from another goroutine,
+// and done must not block. Calling cancel has the same effect as the end of a context, and done has
+// run when cancel returns.
 //
-// If the request needs a goroutine, StartForward does nothing and returns nil. HandleForward serves
-// it then.
+// If the request cannot be started without blocking, StartForward does nothing and returns nil. The
+// caller must then pass it to HandleForward, on a goroutine of its own.
 func (e *Engine) StartForward(
 	_ wire.NodeID,
 	encoded []byte,
@@ -371,7 +381,8 @@ func (e *Engine) StartForward(
 	}
 
 	g := e.lookup(req.group)
-	// A slow Vet needs a goroutine. Here it would hold up the peer's requests for all groups.
+	// Leave refusals to HandleForward, and also a command whose check (GroupConfig.Vet) may be
+	// slow. Here that check would hold up the peer's requests for all groups.
 	if g == nil || g.isBackedUp() || !g.validateIsQuick(req.data) {
 		return nil
 	}
@@ -398,7 +409,9 @@ func (e *Engine) StartForward(
 // as quick.
 const maxQuickValidateBytes = 16 << 10
 
-// validateIsQuick reports whether command is checked without any wait.
+// validateIsQuick reports whether command can be checked on the caller's goroutine without delay.
+// That is so if the group has no validator. Otherwise the validator must be declared quick and
+// never call runtime.Goexit, and the command must be small.
 func (g *group) validateIsQuick(command []byte) bool {
 	return g.validate == nil || g.quickValidate && g.e.cfg.NoGoexit && len(command) <= maxQuickValidateBytes
 }

@@ -14,10 +14,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// read is a query or a Watcher.Wait that waits until the machine has applied index. A linearizable
-// read belongs to the group's worker until the leader has confirmed a read index for it. Then it
-// belongs to the applier, the goroutine that runs the machine. Other reads go straight to the
-// applier.
+// read is a query or a Watcher.Wait that waits until the machine has applied index.
+//
+// A linearizable read first needs a read index: the leader's commit index, confirmed by a majority.
+// Until it has that, it belongs to the group's worker, the goroutine that runs the Raft core
+// (readTracker). Then it belongs to the applier, the goroutine that runs the machine. Stale reads
+// and waits go straight to the applier.
+//
+// The embedded caller carries the answer to the goroutine that waits for it. cost is the memory
+// that the read has reserved.
 type read struct {
 	caller
 	g       *group
@@ -25,8 +30,8 @@ type read struct {
 	request []byte
 	index   wire.Index
 	cost    int
-	// concurrent is set for a ConcurrentQuerier. finish then only says that the index is applied,
-	// and queryConcurrently asks the machine afterwards.
+	// concurrent is set if the machine is a ConcurrentQuerier. finish then only tells the caller
+	// that the index is applied, and the caller asks the machine itself (queryConcurrently).
 	concurrent bool
 }
 
@@ -36,9 +41,9 @@ func (r *read) finish(value []byte, err error) {
 	r.respond(outcome{result: Result{Value: value}, err: err})
 }
 
-// release returns r's reserved bytes without answering r. That is all that happens to a read whose
-// caller has cancelled. It must get no answer, because caller.wait looks for one once more after
-// cancelling, and would take an empty answer for the machine's.
+// release gives back r's reserved bytes without answering r. That is all that happens to a read
+// whose caller has cancelled. Such a read must get no answer: caller.wait looks for an answer once
+// more after cancelling, and would mistake an empty one for the machine's.
 func (r *read) release() {
 	if r.cost > 0 {
 		r.g.release(r.cost)
@@ -81,7 +86,8 @@ func (r *request) beginRead() error {
 	if r.op == opQuery && g.e.halted.Load() {
 		return g.errorf(wire.CodeStorage, "the log has halted: ask another node")
 	}
-	// Use reserveBytes and not reserve, because reads continue when the disk is full.
+	// reserve would refuse the request while the disk is full. Reads continue then, so use
+	// reserveBytes.
 	if err := g.reserveBytes(cost); err != nil {
 		return err
 	}
@@ -103,8 +109,8 @@ func (r *request) queueRead(cost int) error {
 	rd.cost = cost
 	rd.callback = r.callback
 	rd.request = bytes.Clone(r.data) // the caller may cancel while the machine reads it
-	// g.readers is set for a ConcurrentQuerier. A concurrent query is started by the waiting
-	// caller, so a request with a callback cannot have one.
+	// g.readers is set for a ConcurrentQuerier. A concurrent query runs on the goroutine of the
+	// waiting caller, and a request with a callback has no such goroutine.
 	rd.concurrent = g.readers != nil && r.op != opWait && r.callback == nil
 	if r.op == opQuery {
 		ok = g.w.inbox.read(rd)
@@ -119,7 +125,8 @@ func (r *request) queueRead(cost int) error {
 	return nil
 }
 
-// readRound is one call of Core.ReadIndex on behalf of all reads that had come until then.
+// readRound is one call of Core.ReadIndex on behalf of all reads that had come until then. context
+// is the round's number, which the core repeats in its answer.
 type readRound struct {
 	context uint64
 	age     int // ticks
@@ -127,10 +134,12 @@ type readRound struct {
 }
 
 // readTracker keeps one group's linearizable reads until they have a read index. The reads that
-// wait are put into a round, and the core confirms or refuses the whole round. Owner: the worker.
+// wait are put into a round, and the core confirms or refuses the whole round. Only the group's
+// worker uses it.
 type readTracker struct {
-	// next numbers the rounds. A number must never repeat, or a late answer could confirm a newer
-	// read. So each start begins at a value drawn from Config.Seed.
+	// next numbers the rounds. A number must not repeat even after a restart, or a late answer
+	// could confirm a newer read. So next begins at a random value, which is drawn from
+	// Config.Seed.
 	next    uint64
 	waiting []*read
 	rounds  []readRound
@@ -189,6 +198,8 @@ func (t *readTracker) handleReadIndex(g *group, answer raft.Read) {
 			}
 		}
 		if len(t.waiting) > 0 {
+			// Have the worker visit the group again, to start a round for the reads that
+			// still wait.
 			g.w.activate(g)
 		}
 		return
@@ -237,14 +248,16 @@ func (t *readTracker) drop(err error) {
 }
 
 // A replica applies only what is durable on its own disk. If that disk hangs or is full, or if the
-// machine is stuck, a linearizable read would wait without end. Such a read falls back to the
-// leader, whose machine answers it.
+// machine is stuck, a linearizable read would wait without end. Such a read "falls back": it is
+// sent to the leader, whose machine answers it.
 
 // errReadAtLeader is the cause of a refusal that sends a read to the leader.
 var errReadAtLeader = errors.New("the leader has to answer")
 
-// leaderFallback returns a refusal that names the leader if reads have to go there, else nil. Reads
-// of group 0 never do: their purpose is to prove that the catalog on this node is up to date.
+// leaderFallback returns a refusal that names the leader if reads have to go there, and otherwise
+// nil. They have to if another node leads, and the local replica does not apply what is committed.
+// Reads of group 0 never go there: their purpose is to prove that the catalog on this node is up
+// to date.
 func (g *group) leaderFallback() *wire.Error {
 	leader := g.leaderElsewhere()
 	if leader == wire.NoNode || g.id == wire.MetadataGroup {
@@ -288,7 +301,8 @@ func (r *read) waitOrFallBack(ctx context.Context) (out outcome, cancelErr *wire
 				}
 			}
 			if refusal != nil {
-				_ = r.cancel(r.g.id, refusal) // a read has no effect that could be unknown
+				// cancel's error is of no use, since a read has no effect
+				_ = r.cancel(r.g.id, refusal)
 				return outcome{err: refusal}, nil
 			}
 		}
@@ -296,15 +310,17 @@ func (r *read) waitOrFallBack(ctx context.Context) (out outcome, cancelErr *wire
 }
 
 // queryWithFallback answers a linearizable read here or at the leader. If the leader cannot be
-// asked, the local replica is tried too: it can still answer if the group has had no writes. If
-// neither answers for two election timeouts, the error is CodeStorage.
+// asked, it tries the local replica too. Even a replica that applies nothing can answer, if the
+// group has had no writes since it stopped. If neither answers for two election timeouts, the error
+// is CodeStorage.
 func (e *Engine) queryWithFallback(ctx context.Context, id wire.GroupID, request []byte) ([]byte, error) {
 	g, err := e.group(id)
 	if err != nil {
 		return nil, err
 	}
 
-	// Each try lasts until the next tick or longer, so tries also measures the time in ticks.
+	// A local query that falls back does so at a tick. So each try lasts at least until the next
+	// tick, and tries can stand for the time in ticks.
 	for tries := 0; ; tries++ {
 		if refusal := g.leaderFallback(); refusal != nil {
 			answer, err := e.QueryAt(ctx, refusal.Leader, id, request)

@@ -19,12 +19,12 @@ import (
 )
 
 // This file makes the lines of the audit log. It picks single fields out of a request, so no value
-// or password can get into a line. Errors in decoding a request are ignored: the call fails too,
-// and the line has that error.
+// or password can get into a line. Errors in decoding a request are ignored here. A call with such
+// a request fails anyway, and its line has that error.
 
 const (
-	// maxAuditedKeys and maxAuditedKeyBytes bound the keys of one line. The first is the default
-	// limit of a transaction.
+	// maxAuditedKeys and maxAuditedKeyBytes bound the number of keys in one line, and the length of
+	// each. The number is the default limit on the operations of a transaction.
 	maxAuditedKeys     = 128
 	maxAuditedKeyBytes = 256
 )
@@ -122,8 +122,8 @@ func (c *call) auditEnd(m *method, err error) {
 	}
 }
 
-// auditLogin logs a login. The name is given only if it is a user's, because people type passwords
-// into the wrong field.
+// auditLogin logs a login. The line has the name only if such a user exists, because people type
+// passwords into the wrong field.
 func (c *call) auditLogin(action string, k *keyspace, user string, state authState, err error) {
 	e := audit.Event{Kind: audit.Login, Action: action, Keyspace: k.name}
 	if state.Found {
@@ -157,8 +157,8 @@ func (c *call) auditUsers(action string, which mvccwire.AuthCall, request []byte
 	c.audit(audit.Event{Kind: audit.Users, Action: action, Target: target}, err)
 }
 
-// auditWrite logs a command and its result, if the keyspace has its writes audited. command must
-// not have the caller added yet.
+// auditWrite logs a command and its result, if the keyspace has its writes audited. command is the
+// op's byte followed by the client's request, without the field that names the caller.
 func (c *call) auditWrite(command, result []byte, err error) {
 	if c.server.cfg.Audit == nil || !c.server.host.View().AuditsWrites(c.keyspace.id) {
 		return
@@ -197,8 +197,8 @@ func (c *call) auditWrite(command, result []byte, err error) {
 }
 
 // appendTxnKeys appends the keys that a transaction has written. Its response says which branch ran
-// at each depth. If it was not answered, the keys are those of both branches. mvcc.Check has
-// bounded the depth.
+// at each depth. If the transaction was not answered, the keys are those of both branches. The
+// recursion is bounded, because mvcc.Check has limited the depth.
 func appendTxnKeys(keys []audit.Key, txn, response []byte, answered bool) []audit.Key {
 	var numbers [etcdfield.TxnResponseSucceeded + 1]int64
 	_ = mvccwire.Decode(response, numbers[:], nil) // the keyspace has encoded it
@@ -251,7 +251,7 @@ func appendKey(keys []audit.Key, op string, request []byte) []audit.Key {
 	var fields [etcdfield.DeleteRangeRequestRangeEnd + 1][]byte
 	_ = mvccwire.Decode(request, nil, fields[:])
 	key := audit.Key{Op: op, Key: keyText(fields[etcdfield.PutRequestKey])}
-	if op == "delete" { // a put has its value in that field
+	if op == "delete" { // a put has its value in the field of the range's end
 		key.End = keyText(fields[etcdfield.DeleteRangeRequestRangeEnd])
 	}
 	return append(keys, key)

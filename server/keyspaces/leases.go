@@ -24,7 +24,7 @@ const (
 	expireInterval = 100 * time.Millisecond
 	// maxExpiring is the number of keyspaces whose expiries may be in progress at once.
 	maxExpiring = 64
-	// expireTimeout bounds one batch of expiries. It is repeated afterwards.
+	// expireTimeout bounds one batch of expiries. A batch that times out is tried again.
 	expireTimeout = 5 * time.Second
 	// rereadDelay is the wait after the leases of a machine could not be read, or their deadlines
 	// were dropped after a panic.
@@ -42,10 +42,17 @@ const (
 // and queue times them on this node's clock. When a machine is made or restored, its leases are
 // read from its file (loadAll). If the queue has no memory for all leases of a keyspace, the due
 // ones among the rest are found by reading the file (search).
+//
+// updateLeader tells the queue in which term this node leads a keyspace. The term 0 means that the
+// node must not expire its leases. For the other keyspaces, expireDue takes batches of due leases
+// from the queue, and proposes a command for each lease.
+//
+// A panic must stop at most the keyspace that it concerns. So the work runs under the node's guard,
+// whose methods Do, Try, Attempt and Recover catch panics. Times are durations since began.
 type leases struct {
 	node      *Node
 	began     time.Time
-	diskSpace diskSpace // admits grants, and all other growth
+	diskSpace diskSpace // decides whether the disks have space for a grant, or any other write
 
 	renewals  renewals
 	postponed rate.Sometimes // limits the warnings about expiries that must wait
@@ -62,7 +69,8 @@ type leases struct {
 	following, switched map[flotilla.GroupID]bool
 }
 
-// leaseCursor says at which id and when the reading of a machine's leases continues.
+// leaseCursor says at which lease id, and from which time on, the reading of a machine's leases
+// continues. Ids may be negative, so a new cursor begins at math.MinInt64.
 type leaseCursor struct {
 	from      int64
 	notBefore time.Duration
@@ -91,8 +99,8 @@ func newLeases(n *Node, memory int64) *leases {
 
 // start registers the services for leases and disk space, and begins their periodic work.
 func (l *leases) start() {
-	// changes reports the groups whose replica has changed. It subscribes on first use, so that a
-	// node without keyspaces does not subscribe at all.
+	// changes returns a subscription, whose method Take gives the groups whose replica has changed.
+	// It subscribes on first use, and the periodic work runs only once the node has keyspaces.
 	changes := sync.OnceValue(l.node.host.Follow)
 	timeToLiveService.Serve(l.node.host, l.serveTimeToLive)
 	renewService.Serve(l.node.host, l.serveRenew)
@@ -103,6 +111,9 @@ func (l *leases) start() {
 	fitService.Serve(l.node.host, l.diskSpace.serveFit)
 	indexService.Serve(l.node.host, l.node.serveIndex)
 	l.node.runPeriodically(shortageInterval, l.diskSpace.watchShortage())
+	// At each interval, find the groups in which this node may have gained or lost the right to
+	// expire leases, and tell the queue. Then expire what is due. imports has the groups that are
+	// still being imported.
 	imports := map[flotilla.GroupID]bool{}
 	seen := l.node.host.View()
 	l.node.runPeriodically(expireInterval, func() {
@@ -122,9 +133,9 @@ func (l *leases) start() {
 
 func (l *leases) now() time.Duration { return time.Since(l.began) }
 
-// changeLocked makes a change to the deadlines of g. If that panics, they may be half changed, and
-// could end a lease early or block the queue. So they are dropped, and read from the machine again
-// after a delay. The panic goes on to the caller's guard.
+// changeLocked makes a change to the deadlines of g. If the change panics, the deadlines may be
+// half changed, and could end a lease early or block the queue. So they are dropped, and read from
+// the machine again after a delay. The panic goes on to the caller's guard.
 func (l *leases) changeLocked(g flotilla.GroupID, change func()) {
 	returned := false
 	defer func() {
@@ -149,6 +160,8 @@ func (l *leases) ended(g flotilla.GroupID, id int64) {
 	l.changeLocked(g, func() { l.queue.End(g, id) })
 }
 
+// replaced drops the deadlines of g when its machine has got another state or has ended. loadAll
+// then reads the leases that it has.
 func (l *leases) replaced(g flotilla.GroupID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -208,7 +221,8 @@ func (l *leases) addPage(g flotilla.GroupID, cursor *leaseCursor, page []mvcc.Le
 		l.changeLocked(g, func() { l.queue.Adopt(g, lease, now) })
 		cursor.from = lease.ID + 1
 	}
-	// This was the last page. After the highest possible id, the cursor has overflowed.
+	// A page that is not full is the last. So is one that ends with the highest possible id, after
+	// which cursor.from has overflowed.
 	if len(page) < leasePage || page[len(page)-1].ID == math.MaxInt64 {
 		delete(l.unloaded, g)
 	}
@@ -225,8 +239,8 @@ func (l *leases) page(g flotilla.GroupID, from int64, limit int) ([]mvcc.Lease, 
 }
 
 // search fills batch with due leases that it reads from the keyspace's file. That is needed only
-// for leases that did not fit in the queue's memory. For any other batch, Wants reports false and
-// search does nothing.
+// for leases that did not fit in the queue's memory. batch.Wants returns the id at which to read
+// on. For an ordinary batch it reports false, and search does nothing.
 func (l *leases) search(batch *expiry.Batch) error {
 	searchPage := func(page []mvcc.Lease) {
 		l.mu.Lock()
@@ -272,7 +286,8 @@ func (l *leases) updateLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Ter
 		delete(l.switched, g)
 		l.changeLocked(g, func() { l.queue.RenewAll(g, l.now()) })
 	}
-	// Term 0 tells the queue that this node must not expire the leases of g.
+	// Only the leader expires leases, and only while clients can renew them. Term 0 tells the queue
+	// that this node must not expire the leases of g.
 	if replica.Leader != l.node.host.NodeID() || l.following[g] || l.importing(g) || l.node.host.View().IsSuspended(g) {
 		replica.Term = 0
 	}
@@ -281,8 +296,8 @@ func (l *leases) updateLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Ter
 }
 
 // updateLink keeps the leases of g from expiring while g follows a source. No keep-alive reaches
-// them meanwhile, so they get their full time afterwards. Every replica does this, because any may
-// lead next.
+// them meanwhile, so they get their full time once g stops following. Every replica does this,
+// because any may lead next.
 func (l *leases) updateLink(g flotilla.GroupID, link linkwire.Link) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -301,9 +316,9 @@ func (l *leases) justSwitched() []flotilla.GroupID {
 	return slices.Collect(maps.Keys(l.switched))
 }
 
-// followSuspensions stops the expiries of the keyspaces that were suspended since was, and gives
-// the leases of those that were resumed their full time. Every replica does that, because any may
-// lead next. It returns the view that it has looked at.
+// followSuspensions stops the expiries of the keyspaces that were suspended since the view was, and
+// gives the leases of those that were resumed their full time. Every replica does that, because any
+// may lead next. It returns the present view, for the next call.
 func (l *leases) followSuspensions(was *catalog.View) *catalog.View {
 	now := l.node.host.View()
 	for g := range now.ChangedSince(was) {
@@ -322,8 +337,8 @@ func (l *leases) followSuspensions(was *catalog.View) *catalog.View {
 	return now
 }
 
-// importing reports whether g takes no commands yet. Its leases cannot be renewed then, so their
-// time must not run.
+// importing reports whether g is being imported, and takes no commands yet. Its leases cannot be
+// renewed then, so their time must not run.
 func (l *leases) importing(g flotilla.GroupID) bool {
 	view := l.node.host.View()
 	_, reserved := view.FindImport(g)
@@ -375,8 +390,8 @@ func (l *leases) nextBatchLocked() (batch expiry.Batch, found bool) {
 	return batch, found
 }
 
-// expire proposes the expiries of a batch. It returns the term in which all of them were applied,
-// or 0 if any must be tried again.
+// expire proposes the expiries of a batch. It returns batch.Term if all of them were applied in
+// that term, or 0 if any must be tried again.
 func (l *leases) expire(batch *expiry.Batch) flotilla.Term {
 	appliedIn := batch.Term
 	if err := l.search(batch); err != nil {
@@ -394,6 +409,7 @@ func (l *leases) expire(batch *expiry.Batch) flotilla.Term {
 	}
 
 	var proposals []*flotilla.Proposal
+	// An expiry deletes the lease's keys, and recording those deletions takes disk space.
 	for i, refusal := range l.diskSpace.admitDeletes(ctx, batch.Group, commands) {
 		if refusal != nil {
 			appliedIn = 0

@@ -19,15 +19,25 @@ import (
 	"flotilla/server/survey"
 )
 
-// loop keeps one declaration true while this node leads group 0. Each pass reads the descriptions
-// of both clusters, queues a link for every keyspace that lacks a copy, and gives each copy the
-// policy (quota, settings and access) of its original. The fields belong to the goroutine of
-// Keeper.keep.
+// loop keeps this cluster the standby of its source, as the operator has declared, while this node
+// leads group 0. A keyspace at the source is an original, and the keyspace that follows it here is
+// its copy.
+//
+// Each pass reads the descriptions of both clusters, l.here and l.there (the source), and compares
+// them. It queues a link for every original that lacks a copy, and gives each copy the policy
+// (quota, settings and access) of its original. What it cannot put right is published as findings,
+// which the status shows.
+//
+// The source's "life" identifies its history, and changes when the source is restored or rebuilt.
+// The declaration stores the life that was last accepted.
+//
+// The fields belong to the goroutine of Keeper.keep.
 type loop struct {
 	*reader
 	declared catalog.Standby
 	queue    *copyQueue
-	// fresh has the keyspaces that this leader has had to copy, until they have their policy.
+	// fresh has the keyspaces whose first copy this leader has waited for, until they are complete
+	// and have their policy.
 	fresh map[string]bool
 	// settled is when a pass last found nothing to do. It is zero if the last pass had work. While
 	// it is set, passes skip the comparison unless a cluster's description has changed.
@@ -41,7 +51,7 @@ func (k *Keeper) keep(ctx context.Context, d catalog.Standby) {
 	defer k.report.Store(nil)
 	defer k.last.Store(nil)
 	r, err := k.newReader(d)
-	if err != nil { // a node of another version has accepted the URLs
+	if err != nil { // this version rejects URLs that a node of another version has accepted
 		k.publish(d, unreadable(d, err))
 		<-ctx.Done()
 		return
@@ -68,9 +78,9 @@ func (k *Keeper) keep(ctx context.Context, d catalog.Standby) {
 
 // follow makes the link of a keyspace as declared.
 //
-// A link that was inherited from a restored cluster never fences its source, because the restore
-// may be a drill. A drill has no declaration, so this cluster is the real standby, and follow
-// adopts such a link.
+// A link that came with a restored cluster is marked as inherited, and never fences its source,
+// because the restore may be only a test. A cluster that is restored for a test has no declaration.
+// This one has, so it is the real standby, and follow removes the mark (Adopt).
 func (k *Keeper) follow(ctx context.Context, d catalog.Standby, name string) error {
 	made, err := k.cfg.Links.Follow(ctx, name, optionsOf(d, name))
 	if err != nil {
@@ -89,7 +99,9 @@ func (k *Keeper) follow(ctx context.Context, d catalog.Standby, name string) err
 // something.
 func (l *loop) pass(ctx context.Context) (busy bool) {
 	if time.Since(l.settled) > recheckInterval && !l.settled.IsZero() {
-		// Forget the digests, so that both clusters are read in full, with their sizes.
+		// A cluster whose digest is unchanged sends no description, and the digest does not cover
+		// the sizes of keyspaces. So forget the digests from time to time, to read both clusters
+		// in full.
 		l.settled, l.here.Digest, l.there.Digest = time.Time{}, nil, nil
 	}
 
@@ -113,12 +125,13 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 	}
 
 	c := l.compare(l.host.View().Standby())
-	if !withoutLife(c.declared).Equal(l.declared) { // this loop is about to end
+	// the operator has changed it, which ends this loop
+	if !withoutLife(c.declared).Equal(l.declared) {
 		return false
 	}
 
-	// Start the missing links, and copy the policies. The resulting plan is kept in l.last for a
-	// failover, which cannot read a lost source.
+	// Start the missing links, and copy the policies. The plan, which says what each keyspace still
+	// lacks, is kept in l.last. A failover needs it if the source is lost by then.
 	for _, name := range c.incomplete {
 		l.fresh[name] = true
 	}
@@ -133,6 +146,7 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 	}
 
 	l.digest.Store(new(l.there.Digest))
+	// Orphans are the copies whose original was deleted.
 	orphansErr := l.storeOrphans(ctx, c)
 	l.addIncomplete(c)
 	l.publishUnlessEnded(ctx, c.problems.findings()...)
@@ -179,19 +193,19 @@ func (l *loop) forgetFresh(c *comparison) {
 	}
 }
 
-// copyPolicies copies the source's revocations, and then gives some copies the policies of their
-// originals. It returns the copies whose policy differed.
+// copyPolicies copies the source's revocations of certificates (Mirror), and then gives the given
+// copies the policies of their originals. It returns the copies whose policy differed.
 func (l *loop) copyPolicies(ctx context.Context, c *comparison, copies []pair) (changed []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, policyTimeout)
 	defer cancel()
-	// The source was restored or rebuilt, and may have lost access rules that these copies still
-	// have. Copy only the revocations until an operator has confirmed the declaration.
+	// The source has a new life, and may have lost access rules that the copies in held still have.
+	// Copy only the revocations until an operator has confirmed the declaration.
 	if held := c.heldBack(); len(held) > 0 {
 		c.problems.add(heldBack, held...)
 		return nil, l.local.Mirror(ctx, c.mirror(nil))
 	}
-	// The source has a new history, and nothing is held back. Accept it once all originals could be
-	// compared.
+	// If the source has a new life and no copy is held back, accept that life, once all originals
+	// could be compared.
 	if c.there.Life != c.declared.Life && c.seesAllOriginals() {
 		if err := l.acceptLife(ctx, c); err != nil {
 			return nil, err
@@ -199,8 +213,9 @@ func (l *loop) copyPolicies(ctx context.Context, c *comparison, copies []pair) (
 	}
 
 	mirrorErr := l.local.Mirror(ctx, c.mirror(copies))
-	// If the revocations could not be copied, go on only with suspended keyspaces. A newly trusted
-	// CA could let in a revoked certificate, but a suspension must not wait.
+	// If the revocations could not be copied, go on only with the keyspaces that are suspended at
+	// the source, because a suspension must not wait. The others must wait: their policy may trust
+	// a new CA, and so let in a revoked certificate of that CA.
 	if mirrorErr != nil {
 		copies = slices.DeleteFunc(slices.Clone(copies), func(p pair) bool {
 			return !p.there.Suspended
@@ -270,7 +285,8 @@ func unreadable(d catalog.Standby, err error) protocol.Finding {
 			"correct `standby` in the file of `flotilla apply`, or the directory of credentials on every node"))
 }
 
-// publishUnlessEnded keeps the errors of a cancelled pass out of the status and the log.
+// publishUnlessEnded publishes findings, unless ctx has ended. So the errors of a cancelled pass
+// stay out of the status and the log.
 func (l *loop) publishUnlessEnded(ctx context.Context, list ...protocol.Finding) {
 	if ctx.Err() == nil {
 		l.publish(l.declared, list...)

@@ -19,7 +19,8 @@ import (
 	"flotilla/internal/testutil/crashpoint"
 )
 
-// step names a write. Each is logged and counted, and is a crash point.
+// step names one kind of write that the controller makes. Each write is logged and counted, and
+// tests can crash the controller after it.
 type step = crashpoint.Point
 
 const (
@@ -39,9 +40,20 @@ const (
 	finalizerRemoved step = "finalizer-removed"
 )
 
-// reconciliation holds the state of one call of Reconcile, for one resource name. It compares three
-// things: the resource, which says what the tenant wants; the record, in which the controller keeps
-// what that name owns; and the state of the keyspaces in flotilla.
+// reconciliation holds the state of one call of Reconcile, for one resource name. It compares
+// three things:
+//   - The Keyspace resource says what the tenant wants.
+//   - The record is a Secret in which the controller keeps what that name owns: a CA for the
+//     clients' certificates, and a claim on each keyspace. It outlives the resource.
+//   - The state says how the keyspaces in flotilla actually are.
+//
+// A resource that exists is brought to its declared state (ensureDeclared). For one that is
+// deleted, the access is ended (finalize). To "retire" a keyspace is to end the access to it and
+// keep its data, and its claim is then "retained". A "stranger" is a new resource with the name of
+// an earlier one that still has access.
+//
+// The controller belongs to one Helm release of flotilla, and polls that cluster in the background.
+// observed is the result of the last poll.
 type reconciliation struct {
 	*Controller
 	observed *observation
@@ -67,10 +79,12 @@ type reconciliation struct {
 func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconcile.Result, error) {
 	select {
 	case <-c.polled:
+		// The first poll has ended, so it is known whether the cluster can be reached.
 	case <-ctx.Done():
 		return reconcile.Result{}, context.Cause(ctx)
 	}
-	// Do not serve the resource, but read its record, so that its keyspaces count as taken.
+	// A resource in a namespace that the controller does not watch is not served. Its record is
+	// still read, so that its keyspaces count as taken.
 	if !c.watches(q.Namespace) {
 		_, err := c.records.read(ctx, q.NamespacedName)
 		return reconcile.Result{}, err
@@ -99,8 +113,8 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 	p.reportAbsence(ctx)
 	work, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
-	// Maintain a live resource, and finalize one that is deleted or absent. Only one that still
-	// exists afterwards gets a status.
+	// Maintain a live resource, and finalize one that is deleted or absent. A deleted resource gets
+	// a status only if its finalization has failed, because it then still exists.
 	if p.resource != nil && p.resource.DeletionTimestamp == nil {
 		err = p.health(ctx, p.ensureDeclared(work))
 	} else {
@@ -122,8 +136,9 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 	return p.schedule(err)
 }
 
-// serves reports whether a resource is this release's. Among several default releases, the first to
-// add its finalizer has it.
+// serves reports whether a resource belongs to this release. A resource that names no cluster
+// belongs to a default release. If there are several, it belongs to the first that adds its
+// finalizer.
 func (c *Controller) serves(k *v1alpha1.Keyspace) bool {
 	if k.Spec.Cluster != "" {
 		return k.Spec.Cluster == c.Release.String()
@@ -143,14 +158,18 @@ func (c *Controller) serves(k *v1alpha1.Keyspace) bool {
 }
 
 // ensureDeclared brings a resource to its declared state. If a part of the spec is refused, the
-// rest is still maintained. In particular, a running control plane does not lose the renewal of its
-// certificates over a quota that is too large.
+// rest is still maintained. For example, if the quota is too large, the certificates of a running
+// control plane are still renewed.
+//
+// syncMark lists the resource's keyspaces in an annotation. It runs at the start, where it also
+// adds the finalizer, and again after keyspaces may have been created.
 func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 	if err := p.syncMark(ctx); err != nil {
 		return err
 	}
 	if !p.record.Deleted && p.record.revoke && p.isStranger() {
-		// The operator has asked to end the access of an earlier resource of this name.
+		// The operator has asked to end the access of an earlier resource of this name. Treat that
+		// resource as deleted.
 		p.record.Deleted = true
 	}
 	if err := p.readState(ctx); err != nil {
@@ -159,7 +178,7 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 	if err := p.followRestores(ctx); err != nil {
 		return err
 	}
-	// An earlier resource of this name was deleted before its access was revoked.
+	// An earlier resource of this name was deleted, and its access has yet to be revoked.
 	if p.record.Deleted {
 		if err := p.retireAll(ctx); err != nil {
 			return err
@@ -177,6 +196,7 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 	}
 
 	firstErr := p.syncKeyspaces(ctx)
+	// The resource has no usable keyspace, so it gets no certificates either.
 	if len(p.record.active()) == 0 {
 		return cmp.Or(firstErr, p.keepWaiting(ctx))
 	}
@@ -195,12 +215,13 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 }
 
 // keepWaiting maintains a record that no resource can use at present. The record's clients keep
-// their access. But if the operator has distrusted or revoked their CA at the main keyspace, the
-// shards must distrust it too.
+// their access. But if the operator has distrusted or revoked their CA at the resource's main
+// keyspace, its other keyspaces (the shards) must distrust it too.
 func (p *reconciliation) keepWaiting(ctx context.Context) (firstErr error) {
 	for _, c := range p.record.Claims {
-		// Distrust the controller's CAs other than the record's own. For a retained keyspace,
-		// distrust all that were trusted for the resource.
+		// obsolete selects the CAs to distrust. Those are the CAs that the record has replaced, but
+		// never the resource's present CA. For a retained keyspace, they are all that were trusted
+		// for the resource.
 		obsolete := func(ca *x509.Certificate) bool {
 			return p.record.supersedes(ca) && (p.ca == nil || !p.ca.hasKeyOf(ca))
 		}
@@ -245,8 +266,9 @@ func (p *reconciliation) recordWrite(ctx context.Context, s step, what string) {
 // schedule returns when to reconcile again after a reconcile that ended with err.
 func (p *reconciliation) schedule(err error) (reconcile.Result, error) {
 	known, refused := errors.AsType[*refusal](err)
-	// Returning the error has the work queue retry soon, with a backoff. That suits unexpected
-	// errors, failed writes and an unreachable cluster. Other refusals wait for retryInterval.
+	// Returning the error makes the work queue retry soon, with a backoff. That suits unexpected
+	// errors, refusals that a failed write has caused, and an unreachable cluster. Other refusals
+	// wait for retryInterval.
 	if err != nil && (!refused || known.cause != nil || errors.Is(err, errUnreachable)) {
 		return reconcile.Result{}, err
 	}

@@ -58,10 +58,16 @@ func Vet(command []byte) error {
 				mvccwire.ErrMalformed)
 		}
 	}
+	// Decoding into nothing checks only that the message is well formed.
 	return mvccwire.Decode(message, nil, nil)
 }
 
-// split returns a request's op and message. An exact command has the op of its plain form.
+// split returns a request's op and message. A request is one byte of op, followed by a message in
+// protobuf's encoding, which for most ops is etcd's own request. A request is either a command,
+// which goes through the log, or a query, which only reads.
+//
+// An exact command (mvccwire.Exact) is a Put or Txn with a stricter check of the quota. split
+// returns the op of its plain form.
 func split(request []byte) (mvccwire.Op, []byte) {
 	if len(request) == 0 {
 		return 0, nil
@@ -83,7 +89,8 @@ func isExact(command []byte) bool {
 }
 
 // isCommand reports whether op may be proposed to the log. Some ops, such as OpTxn, can be both a
-// command and a query. The range of ops is the writes of keys and leases, and Compact.
+// command and a query. The ops from OpPut to OpLeaseExpire are the writes of keys and leases, and
+// OpCompact.
 func isCommand(op mvccwire.Op) bool {
 	return op >= mvccwire.OpPut && op <= mvccwire.OpLeaseExpire ||
 		op == mvccwire.OpAlarm ||
@@ -95,6 +102,9 @@ func isCommand(op mvccwire.Op) bool {
 		op == mvccwire.OpRecover
 }
 
+// isQuery reports whether op may be asked as a query. OpTxn, OpAlarm and OpAuth are commands too,
+// and their message decides. The ops from OpAuth to OpPermit concern users and rights. Those from
+// OpRange to OpRangeChunk are a mixture, of which all that are no commands are queries.
 func isQuery(op mvccwire.Op) bool {
 	return op == mvccwire.OpTxn ||
 		op == mvccwire.OpAlarm ||
@@ -138,6 +148,9 @@ type rangeRequest struct {
 	serializable, keysOnly, countOnly    bool
 }
 
+// parseRange decodes and validates etcd's RangeRequest. Like the other parse functions, it has
+// Decode store the integer fields in n and the byte fields in b, each at its field number. So each
+// array is as long as the highest number needed, plus one.
 func parseRange(message []byte) (rangeRequest, error) {
 	var n [etcdfield.RangeRequestMaxCreateRevision + 1]int64
 	var b [etcdfield.RangeRequestRangeEnd + 1][]byte

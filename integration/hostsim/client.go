@@ -27,11 +27,20 @@ const (
 var errDeadline = errors.New("deadline")
 
 // client is a simulated client of one group. It runs one operation at a time, and retries it until
-// its outcome is known. The client of group 0 is the operator.
+// its outcome is known. The client of group 0 is the operator. Clients of keyspaces send their
+// requests in keyclient.go, and the other data groups run package kv.
 //
 // An operation passes through these methods of Sim: beginOperation draws it, send makes a try,
 // request gives the try to a host's engine, served takes the engine's answer, and answer receives
-// it at the client, which then retries or calls succeed.
+// it at the client, which then retries or calls succeed. On the way, the answers go to the checkers
+// in s.checks, and failIf fails the run if one of them objects.
+//
+// A run has two parts. In the first, faults happen, and busy phases alternate with idle ones. In
+// the second the cluster heals (s.heal.begun): the faults stop, and each client must complete one
+// final operation.
+//
+// chance takes a probability in thousandths. s.rate passes one on unchanged, but makes it 0 once
+// the cluster heals. s.plan has the settings of the run.
 type client struct {
 	id      int
 	group   wire.GroupID
@@ -41,7 +50,8 @@ type client struct {
 	final   bool       // its last operation, begun after the faults ended, has succeeded
 }
 
-// session numbers the writes of one client, or of two that write concurrently.
+// session numbers the writes of one client, or of several that write concurrently. By these
+// numbers, package kv applies a repeated write only once.
 type session struct {
 	id   kv.SessionID // NoSession before it is opened
 	last kv.Sequence
@@ -123,8 +133,7 @@ func (s *Sim) openClients() {
 		}
 		s.switchNode(c)
 		c.session = &session{}
-		// Four in ten clients share the session of an earlier client of the same group. (chance
-		// takes thousandths.)
+		// Four in ten clients share the session of an earlier client of the same group.
 		if id > s.plan.Groups && chance(s.rng, 400) {
 			c.session = s.clients[id-s.plan.Groups].session
 		}
@@ -141,7 +150,8 @@ func (s *Sim) openClients() {
 	}
 }
 
-// switchNode points a client at a random member of its group, or sometimes at any node.
+// switchNode points a client at a random member of its group. In a run in which members change, it
+// sometimes picks any node instead.
 func (s *Sim) switchNode(c *client) {
 	members := s.memberships[c.group].Members()
 	membersChange := s.plan.ChangeInterval > 0 || s.plan.Managed
@@ -248,12 +258,13 @@ func (s *Sim) key() []byte { return []byte{'k', byte('0' + s.rng.IntN(s.plan.Key
 
 // drawAdminCommand draws a metadata command.
 func (s *Sim) drawAdminCommand() []byte {
-	// In a run with a disaster, only change an address. Draining a node would leave the data groups
-	// too few voters.
+	// In a run with a disaster, which loses voters permanently (plan.Lost), only change an address.
+	// Draining a node would leave the data groups too few voters.
 	if s.plan.Lost > 0 {
 		return catalog.MoveNode{ID: 1, Addr: fmt.Sprint("node1:", s.rng.IntN(1000))}.Append(nil)
 	}
 	if s.plan.Managed {
+		// In a managed run, stewards place the groups as in the product.
 		return s.administerManaged()
 	}
 	id := wire.NodeID(1 + s.rng.IntN(s.plan.Nodes))
@@ -373,8 +384,8 @@ func (s *Sim) request(h *host, t *try) {
 	}
 
 	if !t.done {
-		// The engine may have called back already. For opFollow, t.call is then the second call,
-		// which must be kept.
+		// Keep the call, so that the timeout can abandon it. For opFollow, the wait may have ended
+		// already, and its callback has then put the query into t.call. Do not overwrite that.
 		if t.call == nil {
 			t.call = call
 		}
@@ -425,6 +436,7 @@ func (s *Sim) timeOut(t *try) {
 }
 
 // answer handles the end of a try at the client. If the try is not done, its connection was lost.
+// After a failure the client tries again at another node, or gives up.
 func (s *Sim) answer(t *try) {
 	c, op := t.c, t.op
 	if t.over || c.op != op {
@@ -435,6 +447,7 @@ func (s *Sim) answer(t *try) {
 	if t.done && t.err == nil {
 		c.op = nil
 		s.succeed(t)
+		// succeed may have begun another operation, which reads the write back.
 		if c.op == nil {
 			s.scheduleNext(c)
 		}

@@ -27,10 +27,16 @@ const (
 	lastCompactionTimeout = 250 * time.Millisecond
 )
 
-// attempt is one try at a planned switch. It fences the source, which means that it raises etcd's
-// alarm CORRUPT there so that the source refuses writes. Then it replays the source's last
-// revisions, and commits that the keyspace takes over. The time in which neither side takes writes
-// is the pause. If a step fails, the attempt is aborted and its alarm is lifted.
+// attempt is one try at a planned switch, in which a keyspace takes over from the source that it
+// follows. It runs in the link's runner, at the keyspace's leader. It fences the source, which
+// means that it raises etcd's alarm CORRUPT there so that the source refuses writes. Then it
+// replays the source's last revisions, and commits that the keyspace takes over. The time in which
+// neither side takes writes is the pause. If a step fails, the attempt is aborted and its alarm
+// is lifted.
+//
+// Begin, Commit, Abort and Lifted are commands in the keyspace's log, which change the link. An
+// aborted attempt stays in the link's list Unlifted until Lifted records that its alarm is gone.
+// Meanwhile the runner's watchFence looks for that alarm at the source.
 //
 // The leader may fail or be deposed at any step, and any request may take effect after its sender
 // has given up. These invariants keep the two sides from both taking writes (ADR 0040,
@@ -62,6 +68,7 @@ type attempt struct {
 // run carries out the attempt, and undoes it if a step fails. It returns nil if the keyspace has
 // switched.
 func (a *attempt) run(ctx context.Context) error {
+	// Holding fencing tells the runner's other tasks that this attempt is alive, and not abandoned.
 	if err := a.fencing.Acquire(ctx, 1); err != nil {
 		return err
 	}
@@ -102,8 +109,8 @@ func (a *attempt) prepare(ctx context.Context) (deadline time.Time, err error) {
 		return deadline, fmt.Errorf("the keyspace's state has changed to %q", l.State)
 	}
 
-	// Make room in the list of aborted attempts. The oldest attempt's alarm is the least likely to
-	// still arrive at the source.
+	// The list of aborted attempts is bounded, and this attempt may need a place in it. Give up the
+	// oldest entry, whose alarm is the least likely to still arrive at the source.
 	if len(l.Unlifted) >= linkwire.MaxUnlifted {
 		if err := a.liftAndRecord(ctx, l.Unlifted[0]); err != nil {
 			return deadline, err
@@ -210,7 +217,8 @@ func (a *attempt) recheck(ctx context.Context) error {
 	if err := a.checkAlarms(alarms, a.oldEtcd); err != nil {
 		return err
 	}
-	// Try a write at etcd. For a flotilla source, the list of alarms is proof enough.
+	// If the source is etcd, try a write to see that it is refused. If the source is a flotilla
+	// keyspace, the list of alarms is proof enough.
 	if !leaderStateOf(a.link()).Flotilla {
 		if holds, err := a.source.RefusesWrites(ctx, pauseGrace); err != nil {
 			return err
@@ -259,7 +267,8 @@ func (a *attempt) undo(ctx context.Context, cause error) error {
 	if a.alarmSent && abortErr == nil {
 		err = a.awaitLift(ctx, a.id)
 	} else if a.alarmSent {
-		// The abort is not committed, so only this node knows that the attempt is over.
+		// The abort is not committed, so only this node knows that the attempt is over. awaitLift
+		// may leave the work to the next leader, which would not know. So lift the alarm directly.
 		err = a.source.Lift(ctx, a.id)
 	}
 	if err != nil {
@@ -283,6 +292,8 @@ func (a *attempt) abort(ctx context.Context) (switched bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, abortTimeout)
 	defer cancel()
 	for {
+		// a.runner.id is the keyspace's group. The term 0 lets the abort take effect in any Raft
+		// term, also after this leader is deposed.
 		_, _, err := a.m.node.ChangeLink(ctx, a.runner.id, 0, linkwire.Change{Step: linkwire.Abort, Attempt: a.id})
 		// The link's state does not allow the abort. Read the link to see whether the commit
 		// has won.
@@ -299,8 +310,9 @@ func (a *attempt) abort(ctx context.Context) (switched bool, _ error) {
 // sourceUsers is a fingerprint of the source's users and roles. The alarm does not keep those from
 // changing, so an attempt compares the fingerprints from before and after it.
 type sourceUsers struct {
-	auth   source.Auth
-	access source.Access // only if the Auth revision is not known
+	auth source.Auth
+	// all users and roles; read only if the source's Auth revision is not known
+	access source.Access
 }
 
 func (r *runner) readSourceUsers(ctx context.Context) (u sourceUsers, err error) {

@@ -19,8 +19,20 @@ import (
 	"flotilla/server/survey"
 )
 
-// In a survey, the leader asks each of the keyspace's voters to try the source (survey.go). This
-// file runs the routine surveys and acts on their results.
+// Only a keyspace's leader works on its link to the source, in a runner. But any voter may become
+// the leader, so each must be able to use the source. In a survey, the leader asks each of the
+// voters to try a read at each of the link's URLs (survey.go). This file runs the routine surveys
+// and acts on their results.
+//
+// A survey's result has a view from each voter that has replied, and lists the others as silent. A
+// view ranks the voter's access to the source, from worst to best:
+//
+//   - noAccess: the voter can use no member of the source.
+//   - answered: a member replies, but says that the source is suspended or is another cluster.
+//   - served: a member has served the read.
+//
+// A voter is cut off if another voter has better access. The coverage says how many of the source's
+// voting members the link's URLs lead to. Such a member is called named.
 //
 // These are the kinds of warning that a survey can give.
 var (
@@ -69,8 +81,9 @@ func (r *runner) watchVoters(ctx context.Context) {
 // of the source's members, and updates the warnings in the status.
 func (r *runner) review(ctx context.Context, q source.Question) (surveyResult, []warning) {
 	members := r.listMembers(ctx)
-	// Allow no remembered answers from before the last change at the source. They would make some
-	// voters look better than others.
+	// A voter may reply with an answer that it remembers, within the ages that q allows. Allow none
+	// from before the source's members or the link's health last changed. Old answers would make
+	// some voters look better than others.
 	steady := r.surveys.steadyFor(members, r.problemSet.any())
 	q.ServedWithin = min(q.ServedWithin, steady)
 	q.FailedWithin = min(q.FailedWithin, steady)
@@ -82,8 +95,9 @@ func (r *runner) review(ctx context.Context, q source.Question) (surveyResult, [
 	r.limitLeaders(s)
 	warnings := s.voterWarnings()
 	if l := r.link(); l.Follows() {
-		// c counts how many of the source's members the link's URLs lead to, and unnamed has the
-		// other members. If this survey has counted none, fall back on what is known from earlier.
+		// c is the coverage, and unnamed has the members that no URL leads to. after merges in the
+		// coverage that is stored in the link, because a member stays named while it is down. If no
+		// member is named even then, fall back on what is known from earlier.
 		c, unnamed := r.surveys.count(members, s)
 		c = c.after(leaderStateOf(l).Coverage)
 		if c.Named > 0 {
@@ -97,8 +111,8 @@ func (r *runner) review(ctx context.Context, q source.Question) (surveyResult, [
 	return s, warnings
 }
 
-// listMembers returns the source's voting members. It returns nil if the link no longer follows or
-// has no working connection, so that it never costs more than one call.
+// listMembers returns the source's voting members. It returns nil without asking if the link does
+// not follow, or has a problem with connecting. So it never costs more than one call.
 func (r *runner) listMembers(ctx context.Context) []source.Member {
 	if !r.link().Follows() || r.problemSet.all()[connecting].Kind != "" {
 		return nil
@@ -137,8 +151,9 @@ func (l *surveyLog) count(members []source.Member, s surveyResult) (coverage, []
 }
 
 // limitLeaders keeps the balancer from moving the leadership to a voter that cannot use the source,
-// and would hand it back. An outage of the source shows nothing about the voters, so the voters
-// that were cut off before it stay excluded.
+// because that voter would only hand the leadership back. While no voter has access, a survey
+// cannot tell good voters from bad ones. So during an outage of the source, the voters that were
+// cut off before it stay excluded.
 func (r *runner) limitLeaders(s surveyResult) {
 	best, self := s.best(), r.m.host.NodeID()
 	r.surveys.mu.Lock()
@@ -162,6 +177,7 @@ func (r *runner) limitLeaders(s surveyResult) {
 			allowed = append(allowed, v.node)
 		}
 	}
+	// Below this upgrade level, silence says nothing against a voter.
 	if r.m.host.View().Level() < level.Version05 { // nodes of version 0.4 never answer
 		allowed = append(allowed, s.silent...)
 	}
@@ -214,8 +230,8 @@ func (s surveyResult) memberWarnings(c coverage, unnamed []source.Member) (list 
 	}
 
 	for i, url := range s.endpoints {
-		// Skip a URL that serves some voter (the kind ""), and all URLs if the whole source
-		// is down.
+		// Skip a URL at which some voter's read has succeeded, that is, has the kind "". Skip all
+		// URLs if the source serves no voter, because it is then down as a whole.
 		if _, node := s.find(i, ""); node != 0 || s.best() < served {
 			continue
 		}

@@ -9,8 +9,9 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// errNoRestore is a fault of the program. It is not raft.ErrInconsistent, which would have the
-// replica thrown away as damaged.
+// errNoRestore says that the program's state machine cannot load the snapshot that a replica needs.
+// The replica's data is intact, so this error does not wrap raft.ErrInconsistent, which would have
+// the replica thrown away as damaged.
 var errNoRestore = errors.New("the replica needs a snapshot, and this program's state machine has no Freeze and Restore: start a program that has them")
 
 // errLogNotReset says that the log has yet to be moved to a restored snapshot, which AddGroup
@@ -18,7 +19,8 @@ var errNoRestore = errors.New("the replica needs a snapshot, and this program's 
 var errLogNotReset = errors.New("a restart of the replica finishes it")
 
 // restored is the state from which a replica starts. restore fills it in step by step. state
-// describes the log, and applied is the index of the machine's state.
+// describes the log, which has the entries from state.First to state.Last. applied is the index of
+// the machine's state.
 type restored struct {
 	state   wire.GroupState
 	applied wire.Index
@@ -29,6 +31,21 @@ type restored struct {
 
 // restore reconciles a replica's machine, snapshots and log when it starts. Afterwards the log
 // continues the machine's state without a gap. Its error is a *startError.
+//
+// The three may disagree. A machine in memory starts empty, and a machine on disk may be behind the
+// beginning of the log. Also, installing a leader's snapshot takes three steps, and a crash can
+// come between them:
+//
+//  1. The snapshot is stored.
+//  2. The machine loads it (Restore).
+//  3. The log is reset, or "moved", so that it begins after the snapshot.
+//
+// useSnapshot does whichever of the last two steps is needed, and checkLogContinues checks
+// the result.
+//
+// A machine on disk stores only the index of its state. So the node keeps a RestoreNote of the
+// machine's last Restore. The note has the snapshot's term, and says whether the state is partial,
+// which means that Restore claimed success without having read the whole snapshot.
 func (e *Engine) restore(cfg *GroupConfig, state wire.GroupState) (restored, error) {
 	r := restored{state: state, applied: cfg.Applied}
 	// cfg.Restored is the durable note of the machine's last Restore. It describes the present
@@ -77,15 +94,21 @@ func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 		// a restore.
 		canReplay := !r.partial && r.applied+1 >= r.state.First
 		installCutOff := logLacks && r.applied < s.Index
+		// Load the snapshot if the machine is empty, if the log cannot bring it up to date, or if a
+		// crash came between storing the snapshot and loading it.
 		if r.applied == 0 || !canReplay || installCutOff {
 			switch err := e.loadAtStart(cfg, r, &s, logLacks); {
 			case errors.As(err, new(*restoreError)):
+				// The machine itself has failed in Restore. Its state is undefined, so no other
+				// snapshot can be tried.
 				return fmt.Errorf("snapshot at %d: %w", s.Index, err)
 			case errors.Is(err, snapshotstream.ErrCorrupt):
 				e.emit(SnapshotDamaged{Group: cfg.ID, Index: s.Index, Err: err})
 				r.damaged = fmt.Errorf("snapshot at %d: %w", s.Index, err)
 				if e.newestReadable(cfg.ID, true).Index == s.Index {
-					// The store could not set the snapshot aside, so this loop would never end.
+					// The newest snapshot file (true leaves out snapshots that only refer to the
+					// machine's file) is still the damaged one. The store could not set it aside,
+					// so this loop would never end.
 					return r.damaged
 				}
 				continue
@@ -113,16 +136,19 @@ func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 // hold the entry that s ends with.
 func (e *Engine) loadAtStart(cfg *GroupConfig, r *restored, s *wire.Snapshot, logLacks bool) error {
 	machine := cfg.Machine.(Snapshotter)
-	record := RestoreNote{Index: s.Index, Term: s.Term}
+	note := RestoreNote{Index: s.Index, Term: s.Term}
 	pace := cfg.pace
 	if pace == nil {
 		pace = func(int) error { return nil }
 	}
-	// If the log will have to be moved to s, note the restore before it begins, for the start after
-	// a crash. But the note of a partial state must stay until that state is replaced, so it is
-	// overwritten only after the restore.
+	// If the log will have to be moved to s, write the note before loading s. A crash may come
+	// between the load and the move, and the next start then needs the note to see that the log's
+	// entries may differ from the state.
+	//
+	// The exception is a partial state. Its note must stay until that state is replaced, so the new
+	// note is written only after the load.
 	if logLacks && !r.partial {
-		if err := e.recordRestore(machine, cfg.ID, record); err != nil {
+		if err := e.recordRestore(machine, cfg.ID, note); err != nil {
 			return err
 		}
 	}
@@ -132,7 +158,7 @@ func (e *Engine) loadAtStart(cfg *GroupConfig, r *restored, s *wire.Snapshot, lo
 	}
 	r.applied, r.term = s.Index, s.Term
 	if r.partial {
-		if err := e.recordRestore(machine, cfg.ID, record); err != nil {
+		if err := e.recordRestore(machine, cfg.ID, note); err != nil {
 			return err
 		}
 		r.partial = false
@@ -152,7 +178,8 @@ func (e *Engine) checkLogContinues(cfg *GroupConfig, r *restored) error {
 		why = fmt.Sprintf("the log begins after %d, the state machine has applied %d, and no local snapshot covers the gap",
 			r.state.First-1, r.applied)
 		if cfg.Referable && len(r.state.Membership.Members()) > 1 {
-			// The group has other members, so the replica can fetch the state from a peer.
+			// The machine is of a kind whose caller reacts to ErrNoState by fetching a peer's state
+			// (Referable), and the group has peers.
 			kind = ErrNoState
 		}
 	case r.partial:
@@ -187,9 +214,11 @@ func (e *Engine) logLacks(id wire.GroupID, state *wire.GroupState, s *wire.Snaps
 func (e *Engine) resetLog(cfg *GroupConfig, r *restored, s *wire.Snapshot) error {
 	id := r.state.Group
 	commit := cfg.commit
-	// cfg.commit is set by RestartGroup, and goes through the log writer. Without it, the store is
-	// called directly. That is not allowed in a started engine, where only the log writer may
-	// commit. Nor can this code wait for the log writer, because its caller may be a worker.
+	// In a started engine, only the log writer may commit to the store. RestartGroup sets
+	// cfg.commit to a function that goes through the log writer. AddGroup does not, and this code
+	// cannot wait for the log writer itself, because its caller may be a worker. So without
+	// cfg.commit, the store is called directly before the engine has started, and the reset fails
+	// afterwards.
 	if commit == nil && e.started.Load() {
 		return fmt.Errorf("a crash cut off the install of the snapshot at %d: %w", s.Index, errLogNotReset)
 	} else if commit == nil {

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// livesFolder has an entry for each series of each life.
+	// livesFolder has a seriesEntry for each series of each life.
 	livesFolder = "lives/"
 	// maxNameBytes bounds what is read of a cluster's name.
 	maxNameBytes = 1024
@@ -31,7 +31,8 @@ const LatestLife = "latest"
 // bootstrapped again with the same settings and CA, or whose disks are all reverted, keeps its id
 // and begins another life.
 type Life struct {
-	// ID and Cluster are in hexadecimal. They are alike for the first life at a location.
+	// ID and Cluster are in hexadecimal. A cluster's first life at a location has the cluster's id
+	// as its ID.
 	ID      string `json:"life"`
 	Cluster string `json:"cluster_id"`
 	Name    string `json:"name"`
@@ -75,16 +76,24 @@ func parseID(text string) (id wire.ClusterID, ok bool) {
 	return wire.ClusterID(b), true
 }
 
-// foundLife is a life as the listings show it. Either its marker in clustersFolder or any of its
-// series entries is enough to find it.
+// foundLife is a life as the listings of the bucket show it. Two kinds of object announce a life,
+// and either is enough to find it:
+//
+//   - Its marker is an object in clustersFolder that is named by the life's id. A life that has
+//     only a marker is taken to have the id of its cluster.
+//   - Its series entries are in livesFolder, and give the ids of both the life and the cluster.
+//
+// Both kinds hold the cluster's name.
 type foundLife struct {
 	id, cluster wire.ClusterID
 	// nameObject is an object that holds the cluster's name. hasMarker says that the life has its
 	// object in clustersFolder.
 	nameObject bucket.Object
 	hasMarker  bool
-	series     []uint64
-	began      int64
+	// series has the numbers from the life's series entries.
+	series []uint64
+	// began is the time of the earliest series entry, or 0 if there is none.
+	began int64
 }
 
 // findLives lists the lives in a bucket, by id.
@@ -205,7 +214,8 @@ func chooseLife(ctx context.Context, b bucket.Bucket, s Source) (foundLife, erro
 		return foundLife{}, fmt.Errorf("read %s: %w", s.URL, err)
 	}
 
-	// A full id finds a life even if its marker and its entries are lost.
+	// A full id finds a life even if its marker and its series entries are lost. So if the listings
+	// lack that id, look into the life's folder.
 	if id, isFullID := parseID(cmp.Or(s.Life, s.Cluster)); isFullID && all[id].id != id {
 		if has, err := hasHistory(ctx, b, id); err != nil {
 			return foundLife{}, fmt.Errorf("read %s: %w", s.URL, err)
@@ -224,8 +234,9 @@ func chooseLife(ctx context.Context, b bucket.Bucket, s Source) (foundLife, erro
 	fits := func(id wire.ClusterID, prefix string) bool {
 		return strings.HasPrefix(id.String(), strings.ToLower(prefix))
 	}
-	// Keep the lives that match both prefixes; an empty prefix matches all. s.Cluster may be a
-	// prefix of the cluster's id or of the life's.
+	// s.Cluster and s.Life are prefixes of ids, and an empty one matches all. Keep a life only if
+	// both match. s.Cluster may match the cluster's id or the life's. s.Life must match the life's
+	// id, unless it is LatestLife.
 	fitting := maps.Clone(all)
 	maps.DeleteFunc(fitting, func(id wire.ClusterID, l foundLife) bool {
 		return !fits(l.cluster, s.Cluster) && !fits(id, s.Cluster) || s.Life != LatestLife && !fits(id, s.Life)
@@ -265,9 +276,9 @@ func chooseLife(ctx context.Context, b bucket.Bucket, s Source) (foundLife, erro
 		ErrNoMoment, s.URL, problem, strings.Join(offers, ", "))
 }
 
-// latestOf returns the last life that has any objects. It skips empty lives, which a failed
-// Configure can leave. It finds none if the lives may belong to unrelated clusters, because they
-// have different names or ran at the same time.
+// latestOf returns the last of lives, which are sorted oldest first, that has any objects. It skips
+// empty lives, which a failed Configure can leave. It finds none if the lives may belong to
+// unrelated clusters, because they have different names or ran at the same time.
 func latestOf(ctx context.Context, b bucket.Bucket, lives []Life) (id wire.ClusterID, found bool, _ error) {
 	if slices.ContainsFunc(lives, func(l Life) bool { return l.Name != lives[0].Name }) {
 		return id, false, nil

@@ -10,19 +10,25 @@ import (
 	"flotilla/catalog"
 )
 
-// A binding routes the clients of a CA that name no keyspace to one keyspace, the CA's "home". The
-// functions in this file return the changes to the catalog that keep bindings right while keyspaces
-// trust and distrust CAs. A binding is either stored, or inherited: derived from the keyspaces that
-// trust the CA.
+// Several keyspaces may trust one CA, and a client with a certificate of that CA may connect
+// without saying which keyspace it wants. The CA's binding routes such clients to one keyspace, the
+// CA's "home". If a binding has the home "", such clients are refused. The home must not change by
+// accident, or the clients would silently use another tenant's data. The functions in this file
+// return the changes to the catalog that ensure this while keyspaces trust and distrust CAs.
+//
+// A binding is either stored, or inherited. An inherited binding is derived from the keyspaces that
+// trust the CA: the home is the only such keyspace, or else the keyspace "default" if that is among
+// them. A stored binding has a generation, which rises each time that it is replaced.
 //
 // If the CAs in one certificate's chain have different bindings, the lowest rank wins. Rank 0 means
-// no binding. An inherited binding has inheritedRank. A new binding adds the catalog's version to
-// that, so older bindings win. A binding that an operator moves subtracts the version, so the
-// latest move wins.
+// no binding. An inherited binding has inheritedRank. A new binding adds the version of the
+// catalog's topology to that, so older bindings win. A binding that an operator moves subtracts the
+// version, so the latest move wins.
 //
-// Bindings and the names of deleted keyspaces are stored as records in the list of revocations (see
-// stored.go). A record has the home in its Note, and the rank in its Until. The records use up the
-// capacity of that list, so their number is limited.
+// Bindings are stored as records in the list of revocations (see stored.go). So are the names of
+// deleted keyspaces, which keeps such a name known as a keyspace's (IsKeyspaceName). A record has
+// the home in its Note, and the rank in its Until. The records use up the capacity of that list, so
+// their number is limited.
 const (
 	// maxEager is how many bindings are stored as soon as their CA is trusted. Beyond that, a CA's
 	// binding is stored only when needed: before a second keyspace trusts the CA, or before one
@@ -68,6 +74,7 @@ func IsHome(v *catalog.View, keyspace string, ca *x509.Certificate) bool {
 	if b, found := Find(v, IDOf(ca)); found {
 		return b.LeadsTo(keyspace)
 	}
+	// The binding is inherited, and only the default keyspace wins against any others.
 	return keyspace == defaultKeyspace
 }
 
@@ -84,10 +91,11 @@ func Shared(v *catalog.View, g *catalog.Group) (shared []catalog.Authority) {
 	return shared
 }
 
-// Routes returns, for each of a keyspace's shared CAs, the records that make another cluster route
-// the CA's clients as v does. First come the names of the other keyspaces that trust the CA, so
-// that their clients are refused until those keyspaces exist. The binding comes last. A CA is left
-// out if more keyspaces trust it than a cluster can record names (maxUnused).
+// Routes returns the records that make another cluster route clients as v does, for each shared CA
+// of the keyspace g. A CA's list has a record of a deleted name for each other keyspace that trusts
+// the CA. The other cluster then knows these names, and refuses their clients until the keyspaces
+// exist there. The CA's binding comes last. A CA is left out if more keyspaces trust it than a
+// cluster can record names (maxUnused).
 func Routes(v *catalog.View, g *catalog.Group) (routes map[catalog.Authority][]catalog.Revocation) {
 	for _, der := range Shared(v, g) {
 		ca, _ := x509.ParseCertificate([]byte(der)) // Shared has parsed it
@@ -124,17 +132,19 @@ func idOfDER(der catalog.Authority) ID {
 }
 
 // BeforeTrust returns the changes to make before a keyspace trusts a CA. The keyspace becomes the
-// home only if the CA has none. A home that is deleted still counts, because its clients may
-// still run.
+// home only if the CA has no binding. A binding to a deleted keyspace still counts, because that
+// keyspace's clients may still run.
 func BeforeTrust(v *catalog.View, keyspace string, ca *x509.Certificate) []catalog.Change {
 	b, _ := current(v, ca)
 	switch {
 	case b.LeadsTo(keyspace):
 		return nil
 	case b.rank != 0:
-		// The CA has another home. Store that binding, or this keyspace's trust could change it.
+		// The CA has another home. If that binding is inherited, store it, because it could change
+		// once this keyspace trusts the CA too.
 		return storeInherited(v, ca)
 	case len(records(v, caPrefix)) >= maxEager:
+		// Save the space. This keyspace alone trusts the CA, and so inherits the binding.
 		return nil
 	}
 	b.home = shorten(keyspace)
@@ -161,8 +171,9 @@ func Move(v *catalog.View, keyspace string, ca *x509.Certificate) []catalog.Chan
 	return store(v, caPrefix+string(IDOf(ca)), b)
 }
 
-// BeforeUnrevoke returns the changes to make before the revocation r is removed. r may be the only
-// trace of a deleted keyspace's name, and the changes then record that name.
+// BeforeUnrevoke returns the changes to make before the revocation r is removed. If r revokes the
+// certificates of a deleted keyspace, it may be the only trace of that keyspace's name. The changes
+// then record the name, unless it has a record already.
 func BeforeUnrevoke(v *catalog.View, r catalog.Revocation) []catalog.Change {
 	_, revoked := v.FindRevocation(r.Kind, r.Name)
 	_, exists := v.Keyspace(r.Name)
@@ -170,12 +181,13 @@ func BeforeUnrevoke(v *catalog.View, r catalog.Revocation) []catalog.Change {
 		return nil
 	}
 	b := Binding{home: shorten(r.Name), rank: inheritedRank + v.Topology.Version}
-	// Only ordinary records of deleted names may be dropped to make space: not those of forgotten
-	// names (no Note), nor those marked as in use by Kubernetes.
-	remembered := slices.DeleteFunc(slices.Clone(records(v, deletedPrefix)), func(r catalog.Revocation) bool {
+	// Make space by dropping the oldest records of deleted names. Two kinds of record must stay:
+	// that of a name which Forget has marked (it has no Note), and that of a name which a
+	// Kubernetes resource still used when it was deleted (its rank is at least inUseRank).
+	droppable := slices.DeleteFunc(slices.Clone(records(v, deletedPrefix)), func(r catalog.Revocation) bool {
 		return r.Note == "" || r.Until >= inUseRank
 	})
-	return append(dropOldest(remembered), store(v, deletedKey(r.Name), b)...)
+	return append(dropOldest(droppable), store(v, deletedKey(r.Name), b)...)
 }
 
 // Forget returns the changes after which IsKeyspaceName is false for the name of a deleted
@@ -250,7 +262,8 @@ func Warnings(v *catalog.View, keyspace string, ca *x509.Certificate, move bool)
 			clients, keyspace, others)
 	}
 
-	// If the CA is new and its issuer has a binding, that binding is older, and so wins.
+	// A CA without a binding is about to get one. If its issuer has a binding, that one is older
+	// and so outranks the new one. Warn according to the issuer's binding then.
 	if parent, found := Find(v, IssuerOf(ca)); found && b.rank == 0 {
 		b = parent
 	}

@@ -6,13 +6,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// compareMessages matches the messages that our core and the reference, the two sides of p, have
-// sent in this step.
+// compareMessages matches the messages that the two sides of the node p have sent in this step. One
+// side is our core, and the other is the reference, etcd's raft. Both have just been given the same
+// input, stim. p.before and p.now are our core's state before and after the step.
 //
-// A message without an equal on the other side goes to p.unmatched. It may stay there while a write
-// is pending, because the other side may be holding its copy until the write is durable. Otherwise
-// a departure (an intended difference, see departures.go) must explain it, or the run fails. The
-// explain functions below each recognise the departures of one message type.
+// The two sides should send the same messages, except for the departures, which are the intended
+// differences. Each has a variable named dep... in departures.go, with the reason why it is safe.
+//
+//  1. A message cancels an equal one of the other side. Without one, it goes to p.unmatched.
+//  2. An unmatched message is dropped if a departure explains it. The explain functions below each
+//     recognise the departures of one message type. They return a departure and whether it applies.
+//  3. A message that is still unmatched fails the run, unless a write to disk is pending. The other
+//     side may be holding its copy until that write is durable.
 func (w *simulation) compareMessages(p *pair, stim *stimulus) {
 	if stim.kind == doDeliver && stim.m.typ == wire.MsgAppend {
 		p.verifyAppend(stim.m)
@@ -41,7 +46,8 @@ func (w *simulation) compareMessages(p *pair, stim *stimulus) {
 // matchMessage cancels m, which side has sent, against an equal unmatched message of the other
 // side. If there is none, m becomes unmatched itself.
 func (w *simulation) matchMessage(p *pair, side int, m *message) {
-	// Remember our highest acknowledgement, which may stand for several of the reference's.
+	// Remember our highest acknowledgement of appends. The reference may send several where our
+	// core sends only the highest; see explainAppendReply.
 	if side == sideOurs && m.typ == wire.MsgAppendReply && !m.reject {
 		p.acked = highestAck{to: m.to, term: m.term, index: max(m.index, p.ackedBefore(m))}
 	}
@@ -73,8 +79,9 @@ func (p *pair) ackedBefore(m *message) wire.Index {
 // allowing for departures. It is true for messages of other types. m was sent by side, and o by the
 // other side.
 //
-// Each heartbeat has both sides' numbers for the reads that it confirms: round is ours, and
-// position the reference's, which is 0 if no read waits.
+// A leader confirms reads with a round of heartbeats, and the two sides number those differently.
+// Each heartbeat has both numbers: round is ours, and position is the reference's, which is 0 if no
+// read waits.
 func (w *simulation) sameRound(side int, m, o *message) bool {
 	ours, theirs := m, o
 	if side == sideTheirs {
@@ -85,6 +92,7 @@ func (w *simulation) sameRound(side int, m, o *message) bool {
 	case m.typ != wire.MsgHeartbeat && m.typ != wire.MsgHeartbeatReply, ours.position == theirs.position:
 		return true
 	case theirs.position == 0:
+		// No read waits at the reference, while our heartbeats repeat their latest round.
 		w.countDeparture(depRoundRepeated)
 		return true
 	case m.typ == wire.MsgHeartbeat && ours.round == theirs.round && theirs.position > ours.position:
@@ -112,8 +120,8 @@ func (w *simulation) explainAll(p *pair, stim *stimulus) {
 				w.tracef("        %s alone: %s\n", sideNames[side], &m.message)
 			}
 			w.countDeparture(d)
-			// Only the carrier's messages go onto the network. The other side must not wait for a
-			// snapshot that never arrives.
+			// The network carries the messages of only one side, the carrier. A snapshot that only
+			// the other side has sent never arrives, so tell that side that it has failed.
 			if m.typ == wire.MsgSnapshot && side != w.plan.carrier {
 				w.reportSnapshotFailed(p, side, &m.message)
 			}
@@ -148,8 +156,10 @@ func (w *simulation) explain(p *pair, stim *stimulus, side int, m *unmatchedMess
 	case wire.MsgAppendReply:
 		return explainAppendReply(p, side, m)
 	case wire.MsgVoteReply, wire.MsgVote:
+		// The reference still sends a message of an earlier term, which our core drops.
 		return depLatePromise, side == sideTheirs && m.term < p.now.term
 	case wire.MsgTimeoutNow:
+		// During a transfer of leadership, the reference repeats its order to campaign.
 		return depOrderRepeated, side == sideTheirs && p.before.transferee == m.to
 	case wire.MsgReadIndexReply:
 		return w.explainReadReply(p, side, &m.message)
@@ -165,6 +175,8 @@ func (w *simulation) explainReadReply(p *pair, side int, m *message) (departure,
 		if d, ok := p.endedEarly[m.read]; ok {
 			return d, true
 		}
+		// The reference may also answer a read that the asker has forgotten in a restart, or has
+		// already seen refused or done.
 		r := w.nodes[m.to].asked[m.read]
 		return depReadRefused, r == nil || r.refused || r.done
 	}
@@ -174,8 +186,11 @@ func (w *simulation) explainReadReply(p *pair, side int, m *message) (departure,
 		p.endedEarly[m.read] = depReadRefused
 		return depReadRefusal, true
 	case m.index <= p.now.commit && p.confirmedWithAsker(m):
+		// Our core counts the follower that asks towards the majority, and needed no further round.
 		p.endedEarly[m.read] = depAskerCounts
 	case !p.now.sameVoters(&p.before):
+		// The voters have changed in this step, and a majority of the new ones has answered
+		// already.
 		p.endedEarly[m.read] = depReadAtChange
 	case w.batched(p):
 		p.endedEarly[m.read] = depRoundsBatched
@@ -217,9 +232,14 @@ func (w *simulation) explainAppend(p *pair, stim *stimulus, side int, m *message
 	case len(m.entries) == 0:
 		return depEmptyAppend, true
 	case p.inStep[m.to] && (stim.kind != doDeliver || stim.m.typ == wire.MsgAppendReply && !stim.m.reject):
-		// Both sides had the same next index for this follower, so both must send these entries.
+		// Both sides had the same next index for this follower (inStep), and the input was either
+		// no message or a successful acknowledgement. So nothing gave them a reason to differ, and
+		// both must send these entries.
 		return 0, false
 	case m.index < p.before.match[m.to]+1 || side == sideTheirs:
+		// Either the append begins within what the follower is known to have, or the reference has
+		// sent it. That counts as a repetition. Any other append of ours only begins replicating at
+		// another step or index than the reference does.
 		return depAppendAgain, true
 	}
 	return depProbeLater, true
@@ -233,7 +253,7 @@ func explainHeartbeat(p *pair, stim *stimulus, side int, m *message) (departure,
 	case side == sideOurs && leads(&p.before) && !leads(&p.now) && !p.now.voting().has(p.id):
 		return depFinalCommit, true
 	case side == sideTheirs && stim.kind == doTick && leads(&p.before) && !leads(&p.now):
-		return depQuorumClock, true // sent before the harness made it check its quorum
+		return depQuorumClock, true // sent before the harness made the reference check its quorum
 	case side == sideTheirs && m.position != 0 && stim.kind != doTick:
 		return depRoundsBatched, true
 	}
@@ -250,6 +270,8 @@ func explainHeartbeatReply(p *pair, side int, m *unmatchedMessage) (departure, b
 	case m.reject:
 		return depTransferDeclined, true
 	case m.round == 0:
+		// The reference's form of this notice is an append reply with index 0. If it has sent none,
+		// ours must answer a request that expectTermNotice has recorded.
 		isTheirNotice := func(o unmatchedMessage) bool {
 			return o.typ == wire.MsgAppendReply && o.to == m.to && o.index == 0 && !o.reject && o.term == m.term
 		}

@@ -18,6 +18,17 @@ const maxFragment = 512 << 10
 // salvagedCommit is one commit of a keyspace's file that may be damaged. A file has two headers,
 // and so up to two commits. The Salvager reads the commit's tree, and head and sweep come from
 // its header.
+//
+// A damaged commit is repaired with entries from other commits, in local files or at peers. The
+// damaged side is the "requester" (stitch.go), and the other side, which this file implements, is
+// the "donor". The donor's state may be older or newer than the requester's, so it must work out
+// which of its entries the requester's state has too.
+//
+// A file is one sorted map, in which the first byte of a key names a table. A record is one change
+// of a client's key, stored under its revision. The index leads from a client's key to its
+// versions. In head, applied is the Raft index of the state, and Compacted its compact revision.
+// The sweep removes the records that a compaction has made obsolete, and sweep.goal is the compact
+// revision that it has reached or is working towards.
 type salvagedCommit struct {
 	*tree.Salvager
 	head
@@ -35,8 +46,8 @@ type salvageSet struct {
 	err   error // why files that exist are left out
 }
 
-// openSalvageSet opens the files at paths that exist and belong to own. mode is a flag of
-// os.OpenFile.
+// openSalvageSet opens those files at paths that exist and belong to the cluster and group in own.
+// mode is a flag of os.OpenFile.
 func openSalvageSet(own fileOwner, mode int, paths ...string) *salvageSet {
 	set := new(salvageSet)
 	for _, path := range paths {
@@ -83,7 +94,7 @@ func (set *salvageSet) without(excluded *salvagedCommit) *salvageSet {
 
 func (set *salvageSet) close() {
 	for _, fd := range set.files {
-		_ = fd.Close() // patches are synced
+		_ = fd.Close() // whatever was written to it has been synced
 	}
 }
 
@@ -174,7 +185,8 @@ func (c *salvagedCommit) read(from, to []byte, requester *head) (f fragment) {
 		}
 		left -= len(key) + len(value) + recordOverhead
 		// Leave out what the requester's state lacks: a lease that was granted or renewed later,
-		// and a record that its compaction has removed.
+		// and a record that the requester's compaction has removed. A record for which that is not
+		// known is marked as Unfiltered.
 		belongs, known := true, true
 		switch key[0] {
 		case tableLeases:
@@ -194,8 +206,8 @@ func (c *salvagedCommit) read(from, to []byte, requester *head) (f fragment) {
 // state. It can supply the keys below end, and complete says whether it has all of those. If end <=
 // from, it can supply nothing at the start of the range, but may be able to from the key resume on.
 //
-// The first byte of a key names its table. Most tables change in place, so they serve only if both
-// states have the same version of them.
+// The entries of most tables change in place. So such a table is of use only if it has not changed
+// between the two states, which a counter in the head shows.
 func (c *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume []byte, complete bool) {
 	switch from[0] {
 	case tableUsers, tableRoles:
@@ -205,8 +217,10 @@ func (c *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume
 	case tableKeys:
 		complete = c.Revision == requester.Revision
 	case tableLeases:
-		// Each grant and renewal takes a new stamp. So if a later state has a lease whose stamp is
-		// not newer than the requester's, the requester's state has that lease too.
+		// Each grant and renewal gives its lease a new stamp from a rising counter. So a lease of a
+		// later state whose stamp is not above the requester's counter is in the requester's state
+		// too. A later state can therefore supply some leases, even if others have ended or
+		// changed since.
 		complete = c.Stamp == requester.Stamp && c.leases == requester.leases
 		if c.applied > requester.applied {
 			return to, to, complete
@@ -221,9 +235,9 @@ func (c *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume
 			return end, to, true
 		}
 
-		// Records may be missing. The requester notices that from its size, except for the
-		// deletions at its compact revision, which add nothing to the size. So stop before that
-		// revision, and resume after it.
+		// Records may be missing. The requester notices that, because its rebuilt state is then too
+		// small. But the deletions at its compact revision do not count in the size, so their loss
+		// would go unnoticed. Therefore stop before that revision, and resume after it.
 		after := revisionKey(requester.Compacted + 1)
 		if requester.Compacted > 0 && bytes.Compare(from, after) < 0 {
 			return minKey(end, revisionKey(requester.Compacted)), minKey(to, after), false
@@ -242,6 +256,7 @@ func (c *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume
 func (c *salvagedCommit) survives(rec record, compacted int64) (survives, known bool) {
 	switch {
 	case rec.revision > compacted || c.sweep.reached(compacted):
+		// The record is newer than the compaction, or this commit's own sweep has kept it.
 		return true, true
 	case rec.deleted && rec.revision < compacted:
 		return false, true
@@ -249,7 +264,9 @@ func (c *salvagedCommit) survives(rec record, compacted int64) (survives, known 
 		return false, false
 	}
 	key := rec.decode().Key
-	// Find the key's version at the compact revision: its latest, or else one from its history.
+	// The record survives if it is the key's version at the compact revision. That is the key's
+	// latest version, unless that is newer. In that case it is the newest earlier version up to the
+	// compact revision. Earlier versions are sorted newest first.
 	v, known := c.firstVersion(latestKey(nil, key), append(latestKey(nil, key), 0))
 	if known && v.revision > compacted {
 		v, known = c.firstVersion(historyKey(nil, key, endOf(compacted)), historyKey(nil, key, position{}))
@@ -264,7 +281,7 @@ func (c *salvagedCommit) firstVersion(from, to []byte) (v version, known bool) {
 		v = readVersion(value)
 		return false
 	})
-	// Scan returns two different keys if it has stopped at a damaged range.
+	// reached and resume differ only if Scan has stopped at a damaged range.
 	return v, bytes.Equal(reached, resume)
 }
 

@@ -10,6 +10,14 @@ import (
 )
 
 // Observation is what a node knows when its steward decides what to do. It is the input of Decide.
+//
+// The catalog (View) says which nodes are wanted in each group. Decide compares that with the
+// node's replicas, and returns tasks for three roles:
+//   - Every node creates and removes its own replicas, reports damaged ones, and cleans up after
+//     imports.
+//   - The leader of a group takes it one step towards its wanted members and its preferred leader.
+//   - The leader of group 0 plans which nodes are wanted. The topology, the catalog's table of
+//     nodes, has a version that tells it when to plan again.
 type Observation struct {
 	Self wire.NodeID
 	View *catalog.View
@@ -19,21 +27,22 @@ type Observation struct {
 	Replicas []Replica
 	// Alive reports whether a node is connected.
 	Alive func(wire.NodeID) bool
-	// Importing reports whether this process is running the import with a token. If it is nil, no
-	// import is cancelled.
+	// Importing reports whether this process is running the import that token identifies. If the
+	// function is nil, no import is cancelled.
 	Importing func(token uint64) bool
 	// Strays are the orphans: groups that have snapshots on this node but no replica.
 	Strays []wire.GroupID
-	// RunningImports counts the imports that this process is running. It must be read after Strays.
+	// RunningImports counts the imports that this process is running. It must be read after Strays,
+	// so that it includes any running import whose snapshot is among them.
 	RunningImports int
 	// CanReplaceDisk says that the node can perform ReplaceDisk.
 	CanReplaceDisk bool
-	// Planning says that no plan is wanted now, for example because the task with PlanKey is
-	// running.
+	// Planning says that Decide must not plan placements, for example because the task of the last
+	// plan is still running.
 	Planning bool
-	// Bulk says when to plan in bulk.
+	// Bulk says when to make a bulk plan, which places many groups at a time.
 	Bulk placement.Bulk
-	// Conditions are those under which to plan.
+	// Conditions are what a plan needs to know beyond the catalog, such as which nodes are down.
 	Conditions placement.Conditions
 	// Balanced is the latest version of the topology that needed no new placements: the previous
 	// Decision.Balanced, or 0 if the Conditions have changed since.
@@ -47,13 +56,13 @@ type Decision struct {
 	// Tasks are in order of priority. Of several with the same key, a Schedule starts only
 	// the first.
 	Tasks []Task
-	// Waiting are the groups to examine again later. They may need a task even if nothing changes
-	// that the work queue (Agenda) watches.
+	// Waiting are the groups to examine again after a while. They may come to need a task without
+	// any change that would put them into the steward's work queue (Agenda).
 	Waiting []wire.GroupID
 	// Balanced is the latest version of the topology that needed no new placements. It saves
 	// planning that version again.
 	Balanced uint64
-	// Weighed says that the load was evaluated.
+	// Weighed says that this Decision has evaluated the new load of Observation.Weighed.
 	Weighed bool
 }
 
@@ -61,17 +70,18 @@ type Decision struct {
 // reads no clock. Steward.Run and the host simulator both carry out its tasks.
 func Decide(o *Observation) Decision {
 	d := Decision{Tasks: slices.Concat(o.repairTasks(), o.importTasks(), o.replicaTasks()), Balanced: o.Balanced}
-	// Keep examining the orphans of deleted groups until their files are removed.
+	// Keep examining the deleted groups that have left files here, until those are removed.
 	d.Waiting = placement.Leftovers(o.View, o.Strays)
 	for i := range o.Replicas {
 		r := &o.Replicas[i]
-		// Closing a group is the first step of deleting it. The node that closed it may have failed
-		// since, so every replica proposes the second step.
+		// A group is deleted in two steps: it is closed through its own log, and then deleted in
+		// the catalog. The node that closed it may have failed since, so every replica proposes the
+		// second step.
 		if g, found := o.View.FindGroup(r.Group); r.Closed && found && !g.Deleted {
 			deletion := Propose{catalog.DeleteGroup{ID: r.Group}}
 			d.Tasks = append(d.Tasks, groupTask(r.Group, "finish the deletion", deletion))
 		}
-		if r.Out { // out of service; it may yet turn out to be corrupt
+		if r.Out { // it is out of service, and may yet turn out to be damaged
 			d.Waiting = append(d.Waiting, r.Group)
 		}
 		if !r.Leads || r.Out {
@@ -122,8 +132,8 @@ func (o *Observation) plan(d *Decision) {
 	}
 }
 
-// isConverging reports whether a group that is led here has yet to converge to its wanted members
-// or its preferred leader.
+// isConverging reports whether a group that is led here does not have its wanted members yet, or
+// should be led by another node that is alive.
 func (o *Observation) isConverging(r *Replica) bool {
 	g, _ := o.View.FindGroup(r.Group)
 	return !g.Settled() || g.Leader != wire.NoNode && g.Leader != o.Self && o.Alive(g.Leader)
@@ -135,9 +145,10 @@ func (o *Observation) replicaTasks() (tasks []Task) {
 	for i := range o.Replicas {
 		here[i] = o.Replicas[i].Group
 	}
-	// Only group 0 is being examined, and its replica is never created or destroyed here.
+	// If only group 0 is being examined, there is nothing to do, because the steward never creates
+	// or destroys that replica.
 	if len(here) == 1 && here[0] == wire.MetadataGroup && slices.Equal(o.Groups, here) {
-		return nil // an idle node avoids copying the view
+		return nil // this saves an idle node the copy of the view below
 	}
 
 	scope := o.View
@@ -153,8 +164,8 @@ func (o *Observation) replicaTasks() (tasks []Task) {
 	// Tell group 0 about the replicas that are gone, so that their groups may add this node again.
 	for _, c := range placement.Ended(scope, o.Self, here) {
 		c.Generation = o.View.Identity.Generation
-		// Remove the replica again before reporting, which waits until an earlier removal is
-		// durable.
+		// The removal must be durable before it is reported. Repeating RemoveReplica waits
+		// for that.
 		tasks = append(tasks, groupTask(c.ID, "report that the local replica is removed", RemoveReplica{}, Propose{c}))
 	}
 
@@ -166,8 +177,8 @@ func (o *Observation) replicaTasks() (tasks []Task) {
 }
 
 // repairTasks report corrupt replicas to group 0. Their groups then remove this node and add it
-// again with an empty replica. If group 0 itself is corrupt, the node would hear of none of that,
-// so its whole disk is replaced instead.
+// again with an empty replica. If the replica of group 0 is corrupt, the node's catalog would never
+// show those steps. So the node's whole disk is replaced instead.
 func (o *Observation) repairTasks() (tasks []Task) {
 	var corrupt []wire.GroupID
 	for i := range o.Replicas {
@@ -226,8 +237,8 @@ func (o *Observation) importTasks() (tasks []Task) {
 // leaderTasks returns the next step of a group that this node leads, if there is one.
 func (o *Observation) leaderTasks(r *Replica) []Task {
 	serves := func(n wire.NodeID) bool { return o.Alive(n) && !slices.Contains(r.Refusing, n) }
-	// Unfit gets the nodes that must not be made leader: those that decline it, and those that keep
-	// failing (Unsteady).
+	// Refusing has the nodes that say that they do not serve the group. Unfit gets the nodes that
+	// must not be made leader: those that decline it, and those that keep failing (Unsteady).
 	step := placement.Next(o.View, r.Group, placement.View{
 		Self:    o.Self,
 		Members: r.Members,
@@ -238,15 +249,17 @@ func (o *Observation) leaderTasks(r *Replica) []Task {
 	})
 	switch step.Kind {
 	case placement.Report:
-		// The barrier puts the commit index of the change on the disks of a majority. Without it, a
-		// removed node could destroy its replica while the others, after a restart, still need its
-		// vote (ADR 0006).
+		// The catalog does not have the group's present members yet. A removed node destroys its
+		// replica once they are reported. The barrier, an empty entry, first makes a majority store
+		// on disk that the change is committed. Without it, the others could restart with the old
+		// membership, and need the vote of the destroyed replica (ADR 0006).
 		report := catalog.ReportMembers{ID: r.Group, Members: r.Members}
 		return []Task{groupTask(r.Group, "report the members", Barrier{}, Propose{report})}
 	case placement.Change:
 		if g, _ := o.View.FindGroup(r.Group); len(g.Lost) > 0 {
-			// Another voter may have failed a moment ago. The barrier proves that the group has a
-			// majority before a removal goes into its log.
+			// A member has lost its disk and is to be removed. Another voter may have failed a
+			// moment ago. The barrier proves that the group still has a majority before the removal
+			// goes into its log.
 			return []Task{groupTask(r.Group, "change the members", Barrier{}, ChangeMembers{step.Changes})}
 		}
 		return []Task{groupTask(r.Group, "change the members", ChangeMembers{step.Changes})}

@@ -18,7 +18,7 @@ const (
 	// maxLeaf bounds the memory for one page. bbolt does not split a leaf of up to four values,
 	// however large.
 	maxLeaf = 5 * state.MaxRecord
-	// newestMinor is that of the newest etcd 3 whose database is known.
+	// newestMinor is the minor version of the newest etcd 3 whose database format is known.
 	newestMinor = 7
 	// firstWithoutV2 is the minor version of the first etcd 3 that cannot serve API v2.
 	firstWithoutV2 = 6
@@ -59,8 +59,8 @@ func toState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota in
 	}
 
 	d := &database{
-		// -1 means no compaction. etcd's leases have no stamps (sequence numbers), so all get the
-		// stamp 1.
+		// Compacted is -1 until a compaction is found. A keyspace numbers the grants and renewals
+		// of its leases with stamps. etcd does not, so all leases get the stamp 1.
 		head:     state.Head{Compacted: -1, Quota: quota, Stamp: 1},
 		tenant:   only,
 		fileSize: temp.size,
@@ -90,6 +90,15 @@ func toState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota in
 }
 
 // database is etcd's database while it is converted.
+//
+// The database is a bbolt file, whose sorted tables are called buckets. The bucket "key" has the
+// history: one record for each change of a key, stored under its position, which is a revision and
+// a number within that revision (Sub). Other buckets have the leases, the users and roles, and the
+// metadata. convert reads them in the order of a keyspace's state: the head, the users and roles,
+// the leases, and the records.
+//
+// tenant is set if only the keys with one prefix are to be taken, and the users and roles are left
+// out then. A nil tenant takes everything, and its methods accept every lease and record.
 type database struct {
 	file   *boltfile.File
 	head   state.Head
@@ -150,7 +159,8 @@ func (d *database) each(bucket string, use func(key, value []byte) error) error 
 // compaction counts, because etcd finishes it when it starts. The revision is at least the compact
 // revision, because a compaction may have removed the last records.
 func (d *database) readHead() error {
-	// Both buckets must exist. The bucket "key" comes last, so root is its root page afterwards.
+	// Both buckets must exist. The bucket "key" comes last, so keysRoot is its root page
+	// afterwards.
 	var keysRoot boltfile.Page
 	for _, name := range []string{metaBucket, keyBucket} {
 		var found bool
@@ -203,9 +213,10 @@ func (d *database) reportOmissions() error {
 	return cmp.Or(err, d.each(clusterBucket, d.reportFlags))
 }
 
-// reportFlags is called for each entry of the bucket "cluster". It adds notes on features that the
-// etcd may have had switched on by flags, and that do not move with the data. The export of a
-// keyspace has no cluster version, and so gets no such note.
+// reportFlags is called for each entry of the bucket "cluster", and acts on the one with the
+// cluster's version. It adds notes on what the etcd may have had set by flags, which do not move
+// with the data: API v2, and a higher quota. A file that was exported from a keyspace has no
+// cluster version, and so gets no such note.
 func (d *database) reportFlags(key, version []byte) error {
 	var minor int
 	_, err := fmt.Sscanf(string(version), "3.%d", &minor)
@@ -229,6 +240,7 @@ func (d *database) reportFlags(key, version []byte) error {
 	return nil
 }
 
+// copyLeases copies the leases with negative ids if negative is set, and otherwise the rest.
 func (d *database) copyLeases(w *state.Writer, negative bool) error {
 	return d.each(leaseBucket, func(key, value []byte) error {
 		var field [etcdfield.LeaseTTL + 1]int64
@@ -255,7 +267,8 @@ func (d *database) copyRecords(w *state.Writer) error {
 	err := d.each(keyBucket, func(key, value []byte) error {
 		r, err := readPosition(key)
 
-		// An empty record only marks a revision, as after --bump-revision.
+		// An empty record is no change of a key. It only marks a revision, as after etcdutl's
+		// --bump-revision.
 		if err != nil || len(value) == 0 {
 			return err
 		}
@@ -263,7 +276,8 @@ func (d *database) copyRecords(w *state.Writer) error {
 			return nil
 		}
 
-		// A revision may have lost records of other tenants, so number its records from 0 again.
+		// Records of other tenants have been left out of this revision, so number the remaining
+		// ones from 0 again.
 		if d.tenant != nil {
 			r.Sub = 0
 			if r.Revision == last.Revision {

@@ -11,9 +11,17 @@ import (
 )
 
 // installation is the install of a received and stored snapshot into this replica. It is immutable.
-// The worker pauses the core (beginInstall), an applier restores the machine (install), and the
-// worker then has the log moved to the snapshot (finishInstall). snapshotstream/DESIGN.md has all
-// the steps.
+//
+// A replica that is too far behind to catch up from the log gets a snapshot. Two goroutines take
+// part: the worker, which runs the group's Raft core, and an applier, which runs its machine.
+//  1. A peer announces the snapshot, and the worker asks the core whether it is needed
+//     (handleSnapshotOffer).
+//  2. Once the snapshot is stored, the worker pauses the core (beginInstall).
+//  3. The applier restores the machine from it (install).
+//  4. The worker has the log continue after the snapshot (finishInstall).
+//
+// g.core is nil while the replica is out of service, and w.halted says that the node's log has
+// failed. snapshotstream/DESIGN.md has all the steps.
 type installation struct {
 	state  wire.Snapshot
 	onDone func(error)
@@ -83,8 +91,8 @@ func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error
 		return
 	}
 
-	// The sender takes CodeOverloaded as a sign of progress, and keeps its log for this replica
-	// (group.stillInstalling).
+	// CodeOverloaded tells the sender that this replica is making progress. The sender then keeps
+	// the log that the replica will need next (group.stillInstalling).
 	if g.snaps.installing != nil {
 		onDone(g.errorf(wire.CodeOverloaded, "an earlier snapshot is being installed"))
 		return
@@ -93,8 +101,9 @@ func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error
 		onDone(g.errorf(wire.CodeNotApplied, "node %d does not need the snapshot at %d", w.e.cfg.Self, m.Index))
 		return
 	}
-	// A replica that awaits a snapshot is behind its group. Mark it so by requiring an entry that
-	// it lacks, because a leader of an older release sends no required index.
+	// A replica that awaits a snapshot must count as behind its group. It does so while it has not
+	// applied g.required.index, which normally comes from the leader. A leader of an older release
+	// sends no such index, so require the first entry that the machine has not been given.
 	g.required.index = max(g.required.index, g.handedOut+1)
 	onDone(nil)
 }
@@ -137,7 +146,7 @@ func (w *worker) beginInstall(g *group, inst *installation) {
 		inst.onDone(g.outOfService())
 		return
 	}
-	// This error remains only if the core panics, which withActiveCore contains.
+	// If the core panics, withActiveCore recovers, and err keeps this value.
 	err := error(g.errorf(wire.CodeQuarantined, "the core failed"))
 	w.withActiveCore(g, func(core *raft.Core) { err = core.BeginInstall(inst.state) })
 	switch {
@@ -152,17 +161,18 @@ func (w *worker) beginInstall(g *group, inst *installation) {
 }
 
 // install is the applier's part of an installation. It restores the data before it advances the
-// applied index, so a watcher is never ahead of the data.
+// applied index, so whoever has waited for that index finds the data. It returns an error only if
+// the machine is unusable. Any other failure goes to finishInstall.
 func (a *applier) install(g *group, inst *installation) error {
 	crashpoint.Here(crashpoint.InstallBegun)
 	g.apply.awaitFreeze()
-	if fault := g.fault.Load(); fault != nil { // the freeze may have broken the machine
+	if fault := g.fault.Load(); fault != nil { // an earlier freeze for a snapshot may have failed
 		return fault
 	}
 
 	release := g.excludeReaders()
 	defer release()
-	// Note the restore durably before it begins, for the start after a crash.
+	// Record durably that a restore begins, so that the start after a crash knows of it.
 	err := a.e.recordRestore(g.snaps.machine, g.id, RestoreNote{Index: inst.state.Index, Term: inst.state.Term})
 	if err == nil {
 		// duty pauses the restore while clients keep the node busy. A nil duty never pauses.
@@ -176,8 +186,9 @@ func (a *applier) install(g *group, inst *installation) error {
 		})
 	}
 
+	// The machine has failed in the middle of the restore, and its state is undefined.
 	if _, broken := errors.AsType[*restoreError](err); broken {
-		g.quarantine(err) // before readers are admitted to what is left of the state
+		g.quarantine(err) // do this before release lets readers see that state
 		return err
 	}
 	if err == nil {
@@ -195,7 +206,7 @@ func (a *applier) install(g *group, inst *installation) error {
 // unchanged.
 func (w *worker) finishInstall(g *group, inst *installation, err error) {
 	if g.snaps.installing != inst || g.core == nil {
-		return // the replica stopped meanwhile, and drop has answered
+		return // the replica has stopped meanwhile, which has answered the caller
 	}
 	g.snaps.installing = nil
 	if err != nil {
@@ -210,7 +221,7 @@ func (w *worker) finishInstall(g *group, inst *installation, err error) {
 		return
 	}
 
-	// This error remains if the core panics or fails.
+	// err keeps this value if the core panics or fails.
 	err = g.errorf(wire.CodeQuarantined, "the core failed")
 	w.withActiveCore(g, func(core *raft.Core) {
 		core.Installed()
@@ -225,12 +236,13 @@ func (w *worker) finishInstall(g *group, inst *installation, err error) {
 // advanceToSnapshot advances the worker's state of g to the installed snapshot s.
 func (w *worker) advanceToSnapshot(g *group, s *wire.Snapshot) {
 	g.handedOut, g.appliedTerm = s.Index, s.Term
-	// Whatever the log had beyond s was never committed, so it need not be replayed.
+	// After a start, the replica counts as replaying until it has applied replayTo. The entries
+	// that its log had beyond s were never committed, so it need not wait for those.
 	g.replayTo.Store(min(g.replayTo.Load(), uint64(s.Index)))
 	g.pending.advanceToSnapshot(g, s.Index, s.Term)
 	if g.promote != 0 && s.Index >= g.promote {
-		// The promotion of a learner that was in progress lies within the snapshot, so it is
-		// decided.
+		// g.promote is the index of the entry that promotes a learner, while that is in progress.
+		// The snapshot includes that index, so the promotion is decided.
 		g.promote = 0
 	}
 	if v := *g.view.Load(); s.Membership.Index > v.members.Index {
@@ -244,14 +256,16 @@ func (w *worker) advanceToSnapshot(g *group, s *wire.Snapshot) {
 	w.e.checkReady(g)
 }
 
-// begin resets the byte counts of a log whose machine is at index applied.
+// begin starts the count of the log's bytes afresh, for a machine that is at the index applied.
+// That count decides when the next snapshot is due. begin is called when a replica starts, and
+// after an install.
 func (s *snapshots) begin(e *Engine, g *group, applied wire.Index) {
 	s.refresh(e, g)
 	s.applied = applied
-	// The size of the entries that a machine on disk applied before this start is unknown, so
-	// estimate it from their number since the last snapshot. A snapshot that was only a reference
-	// to the machine's file is forgotten at a restart. The beginning of the log then shows roughly
-	// where it was.
+	// A machine on disk may have applied entries since its last snapshot, before this start. Their
+	// size is unknown, so estimate it from their number. base is the index of that snapshot,
+	// s.newest. If the snapshot was only a reference to the machine's file, it is forgotten at a
+	// restart. The beginning of the log then shows roughly where it was.
 	first, _ := e.cfg.Log.Bounds(g.id)
 	base := min(applied, max(s.newest, first-1))
 	uncounted := int64(applied-base) * uncountedEntryBytes
@@ -259,9 +273,10 @@ func (s *snapshots) begin(e *Engine, g *group, applied wire.Index) {
 	s.bytesSinceLast, s.age = uncounted, nil
 }
 
-// advanceToSnapshot fails the proposals that an installed snapshot overtakes. Up to its index the
-// outcome is unknown, because the snapshot does not say which entries it includes. Later proposals
-// of an earlier term can never commit.
+// advanceToSnapshot fails the proposals that an installed snapshot overtakes. index and term are
+// the snapshot's. The outcome of a proposal up to that index is unknown, because the snapshot does
+// not say which entries it includes. A proposal beyond it, but from an earlier term, can
+// never commit.
 func (q *pendingQueue) advanceToSnapshot(g *group, index wire.Index, term wire.Term) {
 	for q.len() > 0 {
 		p := q.entries[q.head]

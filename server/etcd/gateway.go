@@ -30,25 +30,25 @@ const (
 	// A request takes jsonCopies times the length of its JSON text in memory, while it is turned
 	// into a command.
 	jsonCopies = 4
-	// jsonFlushBytes is the text that is written at a time, and maxJSONChunk bounds the buffer for
-	// a stream's message.
+	// jsonFlushBytes is the amount of text that is written at a time. maxJSONChunk bounds the
+	// buffer for a stream's message.
 	jsonFlushBytes = 64 << 10
 	maxJSONChunk   = 32 << 20
 )
 
-// serveJSON serves m as etcd's JSON gateway does.
+// serveJSON serves the method m as etcd's JSON gateway does.
 func (s *Server) serveJSON(m *method, w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodPost {
 		writeStatus(w, status.Error(codes.Unimplemented, http.StatusText(http.StatusMethodNotAllowed)))
 		return
 	}
 
-	// Over HTTP/2, a response must be flushed while its call still counts in the limits; see
-	// limitUnread.
+	// A stream flushes each message. Over HTTP/2 a single response is flushed too. Otherwise it
+	// would be sent after the call has ended, when no limit counts its memory; see limitUnread.
 	flushes := m.stream != nil || r.ProtoMajor == 2
 	t := &jsonTransport{method: m, httpReply: newHTTPReply(w, flushes), limit: s.cfg.messageBytes()}
-	// The request's body is read through arriving, which asks for memory, and then through body,
-	// which limits the size.
+	// The request's body is read through two readers: t.arriving reserves memory, and t.body limits
+	// the size.
 	t.arriving.from, t.body.R = r.Body, &t.arriving
 	if m.stream != nil {
 		_ = t.control.EnableFullDuplex() // only HTTP/1 needs it
@@ -86,20 +86,29 @@ func (s *Server) httpCall(r *http.Request) *call {
 	}
 }
 
-// jsonTransport is the transport of one HTTP request.
+// jsonTransport is the transport of one HTTP request. The handlers of etcd's API know only
+// protobuf, so recv translates each JSON message of the client, and send translates each response.
+// A unary call has one message each way. On a stream the messages follow each other in the body,
+// and each response is wrapped as {"result": ...}.
+//
+// Memory must be reserved before it is used. recv does that through the function admit, which gets
+// the size of a message and the memory that the next step takes, and may refuse.
+//
+// The embedded httpReply writes to the client. Its field sent says that the response has begun, and
+// finished that the handler has returned.
 type jsonTransport struct {
 	call   *call
 	method *method
 	*httpReply
-	// limit is the size of a message as protobuf. Its JSON may be twice as long.
+	// limit is the largest size of a message as protobuf. Its JSON may be twice as long.
 	limit int
-	// window is used over HTTP/2, until the body has been read.
+	// window reserves memory for what HTTP/2 may buffer of the body, until the body has been read.
 	window window
 
 	reading  sync.Mutex
 	body     io.LimitedReader
 	arriving admittedReader // the reader that body wraps
-	// declared is the length of the body, or -1.
+	// declared is the body's Content-Length, or -1 if it has none.
 	declared int64
 	// decoder splits the body of a stream into messages.
 	decoder  *json.Decoder
@@ -110,8 +119,8 @@ type jsonTransport struct {
 func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 	t.reading.Lock()
 	defer t.reading.Unlock()
-	// Assume the longest JSON that is allowed, unless the body's length is declared. Its memory is
-	// requested only if the message turns out to be more than a small one.
+	// Assume the longest JSON that is allowed, unless the body's length is declared. t.arriving
+	// asks for that memory only if the message turns out to be longer than minCounted.
 	size := 2 * int64(t.limit)
 	if t.declared >= 0 {
 		size = min(size, t.declared)
@@ -129,7 +138,7 @@ func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 	first := !t.received
 	t.received = true
 	switch {
-	// The message has used up the limit that read has set.
+	// t.body.N is what is left of the size limit, so the message is too long.
 	case t.body.N == 0:
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	case errors.Is(err, io.EOF) && first: // an empty body is an empty message
@@ -145,7 +154,7 @@ func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 	m := t.method.request.ProtoReflect().New().Interface()
 	err = cmp.Or(err, protojson.UnmarshalOptions{DiscardUnknown: true, RecursionLimit: maxDepth}.Unmarshal(text, m))
 	if err != nil {
-		if t.method.secret { // the decoder quotes what it cannot read
+		if t.method.secret { // the error could quote a password
 			err = errors.New("flotilla: the body is not the JSON of this request")
 		}
 		return nil, status.Error(codes.InvalidArgument, err.Error())
@@ -221,8 +230,8 @@ func (t *jsonTransport) send(message encoded, released func()) error {
 }
 
 // jsonOutput gathers the text of one message, and passes it on in chunks of about jsonFlushBytes.
-// Some clients of streams parse each chunk separately, so a stream's message stays in one piece as
-// long as there is memory for it.
+// Some clients of streams expect each chunk to be a whole message, so a stream's message stays in
+// one piece as long as there is memory for it.
 type jsonOutput struct {
 	t           *jsonTransport
 	text        []byte
@@ -231,7 +240,7 @@ type jsonOutput struct {
 
 func (o *jsonOutput) Write(p []byte) (n int, err error) {
 	needed := len(o.text) + len(p)
-	// If p does not fit and the buffer cannot grow, send what it has first.
+	// If p does not fit and the buffer cannot grow, first send what the buffer has.
 	if needed > max(cap(o.text), jsonFlushBytes) && len(o.text) > 0 && !o.grow(2*needed) {
 		err = o.t.write(o.text)
 		o.text = o.text[:0]
@@ -253,7 +262,7 @@ func (o *jsonOutput) grow(size int) bool {
 		return false
 	}
 	o.text = slices.Grow(o.text, size-len(o.text))
-	// Release the memory of the old buffer.
+	// The reservation covers the old buffer and the new one. Keep only the size of the new one.
 	o.reservation.Shrink(int64(size))
 	return true
 }
@@ -271,7 +280,7 @@ func (t *jsonTransport) finish(err error) {
 	t.stopWrites()
 	t.reading.Lock()
 	defer t.reading.Unlock()
-	if unread { // ending a blocked read spoils a connection of HTTP/1
+	if unread { // an HTTP/1 connection cannot be reused after an interrupted read
 		closeAfterReply(t.w)
 	}
 
@@ -289,10 +298,11 @@ func (t *jsonTransport) finish(err error) {
 
 // closeAfterReply makes net/http close the connection after the response, even if the header has
 // already been sent. net/http does that when a MaxBytesReader exceeds its limit, and offers no
-// other way.
+// other way. So this reads one byte through a MaxBytesReader with the limit 0.
 //
-// "Connection: close" would have to be sent in advance with every stream. Python's client then
-// releases the socket, so that nobody can shut it down to leave a watch.
+// The header "Connection: close" is no alternative, because every stream would have to send it in
+// advance. On that header Python's HTTP client gives up its reference to the socket, and a program
+// can then not shut the socket down to leave a watch.
 func closeAfterReply(w http.ResponseWriter) {
 	_, _ = io.Copy(io.Discard, http.MaxBytesReader(w, io.NopCloser(strings.NewReader("x")), 0))
 }
@@ -333,7 +343,7 @@ func streamErrorOf(err error) streamError {
 func writeStatus(w http.ResponseWriter, err error) {
 	body := errorBodyOf(err)
 	body.Error = body.Message
-	// HTTP demands the header with status 401, and etcd fills it with the reason
+	// HTTP demands this header with status 401, and etcd fills it with the reason.
 	if body.Code == codes.Unauthenticated {
 		w.Header().Set("WWW-Authenticate", body.Message)
 	}

@@ -24,8 +24,8 @@ import (
 const (
 	// keepAliveWindow is the number of one stream's keep-alives that may be in progress.
 	keepAliveWindow = 1024
-	// renewalMemory is counted for a keep-alive until it is answered, and renewingMemory while it
-	// is carried out.
+	// renewalMemory is reserved for a keep-alive from its arrival until it is answered.
+	// renewingMemory is reserved in addition while its lease is being renewed.
 	renewalMemory  = 512
 	renewingMemory = 8 << 10
 )
@@ -63,7 +63,8 @@ func (c *call) leaseLeases([]byte) (encoded, error) {
 }
 
 // leaseTimeToLive serves LeaseTimeToLive. The machine knows only the granted TTL, so the time that
-// is left comes from the leader's clock.
+// is left comes from the leader's clock. For a keyspace that follows a source, the source may have
+// answered instead, and its answer has the time left.
 func (c *call) leaseTimeToLive(request []byte) (encoded, error) {
 	answer, err := answerOf(c.scan(mvccwire.Request(mvccwire.OpLeaseInfo, request), false))
 	if err != nil {
@@ -93,14 +94,15 @@ type renewal struct {
 	lease    int64
 	response encoded
 	err      error
-	// counted is set while the renewal counts as a request of the keyspace; see countAsRequest.
+	// counted holds renewingMemory while the renewal counts as a request of the keyspace, and is
+	// nil otherwise; see countAsRequest.
 	counted *budget.Reservation
-	// done is closed when the outcome is set. It is nil if the answering goroutine is to carry out
-	// the renewal itself.
+	// done is closed when the outcome is set. It is nil if the stream's answering goroutine (see
+	// keepAlives) is to carry out the renewal itself.
 	done chan struct{}
-	// answered is nil if the renewal's memory is reserved in keepAlives.queued. Without that
-	// memory, the reading goroutine must not read on, and waits on this channel. It is closed once
-	// the response is sent.
+	// answered is set only if renewalMemory could not be reserved for this renewal. The reading
+	// goroutine must not read on then, and waits on this channel, which is closed once the response
+	// is sent.
 	answered chan struct{}
 }
 
@@ -108,9 +110,11 @@ type renewal struct {
 // goroutine (beginNext) receives requests, starts their renewals, and queues them in renewals. The
 // answering goroutine (leaseKeepAlive) sends their responses in that order.
 //
-// A renewal is carried out by the answering goroutine if that is idle, or else by a new goroutine.
-// If the limits or the memory allow neither, the reading goroutine does it, which slows the
-// stream down.
+// A renewal is carried out in one of three ways:
+//   - The answering goroutine does it, if that is idle.
+//   - Otherwise a new goroutine does it.
+//   - If the keyspace's limit on requests or its memory allows neither, the reading goroutine does
+//     it. That slows the stream down.
 type keepAlives struct {
 	*call
 	renewals chan *renewal
@@ -202,7 +206,8 @@ func (k *keepAlives) beginNext() error {
 		return nil
 	}
 
-	// Without free memory the stream slows down, because a refusal could cost the lease.
+	// The keyspace is at its limit, or has no memory. A refusal could cost the client its lease. So
+	// renew it here, and read no further request meanwhile.
 	k.execute(r)
 	if r.answered != nil {
 		select {
@@ -214,11 +219,12 @@ func (k *keepAlives) beginNext() error {
 	return nil
 }
 
-// countAsRequest counts r as a request if the keyspace's limit allows that, and reports whether it
-// did. Only then may the stream's next keep-alive be read while r is in progress.
+// countAsRequest counts r as a request of the keyspace if its limit on requests and its memory
+// allow that, and reports whether it did. Only then may the stream's next keep-alive be read while
+// r is in progress.
 //
-// Keep-alives come in bursts and can wait. So they use only half of the limit, and leave the rest
-// to other requests, which would be refused.
+// Keep-alives come in bursts and can wait, whereas other requests are refused at the limit. So
+// keep-alives use only half of the limit.
 func (k *keepAlives) countAsRequest(r *renewal) bool {
 	all, memory := &k.keyspace.requests, k.keyspace.tenant.Memory.Reservation()
 	if r.answered != nil ||
@@ -261,9 +267,10 @@ func (k *keepAlives) finish(r *renewal) error {
 	}
 }
 
-// renew gives a lease its full time. Renewing twice is harmless, so renew tries again instead of
-// waiting long for a leader that may be about to be replaced, while the client's own deadline runs.
-// Each try gets twice the time of the last, so a slow leader still succeeds.
+// renew gives a lease its full time. A leader that does not answer may be about to be replaced, and
+// the client's lease runs out while it waits. Renewing twice is harmless, so renew gives up a try
+// early and makes another. Each try gets twice the time of the last, so a slow leader still
+// succeeds.
 func (c *call) renew(id int64) (mvccwire.Answer, error) {
 	cfg, try := &c.server.cfg, c.withContext(c.ctx)
 	defer try.releaseResponse()
@@ -274,8 +281,8 @@ func (c *call) renew(id int64) (mvccwire.Answer, error) {
 			mvccwire.OpLeaseRenew, mvccwire.AppendInt(nil, etcdfield.LeaseKeepAliveRequestID, id),
 		)
 		cancel()
-		// Begin no new try within an election timeout of the time at which the client is due
-		// an error.
+		// The client expects an answer within the request timeout, or sooner if it requires a
+		// leader and there is none. Begin no new try in the last election timeout before that time.
 		limit := cfg.requestTimeout() - cfg.ElectionTimeout
 		if c.needsLeader && errors.Is(err, rpctypes.ErrGRPCNoLeader) {
 			limit = cfg.leaderWait() - cfg.ElectionTimeout

@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	// MaxBytes bounds all files of a description together. The dump of a cluster with as many
-	// keyspaces and CAs as it can have is smaller.
+	// MaxBytes bounds all files of a description together. Even the dump of a cluster with the most
+	// keyspaces and CAs that it can have is smaller.
 	MaxBytes = 16 << 20
 	// maxExpanded bounds the size of a description with its aliases expanded and its CA files read.
 	// Each YAML node counts with the length of its text plus nodeBytes.
@@ -35,23 +35,32 @@ const (
 	// maxMergeDepth bounds the nesting of YAML merges (<<). That also stops a mapping that
 	// merges itself.
 	maxMergeDepth = 8
-	// maxCAFile is twice the PEM of the most and largest CAs that a keyspace can trust.
+	// maxCAFile is twice the size in PEM of the CAs of one keyspace, if it trusts as many and as
+	// large ones as it can.
 	maxCAFile = 384 << 10
 )
 
 // keyspaceSettings and clusterSettings return the settings with their defaults. They are computed
-// once, because each of a file's unknown fields is looked up in them.
+// only once, because every unknown field of a file is looked up in them.
 var (
 	keyspaceSettings = sync.OnceValue(defaultSettings)
 	clusterSettings  = sync.OnceValue(func() map[string]string {
-		// The settings of group 0 are those of the cluster.
+		// An empty Group has the id 0, and the settings of group 0 are those of the cluster.
 		return steward.SettingsOf(new(catalog.View), new(catalog.Group))
 	})
 )
 
-// parser builds a File from YAML nodes, and collects all mistakes with their lines. It takes every
-// value as the text that was written, so `name: 007` and `compaction: off` mean what they say,
-// whatever type YAML would give them.
+// parser builds a File from YAML nodes. A File is a description of a cluster and its keyspaces, as
+// `flotilla apply` takes it, and may be spread over several texts.
+//
+// The parser does not stop at a mistake, but collects all of them with their lines. It also notes
+// the place of each field in file.places, for later messages. It takes every value as the text that
+// was written, so `name: 007` and `compaction: off` mean what they say, whatever type YAML would
+// give them.
+//
+// YAML can name a node with an anchor (&x), repeat it with an alias (*x), and merge a mapping into
+// another (<<). A small text can thus expand enormously, so the parser counts every node that it
+// visits, and stops at maxExpanded.
 type parser struct {
 	file     File
 	mistakes mistakes
@@ -61,8 +70,8 @@ type parser struct {
 	name, dir string
 }
 
-// Parse reads a description in YAML or JSON, as package textutil returns it. Messages begin with
-// name. The paths of CAs are relative to dir. Every error is ErrInvalid.
+// Parse reads a description in YAML or JSON. text is a file's content, decoded by package textutil.
+// Messages begin with name. The paths of CAs are relative to dir. Every error is ErrInvalid.
 func Parse(name, text, dir string) (File, error) {
 	p := newParser()
 	p.read(name, text, dir)
@@ -136,8 +145,8 @@ func (p *parser) refuse(n *yaml.Node, format string, args ...any) {
 	}
 	text := fmt.Sprintf("%v: ", p.placeOf(n)) + fmt.Sprintf(format, args...)
 	p.expanded += len(text)
-	// Skip duplicates, since each alias repeats the mistake of its anchor. Only the first
-	// maxMistakes are printed, so only those are searched.
+	// Skip duplicates, which arise because each alias repeats the mistake of its anchor. Only the
+	// first maxMistakes are printed, so only those are searched.
 	if !slices.Contains(p.mistakes[:min(len(p.mistakes), maxMistakes)], text) {
 		p.mistakes = append(p.mistakes, text)
 	}
@@ -266,8 +275,9 @@ func (p *parser) keyspace(n *yaml.Node) {
 	p.file.Keyspaces = append(p.file.Keyspaces, k)
 }
 
-// settings adds the settings in n to *values, and makes that map if it is nil. The names are left
-// for the cluster to check, which may be newer than this program.
+// settings adds the settings in n to *values, and makes that map if it is nil. keyspace is empty
+// for the settings of the cluster. The names of the settings are not checked here, because the
+// cluster may be newer than this program, and know more of them.
 func (p *parser) settings(n *yaml.Node, keyspace string, values *map[string]string) {
 	for _, f := range p.fields(n, "settings", 0) {
 		at := fieldRef{keyspace, f.key.Value}
@@ -339,7 +349,7 @@ func (p *parser) certificatesOf(ca CA) ([]*x509.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Try DER first. Otherwise decode the bytes as text, which also enforces the limit, and
+	// Try DER first. Otherwise decode the bytes as text, which also enforces maxCAFile, and
 	// read PEM.
 	if certs, err := x509.ParseCertificates(raw); err == nil && len(certs) > 0 {
 		return certs, nil
@@ -355,8 +365,8 @@ func (p *parser) certificatesOf(ca CA) ([]*x509.Certificate, error) {
 // field is an entry of a mapping. Neither node is an alias.
 type field struct{ key, value *yaml.Node }
 
-// unknown refuses the unknown field f. If f is one of settings, the message says that it belongs
-// below "settings:".
+// unknown refuses the unknown field f. known has the fields that are allowed in its place. If f has
+// the name of one of settings, the message says that it belongs below "settings:".
 func (p *parser) unknown(f field, settings map[string]string, known ...string) {
 	if p.overLimit() { // The search for a similar word is slow.
 		return
@@ -457,7 +467,8 @@ func (p *parser) text(f field) string {
 	return ""
 }
 
-// typographic refuses a text in the quotes of a word processor, and reports whether it has.
+// typographic refuses a text that begins with one of the curly quotes of a word processor. It
+// reports whether it has refused.
 func (p *parser) typographic(n *yaml.Node) bool {
 	found := strings.IndexAny(n.Value, "“”„‘’«»") == 0
 	if found {

@@ -20,9 +20,9 @@ const (
 	// maxReopening bounds the replicas that are restored at the same time, and so their memory. It
 	// is two so that one large replica does not block all others.
 	maxReopening = 2
-	// The backoff before an attempt begins at a heartbeat and doubles up to reopenElections
-	// election timeouts. It is at least backoffFactor times what the last restart took, so that a
-	// restore which keeps failing near its end leaves the disk to others.
+	// The backoff before an attempt begins at one heartbeat and doubles up to reopenElections
+	// election timeouts. It is also at least backoffFactor times as long as the last attempt took.
+	// So a restore that keeps failing near its end does not occupy the disk all the time.
 	reopenElections = 5
 	backoffFactor   = 3
 	// maxFailedAttempts is how many attempts in a row may meet an I/O error or fail to fetch a
@@ -48,9 +48,17 @@ type reopenResult struct {
 	panicked bool
 }
 
-// reopener restarts the replicas that are out of service for a cause that may be transient. Its run
-// method watches for failed replicas, starts each attempt in a goroutine, and schedules the next
-// attempt when one ends. Only run's goroutine uses records and running.
+// reopener restarts the replicas that are out of service for a cause that may be transient, such as
+// an I/O error. Its run method watches for failed replicas, starts each attempt in a goroutine, and
+// schedules the next attempt when one ends. Only run's goroutine uses records and running.
+//
+// An attempt first gets the replica a usable state. It patches the damaged parts of the keyspace's
+// file, or, if there is no state at all, also tries to fetch one from a peer. Then it restarts the
+// replica, which keeps its log.
+//
+// After too many failures, an attempt may "give the replica up": it marks it as damaged. The
+// steward then removes the replica together with its log, and adds an empty one, which its
+// peers fill.
 type reopener struct {
 	*Repairer
 	pacer    *throttle.Pacer
@@ -109,8 +117,9 @@ func (r *reopener) trackFailed(changed []wire.GroupID) {
 }
 
 // isRetryable reports whether a replica that is out of service because of why may come back. That
-// is so after a transient fault. It is also so for a keyspace's only replica if its state is
-// inconsistent: no peer can replace it, and a file that it has set aside may be readable later.
+// is so after a transient fault. It is also so for a keyspace's only replica whose state does not
+// fit its log (ErrInconsistent). No peer can replace that replica, and the file that it has set
+// aside as damaged may be readable later.
 func (r *reopener) isRetryable(id wire.GroupID, why error) bool {
 	return multiraft.Passing(why) || // a transient fault
 		errors.Is(why, raft.ErrInconsistent) &&
@@ -184,7 +193,7 @@ func (r *reopener) startDue(ctx context.Context) {
 // markDamaged allows attempt to give up if that fails. The restarted replica is then out of service
 // as damaged, so the steward replaces it with one that is filled from its peers.
 func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, markDamaged bool) reopenResult {
-	// Giving up is final, and connected peers may have the same problem. So both branches below
+	// Giving up is final, and the connected peers may have the same problem. So both branches below
 	// give up only if their repair has failed and another node is seen to lead the group.
 	//
 	// newMachine says that the restart must not reuse the replica's present state machine.
@@ -205,15 +214,17 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 			return reopenResult{id: id, backoff: fetch.backoff}
 		}
 	} else {
-		// Try to patch the file first. The replica's own snapshot may be unreadable, or restoring
-		// it may need the space that the damaged file takes.
+		// Try to patch the file before the restart. A restart alone may not help, because the
+		// replica's own snapshot may be unreadable, or restoring it may need the space that the
+		// damaged file takes.
 		var err error
 		patchTime, err = r.repairFile(ctx, id, repairapi.FileRepairer.Patch)
 		// The fault is not transient, so a restart is useless without a successful patch.
 		if err != nil && !multiraft.Passing(why) {
 			return reopenResult{id: id, backoff: backoffFactor * patchTime}
 		}
-		// After Patch has worked on a file, even in vain, the replica needs a new machine.
+		// The replica needs a new machine if Patch has worked on its file, even in vain.
+		// ErrNoUsableFile says that there was no file to work on.
 		newMachine = err != repairapi.ErrNoUsableFile
 		markDamaged = markDamaged && err != nil && r.ledElsewhere(ctx, id)
 	}
@@ -230,15 +241,16 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 			}
 			c.Campaign = false
 			if markDamaged {
-				// Do not wrap the cause, or the fault would count as transient.
+				// Use %s and not %w for the cause. A fault that wraps it would count as transient.
 				c.Fault = fmt.Errorf("%w: it cannot be repaired locally: %s", ErrDamaged, why)
 			}
 			return c
 		},
 		Pace: func(bytes int) error { return cmp.Or(context.Cause(ctx), r.pacer.Wait(ctx, bytes)) },
 	})
-	// If the data directory was found reverted during the restart, Rejoiner.QuarantineAll may have
-	// hit only the old replica. Quarantine the new one too.
+	// The data directory may have been found to be an old copy of itself (reverted) during the
+	// restart. All replicas are then taken out of service, but that may have reached only this
+	// group's old replica. Take the new one out of service too.
 	if reverted := r.cfg.Node.Reverted(); reverted != nil {
 		r.cfg.Replicas.Quarantine(id, reverted)
 	}

@@ -7,9 +7,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// pendingView is a view that a batch of commands is changing. It starts as a shallow copy of the
-// published view, whose slices must never be written to. Groups and Names are copied on the first
-// write, so at most once for each batch.
+// pendingView is a view that a batch of commands is changing. A View is the catalog's whole state.
+// Once it is published, others read it without a lock, so its slices must never be written to. A
+// pendingView starts as a shallow copy of the published view. Groups and Names are copied on the
+// first write, so at most once for each batch.
 type pendingView struct {
 	*View
 	index     wire.Index // the log index of the command that is being applied
@@ -34,7 +35,8 @@ func (s *pendingView) ownGroups() {
 // putGroup adds g or replaces it, and raises the topology's version.
 func (s *pendingView) putGroup(g Group) {
 	s.indexName(&g)
-	// Clear the mark of an imported keyspace as soon as it has a majority of its voters.
+	// Spreading marks an imported keyspace that has yet to reach a majority of its voters.
+	// AwaitsVoters is false once it has, which clears the mark.
 	g.Spreading = s.AwaitsVoters(&g)
 	switch i, found := s.searchGroup(g.ID); {
 	case found:
@@ -76,7 +78,8 @@ func (s *View) ChangedSince(was *View) iter.Seq[*Group] {
 				return
 			}
 		}
-		// Tombstones were garbage-collected only if the watermark Spent has moved.
+		// A deleted group is a tombstone in the table, until that row is garbage-collected (Swept).
+		// Each collection raises Spent, so there is nothing more to yield if Spent is the same.
 		if s.Spent == was.Spent {
 			return
 		}

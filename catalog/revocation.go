@@ -26,18 +26,23 @@ const (
 
 // Revocation says that the nodes refuse a certificate, or those of one keyspace (ADR 0025). Kind
 // and Name identify it.
+//
+// All revocations are stored in the Access of group 0, in one of two places. The list
+// Access.Revoked has at most MaxRevocations entries. From upgrade level 5 on, revocations of the
+// kind RevokedKeyspace go to Access.RevokedNames instead, which is a packed table.
 type Revocation struct {
 	Kind string `max:"kind"`
 	Name string `max:"revoked"`
-	// At is when it was created. Until is when its certificates have expired anyway. Both are Unix
-	// seconds.
+	// At is when the revocation was created. Until is when its certificates expire, after which it
+	// is not needed. Both are Unix seconds.
 	At, Until uint64 `max:"number"`
 	// Node is the node whose certificate it is, if that is known.
 	Node wire.NodeID
 	// Note is free text that says whose certificate it is. It may be empty.
 	Note string `max:"note"`
-	// Origin is 0 unless a standby has copied the revocation from its source. It is then the
-	// View.Life of the cluster that made the revocation.
+	// Origin is 0 unless a standby cluster has copied the revocation from the cluster that it
+	// follows. Origin then identifies the history (View.Life) of the cluster that made the
+	// revocation.
 	Origin uint64 `record:",optional"`
 }
 
@@ -96,7 +101,7 @@ func (s *View) ClusterAccess() Access { return s.accessOf(wire.MetadataGroup) }
 func (s *View) IsSuspended(id wire.GroupID) bool { return s.accessOf(id).Suspended }
 
 // HadTenant reports whether a keyspace of this name was deleted, and its certificates have not been
-// revoked since. It knows only of the last deletions since upgrade level 3.
+// revoked since. It knows only of deletions from upgrade level 3 on, and only of the latest ones.
 func (s *View) HadTenant(name string) bool {
 	return slices.Contains(s.accessOf(wire.MetadataGroup).Former, name)
 }
@@ -186,7 +191,8 @@ func (r Revocation) repeatedBy(later Revocation) Revocation {
 	return r
 }
 
-// expired reports whether a revocation with this Until can be dropped at the time now.
+// expired reports whether a revocation with this Until can be dropped at the time now. It is kept
+// for revocationMargin, a day, after its certificates have expired.
 func expired(until, now uint64) bool { return until+revocationMargin < now }
 
 // Packed converts group 0's Access from the form below upgrade level 5 to the form of level 5: it

@@ -25,6 +25,11 @@ func (m *Machine) QueryConcurrent(request []byte) (response []byte, err error) {
 
 // QueryMetered is QueryConcurrent within what meter allows. Besides the errors of the file, it
 // returns ErrNoMemory and those of meter. A nil meter allows everything.
+//
+// The query runs on a draft, which is a private working copy of the current state, and builds its
+// response in d.out. It can fail in three ways. A refusal (mvccwire.Refusal), such as a lack of
+// rights, becomes the response. A failed read of the file is recorded in d.data.Err, which
+// Machine.read handles. If the meter ends the query, its error is in d.stopped.
 func (m *Machine) QueryMetered(request []byte, meter Meter) (response []byte, err error) {
 	err = m.read(func(d *draft) error {
 		d.meter = meter
@@ -33,11 +38,11 @@ func (m *Machine) QueryMetered(request []byte, meter Meter) (response []byte, er
 		op, message := split(request)
 		err := d.answerQuery(op, message)
 		if err == nil {
+			// If another keyspace has taken over from this one, some answers must be withheld.
 			err = d.checkFencedQuery(op, message)
 		}
-		// The meter ends a query by setting d.data.Err, as a failed read would. Clear that, so that
-		// Machine.read does not blame the file. Of the other errors, a refusal becomes the
-		// response.
+		// To end a query, the meter's error is also put into d.data.Err, so that all further reads
+		// find nothing. Clear that, so that Machine.read does not blame the file.
 		if d.stopped != nil {
 			d.data.Err = nil
 			return d.stopped
@@ -53,15 +58,16 @@ func (m *Machine) QueryMetered(request []byte, meter Meter) (response []byte, er
 	return response, nil
 }
 
-// answerQuery runs a query. If the first run has only measured the response, because it was large
-// or got no memory, answerQuery runs the query again with a buffer of that length.
+// answerQuery runs a query, twice if needed. When a response gets large or is refused memory, the
+// first run stops storing it, and only counts the remaining bytes in d.skipped. answerQuery then
+// allocates a buffer of the full length, and runs the query again.
 func (d *draft) answerQuery(op mvccwire.Op, message []byte) error {
 	limit := responseLimit(op, message)
 	d.beginResponse(limit)
 	if err := d.query(op, message); err != nil || d.skipped == 0 || d.data.Err != nil {
 		return err
 	}
-	// The first run has left d.skipped bytes out. Allocate for the full length, and run again.
+	// responseTail leaves space for what endResponse appends.
 	length := d.length()
 	d.out = nil
 	if !d.grow(length + responseTail) {

@@ -27,10 +27,10 @@ const (
 	membershipOverhead = 8
 )
 
-// Auth is the head of a keyspace's users and roles. It is zero until they change for the
-// first time.
+// Auth says whether a keyspace checks its callers' rights, and counts the changes to its users and
+// roles. It is part of the Head, and is zero until the first such change.
 type Auth struct {
-	Revision  uint64 // counts the changes as etcd does, which begins at 1
+	Revision  uint64 // counts the changes, from 1 as in etcd
 	Enabled   bool
 	EnabledAt uint64 // the Revision at which Auth was last switched on; earlier logins do not count
 }
@@ -39,7 +39,7 @@ type Auth struct {
 type User struct {
 	Name       string
 	Hash       []byte   // bcrypt's, of the password
-	Roles      []string // rising
+	Roles      []string // sorted by name
 	NoPassword bool
 	// Since is the Auth revision that gave the user its password. Earlier logins do not count.
 	Since uint64
@@ -184,10 +184,11 @@ func (a Auth) valid() bool {
 	return a.Revision <= maxRevision && a.EnabledAt <= a.Revision && (a.Revision > 0 || !a.Enabled)
 }
 
-// authRules is the part of the rules that checks users and roles. A stream has all users by rising
-// name, then all roles by rising name, and both before any lease or record.
+// authRules is the part of the type rules that checks users and roles, while a state is written or
+// read. A stream has all users by rising name, then all roles by rising name, and both before any
+// lease or record.
 type authRules struct {
-	user, role string // the last seen
+	user, role string // the names of the last user and the last role, or ""
 	authSize   int64
 	hasRoot    bool
 }
@@ -216,8 +217,9 @@ func (r *rules) admitRole(role Role) error {
 	return r.admitAuth(role.Size())
 }
 
-// admitAuth adds the size of a user or role to the total. It refuses one in a stream whose head has
-// no Auth revision, and one that comes after a lease or a record.
+// admitAuth adds the size of a user or role to the total. It refuses the user or role if the
+// stream's head has no Auth revision, or if a lease or a record has come before it. r.lease and
+// r.revision are 0 until then.
 func (r *rules) admitAuth(size int64) error {
 	r.authSize += size
 	if r.head.Auth.Revision == 0 || r.lease != 0 || r.revision != 0 || r.authSize > MaxAuth {

@@ -2,7 +2,8 @@ package watch
 
 import "maps"
 
-// NoID stands for the watch in a refusal, and for all watches in the answer to a progress request.
+// NoID is the watch id in a response that concerns no single watch: a refusal to create one, or the
+// answer to a progress request.
 const NoID = -1
 
 // The reasons for a refusal. Clients compare them with etcd's.
@@ -16,20 +17,31 @@ const (
 // knows them. It may be ahead of the hub or lag.
 type Position struct{ Revision, Compacted int64 }
 
-// Stream holds the watches of one client's stream, and the responses that wait to be sent. Each
-// watch is either live, so that Hub.Publish feeds it, or behind, so that the caller must read its
-// history and pass that to CatchUp.
+// Stream holds the watches of one client's stream, and the responses that wait to be sent. All
+// streams of a keyspace share a Hub, which hands out the new events. The hub's revision is the last
+// that it has published.
+//
+// Each watch has a next revision, which is the lowest that it still needs. A watch is in one of two
+// indexes:
+//
+//   - A live watch has all events up to the hub's revision, and Hub.Publish feeds it.
+//   - A watch that is behind needs older events, because it began in the past or its stream's queue
+//     was full. The caller reads the history from the revision that Behind names, and passes it to
+//     CatchUp as a Batch. A batch has all events of the revisions From to Through.
+//
+// The caller empties the queue with Take, and sends the responses.
 type Stream struct {
 	queue
-	hub             *Hub
-	watches         map[int64]*watch
-	peak            int // the most entries that the map watches has had
-	behind          index
-	nextID          int64
+	hub     *Hub
+	watches map[int64]*watch
+	peak    int // the most entries that the map watches has had
+	behind  index
+	nextID  int64
+	// weight and memory are the sums that Weight and Memory return.
 	weight          int
 	memory          int64
 	pendingProgress int   // progress requests without an answer
-	wanted          int64 // the lowest revision that answers them
+	wanted          int64 // the lowest revision with which those requests may be answered
 	waits           bool  // the stream is in hub.waiting
 }
 
@@ -44,12 +56,13 @@ func (h *Hub) Open(maxBytes int, wake func()) *Stream {
 }
 
 // Meter makes the stream report the memory of its queue to reserve. The bytes stay reserved until
-// the next Take.
+// the next Take. reserve must not call the hub. It is called in two ways:
 //
-// Before the stream queues a revision, it calls reserve with exist false. If that returns false,
-// the queue counts as full. It calls reserve with exist true for bytes that are queued already, and
-// reserve must then count them and return true. Such bytes are the first revision of a CatchUp and
-// the events of a Pass, for which the caller must have had memory. reserve must not call the hub.
+//   - With exist false, the stream asks before it queues a revision. If reserve returns false, the
+//     queue counts as full.
+//   - With exist true, the bytes are queued already, so reserve must count them and return true.
+//     Such bytes are the first revision of a CatchUp and the events given to Stream.Pass, for which
+//     the caller must have had memory.
 func (s *Stream) Meter(reserve func(bytes int, exist bool) (counted bool)) { s.reserve = reserve }
 
 // Close ends all watches without a response.
@@ -79,6 +92,7 @@ func (s *Stream) Create(r Request, now Position) {
 		s.Refuse(reasonEmpty, now)
 		return
 	case r.ID == 0:
+		// The client leaves the choice of an id to the stream.
 		for s.watches[s.nextID] != nil {
 			s.nextID++
 		}
@@ -115,8 +129,9 @@ func (s *Stream) Create(r Request, now Position) {
 	case w.next < now.Compacted:
 		w.cancelCompacted(now.Compacted)
 	case w.next <= s.hub.revision || w.next == now.Compacted:
-		// The watch needs history. One that starts exactly at the compact revision catches up too,
-		// since replay must leave the previous records out of that revision's events.
+		// The watch needs history. A watch that starts exactly at the compact revision is also
+		// treated as behind. Its first events must lack their previous records, and only replay
+		// leaves those out.
 		w.moveTo(&s.behind)
 	default:
 		w.moveTo(&s.hub.live)
@@ -175,14 +190,18 @@ func (s *Stream) Behind() (from int64, behind bool) {
 // revision is canceled.
 func (s *Stream) CatchUp(b Batch) { s.catchUp(b, nil) }
 
-// catchUp is CatchUp for the watches of l, or for all that are behind if l is nil.
+// catchUp is CatchUp for the watches of l, or for all that are behind if l is nil. A Leap is a plan
+// to read only the key ranges of some watches, so b may lack the events of the other watches.
 func (s *Stream) catchUp(b Batch, l *Leap) {
+	// The batch lacks the events' previous records, which some watch needs. Ignore it.
 	if b.NoPrev && s.hub.WantsPrev() {
 		return
 	}
 	for _, w := range s.behind.all() {
 		// Cancel the watches that need a compacted revision. A watch that was live and has only
-		// fallen behind is spared for as long as the replica still has its events.
+		// fallen behind is spared for as long as the replica still has its events. It is canceled
+		// only if the batch shows that revision b.From is gone, and the watch needs that revision
+		// or an earlier one.
 		if w.next < b.Compacted && (!w.wasLive || b.gone() && w.next <= b.From) {
 			w.cancelCompacted(b.Compacted)
 		}
@@ -210,7 +229,8 @@ func (s *Stream) catchUp(b Batch, l *Leap) {
 	s.reserveExisting()
 
 	// Advance the watches that were served: those of l whose next revision lay in the queued part
-	// of b. One that has caught up with the hub becomes live.
+	// of b. Such a watch's last response, if it is still open for events, now reaches to that
+	// part's end. A watch that has caught up with the hub becomes live.
 	for _, w := range s.behind.all() {
 		if w.next < b.From || w.next > through || !l.has(w) {
 			continue
@@ -228,14 +248,15 @@ func (s *Stream) catchUp(b Batch, l *Leap) {
 // replay queues e, an event of b, for the watches in s.hub.matches. It skips those that do not
 // belong to l, and those that still need revisions before b.
 func (s *Stream) replay(e *Event, b Batch, l *Leap) {
+	// The watches share at most two copies of e, which are made when first needed.
 	var shared, withoutPrev *Event
 	defer clear(s.hub.matches)
 	for _, w := range s.hub.matches {
 		switch {
 		case w.next < b.From || !w.wants(e) || !l.has(w):
 		case e.Revision <= b.Compacted && !w.wasLive:
-			// Leave Prev out. It is compacted, and the answer must not depend on whether a replica
-			// happens to have it still.
+			// Leave out Prev, the key's record before the event. It is compacted, and the response
+			// must not depend on whether a replica happens to have it still.
 			if withoutPrev == nil {
 				withoutPrev = (&Event{
 					Key:      e.Key,

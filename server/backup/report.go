@@ -19,8 +19,17 @@ import (
 // keyspaceStatus returns how far the backup of a keyspace has come. It returns nil unless there is
 // a backup and this node leads the keyspace. A replica that knows no leader answers too, because
 // only its answer can tell a restore that the last objects are missing.
+//
+// The answer combines three records that the Shipper keeps:
+//
+//   - The tracker knows up to which log index each keyspace has been shipped (uploaded). It calls a
+//     group open if that may have something to ship, and the next round of shipping checks the
+//     open groups.
+//   - Audits check that the bucket still has every object that a restore needs.
+//   - workErrors has the last error of each kind of work.
 func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	defer s.guard.Recover(g, "the status of the backup", nil)
+	// The series numbers the backup's settings, and is 0 if there is no backup.
 	if s.followSeries() == 0 {
 		return nil
 	}
@@ -44,12 +53,14 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	if seen := s.audits.of(g).Seen; seen != 0 {
 		f.Whole = timeAt(seen)
 	}
-	if !known && since == 0 { // no round has checked it yet
+	if !known && since == 0 { // no round has checked the keyspace yet, so make the next one do so
 		since = time.Now().UnixMilli()
 		s.tracker.markOpen(g, since)
 	}
 
 	if m := s.node.Store().Lookup(g); m != nil && since != 0 {
+		// The backup is behind if its position is unknown, if the replica has applied more than was
+		// shipped, or if the keyspace still needs a full copy (a base).
 		if index, _ := m.Latest(); !known || index > p.Index || p.lacksBase() {
 			// Report at least a millisecond, because 0 means that the backup is up to date.
 			f.BehindSeconds = max(time.Since(time.UnixMilli(since)).Seconds(), 0.001)
@@ -59,8 +70,9 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	if f.Error == "" && !s.audits.of(g).isComplete() {
 		f.Error = "the bucket has lost objects, which are shipped again"
 	} else if f.BehindSeconds == 0 && s.audits.hasFailed(g) {
-		// This is not reported while the backup is behind, because a restore that sees an error
-		// does not wait for the next round.
+		// The last audit has failed, although no loss is known to be left. This is reported only
+		// once the backup is up to date. A restore that finds the backup behind waits for the next
+		// round, but does not wait if it sees an error.
 		f.Error = "the bucket had lost objects, and no audit has yet seen that they are back"
 	}
 	return f
@@ -123,7 +135,9 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 	if text, next, found := s.leftBehind.describe(s.host.View()); found {
 		warn(findings.BackupLeftBehind, text, next)
 	}
-	// Merging an empty state only reads this node's own.
+	// A fork means that the bucket holds another history of this cluster. The cluster then begins a
+	// new life in another folder, but only if its upgrade level allows that (mayBeginLife).
+	// Otherwise nothing is uploaded. (Merging an empty state only reads this node's own.)
 	if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginLife() {
 		reason := phrase.Of("nothing is uploaded, because the backup has another history of this cluster: %s", fork)
 		warn(findings.BackupFailing, phrase.Of("node %d: %s", self, phrase.Detail(reason)),

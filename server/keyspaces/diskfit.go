@@ -23,8 +23,14 @@ import (
 //     the delete nor any later command.
 //
 // Growth is refused early enough to keep space for both (diskspace.go), but other programs and
-// groups can take that space. So whenever a command may not fit, the node asks the voters before it
-// proposes the command. As for growth, a majority decides.
+// groups can take that space. So the check has two stages:
+//
+//   1. The node consults its last survey, in which each node has reported its headroom (the space
+//      left for growth) and the sizes of its keyspaces. A survey older than shortageAge is out of
+//      date. If the space is ample, and this node's own log is not nearly full (logLow), the
+//      command passes.
+//   2. Otherwise the node asks the voters about the command itself before it proposes it. As for
+//      growth, a majority decides.
 
 const (
 	// maxDeleteFactor is the most that a delete can write, as a multiple of the keyspace's size. In
@@ -82,7 +88,9 @@ func (n *Node) AdmitEntry(ctx context.Context, g flotilla.GroupID) error {
 		}
 		reports = disk.reports
 	})
-	// A reported headroom has logMargin subtracted already, but an entry may use that margin.
+	// logMargin is space that growth may not use, so a reported headroom has it subtracted already.
+	// An entry may use that margin, so add it back. (newKeyspace below stands for no keyspace in
+	// particular, since the size of g does not matter for an entry.)
 	takesEntry := func(headroom int64) bool { return headroom > entryHeadroom-logMargin }
 	if !disk.logLow.Load() && quorumHasSpace(reports, newKeyspace, ids, takesEntry) {
 		return nil
@@ -105,8 +113,8 @@ func (disk *diskSpace) admitDeletes(ctx context.Context, g flotilla.GroupID, com
 // survey of the disks has found ample space. It does not wait.
 func (disk *diskSpace) fitsAnyDelete(g flotilla.GroupID) bool {
 	if m := disk.node.store.Lookup(g); m != nil && maxDeleteFactor*m.Summary().Size < logMargin {
-		// A replica that is still at revision 1 is empty. That proves nothing, because it may be
-		// waiting for its state.
+		// A replica that is still at revision 1 is empty. Its small size proves nothing, because it
+		// may be waiting to receive the keyspace's state.
 		if _, revision := m.Latest(); revision > 1 {
 			return true
 		}
@@ -132,6 +140,8 @@ func (disk *diskSpace) askVoters(ctx context.Context, g flotilla.GroupID, comman
 	replies := map[flotilla.NodeID]fitReply{}
 	// tally counts the replies so far, where lacks says whether a reply shows a lack of space. It
 	// reports whether a majority is known to have space, and whether any voter is known to lack it.
+	// Package voters does the counting: SureOfQuorum wants a majority that is neither Down nor
+	// Uncertain.
 	tally := func(lacks func(fitReply) bool) (majorityFits, someLack bool) {
 		majorityFits = voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
 			reply, known := replies[id]
@@ -225,8 +235,8 @@ func (disk *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitReq
 		return reply, nil
 	}
 
-	// Compute the exact cost of each delete. The caller lets a command pass if it gets no response
-	// within fitTimeout, so stop after two thirds of that time.
+	// Compute the exact cost of each delete. The asking node lets a command pass if it gets no
+	// response within fitTimeout, so stop after two thirds of that time.
 	ctx, cancel := context.WithTimeout(ctx, fitTimeout*2/3)
 	defer cancel()
 	for i, command := range q.Commands {

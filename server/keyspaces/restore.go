@@ -41,9 +41,13 @@ var _ steward.Restorer = (*Node)(nil)
 // steward.Restorer, as do CopyKeyspace and HashKeyspace. Programs call the methods of Admin
 // instead.
 //
-// Restores and copies are pipelines. A producer writes a keyspace's state, wrappers such as
-// rewritten and edited change it on the way, and createWith makes a group from the result. The head
-// of a state has its revision, quota, alarms and link.
+// A state is a stream with all that a keyspace holds (package state). It begins with a head, which
+// has the revision, quota, alarms and link. Restores and copies are pipelines of states:
+//
+//  1. A producer writes a state.
+//  2. Wrappers such as rewritten and edited change the state on the way.
+//  3. createWith makes a group from the result, and gives it the name. If the name is taken,
+//     replace keeps the old keyspace under another name, while succeedLost deletes it.
 func (n *Node) RestoreKeyspace(
 	ctx context.Context,
 	name string,
@@ -58,9 +62,10 @@ func (n *Node) RestoreKeyspace(
 	rewrite := func(ctx context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
 		return n.copyRestored(ctx, w, r, plan)
 	}
-	// r is a snapshot of etcd, which is converted to a state, unless o.State says that it is a
-	// state already. copyRestored then sets the head and the revisions, which a plain import does
-	// not need.
+	// Choose the pipeline. If r is a state already, it only passes through copyRestored, which sets
+	// the head and the revisions as plan says. Otherwise r is a snapshot of etcd, which is
+	// converted to a state first. That state needs copyRestored only if an option changes its
+	// revisions.
 	produce := n.withLimitNotes(n.etcdSnapshotProducer(n.tenants.scheduler.Share(), r, plan.Quota))
 	switch {
 	case o.State:
@@ -78,15 +83,16 @@ func (n *Node) RestoreKeyspace(
 		imported, err = n.create(ctx, name, o.Replace, produce)
 	}
 	if err != nil && plan.notedLink && flotilla.CodeOf(err) != flotilla.CodeUnknownOutcome {
-		// The restore has failed, so withdraw its note that the link is missing. If this fails too,
-		// status reports a missing link that is not missing.
+		// The restore has recorded in the catalog that the keyspace loses its link to a source. The
+		// restore has certainly failed, so withdraw that record. If this fails too, status reports
+		// a missing link that is not missing.
 		_ = n.host.Admin().SettleMissing(ctx, name, property.Link)
 	}
 	return imported, err
 }
 
-// copyState copies a state with another head, and describes the result. edit returns notes for the
-// operator.
+// copyState copies a state from r to w, and describes the result. It lets edit change the head, and
+// adds the leases in added. edit returns notes for the operator.
 func copyState(
 	w io.Writer,
 	r io.Reader,
@@ -169,8 +175,8 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 	n.log.Info("a keyspace was restored", "keyspace", name, "group", imported.Group, "replaced", oldName)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
 	defer cancel()
-	// Each path below calls catalogsync.Unconfirmed, which waits for the nodes to learn of the new
-	// name, and returns those that have not confirmed it.
+	// Each path below calls catalogsync.Unconfirmed for its effect: it waits until the nodes have
+	// learned of the new name, or ctx ends. It returns the nodes that have not confirmed that.
 	old, replaced := n.host.View().Keyspace(oldName)
 	if !replaced {
 		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
@@ -207,11 +213,12 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 	return imported, nil
 }
 
-// succeedLost gives a name to a new keyspace, and deletes the old keyspace of that name.
+// succeedLost makes a keyspace from what produce writes, and gives it a name. If a keyspace has
+// that name, it is deleted.
 //
-// The old keyspace must have lost voters permanently. If it has all its voters, it may be the
-// result of the same recovery, run twice at once, and have later writes. The transfer may take
-// long, so this is checked both before and after it.
+// That old keyspace must have lost voters permanently. If it has all its voters, it may have been
+// made by a second, concurrent run of the same recovery, and may have taken writes since. The
+// transfer may take long, so this is checked both before and after it.
 func (n *Node) succeedLost(ctx context.Context, name string, produce producer) (flotilla.Imported, error) {
 	old, exists := n.host.View().Keyspace(name)
 	checkLost := func(context.Context, flotilla.GroupID) error {
@@ -333,7 +340,8 @@ func writeCopy(
 	}
 
 	revision = cmp.Or(revision, capture.Revision)
-	// Find the leases that had keys at that revision, and have ended since.
+	// Find the leases that had keys at that revision, and have ended since. The copy grants them
+	// again, because its keys refer to them.
 	var endedLeases []state.Lease
 	if revision < capture.Revision {
 		_, err := piped(ctx, write, func(r io.Reader) (err error) {

@@ -7,15 +7,20 @@ import (
 	"slices"
 )
 
-// runs is the sorted order of a table's items (table.go), as far as a scan has needed it. It has
-// the items that came first, in two sorted lists that never change.
+// runs is the sorted order of a table's items, as far as a scan has needed it.
 //
-// A scan that finds newer items sorts those, and stores new runs for the next scan. It takes no
-// lock: two scans may do the same work, and then one result is kept. New items go to the short run,
-// so that a scan after each write does not copy the long one each time.
+// A Layer keeps changes in memory, in one table for each first byte of the keys (table.go). An item
+// is a key with its changes, and is known by its address. Addresses rise in the order of
+// allocation, so a reader sees exactly what lies below the watermark of its Layer. The writer only
+// appends items to a table, and leaves the sorting to the scans.
+//
+// runs covers the items that were appended first, in two sorted lists that never change. A scan
+// that finds newer items sorts those, and stores new runs for the next scan. It takes no lock: two
+// scans may do the same work, and then one result is kept. New items go to the short run, so that a
+// scan after each write does not copy the long one each time.
 type runs struct{ long, short []address }
 
-// ordered returns runs with at least those items of t that a watermark includes.
+// ordered returns runs that have at least the items of t below watermark.
 func (m *memory) ordered(t *table, watermark address) (r runs) {
 	// A table without a hash index has got its keys in rising order, so it is sorted already.
 	if t.index == nil {
@@ -36,7 +41,8 @@ func (m *memory) ordered(t *table, watermark address) (r runs) {
 	r.short = m.join(r.short, m.sorted(missing))
 
 	// Fold the short run into the long one when its length exceeds four times the square root of
-	// the long one's. A new item then costs about as much copying in either run.
+	// the long one's, such as 4,000 items beside a million. That balances two costs: each scan with
+	// new items copies the short run, and each fold copies the long one.
 	if n := int64(len(r.short)); n*n > 16*int64(len(r.long)) {
 		r = runs{long: m.join(r.long, r.short)}
 	}
@@ -60,8 +66,8 @@ func (m *memory) join(a, b []address) []address {
 // sortable is an item with a prefix of the rest of its key, so that a comparison need not fetch
 // the key.
 type sortable struct {
-	// prefix has the next prefixBytes of the key. Its last byte is how many bytes the key has from
-	// there on, capped at prefixBytes+1.
+	// prefix has the next prefixBytes of the key, followed by one byte with a length. That is how
+	// many bytes of the key were left, capped at prefixBytes+1.
 	prefix uint64
 	item   address
 }
@@ -173,6 +179,8 @@ func (c *cursor) nextTable() bool {
 		return false
 	}
 	t := c.tables[0]
+	// t.name is the first byte of all keys of t, and so a lower bound for them. Table 0 is never
+	// skipped.
 	if c.to != nil && t.name > 0 && bytes.Compare([]byte{t.name}, c.to) >= 0 {
 		return false
 	}

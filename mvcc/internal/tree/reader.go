@@ -13,17 +13,21 @@ type Map struct {
 	Stored Version
 }
 
-// Reader reads a Map for one goroutine, which holds its file. What it returns must not be changed,
-// and stays valid unless a comment says otherwise. If Err is set, the results so far are
-// incomplete.
+// Reader reads a Map for one goroutine, which must keep the Map's file open meanwhile (File.Hold).
+// What the Reader returns must not be changed, and stays valid unless a comment says otherwise. If
+// Err is set, the results so far are incomplete.
+//
+// A node of the file is read in one of two ways. Without a buffer, it goes to the shared cache, and
+// stays valid. With a buffer (a window), it bypasses the cache, and is valid only until that buffer
+// is used again.
 type Reader struct {
 	Map
-	Once bool // scans leave the cache alone, and what they yield is valid only during the call
+	Once bool // makes scans bypass the cache; what they yield is then valid only during the yield
 	Err  error
 
-	// Neighbouring keys are often asked for in a row, so the Reader keeps three nodes: got is the
-	// leaf of the last Get, uncached that of the last other lookup, and parent the last branch
-	// above a leaf.
+	// Neighbouring keys are often asked for in a row, so the Reader keeps three nodes. got is the
+	// leaf of the last Get, and uncached the leaf of the last GetUncached or GetSparingly. parent
+	// is the last branch that a lookup has passed on its way to a leaf.
 	got, uncached, parent node
 	buffer                window // for a leaf that is not cached
 }
@@ -31,8 +35,8 @@ type Reader struct {
 type visit = func(key, value []byte) bool
 
 // largeBuffers has the buffers into which Readers have read large values. Allocating one costs more
-// than the read. They are not passed on with a Reader, because small reads would then keep them
-// from being collected.
+// than the read. Emptied puts such a buffer here and not into the next Reader, because a Reader
+// that serves only small reads would keep it from being collected.
 var largeBuffers sync.Pool
 
 // Emptied returns an empty Reader that takes over r's buffer, if that is small. What r has returned
@@ -109,8 +113,9 @@ func (r *Reader) find(key []byte, how caching) []byte {
 	return nil
 }
 
-// admittedLeaf returns the leaf that covers key. If that is neither in the cache nor admitted to
-// it, it goes to r's buffer.
+// admittedLeaf returns the leaf with the ref at, in which key is looked up. A leaf that is not
+// cached yet enters the cache only if admits (admission.go) finds that worthwhile. Otherwise it is
+// read into r's buffer.
 func (r *Reader) admittedLeaf(at ref, key []byte) node {
 	if n := r.Stored.File.cache.get(at); n != nil && r.Err == nil {
 		return n
@@ -197,7 +202,7 @@ func (r *Reader) child(n node, i int, buffer *window) node {
 	return r.node(n.child(i), buffer)
 }
 
-// node reads the node at. It returns nil for the empty tree, and once r.Err is set.
+// node reads the node with the ref at. It returns nil for the empty tree, and once r.Err is set.
 func (r *Reader) node(at ref, buffer *window) (n node) {
 	// For a large leaf that the Reader's own buffer cannot hold, borrow one from the pool.
 	if buffer == &r.buffer && at.size > maxReadAhead && cap(buffer.data) < int(at.size) {

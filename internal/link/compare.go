@@ -17,13 +17,14 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Differs is the cause of a divergence that a comparison has found.
+// Differs is the cause that is recorded when a comparison finds that a keyspace differs from
+// its source.
 const Differs Kind = "link_differs"
 
 // CompareOptions say how much to compare.
 type CompareOptions struct {
-	// Hash also compares the history. The member of etcd that hashes it applies no writes
-	// meanwhile.
+	// Hash also compares a checksum of the history. The member of etcd that computes it applies no
+	// writes meanwhile.
 	Hash bool
 }
 
@@ -53,7 +54,8 @@ type Difference struct {
 	Detail string
 }
 
-// compareReply carries the difference by value, because a record has no nil pointers.
+// compareReply is a Comparison on its way between nodes. It carries the difference by value,
+// because the encoding has no nil pointers. An empty Kind stands for no difference.
 type compareReply struct {
 	Comparison Comparison
 	Difference Difference
@@ -61,8 +63,8 @@ type compareReply struct {
 
 var compareService = newLeaderService[CompareOptions, compareReply]("link.compare")
 
-// Compare compares a keyspace with its source, and records the result in a link that follows. A
-// difference is not an error.
+// Compare compares a keyspace with its source. If the keyspace still follows the source, the result
+// is recorded in its link. A difference is not an error.
 func (m *Manager) Compare(ctx context.Context, id flotilla.GroupID, o CompareOptions) (Comparison, error) {
 	reply, err := compareService.call(ctx, m, id, o)
 	if reply.Difference.Kind != "" {
@@ -81,7 +83,8 @@ func (r *runner) serveCompare(ctx context.Context, o CompareOptions) (compareRep
 		}
 		return reply, nil
 	case r.ctx.Err() != nil, errors.Is(err, mvccwire.ErrLinkChanged):
-		// The replica may learn of a new leader before the runner has ended.
+		// The leadership or the link has changed. The replica may learn of a new leader before the
+		// runner's context has ended, and then refuses the runner's commands with ErrLinkChanged.
 		return compareReply{}, errInterrupted
 	}
 	return compareReply{}, conflictf("the comparison has no result: %v", err)
@@ -93,21 +96,24 @@ type compareProgress struct {
 	keys atomic.Int64
 }
 
-// comparer runs one comparison of a keyspace (the copy) with its source. A difference marks the
-// link as diverged.
+// comparer runs one comparison of a keyspace (the copy) with its source, the cluster that it
+// follows. It belongs to the runner, which works on the keyspace's link to that source at the
+// keyspace's leader. It waits until the copy has caught up, and then compares the keys, the leases,
+// the users and, on request, a hash of the history. A difference marks the link as diverged.
 //
 // A link that has diverged serves no reads, so a false alarm is an outage. Both sides keep
 // changing, and three things look like a difference without being one:
 //
-//   - A read that overlaps a compaction can miss keys. A repetition of that read is refused, so
-//     each difference must show twice.
+//   - A read that overlaps a compaction can miss keys. If it is repeated, it fails as compacted
+//     instead. So each difference must show twice.
 //   - A source that was just restored has another history, but the copy is good. So both reads must
-//     fall into one session, in which the source's history has been verified.
+//     fall into one session, which is one watch at a member of the source. A session begins by
+//     verifying the source's history, and a restore ends it.
 //   - Leases and users have no revision to read at, and reach the copy by polling. They are brought
 //     up to date first, and differ only if the source has provably not changed.
 //
-// An uncertain result is returned as an error. That blocks a switch too, but leaves the link as
-// it is.
+// An uncertain result is returned as an error. Like a difference, it keeps the keyspace from
+// switching, that is, from taking over from the source. But it leaves the link as it is.
 type comparer struct {
 	r *runner
 	// live says that the copy still follows its source. Otherwise the two can be compared only at
@@ -182,8 +188,9 @@ func (c *comparer) recordDifference(ctx context.Context, d *Difference) error {
 	return nil
 }
 
-// compareStopped compares a keyspace that has switched or diverged. It compares the keys at the
-// last revision that was copied, and records nothing.
+// compareStopped compares a keyspace that no longer takes the source's changes, because it has
+// switched or diverged. It compares the keys at the last revision that was copied, which after a
+// switch is l.Final. It records nothing.
 func (c *comparer) compareStopped(ctx context.Context, o CompareOptions, l linkwire.Link) (err error) {
 	c.result.Revision = l.Final
 	if l.State == linkwire.Diverged {
@@ -229,7 +236,8 @@ func (c *comparer) confirmed(ctx context.Context, step compareStep) (*Difference
 		return nil, err
 	}
 
-	// Catching up ends the session if its watch is broken, as it is after a restore.
+	// If the source was restored, the session's watch is broken. Catching up notices that, and ends
+	// the session.
 	if _, err := c.catchUp(ctx); err != nil {
 		return nil, err
 	}
@@ -266,7 +274,8 @@ func isCompacted(err error) bool {
 	return errors.Is(err, mvccwire.ErrCompacted) || source.KindOf(err) == source.Compacted
 }
 
-// catchUp returns the latest revision that both sides have.
+// catchUp waits until the copy has the source's present revision, and returns that revision. If the
+// copy no longer follows, it returns the revision that is being compared.
 func (c *comparer) catchUp(ctx context.Context) (int64, error) {
 	if !c.live {
 		return c.result.Revision, nil

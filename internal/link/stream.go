@@ -14,10 +14,19 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// receive opens the session's watch, checks the source's history, and queues the revisions that the
-// copy lacks. The watch begins a few revisions early, so that it repeats the copy's last events. If
-// those match, the source continues the copy's history. If they are compacted, the keys are
-// compared instead (history.go).
+// This file brings the changes of a source to the keyspace that is its copy. A session is one watch
+// at one member of the source, and s.r is the runner that it belongs to. Two of its goroutines are
+// here. receive reads the watch, and puts the events into s.queue. replay takes them from there,
+// and proposes them to the keyspace, at the revisions that they have at the source.
+//
+// The source may have been restored from a backup, and then has other events under the same
+// revisions. So receive checks the history before it queues anything. The watch begins a few
+// revisions early, and must repeat the copy's last events, which are called known. If those are
+// compacted, the keys are compared instead (history.go). s.checked is closed once the check
+// has passed.
+//
+// receive returns errNeedsSnapshot if the source has compacted revisions that the copy lacks. It
+// returns errLongBacklog if the copy lacks so many that a snapshot is the cheaper way to get them.
 func (s *session) receive(ctx context.Context) error {
 	compacted, err := s.member.CompactRevision(ctx)
 	if err != nil {
@@ -40,9 +49,11 @@ func (s *session) receive(ctx context.Context) error {
 		}
 	}
 
+	// s.first is the source's revision at the start of the session, so the difference is the
+	// backlog: the number of revisions that the copy lacks.
 	if err := s.checkBacklog(ctx, s.first-last, sampleOfCopy(known)); err != nil {
-		// Replaying a backlog needs revisions in common to check the history. Without any, take a
-		// new copy, whose keys are checked.
+		// To replay a long backlog from a snapshot, the history must be checked against the known
+		// events. Without any, take a whole new copy, whose keys are checked instead.
 		if errors.Is(err, errLongBacklog) && len(known) == 0 {
 			return errNeedsSnapshot
 		}
@@ -54,6 +65,7 @@ func (s *session) receive(ctx context.Context) error {
 		from = known[0].Revision
 	}
 
+	// s.through is the last revision that the watch has delivered.
 	s.through.Store(from - 1)
 	watch, err := s.member.Watch(ctx, from)
 	if err != nil {
@@ -80,18 +92,19 @@ func (s *session) receive(ctx context.Context) error {
 // relay queues events, and then everything that the watch delivers, after checking that no revision
 // is missing. last is the revision before events.
 func (s *session) relay(ctx context.Context, watch *source.Watch, last int64, events []*mvccpb.Event) (err error) {
-	// wasBehind says that the previous response had several revisions, and is assumed at the start.
-	// pushed is when that response was queued.
+	// A watch that has caught up gets one revision in each response, so several are a sign that it
+	// is behind. wasBehind says that of the previous response, and is assumed at the start. pushed
+	// is when that response was queued.
 	wasBehind, pushed := true, time.Now()
 	for ; err == nil; events, err = s.next(watch) {
 		if len(events) == 0 {
 			continue
 		}
-		// When etcd 3.4 serves a watch from its history, it silently leaves out the deletes at the
-		// compact revision. So check for a compaction whenever the watch may have been served that
-		// way. The sign is a response with several revisions, since a watch that has caught up gets
-		// one in each. Also check after a gap, which a compaction would explain better than a
-		// restore.
+		// Check in two cases that no compaction has reached these events:
+		//   - There is a gap. A compaction would explain it, and otherwise it means a restore.
+		//   - The watch is or was just behind, and the source is etcd and not flotilla. etcd then
+		//     serves the watch from its history, and version 3.4 silently leaves out the deletes at
+		//     the compact revision.
 		through, gap := consecutive(last, events)
 		behind := through > last+1
 		if gap != 0 || (behind || wasBehind) && !leaderStateOf(s.r.link()).Flotilla {
@@ -107,6 +120,8 @@ func (s *session) relay(ctx context.Context, watch *source.Watch, last int64, ev
 		if err := s.queue.push(ctx, events); err != nil {
 			return err
 		}
+		// If the watch is behind, or nothing was queued for long, a snapshot may have become
+		// cheaper than reading on.
 		if stalled := time.Since(pushed) > watchStall; behind || stalled {
 			if err := s.checkLiveBacklog(ctx, events, stalled); err != nil {
 				return err
@@ -147,7 +162,7 @@ func consecutive(last int64, events []*mvccpb.Event) (through, gap int64) {
 	return last, 0
 }
 
-// checkUncompacted fails if a compaction of the source has reached a revision.
+// checkUncompacted fails if the source's compact revision is revision or higher.
 func (s *session) checkUncompacted(ctx context.Context, revision int64) error {
 	compacted, err := s.member.CompactRevision(ctx)
 	if err == nil && compacted >= revision {
@@ -234,8 +249,9 @@ func (r *runner) replayCommands(ctx context.Context, commands ...[]byte) error {
 func (r *runner) replayCommand(ctx context.Context, command []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, replayTimeout)
 	defer cancel()
-	// Skip the keyspace's lane for writes if the link forwards. Forwarded writes have passed the
-	// lane already, and may fill it while they wait for this command.
+	// The lane limits how many writes the keyspace has in progress. Skip it if the link forwards
+	// writes to the source. Those have entered the lane already, and may fill it while they wait
+	// for this very command.
 	lane, weight := &r.tenant.Share.Writes, fair.Weight(len(command))
 	if !r.link().Forward {
 		if err := lane.Enter(ctx, weight); err != nil {

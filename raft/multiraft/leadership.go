@@ -10,7 +10,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// publishLeadership publishes the role, term and leader of rd, and reacts if they changed.
+// publishLeadership publishes the role, term and leader of rd, the latest output of g's core, and
+// reacts if they changed. To publish is to replace g.view, the immutable summary of the replica
+// that other goroutines read.
 func (w *worker) publishLeadership(g *group, rd *raft.Ready) {
 	if v := g.view.Load(); rd.Role != v.role || rd.Term != v.term || rd.Leader != v.leader {
 		g.publish(&view{role: rd.Role, term: rd.Term, leader: rd.Leader, members: v.members})
@@ -21,8 +23,9 @@ func (w *worker) publishLeadership(g *group, rd *raft.Ready) {
 	}
 }
 
-// leadershipMoved reacts to a new role, term or leader. It ends early campaigns, answers the
-// callers that wait for a transfer, and restarts the reads that waited for a leader.
+// leadershipMoved reacts to a new role, term or leader. It ends the attempts of campaignEarly,
+// answers the callers that wait for a transfer of the leadership, and restarts the reads that
+// waited for a leader.
 func (w *worker) leadershipMoved(g *group, before *view, rd *raft.Ready) {
 	if rd.Role != raft.Leader && before.role == raft.Leader {
 		// Forget the promotion of a learner that this node had proposed as the leader.
@@ -48,8 +51,8 @@ func (w *worker) leadershipMoved(g *group, before *view, rd *raft.Ready) {
 }
 
 // campaignEarly has a replica with GroupConfig.Campaign stand for election without waiting for its
-// timeout. It repeats that every campaignInterval ticks, until an election is in progress or a
-// leader is known.
+// timeout. It repeats that every campaignInterval ticks, for at most one election timeout. It stops
+// earlier when the term changes or a leader is known.
 func (g *group) campaignEarly(core *raft.Core) {
 	if g.campaignTicks == 0 {
 		return
@@ -63,7 +66,8 @@ func (g *group) campaignEarly(core *raft.Core) {
 }
 
 // bumpEpoch proposes the command of Config.EpochBump, once for each term in which this node leads
-// group 0. It is called in the turn in which the new leader sends its empty first entry. If the
+// group 0. That command raises the cluster's epoch, which counts the leaderships of group 0.
+// bumpEpoch is first called in the turn in which the new leader sends its empty first entry. If the
 // core has no capacity for the command then, a later turn tries again.
 func (w *worker) bumpEpoch(g *group, term wire.Term) {
 	if w.e.cfg.EpochBump == nil || g.bumpedTerm == term {
@@ -75,9 +79,10 @@ func (w *worker) bumpEpoch(g *group, term wire.Term) {
 	}
 }
 
-// tickDeposed counts the ticks since leadership was lost with proposals pending. The new leader's
-// first commit decides them. If that does not arrive within two election timeouts, they fail with
-// CodeUnknownOutcome. They fail immediately if this replica could not apply them anyway.
+// tickDeposed counts the ticks since this replica lost the leadership with proposals pending. The
+// new leader's first commit shows whether their entries have survived. If that does not arrive
+// within two election timeouts, they fail with CodeUnknownOutcome. They fail immediately if this
+// replica could not apply them anyway, because its disk or machine hangs.
 func (g *group) tickDeposed() {
 	g.deposedTicks++
 	if int(g.deposedTicks) > 2*g.e.cfg.electionTicks() || !g.localCondition().Serves() {
@@ -109,10 +114,16 @@ func (e *Engine) Ready() <-chan struct{} { return e.ready }
 // leadership of one term, as one replica sees it, and a proposal waits within the tenure of the
 // leader that it went to.
 //
-// A leader that was replaced usually still answers what it had accepted. One whose machine hangs
-// never does, although its node is alive. So a tenure expires when its leader is no longer the
-// known one, and ends two election timeouts later; its proposals then fail with an unknown outcome.
-// That time does not run while this replica is still applying the entries of the term, because the
+// A leader that was replaced usually still answers what it had accepted. One whose state machine
+// hangs never does, although its node is alive. So a tenure has three stages:
+//
+//  1. It is current while its leader is the known one.
+//  2. It has expired when there is no leader, or one of another term. Proposals still wait, and the
+//     tenure ages. It becomes current again if its leader is back in the same term.
+//  3. It has ended at the age of two election timeouts. Its context is cancelled, and its proposals
+//     fail with an unknown outcome.
+//
+// A tenure does not age while this replica is still applying the entries of its term, because the
 // former leader may be doing the same.
 type tenure struct {
 	g    *group
@@ -124,7 +135,7 @@ type tenure struct {
 
 	// Owned by the worker.
 	expired bool // it is in worker.expiredTenures, or has ended
-	age     int  // ticks since it expired
+	age     int  // ticks that it has aged since it expired
 }
 
 var errLeaderGone = errors.New("the leader was lost or replaced, and has not reported the outcome")
@@ -160,8 +171,9 @@ func (w *worker) ageTenures() {
 			t.expired, t.age = false, 0
 			return true
 		case v.leader == wire.NoNode || t.g.appliedTerm > t.term || !t.g.localCondition().Serves():
-			// The tenure ages unless this replica is still applying entries of its term under a new
-			// leader.
+			// The tenure ages if there is no leader, if this replica has applied all entries of the
+			// tenure's term, or if it cannot apply anything. Otherwise it is still applying those
+			// entries.
 			t.age++
 		}
 		if t.ended() {
@@ -176,7 +188,7 @@ func (w *worker) ageTenures() {
 }
 
 // tenureContext returns a context that ends with the tenure of node n. If n is not the known
-// leader, it ends with the engine.
+// leader, the context ends only when the engine stops.
 func (g *group) tenureContext(n wire.NodeID) context.Context {
 	if v := g.view.Load(); v.leader == n && v.tenure != nil {
 		return v.tenure.context()
@@ -184,8 +196,8 @@ func (g *group) tenureContext(n wire.NodeID) context.Context {
 	return g.e.ctx
 }
 
-// waitInTenure is caller.wait for a proposal that was given to g's worker. It also gives up when
-// the tenure of this node ends.
+// waitInTenure waits for the outcome of a proposal that was given to g's worker. It gives up when
+// ctx ends, or when this node's tenure as the leader ends.
 func (p *proposal) waitInTenure(ctx context.Context, g *group) (out outcome, cancelErr *wire.Error) {
 	// If the caller's context or the tenure ends first, p.wait below cancels the proposal with that
 	// context's cause.

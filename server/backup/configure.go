@@ -54,7 +54,8 @@ func locationOf(b catalog.Backup) bucket.Location {
 	}
 }
 
-// open returns a target for the settings. It makes no request to the bucket.
+// open returns a target for the settings: the bucket, the cluster's folder in it (t.cluster), and
+// the keys to encrypt to. It makes no request to the bucket.
 func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 	t = &target{settings: b, cluster: s.cluster(), audits: &s.audits}
 	if life, ok := parseID(b.Life); ok {
@@ -84,13 +85,18 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 // Configure starts or changes the backup of the cluster, or ends it if b is zero. The objects in
 // the bucket stay. Durations of 0 get their defaults.
 //
-// If b.Series is 0, the backup continues as long as its location and keys are unchanged. With any
-// other Series, every keyspace gets a new base. b.Life is ignored: if the folder of the cluster's
-// id holds another history, the cluster gets a new folder, which needs upgrade level 4.
+// A series is a run of the backup with one location and one set of encryption keys (Recipients).
+// Each series begins with a new base, which is a full copy, of every keyspace. If b.Series is 0,
+// the present series continues as long as location and keys are unchanged. Any other value asks for
+// a new series.
+//
+// A life is one history of the cluster, and has its own folder in the bucket. b.Life is ignored.
+// The folder is named after the cluster's id, unless that folder holds another history, such as
+// that of a lost cluster with the same id. The cluster then gets a new folder, which needs upgrade
+// level 4.
 //
 // Every node that is up must be able to use the bucket, or the error has CodeConflict. Wrong
-// settings are CodeBadRequest. Like a setting, a backup needs every node to run a version
-// after 0.2.
+// settings are CodeBadRequest. A backup needs every node to run a version after 0.2.
 func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 	// Reading the settings brings the local catalog up to date.
 	if _, err := s.host.Admin().Settings(ctx); err != nil {
@@ -105,15 +111,14 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 		}
 		soon, cancel := context.WithTimeout(ctx, shipNowTimeout)
 		defer cancel()
-		// Ship the changes since the last round before the backup ends.
+		// Have every reachable node upload its latest changes before the backup ends.
 		shipNowService.Gather(soon, s.host, s.host.Reached(), peerrpc.None{})
 		return s.host.Admin().SetBackup(ctx, b)
 	}
 
 	b.KeepSeconds = cmp.Or(b.KeepSeconds, int64(DefaultKeep.Seconds()))
 	b.EverySeconds = cmp.Or(b.EverySeconds, int64(DefaultEvery.Seconds()))
-	// Life names the folder in the bucket, and is kept while the location stays the same. Series
-	// identifies a run of the backup with one location and one set of keys.
+	// Keep the folder while the location stays the same. At a new location, probeNodes chooses it.
 	b.Life = was.Life
 	if backupLocationOf(b) != backupLocationOf(was) {
 		b.Life = ""
@@ -132,7 +137,8 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("node %d: %v", s.host.NodeID(), err)}
 	}
 	defer t.close()
-	// Skip the probe. A shorter retention is the remedy for a full bucket, which would fail it.
+	// Skip the probe if the retention only gets shorter. That is the remedy for a full bucket, and
+	// a full bucket would fail the probe.
 	if onlyShortens(was, b) {
 		return s.host.Admin().SetBackup(ctx, b)
 	}
@@ -143,7 +149,8 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 			Detail: fmt.Sprintf("the backup settings were not changed: %v", err),
 		}
 	}
-	// The same backup goes on, so ask for an audit of its bucket once the settings are stored.
+	// The same series goes on with new settings. Once they are stored, ask the nodes for an audit,
+	// which checks that the bucket has all that was uploaded.
 	if b.Series == was.Series {
 		defer s.sendAuditResults(ctx, auditMessage{Series: b.Series, Wanted: true})
 	}
@@ -173,7 +180,8 @@ func checkLimits(b catalog.Backup) error {
 }
 
 // probeNodes checks that every node that is up can use the bucket. If the location differs from
-// was, it then chooses the folder of t. Finally it registers the cluster in the bucket.
+// that of was, the former settings, it then chooses the folder of t. Finally it stores the objects
+// by which readers find the backup (register).
 func (s *Shipper) probeNodes(ctx context.Context, t *target, was catalog.Backup) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -185,7 +193,7 @@ func (s *Shipper) probeNodes(ctx context.Context, t *target, was catalog.Backup)
 	if err != nil {
 		return fmt.Errorf("node %d cannot write to %s: %w", s.host.NodeID(), t.settings.To, err)
 	}
-	// A probe that is left behind takes only a few bytes.
+	// Ignore an error, since an object that is left behind takes only a few bytes.
 	defer func() { _ = t.bucket.Delete(ctx, []string{key}) }()
 
 	nodes := s.host.Reached()
@@ -208,8 +216,9 @@ func (s *Shipper) probeNodes(ctx context.Context, t *target, was catalog.Backup)
 	if backupLocationOf(t.settings) != backupLocationOf(was) {
 		err = s.chooseFolder(ctx, t)
 	} else if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginLife() {
-		// Merging an empty state only reads this node's own. Fork says why the folder is known to
-		// hold another history, and then the cluster must be able to move to a new folder.
+		// The location is unchanged, and its folder is known to hold another history; Fork says
+		// why. The cluster would have to move to a new folder, which its upgrade level does not
+		// allow. Merging an empty state, above, only reads this node's state.
 		err = fmt.Errorf("it has another history of this cluster, because %s: %s", fork, newLifeAdvice)
 	}
 	if err == nil {

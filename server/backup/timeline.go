@@ -21,6 +21,14 @@ import (
 //
 // Either a clock was ahead before the fall, or one was behind after it, and nothing says which. The
 // two cases give different states for a time such as 10:03, so that time is in doubt.
+//
+// The backup stores a log in pieces. A piece is a run of commands (changes), or a whole state (a
+// base, or for a group that is no keyspace a snapshot). Its extent can be had without reading it.
+// The extent says that the piece covers the indexes after From up to To, and the times from First
+// to Last, and that it leads to Revision.
+//
+// A timeline condenses the times into stretches, and begins a new one at each fall or pause of more
+// than a few seconds. fallBetween then works out which times each fall puts in doubt.
 
 const (
 	// ordinarySkew is how far the times may fall, in milliseconds, without a clock counting
@@ -42,7 +50,7 @@ type stretch struct {
 	// after is the index before its first command.
 	after       wire.Index
 	first, last int64
-	// unread says that only the ends are known, so it may have pauses.
+	// unread says that the stretch includes commands that were not read, so it may have pauses.
 	unread bool
 }
 
@@ -60,8 +68,8 @@ type timeline struct {
 
 func newTimeline(history *keyspaceHistory) *timeline {
 	t := &timeline{pending: append(history.history(), history.ofKind(kindSnapshot)...)}
-	// Begin with the time of the first base, because the pause after it may hide a jump of
-	// the clock.
+	// Begin with the time of the first base, because the pause between it and the first command may
+	// hide a jump of the clock.
 	if bases := history.ofKind(kindBase); len(bases) > 0 {
 		first := bases[0].Last
 		if changes := history.ofKind(kindChanges); len(changes) > 0 {
@@ -83,16 +91,18 @@ func (t *timeline) add(at int64) {
 	}
 }
 
-// addBound records a time that may be much later than the commands around it, such as that of a
-// base from a replica that was cut off. It counts only if it is too early.
+// addBound records a time that is only an upper bound, such as that of a base from a replica that
+// was cut off. If it is later than the commands before it, that means nothing. So it counts only if
+// it is earlier, which shows a fall.
 func (t *timeline) addBound(at int64) {
 	if n := len(t.stretches); n > 0 && at < t.stretches[n-1].last-ordinarySkew {
 		t.add(at)
 	}
 }
 
-// addCommand records the next command. A command without its leader's time has the time at which a
-// replica applied it, and that replica may have lagged.
+// addCommand records the next command. Most commands carry the time of the leader that proposed
+// them. Any other has only the time at which a replica applied it, which is an upper bound, since
+// that replica may have lagged.
 func (t *timeline) addCommand(c change) {
 	t.pass(c.Index-1, true)
 	if _, found := mvccwire.ReadTime(c.Data); found {
@@ -117,7 +127,8 @@ func (t *timeline) pass(index wire.Index, read bool) {
 		case read || p.To <= t.reached:
 			// The times of these changes are recorded already.
 		case p.Revision == t.revision:
-			// The piece may have no command, and then has the time at which it was shipped.
+			// The revision has not moved, so the piece may have no command. Its time is then that
+			// of its upload, which is only an upper bound.
 			t.addBound(p.Last)
 		default:
 			t.addChanges(p.extent)
@@ -129,7 +140,8 @@ func (t *timeline) pass(index wire.Index, read bool) {
 
 // addChanges records the first and last time of a piece of changes whose commands are not read.
 func (t *timeline) addChanges(e extent) {
-	// If the piece overlaps what is recorded, its first time is out of place, and is left out.
+	// If the piece overlaps what is recorded, its first time belongs to an earlier index and would
+	// look like a fall, so it is left out.
 	if e.From >= t.reached || len(t.stretches) == 0 {
 		t.add(e.First)
 	}
@@ -173,9 +185,12 @@ func (t *timeline) falls() (falls []fall) {
 }
 
 // fallBetween returns the fall between two lists of stretches, with the times that it puts in
-// doubt. These include the times that the log has passed twice. They also reach back to where a
-// clock may have jumped ahead, and forward to where a clock may have caught up. Such a jump looks
-// like a pause that is at least as long as the fall.
+// doubt. These include the times from low to high, which occur on both sides of the fall.
+//
+// They also reach back to where a clock may have jumped ahead, and forward to where a clock may
+// have caught up. Such a jump looks like a pause that is at least as long as the fall. For example,
+// the times fall by an hour, and there was a pause of an hour or more shortly before. A clock may
+// have jumped ahead in that pause, so all times from its start on are in doubt.
 func fallBetween(before, after []stretch) fall {
 	high, low := before[len(before)-1].last, after[0].first
 	size := high - low
@@ -208,7 +223,7 @@ func fallBetween(before, after []stretch) fall {
 			f.until = max(f.until, after[i+1].first)
 			break
 		}
-		if i+1 == len(after) && s.last < high { // The clock may still be behind.
+		if i+1 == len(after) && s.last < high { // the log ends while the clock may still be behind
 			f.until = max(f.until, high+noticedWithin*size)
 		}
 	}

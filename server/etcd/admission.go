@@ -18,17 +18,21 @@ import (
 
 // This file applies the limits on connections. Every connection is counted in one of two places:
 //
-//   - A connection that belongs to a role or a keyspace counts in the limits of Config.Limits, and
-//     is never evicted.
-//   - An anonymous connection has yet to show that it belongs anywhere: it has no certificate, or
-//     is being rejected. Anyone can open such connections, so they have their own pool and memory
-//     account. A new one always gets in, by evicting another if the pool is full.
+//   - A connection that belongs to a keyspace, or to a role that its certificate names, is in
+//     l.admitted. It counts in the limits of Config.Limits, and is never evicted.
+//   - An anonymous connection, in l.anonymous, has yet to show that it belongs anywhere: it has no
+//     certificate, or is being rejected (c.refusal). Anyone can open such connections, so they have
+//     their own pool and memory account. A new one always gets in, by evicting another if the pool
+//     is full.
+//
+// An anonymous connection moves to l.admitted when a keyspace first lets it in, as after a login
+// (assignToKeyspace).
 const (
 	// maxAnonymous is the size of the anonymous pool, unless files or memory are short.
 	maxAnonymous = 1024
-	// anonymousTurnoverTime paces evictions: new gRPC connections replace all of a full pool no
-	// faster than in this time. It is also the longest that one of them waits, and is below the
-	// five seconds that clients usually allow for connecting.
+	// anonymousTurnoverTime paces evictions. New gRPC connections take at least this long to
+	// replace all connections of a full pool. It is also the longest that a new connection waits,
+	// and is below the five seconds that clients usually allow for connecting.
 	anonymousTurnoverTime = 3 * time.Second
 	// anonymousGroup is the id under which the memory of anonymous connections is counted. No group
 	// has it.
@@ -37,8 +41,8 @@ const (
 
 // limitScope says in which limits a connection counts. listener.mu guards it.
 type limitScope struct {
-	// sharesLimit says that it counts in Limits.KeyspaceConnections, with all others of the same
-	// keyspace.
+	// sharesLimit says that the connection counts in Limits.KeyspaceConnections, with all others of
+	// the same keyspace. listener.restricted has those counts.
 	sharesLimit bool
 	keyspace    string
 	memory      *budget.Reservation
@@ -101,7 +105,8 @@ func (l *listener) assign(c *conn, scope limitScope) (err error) {
 	case !assigned && len(l.admitted) >= limits.Connections:
 		return fmt.Errorf("the node is at its limit of %d connections", limits.Connections)
 	case !scope.sharesLimit || l.restricted[scope.keyspace] < limits.KeyspaceConnections:
-		// The limits allow it.
+		// The connection is exempt from the limit per keyspace, or its keyspace is below
+		// that limit.
 	case c.credential.kind == ownCertificate:
 		return fmt.Errorf("the role '%s' is at its limit of %d connections", c.rights, limits.KeyspaceConnections)
 	default:
@@ -122,7 +127,8 @@ func (l *listener) assign(c *conn, scope limitScope) (err error) {
 	return nil
 }
 
-// countAssigned counts a connection that was admitted to a keyspace, or the refusal of one.
+// countAssigned counts in a keyspace's metrics that a connection was admitted, or why it was
+// refused.
 func (l *listener) countAssigned(c *conn, keyspace string, refusal error) {
 	id, found := l.view().Keyspace(keyspace)
 	switch _, exhausted := errors.AsType[*budget.Error](refusal); {
@@ -144,6 +150,7 @@ func (l *listener) reserveMemory(c *conn, id flotilla.GroupID) (*budget.Reservat
 		return nil, nil
 	}
 	purpose := budget.Session
+	// Operators' connections, which have all rights and no keyspace, share an account of their own.
 	if id == 0 && c.rights.All() {
 		purpose = budget.Operator
 	}
@@ -193,7 +200,8 @@ func (l *listener) evictionDelay(from netip.Prefix) time.Duration {
 	if counts, highest := l.countAnonymous(); counts[from] < highest/4 {
 		return 0
 	}
-	// Take the next free place in a line whose places are evenly spaced.
+	// Let the waiting connections go on one by one, evenly spaced. With a pool of 1,024 they are
+	// about 3 ms apart. nextEviction is the time of the last one in line.
 	delay := min(
 		max(time.Until(l.nextEviction), 0)+anonymousTurnoverTime/time.Duration(l.maxAnonymous),
 		anonymousTurnoverTime,
@@ -252,9 +260,10 @@ func originOfAddr(from net.Addr) (origin netip.Prefix) {
 	return origin
 }
 
-// assignToKeyspace makes a connection without rights count in the limits of the first keyspace that
-// lets it in, by token, by trust or by being open. It is then no longer anonymous. The error is a
-// gRPC status.
+// assignToKeyspace moves a connection to the limits of k, if k is the first keyspace that lets it
+// in: by a token, by trusting its certificate, or by being open to all. The connection is then no
+// longer anonymous. Connections with a certificate of flotilla's own CA, or in plain text on
+// loopback, have their limits from the start, and stay there. The error is a gRPC status.
 func (c *conn) assignToKeyspace(k *keyspace) error {
 	if kind := c.credential.kind; kind == ownCertificate || kind == plainLoopback || c.assigned.Load() {
 		return nil

@@ -17,12 +17,17 @@ import (
 )
 
 // This file serves a keyspace that follows a source: it is a copy of another etcd or keyspace,
-// until it is switched and takes over. Its writes are forwarded to the source. Its linearizable
-// reads first pass a barrier: they wait until the copy has reached the source's current revision.
+// until it is switched and takes over. Its link is the replicated record of the source. The link's
+// State is Copying until the first copy is complete, Diverged if the copy has turned out to differ
+// from the source, and Switched at the end.
 //
-// The machine of such a keyspace refuses writes and linearizable reads with ErrFollowing, and only
-// that refusal makes the server forward them. So the requests of other keyspaces pay nothing for
-// this, and a node that is wrong about a link does no harm.
+// If the link has Forward set, writes are forwarded to the source. Linearizable reads then first
+// pass a barrier: they wait until the copy has reached the source's current revision. A keyspace
+// that does not forward is a standby, and refuses both.
+//
+// The machine of a following keyspace refuses writes and linearizable reads with ErrFollowing, and
+// only that refusal makes the server forward them. So the requests of other keyspaces pay nothing
+// for this, and a node that is wrong about a link does no harm.
 
 const (
 	// barrierTimeout is how long a watch waits for the source's revision. After a timeout, no watch
@@ -38,10 +43,11 @@ const (
 
 // following is what the server knows of a keyspace's link.
 type following struct {
-	// forwarder is set from the first sign of a link until the first sign of its switch.
+	// forwarder is set when this node first finds that the keyspace follows, and cleared when it
+	// finds that the keyspace has switched.
 	forwarder atomic.Pointer[link.Forwarder]
-	// neverFollows says that the keyspace was seen without a source. That is permanent, because a
-	// keyspace can only get a source when it is made.
+	// neverFollows says that the keyspace was seen without a source, or switched. That is
+	// permanent, because a keyspace can only get a source when it is made.
 	neverFollows atomic.Bool
 	// barrierFailed is when a watch last timed out waiting for the source.
 	barrierFailed atomic.Pointer[time.Time]
@@ -90,10 +96,11 @@ func (c *call) localOrForwarded(
 	return local()
 }
 
-// writeOrForward calls propose, or sends command to the source. A forwarded write takes no slot,
-// since it may be held for long.
+// writeOrForward calls propose, or sends command to the source. A forwarded write may be held for
+// long, so it takes none of the slots that limit the keyspace's concurrent writes.
 func (c *call) writeOrForward(ctx context.Context, command []byte, propose func() ([]byte, error)) ([]byte, error) {
 	return c.localOrForwarded(propose, func(f *link.Forwarder) ([]byte, error) {
+		// Some kinds of command are never forwarded.
 		if !link.Forwards(mvccwire.Op(command[0])) {
 			return propose()
 		}
@@ -114,7 +121,7 @@ func (c *call) writeOrForward(ctx context.Context, command []byte, propose func(
 
 // readBehindSource calls ask for a linearizable query. While the keyspace follows a source, a read
 // of keys first waits until the copy has all that the source has, and the source itself answers
-// about leases.
+// about leases. Each break in the switch below passes the query to the machine unchanged.
 func (c *call) readBehindSource(
 	ctx context.Context,
 	query []byte,
@@ -123,19 +130,20 @@ func (c *call) readBehindSource(
 	return c.localOrForwarded(
 		func() ([]byte, error) { return c.readDespiteFence(query, ask) },
 		func(f *link.Forwarder) ([]byte, error) {
-			// The extra time that a scan gets does not apply to the wait for the source.
+			// ctx may have the longer deadline of a large read. The wait for the source gets only
+			// the ordinary one.
 			ctx, cancel := context.WithTimeout(ctx, c.server.cfg.requestTimeout())
 			defer cancel()
 			switch mvccwire.Op(query[0]) {
 			case mvccwire.OpRange, mvccwire.OpRangeChunk, mvccwire.OpTxn:
-				// The link of another cluster, which follows this keyspace in turn, passes no
-				// barrier. Each break below passes the query to the machine unchanged.
+				// The caller is itself a link, by which another cluster follows this keyspace. Its
+				// reads pass no barrier.
 				if c.isLink() {
 					break
 				}
 				revision, err := f.Barrier(ctx)
-				// Leave the refusal to the machine, which first tells a client to log in again if
-				// its token has ended.
+				// The keyspace does not forward. Let the machine refuse the read, because it checks
+				// the caller first, and tells a client whose token has ended to log in again.
 				if errors.Is(err, mvccwire.ErrFollowing) {
 					break
 				} else if err != nil {
@@ -143,7 +151,7 @@ func (c *call) readBehindSource(
 				}
 				return ask(linkwire.AfterBarrier(query, revision))
 			case mvccwire.OpLeaseInfo, mvccwire.OpLeases:
-				// A standby does not forward, and answers from its copy.
+				// Ask the source. A standby does not, and goes on to ask its own machine.
 				if answer, err := f.Send(ctx, query); !errors.Is(err, mvccwire.ErrFollowing) {
 					c.answeredBySource = err == nil
 					return answer, err
@@ -159,11 +167,14 @@ func (c *call) readBehindSource(
 // health checks.
 func (c *call) knownLink() linkwire.Link {
 	k := c.keyspace
+	// Below this upgrade level no keyspace can have a link.
 	if k.following.neverFollows.Load() || c.server.host.View().Level() < level.Numbered {
 		return linkwire.Link{}
 	}
 
 	known, local := c.server.node.LocalLink(k.id)
+	// Use the local replica's link if it says that the keyspace follows, or if the replica is
+	// applying its log. Otherwise ask any replica that can answer.
 	if local && (known.Follows() || k.group.Condition().Serves()) {
 		if known.State == linkwire.Switched {
 			k.following.neverFollows.Store(true)
@@ -192,8 +203,8 @@ func copyRefusal(known linkwire.Link) error {
 	return nil
 }
 
-// watchWhileCopyServes refuses a watch stream of a copy that gets no events, and ends the stream if
-// the copy diverges later.
+// watchWhileCopyServes refuses a watch stream if the copy gets no events, because it is incomplete
+// or has diverged. Otherwise it starts a goroutine that ends the stream if the copy diverges later.
 func (c *call) watchWhileCopyServes() error {
 	known := c.knownLink()
 	if !known.Follows() {
@@ -221,7 +232,8 @@ func (c *call) watchWhileCopyServes() error {
 	return nil
 }
 
-// linkHealth returns the error that the keyspace's link gives a read of keys, if any.
+// linkHealth returns the error that a read of keys would get because of the keyspace's link, if
+// any. stale says that the read is serializable, and so needs no barrier.
 func (c *call) linkHealth(stale bool) error {
 	if known := c.knownLink(); stale || !known.Follows() {
 		return copyRefusal(known)
@@ -244,9 +256,9 @@ func (c *call) passBarrier(timeout time.Duration) (int64, error) {
 	return revision, err
 }
 
-// latestPosition returns the keyspace's position, which with forwarding is that of its source. If
-// the source does not answer, a watch begins where the copy is, as it does without a quorum: it may
-// get older events, but it misses none.
+// latestPosition returns the keyspace's current and compact revisions. With forwarding, the current
+// revision is that of the source. If the source does not answer, a watch begins at the copy's
+// revision, as it does without a quorum: it may get older events, but it misses none.
 func (w *watchCall) latestPosition() watch.Position {
 	var revision int64
 	failed := &w.keyspace.following.barrierFailed

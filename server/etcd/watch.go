@@ -21,17 +21,18 @@ import (
 )
 
 const (
-	// watchQueueBytes is how much waits for one stream before its watches fall behind and must read
-	// the history.
+	// watchQueueBytes bounds the responses that wait to be sent on one stream. Beyond it, the
+	// stream's watches fall behind, and must later read their events from the history.
 	watchQueueBytes = 2 << 20
 	// A stream is stalled if its client takes no message for stallElections election timeouts. It
 	// then counts with stalledBytes in the keyspace's limit on stalled streams. That amount covers
 	// the message that it is sending, and its queue.
 	stallElections = 5
 	stalledBytes   = 2 * watchQueueBytes
-	// maxPostponedWeight is the total weight of watches up to which a stream is ended, rather than
-	// its new watch cancelled, when the node has no capacity for that watch (see postpone). A watch
-	// weighs 1, and more if its keys are long.
+	// maxPostponedWeight decides what happens when the node has no capacity for a new watch (see
+	// postpone). A stream whose watches weigh no more than this is ended, so that its client tries
+	// again. On a heavier stream, only the new watch is cancelled. A watch weighs 1, and more if
+	// its keys are long.
 	maxPostponedWeight = 1024
 	// positionTTL is how long the watches of a stream share one linearizable read.
 	positionTTL = 100 * time.Millisecond
@@ -40,8 +41,19 @@ const (
 // errStalled has a code after which clients resume their watches.
 var errStalled = status.Error(codes.Unavailable, "flotilla: too many watch streams of this keyspace are not being read")
 
-// watchCall serves one Watch stream. One goroutine receives. Another carries out the requests and
-// sends, so a client that does not read cannot pile up answers.
+// watchCall serves one Watch stream, on which a client creates and cancels any number of watches.
+//
+// The events come from the keyspace's feed (w.feed), which all its streams at this node share. The
+// feed puts them into the queue of w.stream, which also holds the watches, and calls wake. Both
+// fields are in meteredQueue. w.stream may be changed only under the feed's lock. A watch is behind
+// if it has to read older events from the history before it gets new ones from the feed.
+//
+// Two goroutines share the work:
+//
+//   - receive reads the client's requests. For each, prepare does what may have to wait, such as
+//     checking the rights and reading the keyspace's position: its current and compact revisions.
+//   - run carries out the prepared requests, and sends the queue. Since it does both, a client that
+//     does not read cannot pile up answers.
 type watchCall struct {
 	*call
 	*meteredQueue
@@ -61,17 +73,19 @@ type watchCall struct {
 	// Both belong to the goroutine that receives.
 	lastPosition   watch.Position
 	lastPositionAt time.Time
-	// authOffAt is when the keyspace last said that it has Auth off. It belongs to that
-	// goroutine too.
+	// authOffAt is when the keyspace last said that it has Auth off, so that no rights need to be
+	// checked. It belongs to the goroutine that receives, too.
 	authOffAt time.Time
 }
 
 // watch serves etcd's Watch. Its events come from the keyspace's keyspaces.Feed, which queues them
 // and calls watchCall.wake.
 func (c *call) watch() error {
+	// The caller has to log in first, and the call has no keyspace.
 	if c.loginError != nil {
 		return c.refuseWatches()
 	}
+	// A keyspace that is the copy of another cluster serves watches only while that copy is good.
 	if err := c.watchWhileCopyServes(); err != nil {
 		return err
 	}
@@ -115,11 +129,13 @@ func (c *call) watch() error {
 var errWatchNeedsLogin = status.Error(codes.Unavailable, "flotilla: this watch stream has no valid token: log in and open another")
 
 // refuseWatches serves the stream of a caller who has to log in first. As in etcd, each watch is
-// cancelled with the reason, and the stream does not fail. jetcd logs in again after a cancelled
-// watch, but gives up after a failed stream. The responses say nothing about any keyspace.
+// cancelled with the reason, and the stream does not fail. The Java client, jetcd, logs in again
+// after a cancelled watch, but gives up after a failed stream. The responses say nothing about any
+// keyspace.
 //
-// The stream shares its limits with logins, so it must not stay. It ends after the client's last
-// request, or else after unassignedTimeout, with a code after which clients open a new one.
+// The stream counts in the same limits as logins do, so it must not stay open. It ends after the
+// client's last request, or else after unassignedTimeout, with a code after which clients open a
+// new one.
 func (c *call) refuseWatches() error {
 	c.auditRefusal("Watch", c.loginError)
 	c.logRefusal(c.loginError)
@@ -132,6 +148,7 @@ func (c *call) refuseWatches() error {
 	for err == nil {
 		var message []byte
 		var request pb.WatchRequest
+		// Release the memory of the previous request.
 		c.memory.Shrink(0)
 		message, err = c.transport.recv(func(size int, memory int64) error {
 			if size > maxUnassignedBytes {
@@ -152,15 +169,16 @@ func (c *call) refuseWatches() error {
 	return err
 }
 
-// appendHeader is call.appendHeader, but also considers the term of the replicas that the events
-// come from.
+// appendHeader appends the header of a response. It names the higher of two terms: the local
+// replica's, and that of the replica which the feed reads, which may be at another node.
 func (w *watchCall) appendHeader(dst []byte, revision int64) []byte {
 	return w.appendHeaderOf(dst, revision, max(w.keyspace.group.Term(), w.feed.Term()))
 }
 
 func (w *watchCall) wake() { syncutil.Notify(w.woken) }
 
-// change runs do on the stream, and counts the watches that it has added or removed.
+// change runs do under the feed's lock. It then updates the weight and the memory that are counted
+// for the stream's watches, since do may have added or removed some.
 func (w *watchCall) change(do func()) {
 	w.feed.Do(func(*watch.Hub) {
 		do()
@@ -217,9 +235,10 @@ func (w *watchCall) prepare(request *pb.WatchRequest) func() {
 
 // positionFor returns the keyspace's current and compact revisions for a new watch.
 //
-// A watch that names its start revision misses nothing at a node that lags, so it shares a recent
-// linearizable read. That matters when a client resumes its watches one after the other, since each
-// would cost a round trip.
+// A watch with Start 0 begins at the current revision, and needs a new linearizable read to find
+// it. A watch that names its start revision, as a resumed one does, misses nothing at a node that
+// lags. So it shares a recent read. That matters when a client resumes its watches one after the
+// other, since each would cost a round trip.
 func (w *watchCall) positionFor(r watch.Request) watch.Position {
 	if r.Start == 0 || time.Since(w.lastPositionAt) > positionTTL {
 		w.lastPosition = w.latestPosition()
@@ -232,8 +251,9 @@ func (w *watchCall) positionFor(r watch.Request) watch.Position {
 	})
 }
 
-// afterOwnWrites moves p past the writes that this node has answered. A new leader, or a node
-// without one, may have yet to apply them.
+// afterOwnWrites raises p to the revision of the latest write that this node has answered. The
+// replica that p was read from may have yet to apply that write, as under a new leader or
+// without one.
 func (w *watchCall) afterOwnWrites(p watch.Position) watch.Position {
 	p.Revision = max(p.Revision, w.keyspace.writtenRevision.Load())
 	return p
@@ -249,6 +269,7 @@ func (w *watchCall) mayWatch(r watch.Request) error {
 		return nil
 	}
 	if len(r.Key) == 0 {
+		// An empty key stands for the lowest key.
 		r.Key = []byte{0}
 	}
 	checked, err := w.permit(mvccwire.NeedRead, r.Key, r.End)
@@ -281,8 +302,8 @@ func (w *watchCall) create(r watch.Request, now watch.Position) {
 		w.server.cfg.refused(w.keyspace.tenant.Meter, activity.Watches)
 		why := fmt.Sprintf("flotilla: too many watches: a keyspace may have %d at one node, and fewer at a crowded one",
 			all.limit)
-		// The keyspace's own limit is final. If only the node is crowded, the watch may
-		// succeed later.
+		// If the keyspace's own limit is exceeded, refuse the watch. Otherwise only the node is
+		// crowded, and the watch may succeed later.
 		if int(all.amount.Load())+r.Weight() > all.limit {
 			w.stream.Refuse(why, now)
 		} else {
@@ -302,7 +323,7 @@ func (w *watchCall) create(r watch.Request, now watch.Position) {
 // postpone answers a watch for which the node has no capacity now. Clients take a cancelled watch
 // as final, so the stream ends instead, and they resume it later or at another node. But a stream
 // with very many watches is itself a cause of the shortage, and would create them all again and
-// again. It keeps those, and only the new one is cancelled.
+// again. Such a stream stays, and only its new watch is cancelled.
 func (w *watchCall) postpone(r watch.Request, why string, now watch.Position) {
 	if w.stream.Weight()+r.Weight() > maxPostponedWeight {
 		w.stream.Refuse(why, now)
@@ -350,8 +371,9 @@ func (w *watchCall) flush() error {
 	return w.feed.CatchUpSending(w.ctx, w.stream, from, w.sendEvents)
 }
 
-// sendEvents sends events of a large revision. The transport may only queue them, so it keeps
-// reservation until they are written.
+// sendEvents sends a part of a revision that is too large for the queue. The transport may still
+// hold the events after a send has returned, so it is given their memory reservation, to keep until
+// they are written.
 func (w *watchCall) sendEvents(
 	watched *watch.Selection,
 	events []byte,
@@ -384,6 +406,8 @@ func (w *watchCall) timed(send func() error) error {
 	return send()
 }
 
+// countStalled runs when a send takes too long. It counts the stream in the keyspace's limit on
+// stalled streams, or ends the stream if that limit is reached.
 func (w *watchCall) countStalled() {
 	if w.keyspace.stalled.take(stalledBytes) {
 		w.stalled <- stalledBytes

@@ -17,8 +17,13 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// syncSecrets writes the Secrets of the spec, and deletes those that have left it. One that fails
-// does not block the others.
+// syncSecrets writes the Secrets that the resource's spec asks for, and deletes those that it no
+// longer does. One that fails does not block the others.
+//
+// These Secrets hold what a tenant's clients need to connect: a certificate from the resource's CA
+// (p.ca), its key, the CAs of the servers, and the address. A layout describes one Secret. Its
+// field keys says which of these contents the Secret has, and under which key. p.record is the
+// controller's own note of what the resource owns, and lists the Secrets that it has written.
 func (p *reconciliation) syncSecrets(ctx context.Context) error {
 	layouts, firstErr := layoutsOf(p.resource)
 	names := p.secretNames()
@@ -56,7 +61,7 @@ func (p *reconciliation) syncSecret(ctx context.Context, l layout) error {
 	}
 
 	// If the Secret is to hold a client certificate, keep the present one or issue another. why is
-	// the reason for a new one.
+	// the reason for a new one. p.Validity is the default validity.
 	var client *keyPair
 	var why string
 	if _, needed := l.keys[clientCert]; needed {
@@ -94,7 +99,8 @@ func (p *reconciliation) syncSecret(ctx context.Context, l layout) error {
 	return nil
 }
 
-// readSecret returns a Secret without a resourceVersion if there is none of that name.
+// readSecret reads a Secret. If there is none of that name, it returns an empty one, which has no
+// resourceVersion.
 func (p *reconciliation) readSecret(ctx context.Context, name string) (*corev1.Secret, error) {
 	s := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: p.record.Resource.Namespace, Name: name}}
 	if err := p.API.Get(ctx, kube.ObjectKeyFromObject(s), s); kube.IgnoreNotFound(err) != nil {
@@ -103,8 +109,9 @@ func (p *reconciliation) readSecret(ctx context.Context, name string) (*corev1.S
 	return s, nil
 }
 
-// owns reports whether s was written for a resource of this name. The annotation counts too,
-// because a restore may drop owner references.
+// owns reports whether s was written for a resource of this name. The annotation counts as well as
+// an owner reference, because a restore from a backup may drop owner references. The Secrets that
+// hold the controller's records never count.
 func (p *reconciliation) owns(s *corev1.Secret) bool {
 	if _, isRecord := s.Labels[recordLabel]; isRecord {
 		return false
@@ -122,7 +129,7 @@ func (p *reconciliation) namesResource(o metav1.OwnerReference) bool {
 // checkCertificate returns the certificate in s, or else why it must be replaced. It checks what a
 // node would check: that the certificate is from the CA which the keyspace trusts, and that the
 // cluster has not revoked it. It does not try a request with the certificate, because that could
-// wake the keyspace.
+// wake an idle keyspace from its sleep.
 func (p *reconciliation) checkCertificate(s *corev1.Secret, l layout, validity time.Duration) (_ *keyPair, why string) {
 	client, err := parseKeyPair(s.Data[l.keys[clientCert]], s.Data[l.keys[clientKey]])
 	switch {
@@ -158,8 +165,8 @@ func (p *reconciliation) render(old *corev1.Secret, l layout, client *keyPair) *
 	s := old.DeepCopy()
 	s.Labels = labels.Merge(s.Labels, labels.Merge(l.labels, p.Release.Labels()))
 	metav1.SetMetaDataAnnotation(&s.ObjectMeta, resourceAnnotation, p.record.Resource.String())
-	// Make this resource the owner, in place of an earlier resource of the same name. A Secret can
-	// have only one controller, so leave it to another that has claimed it.
+	// Make this resource the owner, in place of an earlier resource of the same name. Kubernetes
+	// allows only one controlling owner, so add none if another object already is that.
 	if !slices.ContainsFunc(s.OwnerReferences, func(o metav1.OwnerReference) bool { return o.UID == p.resource.UID }) {
 		s.OwnerReferences = slices.DeleteFunc(s.OwnerReferences, p.namesResource)
 		if metav1.GetControllerOf(s) == nil {
@@ -177,6 +184,8 @@ func (p *reconciliation) render(old *corev1.Secret, l layout, client *keyPair) *
 		case serverCAs:
 			s.Data[key] = []byte(p.observed.serverCAs)
 		case signingBundle:
+			// This and signingKey are for clients that issue their own certificates from the
+			// resource's CA.
 			s.Data[key] = append(certPEM(p.ca.cert), p.observed.serverCAs...)
 		case signingKey:
 			s.Data[key] = p.ca.keyPEM()

@@ -44,7 +44,7 @@ type Catalog struct {
 		db     *bbolt.DB // nil after Close
 		file   *os.File  // the file of db
 		stored stored
-		table  []Group // pendingView.table of the last Apply
+		table  []Group // the group table that the last Apply has worked on (pendingView.table)
 		halted error   // set by the first commit that failed
 	}
 }
@@ -129,7 +129,7 @@ func readFile(db *bbolt.DB) (onDisk stored, s *View, err error) {
 func (c *Catalog) View() *View { return c.view.Load() }
 
 // Bootstrap stores identity, settings, topology, groups and routing in one transaction. It refuses
-// with ErrBorn if there is an identity.
+// with ErrBorn if the catalog already has an identity.
 func (c *Catalog) Bootstrap(b Birth) error {
 	if err := b.Validate(); err != nil {
 		return fmt.Errorf("bootstrap catalog: %w", err)
@@ -137,8 +137,8 @@ func (c *Catalog) Bootstrap(b Birth) error {
 	return c.begin("bootstrap catalog", b.view())
 }
 
-// begin writes the first state of a catalog. If the catalog has an identity, it refuses with
-// ErrBorn.
+// begin writes the first state of a catalog. If the catalog already has an identity (Born), it
+// refuses with ErrBorn.
 func (c *Catalog) begin(what string, s View) error {
 	return c.change(what, func(was View) (View, error) {
 		if was.Born {
@@ -260,9 +260,10 @@ func (c *Catalog) checkSpace(u update) error {
 	return nil
 }
 
-// ranOutOfSpace reports whether the transaction with the given id failed in a write for lack of
-// space, before bbolt's meta page changed. Until then bbolt touches only free pages, so the
-// previous commit is intact. A failed sync gives no such assurance.
+// ranOutOfSpace reports whether the transaction with the given id has failed for lack of space
+// without any effect. bbolt commits by writing its meta page last. Before that it writes only to
+// free pages, so after a failed write the previous commit is intact. A failed sync gives no such
+// assurance.
 func (c *Catalog) ranOutOfSpace(id int, err error) bool {
 	failed, ok := errors.AsType[*fs.PathError](err)
 	if !ok || failed.Op != "write" || !fileutil.IsDiskFull(err) {
@@ -281,7 +282,8 @@ func (c *Catalog) ranOutOfSpace(id int, err error) bool {
 }
 
 // write makes u durable in one transaction. wire.ErrNoSpace means that nothing was committed. After
-// any other error the outcome is unknown, so the catalog is halted.
+// any other error the outcome is unknown, so the catalog is halted: it refuses all further changes
+// with ErrFenced.
 func (c *Catalog) write(u update) error {
 	if err := c.checkSpace(u); err != nil {
 		return err

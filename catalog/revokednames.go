@@ -11,9 +11,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// RevokedNames holds the revocations of the kind RevokedKeyspace from upgrade level 5 on. Each
-// tenant that leaves adds one, which stays for years. So they are kept apart from the revocations
-// of single certificates, in a compact encoding (ADR 0025).
+// RevokedNames holds the revocations of the kind RevokedKeyspace from upgrade level 5 on. Such a
+// revocation refuses the certificates of the keyspace with that Name. At is when it was made, and
+// Until when those certificates have expired anyway. Each tenant that leaves adds one, which stays
+// for years. So they are kept apart from the revocations of single certificates, in a compact
+// encoding (ADR 0025).
 //
 // Each element is a page: up to namesPerPage revocations, encoded by encodePage. The revocations
 // are sorted by name, within pages and across them. A change replaces one page, and views share the

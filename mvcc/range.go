@@ -17,7 +17,10 @@ const (
 	hitBytes = 72
 )
 
-// hit is a key that a request has matched, with its version.
+// hit is a key that a request has matched, with its version. A version comes from the index, and
+// has all that is known of one change of the key except its value. The value is in the change's
+// record, which is read only when the response is built. A "pair" is the encoded key and value, as
+// a response has them.
 type hit struct {
 	key []byte
 	version
@@ -44,7 +47,8 @@ func (d *draft) readAt(revision int64) (int64, error) {
 
 func (r *rangeRequest) filtered() bool { return r.minMod|r.maxMod|r.minCreate|r.maxCreate != 0 }
 
-// ordered reports whether r names an order other than that of the keys.
+// ordered reports whether r names a sort order that differs from ascending keys. A request with a
+// sort target and no sort order is not ordered, although its response is sorted (see sorts).
 func (r *rangeRequest) ordered() bool {
 	return r.order == orderDescend || r.order == orderAscend && r.target != byKey
 }
@@ -55,11 +59,12 @@ func (r *rangeRequest) admits(v version) bool {
 		(r.maxMod == 0 || v.revision <= r.maxMod) && (r.maxCreate == 0 || v.created <= r.maxCreate)
 }
 
-// counter counts the keys of a span. It is countKeys in a transaction, and countCached for a Range
-// on its own.
+// counter counts the keys of a span at a revision. A transaction passes countKeys, and a Range on
+// its own passes countCached.
 type counter func(s span, revision int64) int64
 
-// rangeKeys answers a Range. As in etcd, the count ignores the limit and the filters.
+// rangeKeys answers a Range. As in etcd, the count in the response ignores the limit and the
+// filters.
 //
 // A first pass counts the keys and measures the response. If the range is short, that pass has kept
 // all its keys, and the response is built from them. Otherwise a second pass builds it. So the
@@ -96,10 +101,11 @@ func appendMoreAndCount(b []byte, more bool, count int64) []byte {
 
 // rangeStats is the result of the first pass over a range.
 //
-// The candidates are the keys that pass the filters, from which the response is chosen. If the
-// response is in the order of the keys, the pass stops gathering after limit+1 candidates. As in
-// etcd, it also does so for a request that has a sort target, but neither a sort order nor
-// a filter.
+// The candidates are the keys that pass the filters, from which the response is chosen. count is
+// the number of all keys in the range. If the response is in the order of the keys, the pass stops
+// gathering after limit+1 candidates, of which the last only shows that there are more. It also
+// stops there for a request that has a sort target, but neither a sort order nor a filter. etcd
+// sorts only those first keys in that case too.
 type rangeStats struct {
 	revision          int64
 	count, candidates int64
@@ -112,17 +118,18 @@ type rangeStats struct {
 // more reports whether the range has candidates beyond the limit.
 func (stats *rangeStats) more(r *rangeRequest) bool { return r.limit > 0 && stats.candidates > r.limit }
 
-// firstPass counts and measures a range. All of the range's work is added to d.work here, and none
-// in later passes. The work decides whether a command is refused, so it must not depend on how much
-// memory a replica has for those passes.
+// firstPass counts and measures a range. It adds all of the range's cost to d.work, and later
+// passes add nothing. A command with too much work is refused, so d.work must be the same on all
+// replicas. What the later passes do depends on how much memory a replica has.
 func (d *draft) firstPass(r *rangeRequest, revision int64, count counter) rangeStats {
 	stats := rangeStats{revision: revision, hits: d.hits[:0], smallest: math.MaxInt64}
 	if !r.keysOnly {
 		stats.responseSize = noPairs
 	}
 
-	// Without a limit, or if the order is not that of the keys, any key may be in the response.
-	// Otherwise, once there are enough candidates, the rest of the range is only counted.
+	// needsAll says that any key of the range may be in the response, so all must be looked at.
+	// Otherwise, once there are enough candidates, the rest of the range is only counted. r.end is
+	// empty for a single key, which has no rest.
 	needsAll := r.limit <= 0 || r.ordered() || r.filtered() && r.target != byKey
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
 		d.noteLease(v, r.revision)
@@ -146,7 +153,7 @@ func (d *draft) addCandidate(r *rangeRequest, stats *rangeStats, h hit) {
 	if len(stats.hits) < maxFirstPassHits {
 		stats.hits = appendHit(stats.hits, h)
 	}
-	// A key that must be sorted costs more work, and yet more if its value is compared.
+	// Sorting by anything but the key costs more work, and yet more if the values are compared.
 	if r.target != byKey {
 		d.work += lookupSteps + boolToInt(r.target == byValue)*h.valueSteps()
 	}
@@ -187,6 +194,7 @@ func (d *draft) candidatesAgain(r *rangeRequest, stats *rangeStats) iter.Seq[hit
 // longRange answers a range in the order of its keys, without gathering them.
 func (d *draft) longRange(r *rangeRequest, stats *rangeStats) error {
 	build, err := d.reserveResponse(stats.responseSize)
+	// The response is too large, or is only being measured.
 	if !build {
 		return err
 	}
@@ -204,8 +212,8 @@ func (d *draft) longRange(r *rangeRequest, stats *rangeStats) error {
 	return nil
 }
 
-// appendHit is append, but doubles a full slice. For a long range, append would allocate five times
-// the final size in all.
+// appendHit is append, but doubles a full slice. append grows a large slice only by a quarter, and
+// so would allocate five times the final size in all.
 func appendHit(hits []hit, h hit) []hit {
 	if len(hits) == cap(hits) {
 		hits = slices.Grow(hits, len(hits)+1)
@@ -241,7 +249,7 @@ func (d *draft) keyPair(r *rangeRequest, h hit) []byte {
 		ModRevision:    h.revision,
 		Version:        h.count,
 	}
-	if r.target == byValue { // only then does etcd read the records, which have the lease
+	if r.target == byValue { // etcd reports the lease of a key without its value only in this case
 		kv.Lease = h.lease
 	}
 	d.pair = kv.Append(d.pair[:0])

@@ -45,10 +45,12 @@ const (
 )
 
 // PlanBulk is Plan for the data groups of a large cluster, with limits that grow with their number.
-// If it returns nothing, call Plan: there is little to do, or group 0 comes first.
+// If it returns nothing, call Plan: either there is little to do, or group 0 must be placed first.
 //
-// Propose the commands all at once. They require no topology version, because each report of a
-// moving group raises it. The caller must leave out the groups that were placed since v.
+// Propose the commands together, without waiting for each. They require no topology version,
+// because that version rises whenever a moving group reports its members, and they would nearly
+// always be refused. Instead, the caller must leave out the groups whose placement has changed
+// since v.
 func PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 	return Conditions{}.PlanBulk(v, when)
 }
@@ -68,7 +70,7 @@ func (c Conditions) PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 		return nil
 	}
 
-	// Let a fixed share of the groups move at the same time, up to maxBulkMoving.
+	// Let one in bulkShare of the groups move at the same time, up to maxBulkMoving.
 	maxInMotion := min(max(len(p.data), bulkGroups)/bulkShare, maxBulkMoving)
 	p.limits = limits{moving: maxInMotion, changes: maxBulkChanges, leaders: maxInMotion}
 	p.repair()
@@ -82,11 +84,18 @@ func (c Conditions) PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 }
 
 // planner holds the state of one call of Plan. It starts from the wanted placement in the catalog.
-// Each phase (planMeta, repair, balance, planLeaders, retire) then edits that in memory, and keeps
-// the counts in nodeTable up to date. At the end, changes turns the edited groups into commands.
+// Each phase then edits that in memory, and keeps the counts in nodeTable up to date:
+//  1. planMeta places group 0. All other groups are "data groups".
+//  2. repair finds new members for the data groups that need them.
+//  3. balance evens out the nodes' numbers of replicas.
+//  4. planLeaders chooses the preferred leaders.
+//  5. retire removes the leaving nodes that have no replica left.
+//
+// At the end, changes turns the edited groups into commands.
 //
 // A group is "moving" while its members differ from the wanted ones. A node is "eligible" if it may
-// be given replicas (catalog.View.Eligible).
+// be given replicas (catalog.View.Eligible). It is "dead" if it is down and its replicas are to be
+// rebuilt elsewhere.
 type planner struct {
 	v         *catalog.View
 	nodeTable nodeTable
@@ -98,8 +107,8 @@ type planner struct {
 	// planned so far.
 	meta plannedGroup
 	data []plannedGroup
-	// moving counts the data groups that are moving. A stalled group does not count, because it
-	// copies nothing.
+	// moving counts the data groups that are moving. A group that waits for nodes that are down
+	// (stalled) does not count, because it copies nothing.
 	moving int
 	limits limits
 	// voting caches, for each node, the data groups that want it as a voter (votingOn). searched
@@ -113,7 +122,8 @@ type planner struct {
 	retired []wire.NodeID
 }
 
-// plannedGroup is a group with its planned members and leader.
+// plannedGroup is a group with its planned members and leader. The embedded Group is its unchanged
+// row in the catalog, and Weight its measured load.
 type plannedGroup struct {
 	*catalog.Group
 	Weight
@@ -167,8 +177,8 @@ func newPlanner(v *catalog.View, c Conditions) *planner {
 		}
 	}
 
-	// Start from the measured disks. countStored below takes the present replicas off them, so that
-	// the planned ones can be added instead.
+	// Start from the measured disks. countStored below subtracts the present replicas from each
+	// baseDisk, so that the planned replicas can be added instead.
 	load := cmp.Or(c.Load, &Load{})
 	for n, disk := range load.Disks {
 		if node := p.nodeTable.find(n); node != nil {
@@ -214,8 +224,9 @@ func (p *planner) stalled(g *plannedGroup) bool {
 	return p.nodeTable.quorumMargin(g.Members.Voters) <= 0 || slices.ContainsFunc(g.voters, awaited)
 }
 
-// countReplicas adds delta to the counts of g's wanted members. Learners count only in an upgraded
-// cluster, because otherwise they are removed (see readReplicas).
+// countReplicas adds delta to the counts of g's wanted members. Learners count only from upgrade
+// level 3 on (Upgraded). Below that level there are no read replicas, and the plan removes learners
+// (see readReplicas).
 func (p *planner) countReplicas(g *plannedGroup, delta int) {
 	p.nodeTable.count(g.voters, delta, g.Weight)
 	if p.v.Upgraded {
@@ -277,9 +288,11 @@ func (p *planner) isInUse(n wire.NodeID) bool {
 		})
 }
 
-// retire finds the leaving nodes that are in no group any more, so that the plan removes them. Even
-// a learner's removal from group 0 must have been reported first. The node may have become a voter
-// since the last report, and stopping it could then cost the quorum.
+// retire finds the leaving nodes that are in no group any more, so that the plan removes them.
+//
+// It also waits for a node that the catalog shows only as a learner of group 0, until its removal
+// has been reported. That node may have become a voter since the last report, and stopping it could
+// then cost the quorum.
 func (p *planner) retire() {
 	for _, s := range p.nodeTable {
 		member := p.meta.Group != nil && (p.meta.Members.Contains(s.id) || p.meta.Wants(s.id))

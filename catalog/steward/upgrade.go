@@ -11,9 +11,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A cluster's upgrade level rises in three ways, all in this file: the operator finalizes an
-// upgrade, the initial members of a new cluster agree on the top level, or a feature of level 3 is
-// used for the first time. levelcheck.go blocks what needs a higher level.
+// A cluster's upgrade level says which features and formats it may use. Each version of the program
+// knows the levels up to its own level.Top. The cluster's level never falls, and may rise only when
+// all nodes know the new level, because an older node could not apply the log of group 0 any more.
+//
+// The level rises in three ways, all in this file:
+//   - The operator finalizes an upgrade (FinalizeUpgrade).
+//   - The initial members of a new cluster agree on the top level (BeginAtTop).
+//   - A feature of level 3, level.Tenants, is used for the first time (RequireLevel).
+//
+// A node makes its level known in two ways. It "registers" it in the catalog when it starts, and it
+// "advertises" it to each peer when it connects. levelcheck.go blocks what needs a higher level.
 
 // bootstrapPeerTimeouts is for how many peer timeouts (Config.Silence) an initial member that has
 // restarted waits to meet the others again. One attempt to raise the level may take as long.
@@ -40,8 +48,8 @@ type NodeVersion struct {
 
 // Obstacle returns the reason why FinalizeUpgrade would be refused now, or "".
 //
-// A node that is down blocks the upgrade whatever it ran last, because it may be downgrading to the
-// older version.
+// A node that is down blocks the upgrade even if it last ran the new version, because an operator
+// may be downgrading it at this moment.
 func (u UpgradeStatus) Obstacle() string {
 	var old, down []wire.NodeID
 	for _, n := range u.Nodes {
@@ -100,12 +108,12 @@ func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
 	return a.s.raise(ctx, a.UpgradeStatus().Top, "the operator has finalized the upgrade", decide)
 }
 
-// BeginAtTop takes a new cluster to the top level, if all initial members know that level. Each one
-// calls it before it registers, so no request is served at a lower level. In any other cluster it
-// does nothing. It fails only if ctx ends.
+// BeginAtTop takes a new cluster to the top level, if all initial members know that level. Each
+// initial member calls it before it registers, so no request is served at a lower level. In any
+// other cluster it does nothing. It fails only if ctx ends.
 //
-// The level cannot be part of the catalog that initial members bootstrap with, because they may run
-// different versions.
+// The level cannot simply be part of the initial catalog. All initial members must bootstrap with
+// the same catalog, and they may run different versions.
 func (s *Steward) BeginAtTop(ctx context.Context) error {
 	timeout := bootstrapPeerTimeouts * s.cfg.Silence
 	for s.isBootstrapping() {
@@ -139,8 +147,9 @@ func (s *Steward) isBootstrapping() bool {
 func (s *Steward) proposeTop(ctx context.Context) (unconfirmed []wire.NodeID, err error) {
 	ctx, cancel := context.WithTimeout(ctx, bootstrapPeerTimeouts*s.cfg.Silence)
 	defer cancel()
-	// A newly bootstrapped node hears from a leader only after it has met all initial members. If
-	// it is late, the others may be serving by then.
+	// A newly bootstrapped node hears from a leader only after it has met all initial members. So
+	// once CatchUp returns, their levels are known. The others may be serving by then, so check
+	// again that the cluster is still new.
 	if err := s.cfg.Meta.CatchUp(ctx); err != nil || !s.isBootstrapping() {
 		return nil, err
 	}
@@ -153,22 +162,22 @@ func (s *Steward) proposeTop(ctx context.Context) (unconfirmed []wire.NodeID, er
 }
 
 // logAppliers returns the nodes that must know a level before the cluster can reach it: all nodes
-// that apply the log of group 0. Doubtful returns those of them that fail a test, and here all
-// fail it.
+// that apply the log of group 0. Doubtful returns those of them for which its argument is false, so
+// an argument that is always false gets them all.
 func logAppliers(v *catalog.View) []wire.NodeID {
 	return v.Doubtful(func(catalog.Node) bool { return false })
 }
 
-// RequireUpgraded is Admin.RequireLevel for level 3, at which catalog.View.Upgraded is set.
+// RequireUpgraded is Admin.RequireLevel for level 3, from which on catalog.View.Upgraded is set.
 func (s *Steward) RequireUpgraded(ctx context.Context) error {
 	return s.Admin().RequireLevel(ctx, level.Tenants, "a feature of version 0.3")
 }
 
-// RequireLevel returns nil once this node knows the cluster to be at an upgrade level. what names
-// the feature that needs it.
+// RequireLevel returns nil once this node knows that the cluster has at least the level needed.
+// what names the feature that needs it.
 //
-// Up to level 3 it raises the cluster if need be. That cannot be undone, so call it only after
-// every other check of a request. If nodes are too old, or the level is one that only
+// If that level is at most 3, it raises the cluster if need be. That cannot be undone, so call it
+// only after every other check of a request. If nodes are too old, or the level is one that only
 // FinalizeUpgrade reaches, the error has CodeConflict and names the next step.
 func (a *Admin) RequireLevel(ctx context.Context, needed catalog.Level, what string) error {
 	return a.s.raise(ctx, needed, "first use of "+what, func(v *catalog.View) (catalog.Change, error) {
@@ -184,11 +193,11 @@ func (a *Admin) RequireLevel(ctx context.Context, needed catalog.Level, what str
 func (s *Steward) decideLevel3(v *catalog.View) (catalog.Change, error) {
 	var c catalog.Upgrade
 	alive := s.alive()
-	// The function says whether n is new enough, and Doubtful returns the nodes that are not. On
-	// the way it notes in c.Seen the nodes that have confirmed their version directly.
+	// The function says whether n is new enough, and Doubtful returns the nodes that are not. The
+	// function also notes in c.Seen the nodes that have advertised a new enough level to this node.
 	old := v.Doubtful(func(n catalog.Node) bool {
-		// What a running node says is newer than what it has registered. An initial member may not
-		// have registered at all yet.
+		// Go by the catalog only for a node that is down and has registered. What a running node
+		// advertises is newer, and an initial member may not have registered at all yet.
 		if !alive(n.ID) && n.Generation != 0 {
 			return n.Upgraded
 		}
@@ -229,9 +238,9 @@ func (s *Steward) raise(
 }
 
 // validateRaise lets a command that raises the level into group 0's log only if it will take
-// effect, because an older node cannot even read a command that is refused. This check runs at the
-// leader, since the proposer may be cut off from such a node. As with validateLevel, the refusal
-// may be retried.
+// effect. Even a command that the catalog refuses stays in the log, and an older node cannot read
+// it. This check runs at the leader, since the proposer may be cut off from such a node. As with
+// validateLevel, the refusal may be retried.
 func (s *Steward) validateRaise(c catalog.Change, to catalog.Level) error {
 	v := s.cfg.Meta.View()
 	if v.Level() >= to {

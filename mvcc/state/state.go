@@ -17,9 +17,9 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// A stream begins with one of these. The last byte is the format. Only a keyspace whose users or
-// roles have ever changed gets magicAuth. So version 0.2 reads the streams of all other keyspaces,
-// and refuses this one instead of dropping its users.
+// A stream begins with a magic, whose last byte is the format. Only a keyspace whose users or roles
+// have ever changed gets magicAuth. Version 0.2 knows no users, and refuses such a stream instead
+// of dropping them. It still reads the streams of all other keyspaces.
 const (
 	magic     = "FLKS\x01"
 	magicAuth = "FLKS\x02"
@@ -29,7 +29,7 @@ const (
 // stream, instead of ignoring the link and letting the keyspace take writes.
 var magicLink = "FLKS" + string(rune(level.Numbered.Format("keyspace state")))
 
-// The types of frames.
+// After the magic, a stream is a sequence of frames, one for each item. These are their types.
 const (
 	frameHead = iota + 1
 	frameLease
@@ -103,7 +103,7 @@ type Head struct {
 	Stamp     uint64 // the last sequence number given to a lease; see Lease.Stamp
 	Alarms    []Alarm
 	Auth      Auth
-	Retired   bool // see mvccwire.Retire
+	Retired   bool // a restore has replaced the keyspace; see mvccwire.Retire
 	// Link is the encoded link to a source that the keyspace follows, or empty. A copy that is to
 	// be a keyspace of its own must clear it.
 	Link string
@@ -125,9 +125,9 @@ type Alarm struct {
 	Type   int32 // etcd's AlarmType
 }
 
-// IsFence reports whether a is a fence: the alarm CORRUPT that a switch raises to stop writes to
-// the keyspace that it takes over from. A keyspace whose replicas disagree raises CORRUPT too, but
-// without a member.
+// IsFence reports whether a is a fence. When a keyspace takes over from the source that it has
+// followed, it stops the writes at that source with the alarm CORRUPT, and that alarm is the fence.
+// A keyspace whose replicas disagree raises CORRUPT too, but without a member.
 func (a Alarm) IsFence() bool {
 	const corrupt = 2
 	return a.Type == corrupt && a.Member != 0
@@ -143,7 +143,7 @@ type Lease struct {
 	Stamp uint64 // rises with each grant and renewal in the keyspace
 }
 
-// Record is one change of one key.
+// Record is one change of one key. Sub numbers the changes of one revision, from 0.
 type Record struct {
 	Revision, Sub int64
 	Deleted       bool
@@ -221,19 +221,21 @@ func (h Head) check() error {
 	return nil
 }
 
-// rules checks each user, role, lease and record against the head and its predecessor.
+// rules checks each user, role, lease and record against the head and against the item before it.
 type rules struct {
 	head                 Head
-	lease, revision, sub int64 // the last seen
+	lease, revision, sub int64 // of the last lease and the last record; 0 before the first
 	parts                int64 // the lowest index that the next part may have
 	authRules
 }
 
+// admitPart checks a part, which is a piece of a message from the source that is too large for one
+// command.
 func (r *rules) admitPart(index int64, body []byte) error {
 	if r.head.Link == "" || index < r.parts || index > maxRevision || len(body) == 0 || len(body) > MaxRecord {
 		return invalid("part %d is out of place or too large", index)
 	}
-	// This revision makes any later lease or record out of order.
+	// Parts come last. An impossibly high revision makes any later lease or record out of order.
 	r.parts, r.revision = index+1, maxRevision+1
 	return nil
 }
@@ -241,6 +243,7 @@ func (r *rules) admitPart(index int64, body []byte) error {
 func (r *rules) admitLease(l Lease) error {
 	switch {
 	case r.revision != 0 || r.lease != 0 && l.ID <= r.lease:
+		// Leases come before all records, and by rising id.
 		return invalid("lease %d is out of order", l.ID)
 	case l.ID == 0 || l.TTL > MaxTTL || l.Stamp > r.head.Stamp:
 		return invalid("lease %d with TTL %d and stamp %d", l.ID, l.TTL, l.Stamp)

@@ -18,9 +18,13 @@ import (
 )
 
 // This file writes the commands and code snippets with which a client connects to a keyspace.
-// `keyspace create`, `keyspace show` and the keyspace's status page show them. They follow from the
-// rules in selection.go and hostname.go. They choose the keyspace by a certificate or a login
-// wherever possible, because neither needs DNS.
+// `keyspace create`, `keyspace show` and the keyspace's status page show them.
+//
+// A client can choose its keyspace by its certificate, by the host name that it dials, or by
+// logging in as USER@KEYSPACE (selection.go, hostname.go). The snippets use a certificate or a
+// login wherever possible, because neither needs DNS. "Auth on" means that the keyspace checks
+// users and passwords, and an "open" keyspace admits callers without a certificate even with
+// Auth off.
 
 // maxListedEndpoints keeps the lines short in a large cluster. Any node serves any keyspace.
 const maxListedEndpoints = 3
@@ -30,8 +34,9 @@ type route struct {
 	keyspace string
 	// endpoints are client URLs with the scheme of this port. There is at least one.
 	endpoints []url.URL
-	// tls says that the port has TLS. anonymous says that it admits callers without a certificate,
-	// who reach only keyspaces that are open or have Auth on. A plain port on loopback has neither.
+	// tls says that the port has TLS. anonymous says that it admits unknown callers without a
+	// certificate, who reach only keyspaces that are open or have Auth on. A plain port on loopback
+	// has both fields false, because it trusts all its callers.
 	tls, anonymous bool
 	// otherCA says that clients are shown the operator's server certificate, which the cluster's CA
 	// does not verify.
@@ -127,7 +132,7 @@ func (r route) snippets() (all []ops.Snippet) {
 // which reaches its keyspace under any host name, with Auth on or off.
 func (r route) withCertificate() []ops.Snippet {
 	dir := r.keyspace
-	if dir == "ca" { // the tenant gets this directory, so it must not be the one with the CA's key
+	if dir == "ca" { // the tenant gets this directory, and ca has the CA's key
 		dir = "ca-client"
 	}
 
@@ -208,6 +213,8 @@ func (r route) kubernetesInPlainText() ops.Snippet {
 		return snippet
 	}
 	if r.keyspace != DefaultKeyspace {
+		// Put the keyspace's name in front of the first node's host name. For an IP address, make
+		// up a domain. The new name resolves to one host, so keep only that host's endpoints.
 		first := r.endpoints[0].Hostname()
 		domain := first
 		if ip := net.ParseIP(first); ip.IsLoopback() {
@@ -250,7 +257,8 @@ func (r route) goClient(fields string) string {
 		"}" + fields + "})"
 }
 
-// plainWord matches what no shell expands. The brackets of an IPv6 address are a pattern.
+// plainWord matches a word that no shell expands. It excludes the brackets of an IPv6 address,
+// which a shell takes for a pattern.
 var plainWord = regexp.MustCompile(`^[\w.,:/-]+$`)
 
 // shellList returns URLs as one word for a shell.

@@ -17,8 +17,9 @@ const (
 	// maxRenewals bounds the keep-alives in one call, and maxRenewalBytes each of them.
 	maxRenewals     = 256
 	maxRenewalBytes = 2 << 10
-	// renewTimeout bounds one call, and the wait for a slot in one. A leader that is silent must
-	// not delay the keep-alives that come after its successor's election.
+	// renewTimeout bounds one call to the leader, and the time for which a keep-alive waits to be
+	// sent. It is short, so that a call to a silent leader does not delay the keep-alives that come
+	// after its successor's election.
 	renewTimeout = 500 * time.Millisecond
 )
 
@@ -33,12 +34,17 @@ type renewRequest struct {
 type renewReply struct{ Answers [][]byte }
 
 // renewals carries keep-alives to their leaders, which renew the leases in memory
-// (expiry.Queue.Extend).
+// (expiry.Queue.Extend). That saves a write to the log for each keep-alive. It is allowed only for
+// short leases, because a new leader gives those their full time anyway, and so need not know of
+// the renewal.
 //
-// A keyspace has one call in progress, and the keep-alives that come meanwhile share the next. So a
-// busy keyspace costs few calls and few read rounds, and takes no calls away from its neighbours.
-// Whatever goes wrong, the response is "use the log", which is always right: it orders the
-// keep-alive against an expiry, gives the proper error, and works with a leader of 0.2.
+// A keyspace has one call in progress, and the keep-alives that come meanwhile share the next. The
+// goroutine that makes these calls is the keyspace's "sender". So a busy keyspace costs few calls
+// and few confirmations of the leadership, and takes no calls away from other keyspaces.
+//
+// Whatever goes wrong, the response is empty, which means "use the log": the caller then proposes
+// the keep-alive as an ordinary command. That is always right. The log orders the keep-alive
+// against an expiry, gives the proper error, and works with a leader of version 0.2.
 type renewals struct {
 	mu sync.Mutex
 	// waiting has the queued keep-alives of each keyspace. A keyspace has an entry, perhaps an
@@ -62,8 +68,8 @@ func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command [
 		ttl = l.queue.TTL(g.ID(), leaseOf(command))
 	})
 	// Use the log for a long lease, and for a command that is too large for a call. Also use it
-	// while this node knows no Raft term of the group: a response needs one, and a node without a
-	// replica learns it from the result of a proposal.
+	// while this node knows no Raft term of the group. The response to the client needs a term, and
+	// a node without a replica learns one from the result of a proposal.
 	if !expiry.InMemory(ttl) || len(command) > maxRenewalBytes || g.Term() == 0 {
 		return nil
 	}
@@ -80,7 +86,8 @@ func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command [
 			l.renewals.abandon(g.ID())
 		}
 	}
-	// Start a sender unless the keyspace has one.
+	// Start a sender unless the keyspace has one. A delay lets the calls of many keyspaces go out
+	// together (renewalBatcher).
 	if !sending && delay == 0 {
 		go sendGuarded()
 	} else if !sending {
@@ -114,8 +121,9 @@ func (r *renewals) add(g flotilla.GroupID, one renewal) (delay time.Duration, se
 
 // take returns the next keep-alives of g. If there are none, the caller stops being the sender.
 //
-// Keep-alives that have waited too long are told to use the log. With a distant leader, the log
-// takes more of them in one round trip than a call does.
+// Keep-alives that have waited longer than renewTimeout are told to use the log. Such a backlog
+// arises with a distant leader, since one round trip carries at most maxRenewals. The log has no
+// such limit.
 func (r *renewals) take(g flotilla.GroupID) []renewal {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -190,6 +198,8 @@ func (l *leases) askLeader(g *flotilla.Group, commands [][]byte) (_ [][]byte, er
 	reply := renewReply{}
 	switch {
 	case !here || replica.Err != nil:
+		// Without a working replica this node does not know the leader, so ask any member of
+		// the group.
 		reply, err = renewService.CallMember(ctx, g, request)
 	case replica.Leader != 0:
 		reply, err = renewService.Call(ctx, host, replica.Leader, request)
@@ -213,9 +223,10 @@ func (l *leases) serveRenew(ctx context.Context, _ flotilla.NodeID, q renewReque
 	return renewReply{answers}, err
 }
 
-// extend carries out keep-alives at the leader. The query for the first one is a linearizable read,
-// which confirms the leadership for all and brings the machine up to date. An empty answer says
-// that the keep-alive must go through the log.
+// extend carries out keep-alives at the leader. It first asks the machine with OpMayRenew whether
+// each lease exists and its caller may renew it. The answer to that query is the response to the
+// keep-alive. The first query is a linearizable read, which confirms the leadership for all and
+// brings the machine up to date. An empty answer says that the keep-alive must go through the log.
 func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]byte) (answers [][]byte, err error) {
 	leader, term := l.updateLeader(g)
 	if leader != l.node.host.NodeID() {
@@ -229,8 +240,8 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 		return answers, nil
 	}
 
-	// Check each caller's right to renew. A tenant can make that check as costly as it likes, so it
-	// counts in the tenant's share, and ends when the caller gives up.
+	// A tenant can make the check of rights as costly as it likes. So the queries count in the
+	// tenant's share of the CPUs (metered), and end when the caller gives up.
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
 	metered := machine{Machine: stored, tenant: l.node.Tenant(g)}
@@ -260,8 +271,9 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 		ttl, refusal := readRenewal(answers[i])
 		l.changeLocked(g, func() {
 			// Extend renews the lease in memory. If it cannot, the keep-alive must use the log. So
-			// must a keep-alive for a keyspace that a restore has replaced (ErrRetired), because
-			// only the proposing node knows whether an operator has resumed that keyspace.
+			// must a keep-alive for a keyspace that a restore has replaced (ErrRetired). An
+			// operator may have resumed that keyspace, and only the proposing node can mark the
+			// command as allowed.
 			if refusal == mvccwire.ErrRetired || ttl > 0 && !l.queue.Extend(g, leaseOf(command), term, l.now()) {
 				answers[i] = nil
 			}
@@ -270,8 +282,8 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 	return answers, nil
 }
 
-// readRenewal returns the TTL in the response to a keep-alive. It is 0 if the lease is gone, or
-// with an error.
+// readRenewal returns the TTL in the response to a keep-alive. The TTL is 0 if the lease is gone,
+// and if there is an error.
 func readRenewal(reply []byte) (ttl int64, _ error) {
 	var fields [etcdfield.LeaseKeepAliveResponseTTL + 1]int64
 	answer, err := mvccwire.ReadAnswer(reply)

@@ -9,13 +9,19 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// Users and roles are in tables of the file, like keys, so they take no memory while nobody asks
-// for them. A role's permissions are there twice: as they were granted, for the responses of the
-// Auth service, and merged into disjoint intervals, so that a check is one seek however many the
-// role has. The intervals follow from the role, and are in no snapshot.
+// This file stores a keyspace's users and roles. They are in tables of the keyspace's file, like
+// keys, so they take no memory while nobody asks for them. A table is the set of the file's keys
+// that begin with one byte, such as tableUsers. A draft is a working copy of the keyspace's state;
+// d.key and d.value are its scratch buffers.
+//
+// A role's permissions are stored twice. The role's record has them as they were granted, for the
+// responses of the Auth service. The table of intervals has them merged into disjoint ranges of
+// keys, so that a check is one seek however many the role has. For example, permissions to read [a,
+// c) and [b, e) become the one interval [a, e). The intervals follow from the role, and are in no
+// snapshot.
 
-// access is what a request does with keys. Its numbers are those of etcd's Permission.Type, which
-// adds readWrite.
+// access is what a request does with keys. Its numbers are those of etcd's Permission.Type, whose
+// third value, readWrite, allows both.
 type access byte
 
 const (
@@ -50,7 +56,8 @@ func userKey(b []byte, name string) []byte { return append(append(b, tableUsers)
 func roleKey(b []byte, name string) []byte { return append(append(b, tableRoles), name...) }
 
 // intervalsKey appends to b the common prefix of the keys of a role's intervals for one access. The
-// role's name is preceded by its length. A hashed name gets a length that no other name has.
+// role's name is preceded by its length. A hash is preceded by maxUnhashedRole+1 instead, so that
+// it cannot be mistaken for a name.
 func intervalsKey(b, role []byte, a access) []byte {
 	if len(role) > maxUnhashedRole {
 		sum := sha256.Sum256(role)
@@ -170,7 +177,7 @@ func (d *draft) setRole(name string, r *state.Role) error {
 		value, permissions = r.Append(nil), r.Permissions
 	}
 
-	// Account for the memory of the change. Then store the role, and update its intervals.
+	// Tell the memory meter of the change (stage). Then store the role, and update its intervals.
 	d.stage(len(value))
 	d.set(roleKey(d.key[:0], name), value)
 	for _, a := range [...]access{reading, writing} {
@@ -213,6 +220,7 @@ func (d *draft) replaceIntervals(prefix []byte, old, next []interval) {
 
 // writeAuth writes the users and roles of a snapshot.
 func (d *draft) writeAuth(w *state.Writer) (err error) {
+	// The keyspace has never had a user or role.
 	if d.Auth.Revision == 0 {
 		return nil
 	}
@@ -223,7 +231,7 @@ func (d *draft) writeAuth(w *state.Writer) (err error) {
 	})
 	d.eachEntry(tableRoles, "", func(_, value []byte) bool {
 		r, _ := state.ReadRole(value)
-		err = w.Role(r) // the Writer repeats an earlier error
+		err = w.Role(r) // after an error among the users, the Writer returns that error again
 		return err == nil
 	})
 	return err

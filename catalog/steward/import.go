@@ -15,7 +15,18 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Importer creates replicas from exported states.
+// Importer creates replicas from exported states. An import makes a new group from such a state, in
+// these steps:
+//
+//  1. Stage stores and verifies the state on this node's disk.
+//  2. catalog.BeginImport reserves an id for the group.
+//  3. Make creates the first replica here, with this node as the only voter.
+//  4. Once that replica leads, catalog.EndImport puts the group into the catalog. Placement then
+//     adds its other voters.
+//
+// If the process fails between 2 and 4, the steward's Decide cancels the import. That leaves a
+// tombstone, the catalog's record of a deleted group, which has the files removed. The calls of
+// crashpoint.Here mark the places where tests end the process.
 type Importer interface {
 	// Knows returns an error if this node cannot create a group of that kind.
 	Knows(kind string) error
@@ -82,8 +93,8 @@ func (a *Admin) importStaged(
 ) (wire.GroupID, error) {
 	defer func() { _ = state.Discard() }() // if this fails, the next start removes the files
 	i.Node = a.s.cfg.Self
-	// The token identifies this attempt. NewGeneration is used only as a source of a random number
-	// that is not 0.
+	// The token identifies this attempt in the catalog. NewGeneration is used only as a source of a
+	// random number that is not 0.
 	i.Token = uint64(birth.NewGeneration())
 	a.s.setImportRunning(i.Token, true)
 	defer func() { a.s.touch(i.ID) }() // have Decide remove the files of a failed import
@@ -157,15 +168,16 @@ func (s *Steward) importState(ctx context.Context, i *catalog.Import, until int6
 
 	crashpoint.Here(crashpoint.ImportReserved)
 	i.ID = id
-	// Admin.FoundGroup wants a single group of the kind, so wait for the imports with lower ids.
+	// A state of type onlyOfKind, from Admin.FoundGroup, may become a group only if there is none
+	// of its kind. So first wait for the imports of that kind with lower ids.
 	if _, only := state.(onlyOfKind); only {
 		if err := s.awaitTurn(ctx, i.Kind, id); err != nil {
 			return err
 		}
 	}
 	if err := s.cfg.Imports.Make(ctx, i, state); err != nil {
-		// Free the name for the caller's next attempt. If this fails, Decide cancels the import a
-		// moment later.
+		// Cancel the import (EndImport without Made), to free the name for the caller's next
+		// attempt. If this fails, Decide cancels it a moment later.
 		if i.Name != "" {
 			_, _ = s.propose(ctx, catalog.EndImport{ID: i.ID, Token: i.Token})
 		}
@@ -235,8 +247,9 @@ func ImportRetries(err error) bool {
 
 // awaitVoters waits until a new group has all its wanted voters.
 func (s *Steward) awaitVoters(ctx context.Context, id wire.GroupID) error {
-	// Placed is evaluated only once for each version of the topology. CodeNoLeader serves as an
-	// error that retry repeats.
+	// Placed reports whether the group has its wanted members. Its answer depends on the topology,
+	// so it is asked only once for each version of that. CodeNoLeader is returned only because
+	// retry repeats after it.
 	checkedVersion := uint64(0)
 	return s.retry(ctx, func() error {
 		v := s.cfg.Meta.View()

@@ -17,15 +17,18 @@ import (
 // joinBackoff is how long a joiner waits after it has failed at all members.
 const joinBackoff = 500 * time.Millisecond
 
-// Joiner is a node that asks to be admitted to a cluster: first Certify, if it has no certificate,
-// then Enter.
+// Joiner is a node that asks the members of a cluster to admit it. If it has no certificate, it
+// first calls Certify, which trades a join token for one. It then calls Enter. A member admits it
+// by adding it to group 0, and replies with the catalog and the place where the node's log of group
+// 0 begins (Start). Both calls ask the members in turn until one succeeds (try).
 type Joiner struct {
 	Node       wire.NodeID
 	Cluster    string
 	Generation wire.Generation
 	// Addr is the address that other nodes will dial. Version is the program's version.
 	Addr, Version string
-	// EtcdAddr is the URL that etcd's clients will dial, or empty. Certify asks for its host too.
+	// EtcdAddr is the URL that etcd's clients will dial, or empty. Certify has its host put into
+	// the certificate too.
 	EtcdAddr string
 	// Keyspaces says that the program hosts keyspaces.
 	Keyspaces bool
@@ -48,8 +51,8 @@ func (j *Joiner) join(ctx context.Context) (start Start, err error) {
 	request := q.append(nil)
 	err = j.try(ctx, func(addr string) error {
 		reply, err := j.Ask(ctx, addr, request)
-		// Mention keyspaces only when a member asks for them, because older members do not know
-		// that kind of request.
+		// A member may refuse a node that has not said that it hosts keyspaces. Say so only after
+		// such a refusal, because older members do not know a request with that field.
 		if j.Keyspaces && isNeedsKeyspaces(err) {
 			q.Keyspaces = true
 			reply, err = j.Ask(ctx, addr, q.append(nil))
@@ -107,7 +110,8 @@ func (a *admitReply) isValid(node wire.NodeID) bool {
 		!b.Members.Joint()
 }
 
-// certify asks for a certificate for a key that only this node has.
+// certify asks for a certificate. secret is from the join token, and csr is the signing request for
+// a key that only this node has.
 func (j *Joiner) certify(ctx context.Context, secret, csr []byte) (c certifyReply, err error) {
 	q := certifyRequest{Node: j.Node, Secret: secret, CSR: csr}
 	request := q.append(nil)
@@ -124,9 +128,9 @@ func (j *Joiner) certify(ctx context.Context, secret, csr []byte) (c certifyRepl
 	return c, nil
 }
 
-// try asks the members in rounds until one succeeds, or until all answers of a round are final
-// refusals. One refusal is not enough: another member may hold the CA's key, or know a token that
-// was just created.
+// try asks the members in rounds until one succeeds. It gives up after a round with a final
+// refusal, in which no member has said that it may admit the node later. One final refusal is not
+// enough: another member may hold the CA's key, or know a token that was just created.
 func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 	var last error
 	reported := map[string]string{}
@@ -141,15 +145,16 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 			if err == nil {
 				return nil
 			}
-			// Keep the most telling error. A member's answer explains more than another member's
-			// silence, and a call that was interrupted by the end of ctx explains nothing.
+			// Keep the most telling error in last. A member's answer, which has a code, explains
+			// more than another member's silence. A call that was interrupted by the end of ctx
+			// explains nothing.
 			if ctx.Err() == nil && (wire.CodeOf(err) != 0 || wire.CodeOf(last) == 0) {
 				last = err
 			}
 
 			var refused *wire.Error
 			switch {
-			case !errors.As(err, &refused): // no answer
+			case !errors.As(err, &refused): // no answer, which counts neither way
 			case refused.Retryable() || refused.Code == wire.CodeUnknownGroup:
 				// This member cannot admit the node now, but may later.
 				mayRetry = true

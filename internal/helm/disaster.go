@@ -16,17 +16,24 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file has the two steps that the chart's value "disaster" orders. Recover is for the loss of
-// some volumes, and Restore for the loss of all. Their job runs after Prepare. Both give new node
-// ids to pods, and record those in the roster, the ConfigMap that says which node each pod is.
+// This file has the two steps that the Helm chart's value "disaster" orders. Recover is for the
+// loss of some volumes, and Restore for the loss of all. A job runs them, between the chart's jobs
+// Prepare and Finish.
+//
+// A node id is never used again, so both steps give new ids to pods that have lost their data. They
+// record those in the roster, the ConfigMap that says which node each pod is. The variable list
+// holds the roster, and list.IDs has the node ids by the pods' ordinals.
+//
+// A pod that is merely down may still have data, which these steps would give up. So they need
+// evidence: a pod without data waits, and says so when asked (askEmpty).
 //
 // A Helm value stays set after the upgrade that it was meant for, and may even outlive the roster.
 // So the operator confirms a step with the current time. A confirmation counts once, and only for
 // confirmationLife. Without a confirmation, a step only shows its plan.
 
 const (
-	// confirmationLife is how long a confirmation counts. It leaves time for a review and a sync
-	// of GitOps.
+	// confirmationLife is how long a confirmation counts. It leaves time for the change to be
+	// reviewed, and applied by a GitOps tool.
 	confirmationLife = time.Hour
 	// clockSlack is how far the operator's clock may be ahead of the job's.
 	clockSlack = 5 * time.Minute
@@ -49,8 +56,8 @@ type disasterRecord struct {
 	Confirmed time.Time `json:"confirmed,omitzero"`
 	// Unfinished is that step's name until Finish has seen the cluster serve.
 	Unfinished string `json:"unfinished,omitzero"`
-	// Gone are the nodes that a recovery has begun to shut out. Once they are removed, their pods
-	// no longer answer under these ids.
+	// Gone are the nodes that a recovery has begun to remove. They are recorded so that a repeated
+	// attempt still names them after their removal.
 	Gone []wire.NodeID `json:"gone,omitzero"`
 	// Backup is the continuous backup that Finish is to start again.
 	Backup catalog.Backup `json:"backup,omitzero"`
@@ -60,7 +67,7 @@ type disasterRecord struct {
 type Recovery struct {
 	Client client.Config
 	// Gone are the nodes to recover without. It is empty if group 0 has kept its quorum, and has
-	// already taken the pods that lost their volumes back in.
+	// already readmitted the pods that lost their volumes.
 	Gone   []wire.NodeID
 	DryRun bool
 }
@@ -100,8 +107,8 @@ func (r *Release) Recover(ctx context.Context, confirmed time.Time, run func(con
 	}
 
 	failed := run(ctx, request)
-	// Renumber the pods even if run has failed. If only some groups have not come back, the others
-	// still need their replicas.
+	// Give the pods their new ids even if run has failed. It may have failed for only some groups,
+	// and the others still need their replicas on those pods.
 	before := slices.Clone(list.IDs)
 	if err := r.retireRemoved(ctx, list, failed == nil); err != nil {
 		return cmp.Or(failed, err)
@@ -144,13 +151,14 @@ func (r *Release) findGone(ctx context.Context, list *roster) (gone []wire.NodeI
 		votes := func(g client.GroupStatus) bool { return slices.Contains(g.Voters, n.ID) }
 		switch ordinal := slices.Index(list.IDs[:list.Replicas], n.ID); {
 		case n.State == "removed":
-			// A removed node still counts if an earlier attempt has named it, or if it is a
-			// group's voter.
+			// A removed node still counts as gone if an earlier attempt has named it, or if some
+			// group still has it as a voter.
 			if slices.Contains(list.Disaster.Gone, n.ID) || slices.ContainsFunc(st.Groups, votes) {
 				gone = append(gone, n.ID)
 			}
 		case n.Reached || ordinal < 0:
-			// The node answers, or is no pod. The recovery itself refuses a silent one of those.
+			// The node answers, or is not one of this release's pods. If a node of the second kind
+			// is silent, the recovery itself refuses to go on.
 		case empty[ordinal] == n.ID:
 			gone = append(gone, n.ID)
 		default:
@@ -223,14 +231,15 @@ func (r *Release) Restore(
 	}
 
 	before := slices.Clone(list.IDs)
+	// An earlier attempt has restored the data and did not finish. Go on from there.
 	if list.Disaster.Unfinished == stepRestore && !confirmed.IsZero() && r.isRestored(ctx, list, volume) {
 		r.Log.Warn("the first pod has the data of an earlier attempt, which goes on with its own flags; to restore from scratch, delete all claims and pods")
 		list.Disaster.Confirmed = confirmed
 		return r.renumber(ctx, list, before)
 	}
 
-	// If the first pod does not exist, it cannot say that it is empty. This job has its volume
-	// mounted, and looks for itself.
+	// If the first pod does not exist, it cannot say that it is empty. But this job has that pod's
+	// volume mounted, and can look there.
 	firstIsUnused := r.isMissing(ctx, podKind, r.pod(0)) && !HoldsData(volume, list.IDs[0])
 	allEmpty := func() error { return r.checkAllEmpty(ctx, list, firstIsUnused) }
 	if err := r.awaitEvidence(ctx, allEmpty); err != nil {
@@ -253,6 +262,7 @@ func (r *Release) Restore(
 	if err := r.awaitEvidence(ctx, allEmpty); err != nil {
 		return err
 	}
+	// The cluster exists, so no pod with an empty volume may bootstrap another.
 	list.Founding = false
 	list.IDs[0] = request.Node
 	list.Disaster = disasterRecord{Confirmed: confirmed, Unfinished: stepRestore, Backup: backup}
@@ -288,8 +298,8 @@ func refusePlan(err error) error {
 	})
 }
 
-// isDue reports whether a step is to be planned or carried out. If not, the job ends, and the error
-// is its result.
+// isDue reports whether a step is to be planned or carried out. If it returns false, the job ends
+// with the returned error, which may be nil.
 func (r *Release) isDue(ctx context.Context, list *roster, confirmed time.Time) (bool, error) {
 	last, age := list.Disaster, time.Since(confirmed)
 	switch {
@@ -332,6 +342,7 @@ func (r *Release) renumber(ctx context.Context, list *roster, before []wire.Node
 	if err := r.writeRoster(ctx, list); err != nil {
 		return err
 	}
+	// The release is not fresh (false), so no new CA may be made.
 	certIssuer, err := r.openIssuer(ctx, false)
 	if err != nil {
 		return err
@@ -439,8 +450,8 @@ func (r *Release) resumeBackup(ctx context.Context, pods int, b catalog.Backup) 
 	if present, err := nodes.BackupSettings(ctx); err != nil || !present.IsZero() {
 		return err
 	}
-	// Start a new life. The old one belongs to the lost cluster, whose objects must stay as
-	// they are.
+	// Clear the names of the old backup's series and folder, so that new ones are chosen. The old
+	// folder belongs to the lost cluster, whose objects must stay as they are.
 	b.Series, b.Life = 0, ""
 	err = nodes.ConfigureBackup(ctx, b)
 	if err == nil {

@@ -14,9 +14,18 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// Only a keyspace's leader calls the source, whether to copy, follow, forward, fence or lift a
-// fence. So a leader that cannot reach the source hands over to a voter that can. That voter's
-// surveys then keep the leadership from moving back (limitLeaders).
+// A keyspace that follows a source, which is another cluster, has a runner at its leader. Only that
+// runner calls the source, whether to copy it, to forward writes, or to raise or lift the fence
+// that makes it refuse writes. So a leader that cannot reach the source hands over to a voter
+// that can:
+//
+//  1. watchAccess notices that the runner's work fails.
+//  2. handOver measures this node's access to the source. An access is a rank: noAccess, then
+//     answered (the source replies but does not serve), then served.
+//  3. It runs a survey, which asks the other voters to measure theirs.
+//  4. If one has better access, chooseSuccessor picks it, and it gets the leadership.
+//
+// The new leader's surveys then keep placement from moving the leadership back (limitLeaders).
 
 // suspectAccess wakes watchAccess, so that it checks immediately. It does not block.
 func (r *runner) suspectAccess() { syncutil.Notify(r.suspicion) }
@@ -31,6 +40,8 @@ func (r *runner) watchAccess(ctx context.Context) {
 	var backoff time.Duration
 	for ctx.Err() == nil {
 		changed := r.linkChanged()
+		// Unlifted lists the aborted tries to take over from the source whose fences may
+		// still stand.
 		mayBeFenced := r.link().Follows() && len(r.link().Unlifted) > 0
 		switch {
 		case !mayBeFenced && !r.inTrouble():
@@ -41,6 +52,7 @@ func (r *runner) watchAccess(ctx context.Context) {
 			r.handOver(ctx, fencedProbeTimeout)
 			due = time.Now().Add(fenceInterval)
 		default:
+			// Some work fails. Try to hand over, less and less often.
 			r.handOver(ctx, probeTimeout)
 			backoff = min(max(2*backoff, surveyInterval), maxSuccessorBackoff)
 			due = time.Now().Add(backoff)
@@ -58,8 +70,10 @@ func (r *runner) watchAccess(ctx context.Context) {
 	}
 }
 
-// inTrouble reports whether some work has failed, or a probe is overdue. The second test notices a
-// hung source early, since a call that hangs takes much longer to fail.
+// inTrouble reports whether some work has failed, or the source has been silent for longer than its
+// periodic probe allows. The second test notices a hung source early, since a call that hangs takes
+// much longer to fail. It applies only while the link replays changes and is not copying a
+// snapshot, because there are no probes at other times.
 func (r *runner) inTrouble() bool {
 	if r.problemSet.any() {
 		return true
@@ -88,9 +102,8 @@ func (r *runner) handOver(ctx context.Context, timeout time.Duration) {
 	q := successorQuestion
 	q.Timeout = timeout
 	s := r.survey(ctx, candidates, q)
-	// Stay unless a candidate has better access than this node; a higher value is better. Measure
-	// this node's access a second time, because the source may have just come back for all nodes,
-	// as after an election there.
+	// Stay unless a candidate has better access than this node. Measure this node's access a second
+	// time, because the source may have just come back for all nodes, as after an election there.
 	if best := s.best(); best <= own || best <= r.ownAccess(ctx, timeout) || ctx.Err() != nil {
 		return
 	}
@@ -128,6 +141,7 @@ func (r *runner) ownAccess(ctx context.Context, timeout time.Duration) access {
 				got[i] = served
 				cancel()
 			case source.KindOf(err) != "":
+				// The kind of the error says whether the source has at least answered.
 				got[i] = accessOf(source.KindOf(err))
 			}
 		})
@@ -146,6 +160,7 @@ func (r *runner) mayLead(n flotilla.NodeID) bool {
 }
 
 // maySucceed reports whether voter n can take the leadership from this node now, and would keep it.
+// It cannot if it declines to lead (Unfit), lags (Behind), or does not serve the group (Refusing).
 func (r *runner) maySucceed(n flotilla.NodeID) bool {
 	replica, _ := r.m.host.Replica(r.id)
 	return n != r.m.host.NodeID() &&

@@ -16,9 +16,13 @@ import (
 
 var errSilentWatch = errors.New("the source has later revisions, but its watch delivers none")
 
-// session is one watch at one member of the source. A member cannot be restored without breaking
-// its watches. So the source's history is checked once in each session, and the member can then be
-// trusted for as long as the session lasts. Such a session is called verified.
+// session is one watch at one member of the source, the cluster that a keyspace (the copy) follows.
+// It belongs to the runner, which works on that link at the keyspace's leader.
+//
+// A source that is restored from a backup gets another history, which the copy must not mix with
+// its own. A member cannot be restored without breaking its watches. So the source's history is
+// checked once in each session, and the member can then be trusted for as long as the session
+// lasts. Such a session is called verified.
 //
 // A session has four goroutines, and ends when any of them fails:
 //   - receive reads the watch, checks the history, and queues new revisions.
@@ -45,7 +49,8 @@ type session struct {
 	activity chan struct{}
 }
 
-// runSession follows the source through one member until that fails. It never returns nil.
+// runSession follows the source through one member until that fails. It never returns nil. timeout
+// is how long the watch may stay silent while the source has later revisions.
 func (r *runner) runSession(ctx context.Context, timeout time.Duration) error {
 	member, revision, err := r.pinMember(ctx)
 	if err != nil {
@@ -87,8 +92,9 @@ func (s *session) publish(ctx context.Context) error {
 		return ctx.Err()
 	}
 
-	// If the source was marked as restored, clear the mark only after its later revisions have been
-	// replayed too. Only that proves that the right source is back.
+	// Restored is set if an earlier session has found that the source contradicts the copy.
+	// Although this session's check has passed, clear the mark only after the copy has replayed the
+	// source up to s.first. Only that proves that the right source is back.
 	if leaderStateOf(s.r.link()).Restored != "" {
 		if err := s.r.m.node.AwaitRevision(ctx, s.r.id, s.first); err != nil {
 			return err
@@ -98,6 +104,7 @@ func (s *session) publish(ctx context.Context) error {
 		}
 	}
 
+	// Clear the problems that status shows for the activities that have now succeeded.
 	s.r.setProblem(connecting, nil)
 	s.r.setProblem(copyingSnapshot, nil)
 	if s.r.revision() >= s.first {
@@ -111,8 +118,9 @@ func (s *session) publish(ctx context.Context) error {
 	return s.mirrorLoop(ctx)
 }
 
-// probeLoop reads the member's revision periodically. It returns when the member hangs, has lost
-// its quorum, or is ahead of a watch that stays silent for longer than timeout.
+// probeLoop reads the member's revision periodically, and more often while events arrive. It
+// returns when the member hangs, has lost its quorum, or is ahead of a watch that stays silent for
+// longer than timeout.
 func (s *session) probeLoop(ctx context.Context, timeout time.Duration) error {
 	idle := time.NewTimer(idleProbeInterval)
 	defer idle.Stop()
@@ -134,8 +142,9 @@ func (s *session) probeLoop(ctx context.Context, timeout time.Duration) error {
 		revision, err := s.r.probe(limited, s.member)
 		cancel()
 		after := s.responses.Load()
-		// Tolerate an unanswered probe while the watch delivers, because the answer may be stuck
-		// behind many events.
+		// End the session if the probe fails. The exception is a probe without an answer
+		// (Unreachable) while the watch delivers, because the answer may be stuck behind
+		// many events.
 		if err != nil && (after == before || source.KindOf(err) != source.Unreachable) {
 			return err
 		}
@@ -149,7 +158,9 @@ func (s *session) probeLoop(ctx context.Context, timeout time.Duration) error {
 	}
 }
 
-// probe reads the source's revision linearizably, and records it for the lag.
+// probe reads the source's revision linearizably, and records it for the lag. It fails if that
+// revision is below the one that the copy had before the call, which means that the source has
+// gone back.
 func (r *runner) probe(ctx context.Context, at *source.Client) (int64, error) {
 	asked, applied := time.Now(), r.revision()
 	revision, err := at.Revision(ctx)

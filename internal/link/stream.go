@@ -250,8 +250,7 @@ func (r *runner) replayCommand(ctx context.Context, command []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, replayTimeout)
 	defer cancel()
 	// The lane limits how many writes the keyspace has in progress. Skip it if the link forwards
-	// writes to the source. Those have entered the lane already, and may fill it while they wait
-	// for this very command.
+	// writes to the source, because the clients of those writes wait for this very command.
 	lane, weight := &r.tenant.Share.Writes, fair.Weight(len(command))
 	if !r.link().Forward {
 		if err := lane.Enter(ctx, weight); err != nil {

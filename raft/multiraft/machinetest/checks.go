@@ -14,6 +14,17 @@ import (
 	"flotilla/raft/wire"
 )
 
+// This file has the checks of a user's state machine. Each gets a checkRun, which keeps one log and
+// offers these helpers:
+//
+//   - next(n) adds n random commands to the log and returns them. t.last is the log's last index.
+//   - machine(cmds) makes a new machine that has applied cmds.
+//   - stateOf(m) returns the bytes of a snapshot of m, and wantState compares m with such bytes.
+//   - restored(state) makes a new machine from such bytes.
+//
+// To freeze a machine is to take an unchanging view of its state, which is then written as a
+// snapshot while the machine goes on. A log entry may hold several commands, which share its index.
+//
 // checkSameLog checks that results and snapshot bytes do not depend on how a log is cut into
 // batches.
 func checkSameLog(t *checkRun) {
@@ -28,8 +39,8 @@ func checkSameLog(t *checkRun) {
 	t.wantState(other, state, "the same log in other batches")
 }
 
-// checkSharedIndex checks that every command of an entry counts. A machine that takes the index for
-// a command's identity keeps only the first or the last. It does so on all replicas alike, so no
+// checkSharedIndex checks that every command of an entry counts. A machine that assumes one command
+// per index keeps only the first or the last of an entry. It does so on all replicas alike, so no
 // comparison of replicas shows it.
 func checkSharedIndex(t *checkRun) {
 	// Make two logs that agree only in the first command of each entry, or only in the last. A
@@ -40,8 +51,8 @@ func checkSharedIndex(t *checkRun) {
 		for i := kept; i < len(one); i += perEntry {
 			other[i].Data = one[i].Data
 		}
-		// That is a fault only if the machine does tell them apart when each command has an entry
-		// of its own.
+		// Some correct machines cannot tell the logs apart either. So it is a fault only if the
+		// machine does tell them apart when each command has an entry of its own.
 		if !t.distinguishes(one, other, perEntry) && t.distinguishes(one, other, 1) {
 			t.Fatalf(
 				"of %d commands with the same Index, only number %d has an effect. A node packs concurrent commands into one entry, "+
@@ -79,6 +90,7 @@ func checkRestoreAtLaterIndex(t *checkRun) {
 	// t.last is the last index of the log. Add two entries without commands.
 	t.last += 2
 	replica := t.restored(t.stateOf(m))
+	// A machine on disk must report that index when it is opened again.
 	if t.Reopen != nil {
 		var at wire.Index
 		replica, at = t.Reopen(t.TB, replica)
@@ -91,9 +103,10 @@ func checkRestoreAtLaterIndex(t *checkRun) {
 	t.must(sameResults(t.apply(m, rest), t.apply(replica, rest)), "restored and gone on")
 }
 
-// checkComparable checks that correct replicas of a Comparable machine give the same bytes and
-// format, whether they have applied the log in other batches or were restored, and however far they
-// have gone on since. Otherwise a cluster would discard one of them.
+// checkComparable checks a Comparable machine, whose replicas the cluster compares by hashing their
+// frozen states. Correct replicas must give the same bytes and format, even if they have applied
+// the log in other batches or were restored. Commands that are applied after the freeze must not
+// matter either. Otherwise a cluster would discard a correct replica.
 func checkComparable(t *checkRun) {
 	first := t.next(historyCommands)
 	one := t.machine(first)
@@ -183,7 +196,8 @@ func checkFrozenStays(t *checkRun) {
 	}
 }
 
-// applyMeanwhile applies something and gives up when that waits for the frozen state.
+// applyMeanwhile applies some commands while a frozen state is being written. It fails if they take
+// longer than timeout, which means that Apply waits for that write.
 func applyMeanwhile(m multiraft.Snapshotter, t *checkRun, timeout time.Duration) error {
 	applied := make(chan error, 1)
 	cmds := t.next(followUpCommands)

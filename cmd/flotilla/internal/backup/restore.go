@@ -92,8 +92,8 @@ type restoreResult struct {
 	SavedRevision int64     `json:"saved_revision,omitempty"`
 	File          string    `json:"file,omitempty"`
 	Notes         []string  `json:"notes,omitempty"`
-	// GivenBack and Withheld are the saved trust, settings and revocations that the restore has
-	// applied, and has not.
+	// The backup also saves a keyspace's trusted CAs, settings and revocations. GivenBack lists
+	// those that the restore has applied, and Withheld the others.
 	GivenBack []string `json:"given_back,omitempty"`
 	Withheld  []string `json:"withheld,omitempty"`
 }
@@ -101,6 +101,17 @@ type restoreResult struct {
 // restorer is one run of "keyspace restore". It reads a state from the continuous backup
 // (fromBackup) or from a file (fromFile), and streams it to the cluster (send). Package
 // keyspacerestore has the safety rules; restorer adds the warnings and confirmations.
+//
+// Most warnings say that the restore would lose writes. They come from comparing three things:
+//
+//   - state is what was read from the backup.
+//   - live is the keyspace of that name in the running cluster.
+//   - x.newest is what the cluster has found in the backup for a keyspace that it cannot serve.
+//
+// Each has a Group. A keyspace gets a new group whenever it is restored or created again, so
+// different groups mean different keyspaces of one name. A life is one history of the whole cluster
+// in the backup, and a change is shipped once it is uploaded there. A Moment is the point to
+// restore to, and the zero Moment asks for the latest state.
 type restorer struct {
 	sh *shell.Shell
 	connect.Connection
@@ -159,8 +170,9 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 			return exit.ClassifyFileError(x.fromFile(s.Text("from")))
 		}
 
-		// A recovery of the cluster starts a new life (history) in the backup. A keyspace that has
-		// had no quorum since then is only in the earlier life.
+		// A recovery of the cluster starts a new life in the backup. A keyspace that has had no
+		// quorum since then is only in the earlier life. Read that life, unless the user has named
+		// a backup.
 		inEarlierLife := x.newest.Earlier && source.URL == "" && source.Cluster == "" && source.Life == ""
 		if inEarlierLife {
 			source.Life = x.newest.Life
@@ -181,14 +193,15 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 			return err
 		}
 		defer r.Close()
-		// own says that the running cluster writes this keyspace's backup, and so can report on it.
+		// own says that the running cluster writes the backup that is being read, and has the
+		// keyspace. It can then say how far the keyspace is shipped.
 		own := !x.isLostKeyspace(r) && (inEarlierLife || isOwnBackup(c, r, source))
 		return classifyBackupError(x.fromBackup(r, moment, own))
 	})
 }
 
-// isLostKeyspace reports whether the keyspace is in r but missing from the cluster's catalog. The
-// cluster then knows nothing about its backup.
+// isLostKeyspace reports whether the keyspace is only in the backup (newest.Only), in the life that
+// r reads. The cluster's catalog lacks it, so the cluster cannot say how far it is shipped.
 func (x *restorer) isLostKeyspace(r *backup.Reader) bool {
 	return x.newest.Only && x.newest.Life == r.Life()
 }
@@ -196,8 +209,8 @@ func (x *restorer) isLostKeyspace(r *backup.Reader) bool {
 // recoverHint names the command that recovers a keyspace from a surviving replica.
 const recoverHint = "run 'flotilla cluster recover' with the nodes that are gone"
 
-// survivorNotes warns if the latest state of the backup would lose writes that a replica without a
-// quorum still has. That happens if its node cannot reach the bucket.
+// survivorNotes warns if restoring the latest state, at revision saved, would lose writes that a
+// replica without a quorum still has. That happens if the replica's node could not upload them.
 func survivorNotes(live protocol.KeyspaceStatus, m backup.Moment, saved int64) []string {
 	if m != (backup.Moment{}) || live.State != protocol.GroupLeaderless || live.Revision <= saved {
 		return nil
@@ -244,7 +257,7 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own b
 		return suggestOtherLives(x.BaseCtx, reader, x.name, err)
 	}
 	defer state.Close()
-	// The zero Moment asks for the latest state.
+	// The latest state is that of a keyspace that was never written to.
 	if moment == (backup.Moment{}) && state.Revision == backup.EmptyRevision {
 		if err := x.checkNewcomer(reader); err != nil {
 			return err
@@ -253,7 +266,8 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own b
 
 	bar.End()
 
-	// Compare the state with the live keyspace, and warn of writes that the restore would lose.
+	// The state is of an earlier keyspace of this name than the live one. A state of x.newest's
+	// group does not count as that, since it may be of a later keyspace that the cluster has lost.
 	if live.Group != 0 && state.Group != live.Group && state.Group != x.newest.Group {
 		if err := x.checkPredecessor(state, live, moment); err != nil {
 			return err
@@ -280,8 +294,9 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own b
 	isNewest := state.Group == x.newest.Group && state.Revision >= x.newest.Revision
 	nodeCannotRead := own && x.newest.Life == ""
 	if earlierOnPurpose || isNewest || nodeCannotRead {
-		// No warning is needed: the user chose an earlier point, or this is the newest state, or
-		// the command could read a backup that the node cannot.
+		// Drop the warnings about later writes in three cases. The user has chosen an earlier point
+		// on purpose. Or this is the newest state. Or the node could not read the backup, and so
+		// has warned without knowing, while this command has read it.
 		x.laterWrites = nil
 	}
 	// Successor is a later group of this name, of which the backup has no data.
@@ -291,9 +306,9 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own b
 		x.sh.PrintNotes([]string{note})
 	}
 
-	// The requested time may lie after the last moment for which the backup is known to be
-	// complete. Warn of that, unless a leader of the keyspace confirms that nothing is left
-	// to ship.
+	// The requested time may lie after state.Complete, the last moment for which the backup is
+	// known to be complete. Warn of that, unless the live keyspace is healthy and has itself
+	// reported how far it is shipped.
 	confirmed := state.Group == live.Group && live.Backup != nil && hasHealthyGroup(live)
 	if state.Latest && moment.Time.After(state.Complete) && !confirmed {
 		note := fmt.Sprintf("the backup of %s is known to be complete only up to %s: a write between then and the requested time would be missing",
@@ -301,8 +316,9 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own b
 		x.sh.PrintNotes([]string{note})
 	}
 
-	// Stream the state to the cluster. State says that it is in flotilla's format, and not a
-	// snapshot of etcd.
+	// Stream the state to the cluster. options.State says that it is in flotilla's format, and not
+	// a snapshot of etcd. state.Avoided has notes on damaged objects that the replay has
+	// worked around.
 	x.saved = restoreResult{SavedRevision: state.Revision, Time: state.Time.UTC()}
 	x.options.State = true
 	x.saved.Notes = append(x.saved.Notes, state.Avoided...)
@@ -337,8 +353,9 @@ func (x *restorer) checkNewcomer(r *backup.Reader) error {
 // checkPredecessor is called if state belongs to an earlier keyspace of the same name. Restoring it
 // is right only if the live keyspace did not exist yet at m.
 func (x *restorer) checkPredecessor(state *backup.State, live protocol.KeyspaceStatus, m backup.Moment) error {
-	// Refuse if the user wants the latest state, or a time that the live keyspace's backup has not
-	// reached because nothing of it has been shipped yet.
+	// Refuse if the user wants the latest state. Also refuse a time that the live keyspace's backup
+	// has not reached, if nothing of that keyspace has been shipped at all. In both cases the
+	// earlier keyspace was found only because the backup lacks the live one.
 	wantsLatest := m == (backup.Moment{})
 	if wantsLatest || !m.Time.IsZero() && lagsBehind(live.Backup, m.Time) && live.Backup.Shipped.IsZero() {
 		return exit.New(
@@ -386,7 +403,7 @@ func (x *restorer) fromFile(path string) error {
 
 	x.source = keyspacerestore.FromArchive(saved, id)
 	for {
-		g, err := saved.Next() // The archive's catalog lists the group, so it comes before the end.
+		g, err := saved.Next() // The catalog lists the group, so the loop finds it before the end.
 		if err != nil {
 			return err
 		}

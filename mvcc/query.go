@@ -67,7 +67,7 @@ func (d *draft) answerQuery(op mvccwire.Op, message []byte) error {
 	if err := d.query(op, message); err != nil || d.skipped == 0 || d.data.Err != nil {
 		return err
 	}
-	// responseTail leaves space for what endResponse appends.
+	// responseTail leaves space for the fields that follow the key-value pairs.
 	length := d.length()
 	d.out = nil
 	if !d.grow(length + responseTail) {

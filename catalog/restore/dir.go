@@ -67,10 +67,17 @@ func Check(dir string) error {
 	return nil
 }
 
-// directory is a data directory that a restore is creating. The parts are written in place, while
-// the catalog is built in the building directory. publish then moves the catalog into place, which
-// makes the restore atomic: a directory that has the building directory but no catalog is
-// unfinished.
+// directory is a data directory that a restore is creating. A crash must not leave something from
+// which a node could start, so the restore takes these steps:
+//
+//  1. lockDirectory creates the building directory inside it.
+//  2. The parts (snapshots and log) are written in place, and the catalog in the building
+//     directory.
+//  3. publish moves the catalog into place, which is atomic.
+//  4. cleanUp removes the building directory.
+//
+// So a data directory that has the building directory but no catalog is unfinished. Check keeps a
+// node from starting there, and the next restore clears it.
 type directory struct {
 	path, building string
 	lock           *os.File

@@ -12,10 +12,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// replace admits a new disk for a node that has lost its log of group 0. The node asks for this
-// itself, so it may still be connected. All its replicas are discarded, so every group needs a
-// quorum without it. That is checked twice: here against the connected nodes, and by group 0
-// against the lost replicas when it applies the command.
+// replace admits a new disk for a node that has lost its log of group 0. The node keeps its id, but
+// starts over with an empty data directory. A generation identifies a data directory, so the
+// command replaces the generation that the catalog has registered for the node by the one in req.
+//
+// The node asks for this itself (Joiner.Replace), so it may still be connected. All its replicas
+// are discarded, so every group needs a quorum without it. That is checked twice. canReplace checks
+// it here, against the nodes that are connected. Group 0 checks it when it applies the command,
+// against the replicas that the catalog lists as lost.
 func (s *Steward) replace(ctx context.Context, from wire.NodeID, req *replaceRequest) ([]byte, error) {
 	view := s.cfg.Meta.View()
 	n, known := view.Topology.Find(req.Node)
@@ -36,8 +40,9 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, req *replaceReq
 	if n.Generation == req.Generation {
 		return reply, nil
 	}
-	// If the addresses differ, the node has moved, and the request may come from the directory that
-	// it left behind. Make sure that the registered directory is not running.
+	// If the addresses differ, the node has moved, and the request may come from a process on the
+	// old directory that it left behind. The node must not be replaced if it is running well
+	// elsewhere, so wait until the registered generation is not connected.
 	if req.Addr != n.Addr {
 		if err := s.awaitDisconnected(ctx, n.ID, n.Generation); err != nil {
 			return nil, err
@@ -72,8 +77,10 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, req *replaceReq
 	return reply, nil
 }
 
-// canReplace is placement.CanReplace, but also counts the damaged and refusing replicas that node
-// self knows of and that are not in the catalog yet.
+// canReplace returns an error if some group would lack a quorum without the replicas of node n. It
+// is placement.CanReplace, but also uses what the node self knows beyond the catalog: which of its
+// own replicas are damaged or lack their state, and which peers answer that they do not serve a
+// group (Refusing).
 func canReplace(
 	v *catalog.View,
 	n, self wire.NodeID,
@@ -86,14 +93,16 @@ func canReplace(
 	var endangered []wire.GroupID
 	for g := range v.Live() {
 		r, here := replica(g.ID)
-		// Only a leader or a replica without one knows who refuses now. A follower does not learn
-		// when a refusal has ended.
+		// Trust r.Refusing only at a replica that is in service, and that leads or has no leader. A
+		// follower does not learn when a refusal has ended.
 		knowsRefusals := !r.Out && (r.Leads || r.Leaderless)
 		serves := func(x wire.NodeID) bool {
 			brokenHere := x == self && (r.Damaged || r.Stateless)
 			refuses := knowsRefusals && slices.Contains(r.Refusing, x)
 			return alive(x) && !brokenHere && !refuses
 		}
+		// Only a group with a replica here can be judged. If n's replica is lost already, replacing
+		// n takes nothing more from the group.
 		if here && !slices.Contains(g.Lost, n) && !v.DecidesWithout(g, n, serves) {
 			endangered = append(endangered, g.ID)
 		}
@@ -117,6 +126,7 @@ func (j *Joiner) Replace(ctx context.Context, tls *pki.Source, view *catalog.Vie
 	}
 
 	for _, n := range view.Topology.Nodes {
+		// Ask all other nodes, except those that were removed or have never registered (Listed).
 		if n.ID != self.ID && n.State != catalog.NodeRemoved && n.State != catalog.NodeListed {
 			j.Members = append(j.Members, n.Addr)
 		}

@@ -19,8 +19,8 @@ import (
 // behindAfter is the lag from which a link has a problem. It outlasts an election at either end.
 const behindAfter = 30 * time.Second
 
-// These are the codes of two problems that no runner reports. measuredStatus derives them from the
-// link's state and its lag.
+// These are the codes of two problems that the link's leader does not put into its Report.
+// measuredStatus derives them from the link's state and its lag.
 var diverged, behind = findings.LinkDiverged.Code, findings.LinkBehind.Code
 
 // problemKind is a kind of finding about a link, with the text of its next step.
@@ -57,7 +57,7 @@ var problems = []problemKind{
 	{findings.SourceMembers, "start the member that is down, or name every member with `flotilla keyspace follow {keyspace} --from URLS`"},
 }
 
-// led describes the links that this node leads, by name.
+// led describes the links whose keyspaces this node leads, sorted by name.
 func (a Admin) led() (list []protocol.KeyspaceStatus) {
 	if m := a.Manager(); m != nil {
 		for _, r := range m.Reports() {
@@ -107,7 +107,10 @@ func storedStatus(l linkwire.Link) *protocol.KeyspaceLink {
 	}
 }
 
-// measuredStatus describes a link as its leader sees it.
+// measuredStatus describes a link as its leader sees it. It adds to the stored status what only the
+// leader knows, such as the lag. The problems come in this order: a divergence, what keeps the link
+// from working now (r.Troubles), an unexplained lag, and what would matter only after a failure
+// (r.Warnings).
 func measuredStatus(r Report) *protocol.KeyspaceLink {
 	l := storedStatus(r.Link)
 	l.Measured = true
@@ -117,6 +120,7 @@ func measuredStatus(r Report) *protocol.KeyspaceLink {
 	l.LagConfirmed = r.Confirmed
 	// add lists a problem in l, unless l has one with that code already.
 	add := func(code, text string) {
+		// Stalled is the kind for any other reason.
 		if !isKnownProblem(code) {
 			code = string(Stalled)
 		}
@@ -169,9 +173,11 @@ func (a Admin) Findings() []protocol.Finding {
 
 	declared := a.Keyspaces.Host().View().Standby()
 	for _, k := range led {
-		// If this cluster is the declared standby of another, and the source keyspace was deleted
-		// there, drop the problem Replaced. The standby reports that case as standby_orphan, and
-		// the advice to correct the URLs would mislead.
+		// A source keyspace that was deleted shows up as the problem Replaced. Drop that problem if
+		// the link belongs to this cluster's work as a standby: the declaration of the standby
+		// covers the keyspace's name, and the link points at the declared cluster (declared.Of).
+		// The standby reports that case as standby_orphan, and the advice to correct the URLs would
+		// mislead.
 		l, _ := a.Keyspaces.LocalLink(k.Group)
 		if SourceDeleted(l) &&
 			declared.Covers(k.Name) &&
@@ -184,8 +190,9 @@ func (a Admin) Findings() []protocol.Finding {
 	return findingsOf(a.Keyspaces.Host().NodeID(), led, declared.Of...)
 }
 
-// SiteUnreachable returns the finding for the declared source of a standby. It names no node and no
-// keyspace, so the status of the cluster has it once, however many nodes and links report it.
+// SiteUnreachable returns the finding that the cluster of which this one is the declared standby
+// cannot be reached at ports, its addresses. The finding names no node and no keyspace, so the
+// status of the cluster has it once, however many nodes and links report it.
 func SiteUnreachable(ports []string) protocol.Finding {
 	return emit.Finding(
 		findings.SourceUnreachable,
@@ -205,6 +212,7 @@ func findingsOf(self flotilla.NodeID, led []protocol.KeyspaceStatus, declared ..
 			if !found {
 				continue
 			}
+			// The URLs of a source that is a keyspace consist of its cluster's ports and its name.
 			ports, keyspace := source.CutKeyspace(k.Link.Source)
 			siteDown := Kind(p.Code) == Unreachable && keyspace != "" && slices.Equal(ports, declared)
 			if !siteDown {

@@ -18,16 +18,25 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// A following keyspace can forward its clients' writes to the source. This file is the leader's
-// part of that, and forwarder.go is the part at the client's node. All requests go through the
-// leader, so that it can tell them from those of clients that write to the source directly
-// (writers.go).
+// A following keyspace, here called the copy, can forward its clients' writes to the source. This
+// file is the part of that at the keyspace's leader, where a runner does the link's work.
+// forwarder.go is the part at the client's node. A write takes these steps:
+//
+//   1. The client's node checks the rights, and sends the request to the leader.
+//   2. The leader checks that it has a live session, which is the watch by which the source's
+//      revisions reach the copy. If not, the write is blocked: it has no effect, and may be
+//      sent again.
+//   3. The leader sends the write to the source, and records the outcome.
+//   4. It waits briefly until the write's revision has reached the copy, and replies.
+//
+// All requests go through the leader, so that it can tell their revisions from those of clients
+// that write to the source directly. The writerLog (writers.go) keeps the records for that.
 
 const (
 	// writeTimeout bounds the wait for the source's answer to a write. It is etcd's own timeout.
 	writeTimeout = 7 * time.Second
-	// drainTimeout is how long a runner that ends waits for such answers, so that a transfer of the
-	// leadership fails no write.
+	// drainTimeout is how long a runner that ends still waits for the source's answers to writes,
+	// so that a transfer of the leadership fails no write.
 	drainTimeout = time.Second
 	// forwardMemory is the memory that a request is charged at the leader, besides two copies of
 	// its bytes.
@@ -128,10 +137,10 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 	return reply, err
 }
 
-// copyGrant gives the copy a lease that the source has just granted, without waiting for the next
-// poll of the leases. If the source were lost before that poll, the copy would lack the lease, or
-// know it only with a placeholder's TTL, which may expire between two keep-alives. If copyGrant
-// fails, the poll copies the lease.
+// copyGrant gives the copy a lease that the source has just granted. Otherwise the copy would get
+// it only with the next poll of the source's leases. If the source were lost before that poll, the
+// copy would lack the lease, or have only a placeholder for it. A placeholder does not have the
+// real TTL, and may expire between two keep-alives. If copyGrant fails, the poll copies the lease.
 func (r *runner) copyGrant(ctx context.Context, response []byte) {
 	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
 	defer cancel()
@@ -146,7 +155,7 @@ func (r *runner) copyGrant(ctx context.Context, response []byte) {
 func (r *runner) whyNotForward() blockedError {
 	switch {
 	case Refusal(r.link()) != nil:
-		return errBlockedBySwitch // the calling node reads the link again
+		return errBlockedBySwitch // the link's state forbids it; the calling node rereads the link
 	case r.checkSourceUnchanged() != nil:
 		return errBlockedByRestore
 	}
@@ -154,7 +163,8 @@ func (r *runner) whyNotForward() blockedError {
 }
 
 // awaitStream returns "" if the source's revisions are reaching the copy, and otherwise the reason
-// to block a write. Such a write would take effect at the source, but could not be acknowledged.
+// to block a write. A write that was sent regardless would take effect at the source, but could not
+// be acknowledged.
 func (r *runner) awaitStream(ctx context.Context) blockedError {
 	ctx, cancel := context.WithTimeout(ctx, maxRetryDelay)
 	defer cancel()
@@ -185,11 +195,12 @@ func (r *runner) sendWrite(ctx context.Context, q forwardRequest) (forwardReply,
 
 	before := r.revision()
 	result := r.source.Forward(ctx, forwardedOps[q.Op].method, q.Message)
-	made := result.Outcome == source.Done && madeRevision(q.Op, result.Response)
+	hasNewRevision := result.Outcome == source.Done && madeRevision(q.Op, result.Response)
 	switch {
-	case result.Outcome == source.Unknown, made && result.Revision <= before:
-		// A new revision that the copy has already passed means that the source has just been
-		// restored, so that outcome counts as unknown too.
+	case result.Outcome == source.Unknown, hasNewRevision && result.Revision <= before:
+		// Either the source has not answered, or it has given the write a revision that the copy
+		// had passed before. The latter means that the source has just been restored, so that
+		// outcome counts as unknown too.
 		r.writers.recordUnknown(time.Now())
 		return forwardReply{}, &flotilla.Error{
 			Code:   flotilla.CodeUnknownOutcome,
@@ -205,8 +216,9 @@ func (r *runner) sendWrite(ctx context.Context, q forwardRequest) (forwardReply,
 			time.Now(),
 		)
 	case q.Op == mvccwire.OpLeaseRevoke:
+		// A revocation is recorded as a renewal with the TTL 0.
 		r.writers.recordRenewal(numberIn(q.Message, etcdfield.LeaseRevokeRequestID), 0, time.Now())
-	case made:
+	case hasNewRevision:
 		r.writers.recordForwarded(result.Revision)
 	}
 	return r.replyOf(result), nil
@@ -257,8 +269,8 @@ func (r *runner) replyOf(result source.Result) forwardReply {
 }
 
 // blockedBy translates an error of the source or of the watch into the reason that a client is
-// given. Without a live session, the source gets the blame, unless the keyspace's own quota
-// is full.
+// given. An error of no particular kind counts as lag while the last session is live. Without a
+// live session it is blamed on the source. A full quota of the copy always counts as lag.
 func (r *runner) blockedBy(err error) blockedError {
 	s := r.verified.Load()
 	switch kind := problemFromError(err).Kind; {

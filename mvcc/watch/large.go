@@ -5,10 +5,17 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Skip passes over a revision that is too large for a batch, such as a delete of a million keys.
-// All live watches fall behind, which means that the hub stops feeding them. Each stream then reads
-// its own part of the revision with a Selection. Skip does nothing unless the revision comes right
-// after Revision.
+// Skip passes over a revision that is too large for a batch, such as a delete of a million keys. It
+// does nothing unless the revision comes right after the hub's Revision.
+//
+// Normally the hub gets each revision whole, and feeds its events to the live watches. A large
+// revision would not fit in memory, so it is handled in two steps:
+//
+//  1. The hub moves past the revision without its events. The watches that may want some of them
+//     fall behind, which means that the hub stops feeding them. Skip does that to all live watches,
+//     and a Sieve only to those that need it.
+//  2. Each stream with such watches reads the revision itself, and picks their events with a
+//     Selection. Stream.Pass then moves the watches past the revision.
 func (h *Hub) Skip(revision int64) { h.skip(revision, func(*watch) bool { return true }) }
 
 func (h *Hub) skip(revision int64, mayWant func(*watch) bool) {
@@ -44,7 +51,8 @@ func (h *Hub) Sieve() *Sieve {
 }
 
 // Ranges returns the merged key ranges of the live watches, outside of which no event matters. It
-// returns nil if they are too many for a Leap.
+// returns nil if they are more than a replica is asked to look up in its index (the limits of a
+// Leap). The caller must then read the whole revision.
 func (x *Sieve) Ranges() (ranges []Range) {
 	keyBytes := 0
 	for _, w := range x.hub.live.all() {
@@ -54,7 +62,8 @@ func (x *Sieve) Ranges() (ranges []Range) {
 			ranges = append(ranges, Range{w.key, string(w.end), x.revision})
 			keyBytes += len(w.key) + len(w.end)
 		} else if last := &ranges[n-1]; last.End != "" && w.end.above([]byte(last.End)) {
-			// The watch overlaps the last range, and extends it.
+			// The watch overlaps the last range, and extends it. An End of "" is above all keys,
+			// and cannot be extended.
 			keyBytes += len(w.end) - len(last.End)
 			last.End = string(w.end)
 		}
@@ -66,7 +75,7 @@ func (x *Sieve) Ranges() (ranges []Range) {
 }
 
 // Add takes a part of the revision's events, which need only their keys, revisions and kinds. It
-// reports whether the other parts still matter.
+// reports whether the other parts still matter, which they do not once no watch is left live.
 func (x *Sieve) Add(events []Event) (more bool) {
 	h := x.hub
 	if x.revision != h.revision+1 {
@@ -134,7 +143,8 @@ func (sel *Selection) Wants(key []byte, deleted bool) (event, prev bool) {
 	return event, prev
 }
 
-// Fragment reports whether the selection's only watch allows fragments.
+// Fragment reports whether the selection's only watch lets a revision be split over several
+// responses, called fragments. The selection must have exactly one watch, as those from Each do.
 func (sel *Selection) Fragment() bool { return sel.copies.root.Fragment }
 
 // AppendHead appends what precedes the events in a response to the selection's only watch. With
@@ -185,8 +195,9 @@ func (s *Stream) Pass(sel *Selection, events []Event) {
 
 	s.reserveExisting()
 	for _, w := range s.selected(sel) {
-		// Events that the caller has sent count as activity too, which suppresses the next progress
-		// notification. Past the large revision, the watch may leap again.
+		// A watch that is busy gets no progress notification at the next tick. Queued events have
+		// set that already, and events that the caller has sent count too. walks had kept the watch
+		// from catching up by a Leap, which it may do again after this revision.
 		w.busy = w.busy || events == nil
 		w.walks = false
 		w.next++

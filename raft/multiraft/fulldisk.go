@@ -8,22 +8,27 @@ import (
 	"flotilla/raft/wire"
 )
 
-// When the disk has no space for the log, the refused updates wait in the log writer. Work that
-// could free space must not wait behind them, so the store keeps a reserve of disk space. These
-// updates bypass the queue and use the reserve:
-//   - those of a group without waiting entries, such as votes, compactions and drops;
+// The log writer writes the updates of all groups in batches. When the disk has no space for a
+// batch, the store refuses it, Engine.full is set, and the updates wait in the log writer. Work
+// that could free space must not wait behind them, so the store keeps a reserve of disk space.
+// These updates bypass the queue and use the reserve:
+//   - those of a group without waiting entries, such as votes, compactions and drops (a drop
+//     deletes a replica's log);
 //   - those of group 0, which decides on deletions;
 //   - those of a group whose waiting entries are all empty. A new leader answers no read before it
 //     has committed an empty entry;
-//   - those of a group that is being closed. Its last entry can commit only after the ones
-//     before it.
+//   - those of a group that is being closed, which precedes its deletion. The entry that closes it
+//     can commit only after the entries before it.
 //
 // The updates of one group always stay in order. An update that is written leaves the queue:
 // writing it again later could lower a term, and the store would refuse that and halt.
 //
 // A logBatch has three lists. updates[i] is what to write, and notices[i] says whom to tell when it
 // is durable. turns divides the updates into runs, each of which a worker has submitted in one pass
-// of its loop.
+// of its loop. The worker is told when each of its turns is done, and judges by that whether the
+// disk keeps up.
+//
+// In this file, to commit means to write to the store durably. It is not Raft's commit.
 
 // closingElections is how long a group may use the reserve after a call of CloseGroup, in election
 // timeouts.
@@ -43,7 +48,8 @@ func (l *logWriter) mayUseReserve(id wire.GroupID) bool {
 	return id == wire.MetadataGroup || closing && l.e.ticks.Load() < until.(int64)
 }
 
-// logFull reports whether the log refuses the entries of g for lack of space.
+// logFull reports whether the log refuses the entries of g for lack of space. For group 0 that is
+// so only once the reserve is used up too.
 func (g *group) logFull() bool {
 	return g.e.full.Load() && (g.id != wire.MetadataGroup || g.e.log.reserveExhausted.Load())
 }
@@ -105,9 +111,9 @@ func (l *logWriter) commitFromReserve() error {
 	return err
 }
 
-// forgetDropped discards the waiting updates of the cores of removed replicas, so that dropping
-// those replicas needs no space for them. This is safe because such a core has stopped, and has
-// told nobody that these updates were durable.
+// forgetDropped discards the waiting updates that a replica's Raft core has made, if a drop of that
+// replica waits too. The drop then needs no space for them. This is safe because such a core has
+// stopped, and has told nobody that these updates were durable.
 func (l *logWriter) forgetDropped() {
 	b, dropped := &l.writing, map[wire.GroupID]bool{}
 	for i := range b.updates {
@@ -117,8 +123,8 @@ func (l *logWriter) forgetDropped() {
 	}
 	if len(dropped) > 0 {
 		l.remove(func(i int) bool {
-			// An update with a done function does not come from a core. The drop itself is one,
-			// and stays.
+			// Discard only the core's updates, which are those without a done function. The drop
+			// itself has a done function, and stays.
 			return dropped[b.updates[i].Group] && b.notices[i].done == nil
 		})
 	}
@@ -178,7 +184,8 @@ func (l *logWriter) remove(gone func(i int) bool) {
 }
 
 // mergeEmptyTurns leaves at most one turn without updates for each worker. Otherwise turns would
-// pile up while the log is full.
+// pile up while the log is full. The turn that is kept counts the others in merged, because the
+// worker must still learn that each is done.
 func (b *logBatch) mergeEmptyTurns() {
 	kept, emptyAt := b.turns[:0], map[*worker]int{}
 	for _, t := range b.turns {
@@ -195,7 +202,8 @@ func (b *logBatch) mergeEmptyTurns() {
 }
 
 // handleFullLog wakes the leaders of this worker at the moment when the log runs full. Those that
-// slept then tick again, see their condition, and hand over if a follower is fit.
+// slept then tick again, notice that they cannot write, and hand the leadership to a follower
+// that can.
 func (w *worker) handleFullLog() {
 	wasFull := w.sawFull
 	w.sawFull = w.e.full.Load()

@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// appliedPointMillis is the longest time between two commands that share an appliedPoint.
+	// appliedPointMillis is the longest time between the first and the last command of one
+	// appliedPoint, until points are thinned out.
 	appliedPointMillis = 100
 	// maxAppliedPoints bounds the applied points of a group. During a long outage of the bucket
 	// they are thinned out.
@@ -41,9 +42,16 @@ type appliedPoint struct {
 	first, last int64
 }
 
-// tracker is what one node knows of the backup's progress. Every node has the positions of all
-// groups, and every replica records when it applies commands until it learns that they are shipped.
-// So any replica can continue the backup when it becomes the leader.
+// tracker is what one node knows of the backup's progress. A keyspace's backup consists of bases,
+// which are full copies, and of the commands after them. Normally the keyspace's leader ships
+// (uploads) these, in rounds. The tracker has two things for a group:
+//
+//   - Its position says how far it has been shipped. Every node has the positions of all groups.
+//   - Its backlog says when the local replica has applied the commands beyond that position, as a
+//     list of applied points. A group with a backlog is called open.
+//
+// Every replica keeps its backlog until it learns that the commands are shipped. So any replica can
+// continue the backup when it becomes the leader.
 //
 // Invariants:
 //   - Within a series, a position only rises.
@@ -68,10 +76,11 @@ type backlog struct {
 	// found to lack a base.
 	since         int64
 	appliedPoints []appliedPoint
-	// caughtUp says that all has been shipped, so that the next command sets since.
+	// caughtUp says that everything has been shipped. since is then out of date, and the next
+	// command that is applied sets it.
 	caughtUp bool
-	// pendingBase is the index of a base that is being uploaded and will be the position, if
-	// hasPendingBase is set.
+	// pendingBase is the index of a base that is being uploaded and will become the position. It is
+	// valid if hasPendingBase is set. The log after that index must be kept meanwhile.
 	pendingBase    flotilla.Index
 	hasPendingBase bool
 	// askedAt is when the leader last asked this replica to ship in its place.
@@ -106,7 +115,8 @@ func (t *tracker) markOpen(g flotilla.GroupID, since int64) {
 	}
 }
 
-// takeOver makes the next rounds ship a group although another node leads it.
+// takeOver makes the rounds ship a group although another node leads it. That lasts for
+// followerCheckAfter, during which hasTakenOver is true.
 func (t *tracker) takeOver(g flotilla.GroupID, now int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -151,9 +161,9 @@ func (t *tracker) applied(g flotilla.GroupID, index flotilla.Index, revision, no
 // thinned joins neighbouring applied points until about half are left. No joined point is much
 // longer than the others.
 func thinned(appliedPoints []appliedPoint) []appliedPoint {
-	// longest is the longest time that a joined point may cover. Any two neighbours that are kept
-	// cover more than that together, so a quarter of the limit here leaves at most about half of
-	// the points.
+	// longest is the longest time that a joined point may cover. It divides the whole time into
+	// maxAppliedPoints/4 = 256 parts. Any two neighbours in the result cover more than one part
+	// together, or they would have been joined. So at most about 512 points are left.
 	longest := (appliedPoints[len(appliedPoints)-1].last - appliedPoints[0].first) / (maxAppliedPoints / 4)
 	kept := appliedPoints[:1]
 	for _, point := range appliedPoints[1:] {
@@ -267,7 +277,7 @@ func (t *tracker) markIdle(g flotilla.GroupID, index flotilla.Index) {
 	}
 }
 
-// forget drops the positions of the groups that gone names.
+// forget drops the positions of the groups for which gone returns true.
 func (t *tracker) forget(gone func(flotilla.GroupID) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -40,9 +40,17 @@ type transport interface {
 	send(message encoded, released func()) error
 }
 
-// call is one request or stream of a client, over gRPC or JSON. The transport creates it. serve
-// chooses its keyspace and its caller, applies the limits, and runs the handler of its method. A
-// method is long-lived if it is a stream or may wait indefinitely, as Lock does.
+// call is one request or stream of a client, over gRPC or JSON. The transport creates it, and serve
+// takes it through these steps:
+//
+//  1. It chooses the keyspace, and finds out who the caller is. A call without a keyspace is
+//     unassigned, and gets a placeholder keyspace whose group is nil.
+//  2. It counts the call against the limits of its connection and its keyspace: on requests in
+//     progress, on streams, and on memory.
+//  3. It runs the handler of the method.
+//
+// A method is unary if it has one request and one response, and a stream otherwise. It is
+// long-lived if it is a stream or may wait indefinitely, as Lock does.
 type call struct {
 	// The transport sets these fields when the call arrives.
 
@@ -55,8 +63,9 @@ type call struct {
 	window    *window
 	// hostHeader is the host and port that the client asked for, in the header Host or :authority.
 	hostHeader string
-	// pathKeyspace is the keyspace that the link of another cluster has named in the gRPC path,
-	// before the method, or "". It counts in place of the host name.
+	// pathKeyspace is the keyspace named in the gRPC path, before the method, or "". Another
+	// cluster that follows a keyspace here selects it in this way. It counts in place of the
+	// host name.
 	pathKeyspace string
 	// token is what the client has sent as its token, if anything.
 	token string
@@ -76,7 +85,8 @@ type call struct {
 	// refusalCause is why the caller is not let in. It is for the log, since an anonymous caller
 	// gets another error.
 	refusalCause error
-	// requestedKeyspace is the name of the keyspace that the call is for, also if it is not let in.
+	// requestedKeyspace is the name of the keyspace that the call is for, even if the caller is
+	// refused.
 	requestedKeyspace string
 	// hostKeyspace is the name of the keyspace if the dialled host has selected it.
 	hostKeyspace string
@@ -141,8 +151,8 @@ func (c *call) withContext(ctx context.Context) *call {
 // releaseResponse gives back the memory of the latest response, unless that was sent.
 func (c *call) releaseResponse() { c.responseMemory.Swap(nil).Close() }
 
-// recv returns the client's next message, or io.EOF if it sends no more.
-// The message counts until the next call.
+// recv returns the client's next message, or io.EOF if it sends no more. The message's memory stays
+// reserved until recv is called again.
 func (c *call) recv() ([]byte, error) {
 	c.memory.Shrink(0)
 	// A client that only renews its lease still uses its token, which must not expire.
@@ -152,7 +162,8 @@ func (c *call) recv() ([]byte, error) {
 	return c.transport.recv(func(_ int, memory int64) error { return c.awaitMemory(memory) })
 }
 
-// recvRequest returns the only message of a client. The message counts until the method returns.
+// recvRequest returns the only message of a client. The message's memory stays reserved until the
+// method returns.
 func (c *call) recvRequest() ([]byte, error) {
 	admit := c.admitRequest
 	// The call has no keyspace, so it shares its limits with the calls of other tenants. Bound the
@@ -203,11 +214,14 @@ func (c *call) serve(m *method) (err error) {
 	if c.readOnly && m.writes && !(c.conn.isStandby() && standbyMayCall(m)) {
 		return rpctypes.ErrGRPCPermissionDenied
 	}
-	// Choose the keyspace and the caller.
+	// Choose the keyspace and the caller, unless the method needs no keyspace or finds its own
+	// (nodeLevel).
 	if !m.nodeLevel {
 		c.keyspace, err = c.choose()
 		switch {
 		case err == nil, m.beforeLogin && asksForLogin(err):
+			// Either the caller is let in, or it has yet to log in and the method may run without a
+			// keyspace until then.
 			c.loginError = err
 		case m.ofNode != nil && c.asksAboutNode(err):
 			// The caller reaches no keyspace, but the method can describe the node instead.
@@ -224,6 +238,7 @@ func (c *call) serve(m *method) (err error) {
 	} else {
 		c.keyspace = c.server.noKeyspace(c.conn.rights)
 		c.needsLeader = false
+		// The connection has no rights, so anybody may be calling.
 		if c.conn.rights == (pki.Rights{}) {
 			limit := int32(maxUnassignedCalls)
 			refusal := rpctypes.ErrGRPCRequestTooManyRequests
@@ -276,7 +291,8 @@ func (c *call) run(m *method) error {
 	purpose, memory := m.fixedCost()
 	fixed := c.keyspace.tenant.Memory.ReservationFor(purpose)
 	defer fixed.Close()
-	// Do not wait for the call's own memory, because a waiting call would already be using it.
+	// fixed is the memory that the call itself takes, besides its messages. Refuse the call if that
+	// is not free. Waiting would not help, because a waiting call uses that memory too.
 	if err := fixed.TryTake(memory); err != nil {
 		return err
 	}
@@ -318,13 +334,14 @@ func (c *call) serveLongLived(m *method) error {
 			return err
 		}
 		lifetime = c.server.leaderContext(k)
+		// This ends the interest in the leader that leaderContext has registered.
 		defer k.leaderCheck.leave()
 	}
 	stop := context.AfterFunc(lifetime, func() { cancel(context.Cause(lifetime)) })
 	defer stop()
 	if k.group != nil {
-		// End the call if its clients lose their access to the keyspace. This and endIfStranded
-		// begin to watch now, and return the function that stops it.
+		// End the call if its client loses access to the keyspace. endIfDenied and endIfStranded
+		// begin to watch immediately, and return the function that stops watching.
 		defer c.endIfDenied(k, cancel)()
 	}
 
@@ -351,7 +368,8 @@ func (c *call) serveLongLived(m *method) error {
 	case <-ctx.Done():
 	}
 
-	// The only long-lived unary methods are Lock and Campaign, whose key may have been written.
+	// The only long-lived unary methods are Lock and Campaign. They may have written their key
+	// before they were ended, so lockError chooses the error.
 	if m.unary != nil {
 		return lockError(context.Cause(ctx))
 	}

@@ -13,6 +13,11 @@ const maxInFlight = 128
 // plan holds the parameters of a schedule, which is one random sequence of inputs and faults. The
 // plan is drawn from the seed before the first step: the size of the cluster and the rates of
 // its faults.
+//
+// A schedule runs on a simulated cluster in which each node is a pair of two sides: our core, and
+// the reference, etcd's raft. Both sides get the same inputs, and their outputs are compared. Only
+// the messages of one side, the carrier, go onto the network. simulation.run plays random actions,
+// and then ends the faults and requires the cluster to converge.
 type plan struct {
 	nodes, voters int
 	carrier       int // the side whose messages the network carries
@@ -28,7 +33,17 @@ type plan struct {
 // syncAlways reports whether every write becomes durable right after its step.
 func (p *plan) syncAlways() bool { return p.sync >= 1 }
 
-// kind is a kind of action that a schedule can choose, and of the step that results.
+// kind is a kind of action that a schedule can choose, and of the step that results. Some need
+// a word:
+//
+//   - doSilence lets one to two election timeouts pass without a delivery.
+//   - doCut blocks links of the network, and doHeal opens all of them.
+//   - doChange proposes a change of the membership.
+//   - doUnreachable tells a leader that its messages to a peer could not be sent.
+//   - doSync makes some of a node's pending writes durable.
+//   - doLag cuts a node off while the others compact the entries that it lacks.
+//
+// The last constant, kinds, is their number.
 type kind int
 
 const (
@@ -215,8 +230,8 @@ func (w *simulation) drawChanges(leader *pair, n wire.NodeID) wire.ChangeSet {
 		}
 	}
 	if w.rng.IntN(4) == 0 {
-		// Make the set conditional on the current membership. IntN(4)/3 is 1 in one draw of four,
-		// and then makes the base wrong.
+		// Make the set conditional on the index of the current membership. IntN(4)/3 adds 1 in one
+		// draw of four, so that the condition fails.
 		set.SetBase = true
 		set.Base = leader.ours.core.Status().Membership.Index + wire.Index(w.rng.IntN(4)/3)
 	}
@@ -254,7 +269,8 @@ func (w *simulation) tickAll() {
 	}
 }
 
-// cut cuts p off in both directions, or one direction of one link.
+// cut cuts p off in both directions, or blocks one direction of one link. blocked[a] is a bit set
+// of the nodes that get nothing from a.
 func (w *simulation) cut(p *pair) {
 	if w.rng.IntN(2) == 0 {
 		w.blocked[p.id] |= 1 << w.anyPair().id
@@ -375,7 +391,8 @@ func (w *simulation) changeNotHeardOf() bool {
 	return false
 }
 
-// agreed reports whether every member has applied the whole log of leader p.
+// agreed reports whether every member has applied the whole log of p, and p still leads with no
+// change of the membership half done (no outgoing voters).
 func (w *simulation) agreed(p *pair) bool {
 	last := wire.Index(len(p.ours.log))
 	for _, n := range append(p.now.voting().list(), p.now.learners.list()...) {

@@ -18,14 +18,20 @@ import (
 // recordDataKey is the key of the JSON in a record's Secret.
 const recordDataKey = "record.json"
 
-// recordStore stores the records, which say what keyspaces each resource owns. It also decides
-// whether a record may grow within the limits of its namespace.
+// recordStore stores the records, and decides whether a record may grow within the limits of its
+// namespace.
 //
-// Reconciles of one namespace run concurrently, and must not both take the rest of its limits. So
-// the decision is made in memory under one lock. A record's usage grows in memory before the record
-// is written, and shrinks only afterwards. That is enough because only the leader writes records,
-// it loads them after its election, and one resource is never reconciled twice at a time. A record
-// that a restore adds later causes a reconcile, which counts it.
+// A resource is a tenant's Keyspace object in Kubernetes. Its record says what it owns, with one
+// claim for each keyspace. A record is stored as JSON in a Secret in the controller's namespace.
+// Its usage is the keyspaces and the storage that its claims count against the limits.
+//
+// Reconciles of one namespace run concurrently, and two of them must not both be given what is left
+// under its limits. So the store keeps all usages in memory, and decides under one lock. A usage
+// grows in memory before the record is written, and shrinks only afterwards.
+//
+// The usages in memory can be trusted for three reasons: only the elected controller writes
+// records, it loads them after its election, and one resource is never reconciled twice at a time.
+// A record that a restore adds later causes a reconcile, which counts it.
 type recordStore struct {
 	api     kube.Client
 	release Release
@@ -83,8 +89,9 @@ func asksToRevoke(record kube.Object) bool {
 	return record.GetAnnotations()[revokeAnnotation] == "true"
 }
 
-// read returns the record of a resource, or an empty one. It also counts a record that was restored
-// after load, and corrects a reservation whose write has failed.
+// read returns the record of a resource, or an empty one. It also sets the usage in memory to that
+// of the stored record. That counts a record that was restored after load, and takes back a
+// reservation whose write has failed.
 func (store *recordStore) read(ctx context.Context, resource types.NamespacedName) (*record, error) {
 	var s corev1.Secret
 	r := &record{Format: recordFormat, Resource: resource}
@@ -106,6 +113,8 @@ func (store *recordStore) write(ctx context.Context, r *record) (step, error) {
 	if err != nil {
 		return "", err
 	}
+	// r.stored and r.version are what the API server has, and are empty for a new record. r.revoke
+	// says that the Secret has the operator's revokeAnnotation, which a write removes.
 	unchanged := string(encoded) == r.stored && !r.revoke
 	newAndEmpty := len(r.Claims) == 0 && r.version == ""
 	if unchanged || newAndEmpty {
@@ -146,6 +155,7 @@ func (store *recordStore) write(ctx context.Context, r *record) (step, error) {
 	return done, nil
 }
 
+// count sets the usage in memory to that of r's claims.
 func (store *recordStore) count(r *record) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
@@ -156,7 +166,8 @@ func (store *recordStore) count(r *record) {
 	}
 }
 
-// reserve gives r the claims, or refuses as check does.
+// reserve is check, but also gives r the claims and counts them if they are allowed. The caller
+// then writes r.
 func (store *recordStore) reserve(r *record, held, claims []*claim, limit namespaceLimits) error {
 	store.mu.Lock()
 	defer store.mu.Unlock()
@@ -180,7 +191,8 @@ func (store *recordStore) checkLocked(owner types.NamespacedName, held, claims [
 	has, wants := usageOf(held), usageOf(claims)
 	count := len(wants.keyspaces)
 	storage := wants.storageBytes
-	// No other resource may have one of the keyspaces. Add up the usage of the namespace meanwhile.
+	// Refuse if another resource has one of the wanted keyspaces. The same loop adds up the usage
+	// of the other resources in the namespace.
 	for resource, other := range store.usages {
 		if resource == owner {
 			continue

@@ -57,7 +57,8 @@ func (a *Admin) replaceGroup(
 	create func(kind string) (wire.GroupID, error),
 ) (wire.GroupID, error) {
 	v := a.s.cfg.Meta.View()
-	// Before creating anything, check that the group has keys routed to it. The change is not used.
+	// Before creating anything, check that the group has keys routed to it. handOverShards is
+	// called only for its error.
 	if _, err := handOverShards(v, id, id); err != nil {
 		return 0, err
 	}
@@ -124,8 +125,9 @@ func (a *Admin) deleteKeyspace(ctx context.Context, name string, how Removal) er
 	if err == nil {
 		return a.unlessClosed(id, a.deleteGroup(ctx, id, how))
 	}
-	// The lookup may have failed because group 0 did not answer. If the local catalog knows the
-	// name, an earlier attempt may have closed that group.
+	// The lookup has failed, perhaps because group 0 did not answer. An earlier attempt may have
+	// closed the keyspace already, and the error should say so. Take the group's id from the local
+	// catalog for that.
 	if last, known := a.s.cfg.Meta.View().NameHolder(name); known {
 		return a.unlessClosed(last, err)
 	}
@@ -136,7 +138,8 @@ func (a *Admin) deleteKeyspace(ctx context.Context, name string, how Removal) er
 // earlier deletion has closed the group. A plain refusal would then suggest that the group still
 // exists, so the error is closedNotDeleted instead.
 func (a *Admin) unlessClosed(id wire.GroupID, err error) error {
-	// Keep a success, and an error that already says that this group's fate is unknown.
+	// Keep a success, and an error that already says that the outcome for this group is unknown
+	// (Ambiguous).
 	if e, ok := errors.AsType[*wire.Error](err); err == nil || ok && e.Ambiguous() && e.Group == id {
 		return err
 	}
@@ -160,9 +163,13 @@ func closedNotDeleted(id wire.GroupID, cause error) error {
 	}
 }
 
-// deleteGroup deletes group id. Unless how is Force, it first closes the group, which means that a
-// last entry in the group's own log stops all further writes. beforeDelete keeps a keyspace's
-// clients from landing in another keyspace afterwards.
+// deleteGroup deletes group id in up to three steps:
+//
+//  1. beforeDelete stores where the certificates of a keyspace's clients lead, so that those
+//     clients do not land in another keyspace afterwards.
+//  2. cfg.Close closes the group: a last entry in the group's own log stops all further writes.
+//     This is left out if how is Force, or if the steward is configured without a Close.
+//  3. The command DeleteGroup removes the group from the catalog.
 func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) error {
 	decide := func(v *catalog.View) (catalog.Change, error) {
 		if err := deletable(v, id); err != nil {

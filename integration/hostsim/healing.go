@@ -25,13 +25,20 @@ const (
 	placementTime = 2 * time.Minute
 )
 
-// healing is the last phase of a round. The faults have stopped, and the cluster must become stable
-// before the time limit. Sim.probe checks that periodically.
+// healing is the last phase of a round. A run has one or more rounds, each of which begins with a
+// period of faults. Then the faults stop, and the cluster must heal before the time limit, or the
+// run fails. Sim.probe checks that periodically. The cluster has healed when:
+//
+//   - Every member runs and is ready.
+//   - The replicas of each group agree on their leader, their members and their state.
+//   - Each client has completed an operation since the faults stopped.
+//   - Replicas are where the catalog wants them, in a run with stewards (plan.Managed).
+//   - All this has lasted for a while, and the idle groups have fallen asleep.
 type healing struct {
 	begun, done bool
 	limit       time.Duration
-	// stableSince is when the cluster was first seen healed. stable describes its leaders, terms
-	// and members at that time; any change of them restarts the wait.
+	// stableSince is when the cluster was first seen healed, or 0. stable describes the leaders,
+	// terms and members at that time; any change of them restarts the wait.
 	stableSince time.Duration
 	stable      string
 }
@@ -46,7 +53,8 @@ func (s *Sim) beginHealing() {
 		s.heal.limit += placementTime
 	}
 	if s.keyspace != nil {
-		// Allow time for all leases to expire.
+		// Allow time for all leases to expire. steady, the time since which the keyspace has had
+		// its leader, is measured anew.
 		s.keyspace.steady = 0
 		s.heal.limit += 2 * longestTTL * time.Second
 	}
@@ -107,9 +115,11 @@ func (s *Sim) probe() {
 // whyNotHealed returns the first reason why the cluster is not healed yet, or "" if it is.
 func (s *Sim) whyNotHealed() string {
 	if s.plan.Lost > 0 && !s.disaster.over {
+		// This run has a disaster, in which voters are lost permanently.
 		return "the recovery has not ended"
 	}
-	// Every member must be running and ready.
+	// Every member must be running and ready. A node that was removed and switched off (stageGone)
+	// does not count.
 	var stable strings.Builder
 	for _, h := range s.hosts {
 		switch {
@@ -230,7 +240,8 @@ func (s *Sim) commonStatus(g wire.GroupID) (all multiraft.GroupStatus, why strin
 }
 
 // stateDifference compares the state machines, once all replicas have applied the same entries. A
-// difference fails the run. The result is not "" if a node has yet to apply the latest epoch.
+// difference fails the run. The result is normally "". It is a reason to wait only if a node has
+// yet to apply the epoch of group 0's present leader.
 func (s *Sim) stateDifference() string {
 	first := s.remainingMembers()[0]
 	meta := first.status(wire.MetadataGroup)

@@ -15,15 +15,17 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// The backlog is the revisions that the source has and the copy lacks. This file decides whether to
-// catch up through a watch or from a snapshot, and implements the second way.
+// The backlog is the revisions that the source has and that the copy, the keyspace which follows
+// it, lacks. Normally the link's runner gets them through a session, which is one watch at a member
+// of the source. This file decides whether to catch up from a snapshot instead, and
+// implements that.
 //
-// For each watchBatch revisions that etcd sends to a watch that is behind, it reads the whole
-// backlog again, and applies no writes meanwhile. So the cost of a watch grows with the square of
-// the backlog. A snapshot has the same revisions, blocks no writes, and costs the same for any
-// backlog. If it is cheaper, the runner replays the backlog out of a snapshot. The keyspace stays
-// the same group, so the watches of its clients go on. What the source writes meanwhile is the
-// next, shorter backlog.
+// etcd sends a watch that is behind watchBatch (1,000) revisions at a time. For each such batch,
+// etcd reads the whole remaining backlog again, and applies no writes meanwhile. So the cost of a
+// watch grows with the square of the backlog. A snapshot has the same revisions, blocks no writes,
+// and costs the same for any backlog. If it is cheaper, the runner replays the backlog out of a
+// snapshot. The keyspace stays the same group, so the watches of its clients go on. What the source
+// writes meanwhile is the next, shorter backlog.
 
 // errLongBacklog ends a session, so that the runner can call replayBacklog.
 var errLongBacklog = errors.New("the copy is so far behind that a snapshot costs the source less than a watch")
@@ -75,8 +77,9 @@ func (s *session) checkBacklog(ctx context.Context, backlog int64, sampled sampl
 	if err != nil {
 		return err
 	}
-	// etcd's pages are at least half full, so the data that the copy has takes at most twice its
-	// size there. The rest of the bytes in use belongs to the backlog.
+	// Estimate the least size of the backlog. etcd's pages are at least half full, so the data that
+	// the copy has already takes at most twice its size in etcd's database. The rest of the bytes
+	// in use must belong to the backlog.
 	minBacklogBytes := inUse - 2*s.r.machine.Summary().Size
 	snapshotCost := float64(max(size, minSnapshotCost))
 	if watchCost(backlog, sampled, minBacklogBytes) > snapshotCost {
@@ -86,8 +89,9 @@ func (s *session) checkBacklog(ctx context.Context, backlog int64, sampled sampl
 }
 
 // checkLiveBacklog is checkBacklog for a watch that has just delivered events. If this node has
-// stalled, its idea of the source's revision is out of date, so it asks again before it reads on.
-// That pause is free: etcd spends nothing on a watch that is not read.
+// stalled, the source's revision as it last saw it is out of date, so it asks the source again
+// before it reads on. That pause costs etcd nothing, because it does no work for a watch that is
+// not read.
 func (s *session) checkLiveBacklog(ctx context.Context, events []*mvccpb.Event, stalled bool) error {
 	if stalled && !leaderStateOf(s.r.link()).Flotilla {
 		limited, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -154,7 +158,8 @@ type backlogReplay struct {
 }
 
 // begin loads the copy's last events, which the snapshot must repeat. If a compaction has removed
-// them, the history cannot be checked, and begin fails with errNeedsSnapshot.
+// them, the history cannot be checked. begin then fails with errNeedsSnapshot, which asks for a
+// whole new copy in place of a replay.
 func (b *backlogReplay) begin(head state.Head) (err error) {
 	b.copied, b.compacted = b.r.revision(), head.Compacted
 	b.known, err = b.r.lastEvents(b.copied, head.Compacted)

@@ -14,13 +14,14 @@ import (
 )
 
 const (
-	// maxSwitchLag is how long the keyspace may need to catch up. The pause of the switch would be
-	// at least as long.
+	// maxSwitchLag is the longest time that the keyspace may need to catch up with its source. The
+	// pause of the switch, in which neither side takes writes, would be at least as long.
 	maxSwitchLag = 500 * time.Millisecond
-	// lagSamples is how often that is measured, so that one slow sync refuses no switch.
+	// lagSamples is how often the lag is measured. One good sample suffices, so that a single slow
+	// sync refuses no switch.
 	lagSamples = 3
-	// rehearsalLasts is how long the comparison of a dry run stays valid. It allows for comparing
-	// the other keyspaces of a site.
+	// rehearsalLasts is how long the comparison of a dry run stays valid. It leaves time to compare
+	// all other keyspaces of the cluster, before they are switched together.
 	rehearsalLasts = time.Hour
 	// safeTTL is the shortest lease TTL, in seconds, that is safe if the leader fails during a
 	// switch. The source then stays fenced until the next leader lifts the fence.
@@ -54,11 +55,15 @@ func (c Check) named(name string) Check {
 	return c
 }
 
-// preflight runs the checks before a switch. Everything slow happens here, while the source still
-// takes writes.
+// preflight runs the checks before a planned switch, in which a keyspace takes over from the source
+// that it follows. It runs in the link's runner, at the keyspace's leader. Everything slow happens
+// here, while the source still takes writes. So some checks also do work: they wait for the
+// keyspace to catch up, compare all keys, and copy the source's users and leases.
 type preflight struct {
 	*runner
-	// These are the options of the switch; see SwitchOptions.
+	// These are the options of the switch; see SwitchOptions. quiet concerns the check for clients
+	// that still write to the source directly, and failover says that those clients move only after
+	// the switch. rehearsed allows the comparison of an earlier dry run to be reused.
 	quiet                       time.Duration
 	dryRun, failover, rehearsed bool
 
@@ -179,6 +184,7 @@ func (p *preflight) checkSource(ctx context.Context) Check {
 
 func (p *preflight) checkEqual(ctx context.Context) Check {
 	l := p.link()
+	// The link stores the revision and the time of the last comparison that found no difference.
 	if p.rehearsed && l.Compared > 0 && time.Since(time.UnixMilli(l.ComparedAt)) < rehearsalLasts {
 		return passed("both sides were equal at revision %d", l.Compared)
 	}

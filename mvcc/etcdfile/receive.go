@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// bufferBytes holds both meta pages at any page size.
+	// bufferBytes is the size of the read buffer. It holds both meta pages at any page size.
 	bufferBytes = 256 << 10
 	minPageSize = 1 << 10
 	maxPageSize = 64 << 10
@@ -44,9 +44,17 @@ var formats = []struct {
 }
 
 // tempDatabase is a database in a temporary file.
+//
+// A snapshot of etcd is a database file of bbolt, and may have a SHA-256 checksum appended. It has
+// these parts:
+//
+//  1. Two meta pages, which give the size of a page and the number of pages in use.
+//  2. The other pages in use. The temporary file ends here, after size bytes.
+//  3. Perhaps unused space, called slack.
+//  4. Perhaps the 32 bytes of the checksum, which covers all that comes before.
 type tempDatabase struct {
 	*os.File
-	ctx            context.Context // of the one import
+	ctx            context.Context // of the import that the file belongs to
 	size, pageSize int64
 	hasChecksum    bool // whether it came with a checksum
 	ahead          readAhead

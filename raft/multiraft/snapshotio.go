@@ -12,13 +12,16 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// This file has the calls that move a state into a machine or out of it. A mistake there loses data
-// without an error, so the engine checks all that it can see of them.
+// This file has the two calls that move a state into a state machine or out of it. Restore loads a
+// snapshot into the machine. Frozen.WriteTo writes a state that the machine has frozen to a
+// snapshot. Applications implement both, and a mistake there loses data without an error: Restore
+// may stop reading too early, and WriteTo may ignore a failed write or forget to flush. So the
+// engine wraps the reader and the writer, and checks all that it can see of them.
 
 // RestoreNote is a node's durable record of the last Restore of a machine on disk. Such a machine
-// stores only the index, without the term, and a crash can come between its Restore and the move of
-// the log. If the snapshot is then lost, only this note shows that the log's entries up to that
-// index may differ from those in the state.
+// stores only the index of its state, without the term. After the Restore, the log is reset to
+// begin after the snapshot, and a crash can come in between. If the snapshot is then lost, only
+// this note shows that the log's entries up to that index may differ from those in the state.
 type RestoreNote struct {
 	Index wire.Index
 	Term  wire.Term
@@ -26,7 +29,8 @@ type RestoreNote struct {
 	Partial bool
 }
 
-// recordRestore has Config.NoteRestore store n, if m keeps its state on disk.
+// recordRestore has Config.NoteRestore store n, if m keeps its state on disk. Such a machine is
+// recognized by its method Applied.
 func (e *Engine) recordRestore(m Snapshotter, id wire.GroupID, n RestoreNote) error {
 	if _, durable := m.(interface{ Applied() wire.Index }); !durable || e.cfg.NoteRestore == nil {
 		return nil
@@ -49,9 +53,17 @@ func (e *restoreError) Error() string {
 func (e *restoreError) Unwrap() error { return e.cause }
 
 // load restores m from the stored snapshot s. onChunk is called with the size of each chunk that
-// was read, and its error ends the reading. After a *restoreError the machine's state is undefined.
-// Other errors leave it unchanged: those of the store and of onChunk, wire.ErrNoSpace, and a stop
-// of the engine.
+// was read, and its error ends the reading.
+//
+// The error says whether the machine can still be used. After a *restoreError its state is
+// undefined. That is the result if:
+//
+//   - Restore has panicked, or has ended its goroutine.
+//   - Restore has returned nil without reading the whole state.
+//   - Restore has returned an error of its own, and the snapshot is intact.
+//
+// Other errors leave the machine unchanged: those of the store and of onChunk, wire.ErrNoSpace, and
+// a stop of the engine.
 func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, onChunk func(bytes int) error) error {
 	var broken error   // a *restoreError, if the machine is to blame
 	undefined := false // the machine's state is undefined, even if a damaged snapshot was the cause
@@ -82,13 +94,14 @@ func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, onChunk 
 		if undefined || machineFailed {
 			broken = &restoreError{cause: err}
 		} else if from.err != nil && !errors.Is(err, from.err) {
-			// The store must learn of damage, whatever error the machine has returned.
+			// The stream has failed, and the machine has returned another error in its place. Add
+			// the stream's error, because the store must learn of damage.
 			err = fmt.Errorf("%w: %w", err, from.err)
 		}
 		return err
 	})
-	// Blame the machine, except if it returned an ordinary error and the store then found the
-	// snapshot damaged. That error was a correct refusal.
+	// Blame the machine, unless it has returned an ordinary error and the store has then found the
+	// snapshot damaged. The machine was right to refuse such a snapshot.
 	if broken != nil && (undefined || !errors.Is(err, snapshotstream.ErrCorrupt)) {
 		return broken
 	}
@@ -106,7 +119,7 @@ type restoreReader struct {
 	onChunk func(bytes int) error
 	call    *machineCall
 
-	mu     sync.Mutex // a machine may have left a goroutine behind
+	mu     sync.Mutex // Restore may have left a goroutine behind that still reads
 	closed bool
 	bytes  int64
 	last   int // the size of the last chunk
@@ -130,7 +143,8 @@ func (r *restoreReader) Read(p []byte) (n int, err error) {
 	// Time spent in the store must not make the machine's call count as stuck.
 	r.call.pause()
 	defer r.call.resume()
-	// Report the previous chunk. Read on only if the engine runs and onChunk has no objection.
+	// Pass the size of the previous chunk to onChunk. Read on only if the engine still runs and
+	// onChunk returns nil.
 	err = cmp.Or(r.e.stopReason(nil), r.onChunk(r.last))
 	if err == nil {
 		n, err = r.from.Read(p)
@@ -169,8 +183,9 @@ func (r *restoreReader) checkEnd() error {
 }
 
 // CheckConsumed returns an error if a Restore that has returned nil has left some of state unread.
-// A decoder that knows where its value ends need not have asked for io.EOF, and that of JSON may
-// leave the encoder's line feed.
+// It is called when Restore has not read up to io.EOF, which is no mistake if a decoder knows where
+// its value ends. One line feed may be left too, because JSON's encoder appends one that its
+// decoder does not read.
 func CheckConsumed(state io.Reader) error {
 	// Two bytes are enough to tell a single line feed from anything longer.
 	rest, err := io.ReadAll(io.LimitReader(state, 2))
@@ -189,7 +204,7 @@ type snapshotWriter struct {
 	g    *group
 	call *machineCall
 
-	mu    sync.Mutex // a machine may have left a goroutine behind
+	mu    sync.Mutex // WriteTo may have left a goroutine behind that still writes
 	bytes int64
 	err   error
 }

@@ -39,8 +39,8 @@ const (
 	tokenHeader = "Keyspace-Token"
 )
 
-// browsedKey is one version of a key. Key and Value are cut short if they are shorter than their
-// sizes say.
+// browsedKey is one version of a key. Key and Value may be cut short, and KeyBytes and ValueBytes
+// are their full sizes.
 type browsedKey struct {
 	Key            []byte `json:"key"`
 	KeyBytes       int    `json:"key_bytes"`
@@ -67,9 +67,10 @@ type browserPage struct {
 	Compacted bool  `json:"compacted,omitzero"`
 }
 
-// Browse serves the status page's read-only browser of keys. It is meant for server.Config.Browse,
-// and routes by the path values "keyspace" and "what". Its caller may read exactly what it could
-// read at the etcd port; see admitHTTPCaller.
+// Browse serves the status page's read-only browser of keys. It is meant for server.Config.Browse.
+// The path value "keyspace" names the keyspace, and "what" the request: keys, history, diagnosis or
+// login. The HTTP client may read exactly what it could read at the etcd port, because its requests
+// run as ordinary calls of etcd's API; see admitHTTPCaller.
 func (s *Server) Browse(w http.ResponseWriter, r *http.Request) {
 	answer, err := s.browse(r)
 	if err == nil {
@@ -160,9 +161,9 @@ func (caller *httpCaller) login(body io.Reader) (any, error) {
 	return map[string]string{"token": answer.Token}, err
 }
 
-// diagnosis returns the diagnosis with its keys, if the HTTP caller may read every key. It makes no
-// call of etcd's API, because an open page would then keep the keyspace awake and be one of its
-// busiest clients.
+// diagnosis returns the keyspace's diagnosis. That names keys, so the HTTP caller must have the
+// right to read every key. The right is checked without a call of etcd's API, because an open page
+// would otherwise keep the keyspace awake and be one of its busiest clients.
 func (caller *httpCaller) diagnosis() (_ any, err error) {
 	c := &call{ctx: caller.ctx, server: caller.server, conn: caller.conn, token: caller.token}
 	c.keyspace, err = c.choose()
@@ -246,11 +247,12 @@ func (caller *httpCaller) history(key []byte, revision int64) (browserPage, erro
 	return page, nil
 }
 
-// askRange reads linearizably. A standby refuses that, as does a fenced keyspace for keys with a
-// lease. askRange then falls back to a serializable read.
+// askRange reads linearizably, and falls back to a serializable read if the keyspace refuses that.
+// A keyspace that follows a source refuses it. So does one that another keyspace has taken over
+// from (it is fenced), for keys with a lease.
 func (caller *httpCaller) askRange(request *pb.RangeRequest, answer *pb.RangeResponse) error {
 	err := caller.invoke(pb.KV_Range_FullMethodName, request, answer)
-	// A standby refuses with ErrFollowing, and a fenced keyspace with ErrCorrupt.
+	// A following keyspace refuses with ErrFollowing, and a fenced one with ErrCorrupt.
 	request.Serializable = errors.Is(err, statusOf(mvccwire.ErrFollowing)) ||
 		errors.Is(err, statusOf(mvccwire.ErrCorrupt))
 	if request.Serializable {

@@ -19,13 +19,19 @@ const memoryWait = time.Minute
 // must close reservation, which accounts for their memory.
 type SendEvents = func(selection *watch.Selection, events []byte, more bool, reservation *budget.Reservation) error
 
-// A revision is large if its events do not fit in one batch of history, as when one command deletes
-// a million keys. Such a revision is read in slices (sliceWalk), and handled in two steps:
+// A Feed reads a keyspace's new events in batches of whole revisions, and gives them to a hub
+// (package watch). The hub passes them on to the live watches, which are those that are up to date.
+// A watch that has fallen behind is served by its own stream instead. The hub and its streams may
+// only be used inside Feed.Do.
 //
-//  1. The feed's goroutine finds out which live watches want any of its events (passLarge). Those
-//     watches fall behind, and the others move past the revision.
-//  2. Each stream with such a watch then reads the revision for itself, and queues or sends the
-//     events that it wants (deliverLarge).
+// A revision is large if its events do not fit in one batch, as when one command deletes a million
+// keys. Such a revision is read in slices (sliceWalk), and handled in two steps:
+//
+//  1. The feed's goroutine shows the events to a watch.Sieve, which finds the live watches that
+//     want any of them (passLarge). Those watches fall behind, and the others move past the
+//     revision.
+//  2. Each stream with such watches then reads the revision for itself (deliverLarge). A
+//     watch.Selection of these watches picks the events, which the stream queues or sends.
 
 var errTooMany = errors.New("the events of one revision do not fit in the watch's queue")
 
@@ -57,7 +63,8 @@ func (f *Feed) sift(ctx context.Context, sieve *watch.Sieve, revision int64) err
 	var ranges []watch.Range
 	f.Do(func(*watch.Hub) { ranges = sieve.Ranges() })
 	if ranges != nil {
-		// feedMemory covers a batch of this size.
+		// This read needs no reservation, because the feed's own memory (feedMemory) covers a batch
+		// of minBatch bytes.
 		h, err := f.read(ctx, historyRequest{
 			from:     revision,
 			noPrev:   true,
@@ -67,6 +74,7 @@ func (f *Feed) sift(ctx context.Context, sieve *watch.Sieve, revision int64) err
 		if guard.Aborted(err) {
 			return err
 		}
+		// The batch has all the wanted events of the revision. Otherwise go on to the slices.
 		if err == nil && h.Through >= revision {
 			f.Do(func(*watch.Hub) { sieve.Add(h.firstRevision()) })
 			return nil
@@ -84,8 +92,9 @@ func (f *Feed) sift(ctx context.Context, sieve *watch.Sieve, revision int64) err
 	})
 }
 
-// deliverLarge delivers a large revision to the watches of s. If they want only a few of its
-// events, those are queued. Otherwise each watch gets its events through send.
+// deliverLarge delivers a large revision to the watches of s that need it next. If they want only a
+// few of its events, those are queued. Otherwise each watch gets its events through send, or is
+// canceled if send is nil.
 func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64, send SendEvents) error {
 	var (
 		selection *watch.Selection
@@ -182,8 +191,9 @@ func tooLarge(revision int64, err error) string {
 	return fmt.Sprintf("flotilla: revision %d is too large for a watch without fragments: %s", revision, why)
 }
 
-// sendFragments sends a fragment for each slice. If the last slice has no event for the watch, an
-// empty message ends the response.
+// sendFragments sends a fragment for each slice that has events for the watch. The last message
+// must say that no more follow. So if fragments were sent and the last slice has no event, an empty
+// message ends the response.
 func (f *Feed) sendFragments(ctx context.Context, selection *watch.Selection, send SendEvents) error {
 	begun := false
 	return f.walk(selection).each(ctx, func(events []watch.Event, more bool, reservation *budget.Reservation) error {

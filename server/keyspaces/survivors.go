@@ -49,9 +49,10 @@ func (n *Node) localMachine(_ context.Context, id flotilla.GroupID) (*mvcc.Machi
 	return machine, nil
 }
 
-// ExportRemains implements steward.Restorer: it exports from the best surviving replica. It also
-// asks nodes that are no members by the local catalog, because without a quorum the catalog may
-// never learn of the last move.
+// ExportRemains implements steward.Restorer: it exports a keyspace that has no quorum from its best
+// surviving replica. It asks all reachable nodes, and not only the members that the local catalog
+// lists. A replica may have moved just before the quorum was lost, and the catalog may never learn
+// of that.
 func (n *Node) ExportRemains(ctx context.Context, id flotilla.GroupID, w io.Writer) (revision int64, err error) {
 	nodes := slices.Compact(slices.Sorted(slices.Values(slices.Concat(n.membersOf(id), n.host.Reached()))))
 	handle, err := exportFurthest(ctx, n.host, nodes, id)
@@ -63,7 +64,13 @@ func (n *Node) ExportRemains(ctx context.Context, id flotilla.GroupID, w io.Writ
 	return handle.Revision, n.snapshotOf(handle).writeTo(ctx, w)
 }
 
-// survivorSearch is the search for the best export of a keyspace that has no quorum.
+// survivorSearch is the search for the best export of a keyspace that has no quorum. exportFurthest
+// repeats three steps until one export succeeds:
+//
+//  1. survey asks each node how far its replica has applied, and where its log ends.
+//  2. best picks the nodes with the newest log, as an election would. The log counts because an
+//     export includes the entries that the replica has not applied yet.
+//  3. exportAt asks those nodes, one after the other, for the export.
 //
 // A replica can fail between reporting its progress and making the export. For example, a replica
 // that was just removed from the group serves until its node learns of the removal. Any replica
@@ -143,9 +150,9 @@ func exportFurthest(
 	}
 }
 
-// survey updates the progress of each replica. A node that is overloaded or in another epoch is
-// asked again, for up to twice queryTimeout, because a silent node can use up the first
-// queryTimeout.
+// survey updates the progress of each replica. A node that refuses only for the moment, because it
+// is overloaded or in another epoch, is asked again. The first round alone takes queryTimeout if a
+// node is silent, so the retries go on for twice that time.
 func (search *survivorSearch) survey(ctx context.Context, nodes []flotilla.NodeID) {
 	for since := time.Now(); ; {
 		var again []flotilla.NodeID
@@ -160,6 +167,7 @@ func (search *survivorSearch) survey(ctx context.Context, nodes []flotilla.NodeI
 			case err == nil:
 				search.ends[answer.Node] = end
 			case code == wire.CodeUnknownGroup:
+				// The node says that it has no replica in service.
 				delete(search.progress, answer.Node)
 			case code == wire.CodeStaleEpoch || code == wire.CodeOverloaded:
 				again = append(again, answer.Node)
@@ -181,7 +189,8 @@ func (search *survivorSearch) exportAt(ctx context.Context, node flotilla.NodeID
 	if err != nil || handle.Revision >= search.progress[node].Revision {
 		return handle, err
 	}
-	// A read at the end frees the file. If it fails, the holder frees the file later.
+	// Reading at the end of the export's file makes the node free it. If the read fails, the node
+	// frees the file later.
 	_, _ = exportChunkService.Call(ctx, search.via, node, chunkRequest{handle.Ticket, handle.Size})
 	return exportHandle{}, &wire.Error{
 		Code:   wire.CodeUnknownGroup,

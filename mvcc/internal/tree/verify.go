@@ -11,7 +11,8 @@ import (
 )
 
 // Inspect returns the newest commit of a file that nobody writes, with its metadata. It needs no
-// permission to write. The caller holds the file, and must Retire and Release it.
+// permission to write. The file is returned with one reference (see File.Hold), so the caller must
+// Retire and Release it.
 func Inspect(path string) (Version, []byte, error) {
 	pool := new(Pool)
 	v, metadata, err := pool.Load(path)
@@ -28,6 +29,7 @@ func Inspect(path string) (Version, []byte, error) {
 }
 
 // CompareHeaders verifies that the disk has the headers that Inspect has got from the page cache.
+// The headers are the bytes before firstNode.
 func (f *File) CompareHeaders() (err error) {
 	cached := make([]byte, firstNode)
 	stored := make([]byte, firstNode)
@@ -41,12 +43,15 @@ func (f *File) CompareHeaders() (err error) {
 	return f.readError(ref{}, err)
 }
 
-// Check verifies the nodes of v, beginning at the leaf with the key from, until it has read limit
-// bytes. next is the key to go on with, or nil at the end. The caller holds the file.
+// Check verifies the checksums of the nodes of v, beginning at the leaf with the key from, until it
+// has read limit bytes. next is the key to go on with, or nil at the end. The caller must keep the
+// file open (File.Hold).
 //
-// Check reads the disk itself, and neither uses nor fills a cache. If a node is corrupt on the disk
-// but intact in the page cache, Check writes it again from there; see Refreshed. In a file that
-// Inspect has opened, nothing may be written, so that counts as damage.
+// An ordinary read may be served from the operating system's page cache, which hides damage on the
+// disk until the next reboot. So Check reads the disk itself, and neither uses nor fills a cache.
+// If a node is corrupt on the disk but intact in the page cache, Check writes it again from there,
+// which is called refreshing it; see Refreshed. In a file that Inspect has opened, nothing may be
+// written, so such a node counts as damage.
 func (v Version) Check(from []byte, limit int64) (next []byte, bytes int64, err error) {
 	c := check{file: v.File, limit: limit}
 	if v.root.size > 0 {
@@ -64,12 +69,14 @@ type check struct {
 	disk         *pagecache.UncachedReader
 	limit, bytes int64
 	leaves       window
-	// leaf says that a leaf was read. A Check that ended before that would make no progress.
+	// leaf says that a leaf has been read. The limit applies only from then on, because a Check
+	// that ended earlier would make no progress.
 	leaf bool
 	next []byte
 }
 
-// node verifies the subtree at, from the key from on. When it reaches the limit, it sets c.next.
+// node verifies the subtree with the ref at, skipping the children before the key from. When it
+// reaches the limit, it sets c.next to the key at which to go on.
 func (c *check) node(at ref, from []byte, buffer *window) error {
 	n, err := c.fetch(at, buffer)
 	if err != nil {
@@ -86,8 +93,8 @@ func (c *check) node(at ref, from []byte, buffer *window) error {
 	if from != nil {
 		i, _ = n.search(from)
 	}
-	// All leaves share one read-ahead buffer. Each higher level needs its own, since n must
-	// stay valid.
+	// below is the buffer for reading the children. All leaves share one, which reads ahead. A
+	// child that is a branch needs another buffer than n, since n must stay valid.
 	if n.level() > 1 {
 		below = new(window)
 	}
@@ -119,14 +126,15 @@ func (c *check) fetch(at ref, buffer *window) (node, error) {
 		return nil, c.file.readError(at, cmp.Or(err, errChecksum))
 	}
 
-	// If the page cache has the node intact, write it to the disk again from there.
+	// The disk's copy is bad. Read the node through the page cache, and if it is intact there,
+	// write it to the disk again.
 	n, err = c.file.fetch(at, new(window))
 	if err != nil {
 		return nil, err
 	}
 	defer c.file.beginRead()()
-	// A sector that the disk cannot read even after it was written again is damage, whatever the
-	// cache has.
+	// If the disk cannot read a sector even after it was written again, that is damage, whatever
+	// the cache has.
 	return n, c.file.readError(at, c.file.recordRefresh(c.disk.Refresh(at.offset, len(n))))
 }
 
@@ -173,12 +181,13 @@ func Incoherent(err error) bool {
 	return errors.Is(err, ErrDamaged) && !errors.As(err, new(*damage)) && !errors.Is(err, errGone)
 }
 
-// Recheck tells whether the error earlier, which a read of the file at path has returned, was
-// transient. It returns nil if so, and otherwise the damage:
+// Recheck finds out whether an error was transient. earlier is the error that a read of the file at
+// path has returned. Recheck returns nil if it was transient, and otherwise the damage:
 //
 //   - If earlier is about a node, Recheck reads that node once more.
-//   - If it is about the headers, which Load checks, Recheck makes sure that the disk has them.
+//   - If it is about the headers (its ref is zero), Recheck makes sure that the disk has them.
 //   - If it is Incoherent, it stands.
+//   - Any other error counts as transient.
 func Recheck(path string, earlier error) error {
 	d, ok := errors.AsType[*damage](earlier)
 	if Incoherent(earlier) {

@@ -18,7 +18,8 @@ import (
 type Standby struct {
 	// Of has the URLs of the source's etcd ports.
 	Of []string `max:"urls" binary:"text" json:"of,omitzero"`
-	// Credentials is a directory that every node has, or empty.
+	// Credentials is the path of a directory with the credentials for the source, which every node
+	// must have. It may be empty.
 	Credentials string `max:"text" json:"credentials,omitzero"`
 	// Keyspaces selects the source's keyspaces to follow, and Except excludes some of them. Both
 	// are patterns of names, in which * stands for any characters and ? for one. If Keyspaces is
@@ -89,10 +90,11 @@ func (s *View) Standby() Standby {
 // have lost changes, because it is a hash of:
 //   - the cluster's id, which differs in a restored cluster
 //   - the epoch of the last recovery of group 0
-//   - the generation of the first registered node, which differs in a cluster that was bootstrapped
-//     again with the same flags and so has the same id
+//   - the generation of the first registered node, which identifies its data directory. It differs
+//     in a cluster that was bootstrapped again with the same flags, and so has the same id
 //
-// So the life also changes if the first node gets a new disk, which errs on the safe side.
+// So the life also changes if the first node gets a new disk, although nothing is lost then. That
+// errs on the safe side.
 func (s *View) Life() uint64 {
 	meta, _ := s.FindGroup(wire.MetadataGroup)
 	id := s.Identity.ClusterID
@@ -150,7 +152,8 @@ func (s *View) Issuers(keyspace string) []Issuer {
 	return slices.Clip(s.accessOf(id).Issuers)
 }
 
-// SetIssuers replaces Access.Issuers of a keyspace. It has the limits of Trust.
+// SetIssuers replaces Access.Issuers of a keyspace. The same limits on number and size apply as to
+// the command Trust.
 type SetIssuers struct {
 	ID      wire.GroupID
 	Issuers []Issuer `max:"authorities"`

@@ -23,6 +23,15 @@ type Event struct {
 const eventOverhead = 128
 
 // Changes is a part of a keyspace's history.
+//
+// The history is stored as records, one for each change of a key. A record's position is its
+// revision and its number within that revision (sub). Its "pair" is the encoded key and value. A
+// compaction makes the history before the compact revision (Compacted) unreadable to clients. The
+// sweep then removes the obsolete records from the file, in the background and a little later.
+//
+// There are three ways to read the history. Machine.Changes obeys the compact revision.
+// Machine.Tail also reads what the sweep has not removed yet. Machine.Slice is Tail in
+// bounded pieces.
 type Changes struct {
 	Events    []Event // whole revisions, in order
 	Through   int64   // no event up to this revision is missing; at most Revision
@@ -37,9 +46,9 @@ func (m *Machine) Changes(from int64, maxBytes int, withPrev bool) (Changes, err
 	return m.wholeRevisions(from, maxBytes, withPrev, func(d *draft) int64 { return d.Compacted })
 }
 
-// Tail is Changes for a reader that follows the writes closely, and must not be overtaken by a
-// compaction right after one. It also returns compacted history that this replica still has, which
-// it does for at least two seconds.
+// Tail is Changes for a reader that follows the writes closely. Such a reader must not fail because
+// a compaction comes right after a write. So Tail also returns compacted history that this replica
+// still has. A replica keeps that for at least two seconds.
 func (m *Machine) Tail(from int64, maxBytes int, withPrev bool) (Changes, error) {
 	return m.wholeRevisions(from, maxBytes, withPrev, (*draft).oldestWatchable)
 }
@@ -48,15 +57,17 @@ func (m *Machine) Tail(from int64, maxBytes int, withPrev bool) (Changes, error)
 // to which the sweep removes history from the file, and it lags behind the compact revision.
 func (d *draft) oldestWatchable() int64 { return d.sweep.goal }
 
-// eachChange yields the records (the stored changes) from a position through a revision, for a
-// reader whose history begins at the revision oldest.
+// eachChange yields the records from a position through a revision, for a reader whose history
+// begins at the revision oldest. If revisions are missing in between, it stops there, and notes
+// that in s.
 func (d *draft) eachChange(s *Slice, from position, oldest, through int64, yield func(record) bool) {
-	// A recovery or a promotion skips many revisions and compacts at the new one. The slice s must
-	// end before such a jump, and the skipped revisions must be reported as compacted: a watcher
-	// may have seen events with those revisions at the lost replicas, or at the source.
+	// A recovery or a promotion raises the revision by a large step, and compacts at the new
+	// revision. The slice s must end before such a jump, and the skipped revisions must be reported
+	// as compacted. A watcher may have seen events with those revisions at the lost replicas, or at
+	// the source, and must not go on as if it had missed nothing.
 	//
-	// No revision up to and including gapless is missing. It starts at the last revision that the
-	// reader has seen any part of.
+	// gapless is the revision up to which none is missing. It starts at the last revision that the
+	// reader has seen any part of. wanted says that yield has not asked to stop.
 	gapless := max(from.revision-boolToInt(from.sub == 0), oldest, 1)
 	wanted := true
 	d.eachRecord(from, through, func(r record) bool {
@@ -112,17 +123,18 @@ type SliceQuery struct {
 	Wants func(key []byte, deleted bool) (event, prev bool)
 	// If Ranges is set, the slice may skip the changes of all other keys, and spends no time on
 	// them (leap.go). If finding the changes of the ranges would take too long, the answer is an
-	// ordinary slice of a few KiB at most. Slice.Leapt tells which of the two it is.
+	// ordinary slice of a few KiB at most. Slice.Leapt is set in the first case.
 	Ranges []KeyRange
 }
 
 // Slice is either whole revisions or a part of one revision. It is a part if the query's Skip or
-// its own Rest is not 0. All replicas count the changes of a revision alike, so another replica can
-// go on where one has stopped.
+// its own Rest is not 0. All replicas number the changes of a revision alike, so another replica
+// can go on where one has stopped.
 type Slice struct {
 	Changes
 	// If Rest is not 0, the slice ends within a revision. Rest is the number of that revision's
-	// changes that have been covered, and Through is the revision before.
+	// changes that have been covered so far, which is the Skip of the next query. Through is then
+	// the revision before.
 	Rest int64
 	// If Need is not 0, the slice is empty because the first event alone exceeds MaxBytes. Need is
 	// the size of that event in bytes.
@@ -232,7 +244,8 @@ func (m *Machine) readHistory(
 			return nil
 		}
 
-		// Bypass the cache: a long history would push the keys of all keyspaces out of it.
+		// Once makes the reads bypass the cache. A long history would push the keys of all
+		// keyspaces out of it.
 		d.data.Once = true
 		fill(d, &s, from, oldest(d))
 		return nil
@@ -255,11 +268,13 @@ func (d *draft) peekEvent(r record, kv mvccwire.KeyValue, withPrev bool) Event {
 		return e
 	}
 
-	// A transaction may change a key several times. Go back to its first change in this revision.
+	// r.previous is the position of the key's previous change. A transaction may change a key
+	// several times, so go back to its first change in this revision.
 	for r.previous.revision == e.Revision {
 		r = d.peekRecord(r.previous)
 	}
-	// If the change before was a deletion, the sweep may have removed it.
+	// The record before that has the previous pair, unless it is a deletion. A deletion may also be
+	// missing, because the sweep has removed it.
 	if value := d.peek(recordKey(d.key[:0], r.previous)); value != nil {
 		if before := readRecord(d.key, value); !before.deleted {
 			e.Prev = before.pair

@@ -12,8 +12,8 @@ const (
 	// milestoneKeys is how many keys lie between two milestones. Counting that many is cheap next
 	// to reading a page of 500 values.
 	milestoneKeys = 1024
-	// Milestones lie another milestoneKeys apart for each milestoneKeyBytes of a key's length, so
-	// that long keys take no more memory than short ones.
+	// The distance between two milestones grows by milestoneKeys for each milestoneKeyBytes of a
+	// key's length. So the milestones of long keys take no more memory than those of short ones.
 	milestoneKeyBytes = 128
 	// recordSteps is the cost of reading a short record, in steps. A step is the time that it takes
 	// to count one key.
@@ -30,8 +30,12 @@ const (
 //	milestones:           d:5      g:2
 //	count from b = 2 (scanned: b, c) + 5
 //
-// A rangeCount is a fact about the keyspace's history, and not about the file or the layers. So no
-// write, flush, sweep or rewrite makes it wrong.
+// A range is identified by its end alone, because each page begins at another key. A rangeCount is
+// a fact about the keyspace's history, and not about how that is stored. So no later write, and no
+// maintenance of the file, makes it wrong.
+//
+// Two caches appear in this file. d.counts has the cached rangeCounts. The other holds nodes of the
+// file's tree, and a reader with Once set bypasses it.
 type rangeCount struct {
 	end      string // the end of the range, as in a span
 	revision int64
@@ -88,9 +92,9 @@ func (c rangeCount) thinned(gap int64) rangeCount {
 	return c
 }
 
-// countCached is countKeys with the help of the cache: it scans only up to the next milestone, and
-// caches the new milestones that it passes. It is for queries only. The draft must have no changes,
-// and d.work is not raised, because the cost depends on what this replica has cached.
+// countCached is countKeys with the help of the cached counts. It scans only up to the next
+// milestone, and caches the new milestones that it passes. It is for queries only: the draft must
+// have no changes, and the cost is not added to d.work, which must be the same on all replicas.
 func (d *draft) countCached(s span, revision int64) int64 {
 	cached, known := d.rangeCountAt(s.end, revision)
 	// Cut the span off at the next milestone. beyond is the known count from there on.
@@ -127,7 +131,8 @@ func (d *draft) sampleMilestones(s span, revision, beyond int64) (count int64, s
 		// not changed since. key[1:] is the client's key, without the table's byte.
 		if existsSince(value, revision) || d.versionAt(key[1:], readVersion(value), revision).exists() {
 			if count-countAtMilestone >= d.counts.cache.gap*int64(1+len(key)/milestoneKeyBytes) {
-				// Adding the total, below, turns this into the count from here on.
+				// Store minus the number of keys before this one. Adding the total, below, turns
+				// that into the number of keys from here on.
 				sampled.add(bytes.Clone(key[1:]), -count)
 				countAtMilestone = count
 				if !reader.Once { // the second scan, below, goes on from here
@@ -140,7 +145,8 @@ func (d *draft) sampleMilestones(s span, revision, beyond int64) (count int64, s
 	}
 
 	// Scan in two parts. Later pages will count the keys up to the first milestone again, so their
-	// tree nodes are cached. The keys after it will not be counted again, so they bypass the cache.
+	// tree nodes go into the cache. The keys after that milestone will not be counted again, so
+	// their nodes bypass the cache.
 	reader.Scan(latestKey(nil, s.key), s.tableEnd(), visit)
 	if len(sampled.keys) > 0 {
 		reader.Once = true
@@ -207,10 +213,13 @@ func (d *draft) milestonesAt(base *rangeCount, revision int64) milestones {
 	// replaced no pair.
 	var obsolete int64
 	// A record changes the count by +1 if its key exists afterwards, and by -1 if it existed
-	// before. The record itself does not show whether the key existed before, because an imported
-	// history may have gaps in its versions. But head.obsolete, the running total of obsolete
-	// bytes, rises when a pair is replaced, and the next record stores that total. So
-	// subtractReplaced is called one record late, with the total after the last record.
+	// before. The record itself does not show whether the key existed before. Its version number
+	// does not tell, because an imported history may have gaps in its versions.
+	//
+	// But the keyspace keeps a running total of obsolete bytes (head.obsolete), which rises when a
+	// change replaces a pair. Each record stores the total from before its own change. So the next
+	// record shows whether this one has replaced a pair, and subtractReplaced is called one record
+	// late. after is the total after the last record.
 	subtractReplaced := func(after int64) {
 		if after > obsolete {
 			gains[slot]--
@@ -244,8 +253,9 @@ func (d *draft) milestonesAt(base *rangeCount, revision int64) milestones {
 		return milestones{}
 	}
 
-	// Sum the gains from the end of the range backwards. The new counts reuse the memory of gains,
-	// each of which is read before it is overwritten.
+	// Sum the gains from the end of the range backwards. They are added for a revision after base,
+	// and subtracted for one before it. The new counts reuse the memory of gains, each of which is
+	// read before it is overwritten.
 	left, gain := gains[1:], int64(0)
 	for i := range slices.Backward(left) {
 		if revision > base.revision {

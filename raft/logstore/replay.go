@@ -14,12 +14,15 @@ import (
 )
 
 // replay builds the index by reading the segments, the files of the log, oldest first. A start, a
-// scrub and the offline Reader all use it.
+// scrub and the offline Reader all use it. The index has, for each group, the terms of its entries
+// (runs) and their places in the files (spans). counts says how many spans point into each segment.
 //
-// A segment begins with state records, which hold the state of every group at that point, and a
-// marker, which lists the groups. Blobs follow, one for each commit, with a record for each update.
-// The replay compares the state records with its result so far, which detects a blob that vanished
-// with its page.
+// A segment is a bbolt file. It begins with state records, which hold the state of every group at
+// that point, and a marker, which lists the groups. Blobs follow, one for each commit, with a
+// record for each update. Blobs are numbered by a sequence that continues from one segment to the
+// next, and the marker has the first (base). The latest blobs may be in a separate journal instead
+// of in bbolt. The replay compares the state records with its result so far, which detects a blob
+// that vanished with its page.
 //
 // Damage does not end a replay:
 //
@@ -28,7 +31,8 @@ import (
 //     must hold.
 //   - Entries that are missing then form a hole. A later record may close the hole, by compacting
 //     the entries or by holding a copy of them.
-//   - Groups that are still suspect or have a hole at the end are quarantined.
+//   - Groups that are still suspect or have a hole at the end are quarantined: their logs are
+//     not used.
 type replay struct {
 	fs       fileSystem
 	groups   map[wire.GroupID]*group
@@ -43,8 +47,8 @@ type replay struct {
 	// groups are.
 	suspects   map[wire.GroupID]*CorruptionError
 	allSuspect *CorruptionError
-	// causes and anyCause keep the damage of suspects and allSuspect after the suspicion is
-	// cleared, to explain a hole that remains.
+	// causes and anyCause keep the damage that was in suspects and allSuspect, even after the
+	// suspicion is cleared. They serve to explain a hole that remains.
 	causes   map[wire.GroupID]*CorruptionError
 	anyCause *CorruptionError
 
@@ -76,7 +80,8 @@ func (r *replay) replayFile(num uint32, path string) error {
 	if err != nil {
 		return err
 	}
-	// The file was prepared and never got a commit. With an invalid meta page that is not certain.
+	// The file was prepared as a next segment, and never got a commit. If one of bbolt's two meta
+	// pages is invalid (LostMeta), that page may have had a commit, so the file is not skipped.
 	if file.LastTx() <= preparedTx && !file.LostMeta() {
 		r.leftovers = append(r.leftovers, path)
 		return file.Close()
@@ -230,7 +235,8 @@ func (r *replay) begin(seg *segment, records stateValues) (*marker, error) {
 	if r.next != 0 && r.next != m.base && r.allSuspect == nil {
 		// The blobs do not continue where the previous file ended. Either a crash undid the removal
 		// of an old file, or the previous file lost its end. The state records resolve both, so the
-		// suspicion is not reported. It only keeps align from comparing the groups with them.
+		// suspicion is not reported. It only keeps align from reporting the groups that differ from
+		// their records.
 		r.allSuspect = &CorruptionError{
 			File:   seg.path,
 			Key:    blobName(r.next),
@@ -379,6 +385,7 @@ func (r *replay) blob(seg *segment, end uint64, key, value []byte) error {
 	seg.blobBytes += int64(len(value))
 	faults := readBlob(value, seg.num, seq, func(rec record) { r.record(seg, seq, &rec) })
 	for _, d := range faults {
+		// The blob is of a format that this version does not know.
 		if d.version != 0 {
 			return &FormatError{File: seg.path, Detail: fmt.Sprintf("%s; this version reads %d", d.what, blobVersion)}
 		}
@@ -393,6 +400,7 @@ func (r *replay) blob(seg *segment, end uint64, key, value []byte) error {
 		case d.harmless:
 			r.report(Corrupted{Err: damage, Harmless: true})
 		case d.whole:
+			// The damage cannot be narrowed down to one record of the blob.
 			r.suspectAll(damage)
 		default:
 			// One record is damaged. Make sure that its group exists, so that it ends up
@@ -436,12 +444,15 @@ func (r *replay) record(seg *segment, seq uint64, rec *record) {
 		return
 	}
 
+	// A Shape checks whether the update may follow the group's state. The zero Shape stands for a
+	// group that does not exist.
 	shape := Shape{}
 	if g != nil {
 		shape = ShapeOf(g.state())
 	}
 	if err := shape.Apply(u); err != nil {
-		// Do not report this for a group with known damage, whose later records need not fit.
+		// Do not report this for a group with known damage. Records may have been skipped, so its
+		// later ones need not fit.
 		if g == nil || r.trusted(u.Group) && g.err == nil {
 			r.suspect(u.Group, &CorruptionError{
 				File:   seg.path,
@@ -492,8 +503,8 @@ func (r *replay) whyUntrusted(g *group) error {
 		return nil
 	}
 
-	// Explain the hole by the damage that was seen earlier, if there was any. "j" is the bucket of
-	// the blobs.
+	// Explain the hole by the damage that was seen earlier, if there was any. Otherwise blame the
+	// blobs of the first segment, whose bbolt bucket has the name "j".
 	damage := &CorruptionError{Key: "j", Groups: []wire.GroupID{g.id}}
 	if len(r.segments) > 0 {
 		damage.File = r.segments[0].path

@@ -9,14 +9,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// machineCall is a call into the embedder's code, a state machine or a command validator
-// (GroupConfig.Vet), that has not returned yet. Such code may panic, call runtime.Goexit or block
-// for ever, and none of that may harm the other groups. So every call is guarded, and listed where
-// the ticker can see how long it takes.
+// machineCall is a call that has not returned yet, into the code of the program that embeds the
+// engine: a state machine, or a command validator (GroupConfig.Vet). Such code may panic, call
+// runtime.Goexit or block for ever, and none of that may harm the other groups.
+//
+// So every call is guarded, and is listed in a callWatch while it runs. At each tick, the engine's
+// ticker goroutine ages the listed calls. A call that has shown no progress for stuckElections
+// election timeouts is "stuck". The ticker reports it, and keeps the requests that wait behind it
+// from using up the capacity of the node.
 type machineCall struct {
 	group  wire.GroupID
 	method string
-	// reader is the replica whose machine reads its file. It is set only for methodRead.
+	// reader is set only for methodRead, which stands for one read of a machine's file. It is the
+	// replica whose machine reads.
 	reader *group
 	// progress is the call's own progress counter. It is set only for methodFlush.
 	progress *atomic.Uint64
@@ -26,8 +31,8 @@ type machineCall struct {
 	inEngine atomic.Bool  // it has called back into the engine, to read or write a snapshot
 }
 
-// pause stops the call's clock until resume, because time spent in the snapshot store is not the
-// machine's.
+// pause stops the call's clock until resume. The time that a call spends in the snapshot store must
+// not make its machine count as stuck.
 func (c *machineCall) pause() { c.inEngine.Store(true) }
 
 // resume starts the call's clock from zero.
@@ -54,7 +59,7 @@ func (g *group) progressed() uint64 {
 	return g.progress.Load()
 }
 
-// Names of the methods that run concurrently with a group's applier, the goroutine that calls
+// These name the methods that run concurrently with a group's applier, the goroutine that calls
 // Apply. The last two are called by a saver, a goroutine that writes snapshots.
 const (
 	methodValidate        = "Vet"
@@ -70,9 +75,10 @@ func calledBySaver(method string) bool {
 	return method == methodWriteTo || method == methodCloseFrozen
 }
 
-// blocksApplier reports whether a call of method that hangs stops the group's applier, immediately
-// or soon. The empty name stands for no call. A read of the machine's file counts, because the next
-// command may need the same page. So does a flush, because changes pile up behind it.
+// blocksApplier reports whether a hanging call of method would stop the group's applier,
+// immediately or soon. The empty name stands for no call. A read of the machine's file counts,
+// because the next command may need the same page. So does a flush, because changes pile up
+// behind it.
 func blocksApplier(method string) bool {
 	return method != "" && method != methodValidate && method != methodQueryConcurrent && !calledBySaver(method)
 }
@@ -109,7 +115,8 @@ func (e *Engine) callInline(c *machineCall, id wire.GroupID, method string, f fu
 }
 
 // callIsolated is callInline for a goroutine that must survive a runtime.Goexit in f. It runs f in
-// another goroutine and waits for it, unless the engine is stepped or Config.NoGoexit is set.
+// another goroutine and waits for it. It does without that goroutine if Config.NoGoexit is set, or
+// if a Stepper drives the engine, which must start none.
 func (e *Engine) callIsolated(id wire.GroupID, method string, f func(*machineCall) error) error {
 	// One struct, so that the three variables cost one allocation.
 	var c struct {
@@ -196,8 +203,8 @@ func (w *callWatch) stuckNow() map[wire.GroupID]MachineStuck {
 // the applier, or else the oldest. It also returns how many savers of data groups are in a
 // machine's code.
 //
-// A concurrent query is never stuck: it holds up only its caller, who also chose how long it takes.
-// The single reads of a FileMachine are watched instead.
+// A concurrent query never counts as stuck. It holds up only its caller, and may rightly take long
+// if the caller has asked for much. The single reads of a FileMachine are watched instead.
 func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers int) {
 	stuck = map[wire.GroupID]MachineStuck{}
 	w.each(func(c *machineCall) {
@@ -261,9 +268,9 @@ func (e *Engine) watchMachines() {
 	e.addSaverIfBlocked(savers)
 }
 
-// nodeCapacity is how many bytes may wait in the node. Bytes that wait for stuck machines do not
-// count, or a few such groups would leave no capacity for the others. GroupBytes still bounds each
-// of them.
+// nodeCapacity is how many bytes of requests may wait in the node. The bytes that wait for stuck
+// machines are added to the limit, or a few such groups would leave no capacity for the others.
+// GroupBytes still bounds each of those groups.
 func (e *Engine) nodeCapacity() int64 { return int64(e.cfg.NodeBytes) + e.calls.stuckBytes.Load() }
 
 // isBackedUp reports whether requests pile up behind a stuck machine. Forwarded requests for g are
@@ -274,8 +281,9 @@ func (g *group) isBackedUp() bool {
 }
 
 // requestAborted returns the error for a request whose query or Vet panicked or called
-// runtime.Goexit. Those change nothing, so the replica stays in service. The event is emitted once
-// per election timeout and group, because callers decide how often this happens.
+// runtime.Goexit. A query or a Vet changes no state, so the replica stays in service. The event is
+// emitted at most once per election timeout and group, because a client could otherwise flood the
+// log with it.
 func (g *group) requestAborted(code wire.Code, method string, abort *guard.Abort) *wire.Error {
 	now, next := g.e.ticks.Load(), g.nextAbort.Load()
 	if now >= next && g.nextAbort.CompareAndSwap(next, now+int64(g.e.cfg.electionTicks())) {

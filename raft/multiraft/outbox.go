@@ -10,7 +10,7 @@ import (
 // outbox collects the messages of all groups during one turn of a worker, so that the turn makes
 // one Send for each peer and lane. A peer has two lanes: one for small control messages, and one
 // for appends. Some messages linger: they stay behind for a moment, in case a later one makes them
-// unnecessary (see lingerTime). Owner: the worker.
+// unnecessary (see lingerTime). Only its worker uses an outbox.
 type outbox struct {
 	peers   map[wire.NodeID]*peerBuffer
 	touched []*peerBuffer // the peers with messages, in the order of their first one
@@ -22,8 +22,8 @@ type outbox struct {
 type peerBuffer struct {
 	id    wire.NodeID
 	lanes [wire.LaneAppend + 1][]wire.Message
-	// busy says that the buffer is in outbox.touched. A failed send clears it early, which is how
-	// flush counts the failures.
+	// busy says that the buffer is in outbox.touched. During a flush it has a second use: a failed
+	// send clears it, so that flush can count the peers that were unreachable.
 	busy      bool
 	lingering lingering
 }
@@ -31,9 +31,9 @@ type peerBuffer struct {
 // add queues m until flush.
 func (o *outbox) add(m wire.Message) { o.put(&m, false) }
 
-// put queues m. redundant says that m is a heartbeat for a read round that other followers can
-// confirm without it. Such a heartbeat, or an empty append, may wait beyond the next flush: see
-// lingerTime.
+// put queues m. A leader confirms linearizable reads with a round of heartbeats, and redundant says
+// that m is such a heartbeat, which the round can do without. A redundant heartbeat, or an empty
+// append, may wait beyond the next flush: see lingerTime.
 func (o *outbox) put(m *wire.Message, redundant bool) {
 	b := o.peers[m.To]
 	if b == nil {
@@ -87,7 +87,7 @@ func (o *outbox) send(w *worker, b *peerBuffer, lane wire.Lane) {
 	if err := e.cfg.Transport.Send(b.id, lane, msgs); err != nil {
 		b.busy = false
 		for i := range msgs {
-			// Tell a group only once for a run of its messages.
+			// Tell a group only once for several of its messages in a row.
 			if g := e.lookup(msgs[i].Group); g != nil && (i == 0 || msgs[i].Group != msgs[i-1].Group) {
 				w.withActiveCore(g, func(core *raft.Core) { core.Unreachable(b.id) })
 			}
@@ -99,12 +99,16 @@ func (o *outbox) send(w *worker, b *peerBuffer, lane wire.Lane) {
 
 // After a commit, a leader sends each follower an empty append with the new commit index. In a busy
 // group these are a third of all messages, although the next append says the same. So a busy worker
-// lets empty appends linger in its outbox. The same goes for redundant heartbeats: those of read
-// rounds that the quicker followers can confirm alone (raft.Core.Spare). To the cores, this looks
-// like a network that delays or loses a message.
+// lets empty appends linger in its outbox, and drops one if a later append for that follower comes
+// in time.
+//
+// The same goes for redundant heartbeats. A round of heartbeats that confirms reads needs only a
+// majority, so those to the slower followers are redundant (raft.Core.Spare).
+//
+// To the cores, all this looks like a network that delays or loses a message.
 const (
-	// lingerTime is how much later a follower may learn of a commit, and how long a read waits for
-	// a quick follower that stalls.
+	// lingerTime is the longest that a message lingers. So a follower may learn of a commit that
+	// much later. A read may also wait that much longer, if the quicker followers fail to answer.
 	lingerTime = time.Millisecond
 	// promptPerTick is how many empty appends a worker sends in a tick before it counts as busy.
 	promptPerTick = 8
@@ -138,8 +142,8 @@ func (c *lingerClock) start(w *worker) {
 	c.timer = time.AfterFunc(lingerTime, func() { w.inbox.enqueueTask(expire) })
 }
 
-// shouldLinger reports whether m is to linger, and then arms the timer. Group 0 is exempt, because
-// every node acts on its own catalog.
+// shouldLinger reports whether m is to linger, and if so arms the timer. Group 0 is exempt, because
+// every node acts on its own copy of the catalog, which should not lag.
 func (c *lingerClock) shouldLinger(m *wire.Message, redundant bool) bool {
 	lingers := false
 	switch {
@@ -167,9 +171,10 @@ func (l *lingering) add(m *wire.Message) {
 	l.msgs = append(l.msgs, *m)
 }
 
-// releaseLingering ends the wait of the lingering message of next's group, if there is one. That
-// message is dropped if next supersedes it. Otherwise it leaves now, so that a read or a hand-over
-// does not wait for the commit index.
+// releaseLingering is called before the message next is queued. If a message of the same group
+// lingers for this peer, it ends that wait. The lingering message is dropped if next supersedes it.
+// Otherwise it is queued before next, because a read or a hand-over may need the commit index that
+// it carries.
 func (o *outbox) releaseLingering(b *peerBuffer, next *wire.Message) {
 	at, lingers := b.lingering.at[next.Group]
 	if !lingers {

@@ -15,10 +15,16 @@ import (
 	"flotilla/internal/util/ticks"
 )
 
-// A token lasts while it is used at any node, because some clients never log in again. Each node
-// announces to all others which tokens its clients use, so that the knowledge outlives it. A node
-// that starts fetches what the others know, and asks them again before it refuses a token. Only
-// digests travel, and nothing is stored or goes through a log.
+// A client gets a token when it logs in. The token expires after tokenTTL without use, and a use at
+// any node counts, because some clients never log in again. So the nodes must know of each
+// other's uses:
+//   - Each node announces to all others which tokens its clients use, so that the knowledge
+//     outlives that node.
+//   - A node that starts fetches what the others know.
+//   - A node asks the others again before it refuses a token.
+//
+// k.tokens is what this node knows of a keyspace's tokens. Only digests of tokens travel, and
+// nothing is stored or goes through a log.
 
 const (
 	// announceInterval is the time between two rounds of announcements. reannounceAfter is the
@@ -30,15 +36,16 @@ const (
 	// announcements arrive meanwhile.
 	askAgainAfter = 10 * time.Second
 	// While a node does not answer, a client with an expired token cannot be told to log in,
-	// because that node may have seen the token in use. The node is no longer waited for once it
-	// has failed unreachableTries times in a row, over more than unreachableAfter.
+	// because that node may have seen the token in use. The wait for such a node ends once it has
+	// failed unreachableTries times in a row, over more than unreachableAfter.
 	unreachableAfter, unreachableTries = 5 * time.Second, 3
 	// fetchInterval is how often a node that has just started looks for nodes whose tokens it has
 	// yet to fetch.
 	fetchInterval = 200 * time.Millisecond
 )
 
-// tokenUse says how long ago a token was last used, which needs no agreement of clocks.
+// tokenUse says how long ago a token was last used. Unlike a point in time, that does not depend on
+// the nodes' clocks agreeing.
 type tokenUse struct {
 	Group      flotilla.GroupID
 	Digest     []byte
@@ -96,7 +103,7 @@ func (s *Server) serveTokenAnnouncement(
 	var k *keyspace
 	for _, use := range announcement.Uses {
 		if k == nil || k.id != use.Group {
-			// nil if it is deleted, or not known here yet
+			// k becomes nil if the keyspace is deleted, or not known here yet.
 			k, _ = s.keyspaceOf(s.host.View().NameOf(use.Group), use.Group)
 		}
 		if k != nil {
@@ -128,8 +135,8 @@ func (s *Server) serveTokenGroups(context.Context, flotilla.NodeID, peerrpc.None
 }
 
 // fetchTokenUses learns the uses from before this node's start, once from each node that connects.
-// Otherwise a rolling restart between two uses of a token would leave no node that knows it. After
-// tokenTTL those uses no longer matter.
+// Otherwise a rolling restart between two uses of a token would leave no node that knows it. It
+// ends after tokenTTL, when those uses have expired anyway.
 func (s *Server) fetchTokenUses() {
 	fetching, stop := context.WithTimeout(s.ctx, tokenTTL)
 	defer stop()
@@ -190,7 +197,8 @@ func (s *Server) lacksService(node flotilla.NodeID, err error) bool {
 type tokenLookup struct {
 	// gate admits one call of usedElsewhere at a time, and guards the other fields.
 	gate *fair.Gate
-	// finished are the nodes that have answered since began, or that are no longer waited for.
+	// finished are the nodes that need not be asked again: those that have answered since the time
+	// began, and those for which the wait has ended. The list is cleared after askAgainAfter.
 	finished []flotilla.NodeID
 	began    time.Time
 	// failures has the nodes that did not answer when they were last asked.
@@ -204,11 +212,11 @@ type failureSeries struct {
 }
 
 // usedElsewhere reports whether another node has a token in use. It asks for all tokens of k, so
-// that any number of unknown tokens cost one call to each node in askAgainAfter.
+// that any number of unknown tokens cost only one call to each node per askAgainAfter.
 //
 // Some clients take a refused token as final. So usedElsewhere returns an error instead of false
-// while it cannot be sure:
-//   - A connected node has not answered, and recordReply still waits for it.
+// while it cannot be sure, which is in two cases:
+//   - A connected node has not answered, and has not failed often enough to be left out.
 //   - No node is connected, although k has voters elsewhere.
 func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 	if k.tokens.isLive(d) {
@@ -225,6 +233,7 @@ func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 		lookup.finished, lookup.began = nil, time.Now()
 	}
 
+	// The call that had the gate before this one may have learned of the token.
 	complete := k.tokens.isLive(d) || s.askForTokens(k)
 	g, _ := s.host.View().FindGroup(k.id)
 	switch {

@@ -32,15 +32,18 @@ var errLockRequestCancelled = errors.New("the request for this claim was given u
 // lockWriteTracker tracks which Lock or Campaign request wrote a lock key, so that the key of a
 // cancelled request can be deleted safely.
 //
-// All requests with one lease write the same key in the same way. So a node that has not learned
-// the outcome of its write cannot see from the key whether that write has committed, or only the
-// client's next try at another node, which may hold the lock by now. Therefore the commands carry a
-// tag with the request's id (mvccwire.ClaimMark), and each replica records in a write log which
-// request wrote at which revision, and which requests were cancelled since.
+// A request for a lock writes a key whose name is derived from the client's lease. If the request
+// is cancelled, that key must be deleted, or it would block the lock. But the client may have tried
+// again at another node, with the same lease, and so have written the same key. It may even hold
+// the lock by then. The key does not show which request wrote it.
+//
+// Therefore the commands carry a tag with the request's id (mvccwire.ClaimMark). Each replica
+// records in a write log which request wrote at which revision, and which requests were cancelled
+// since. A lock key counts as "abandoned" only if a write log shows that all of its writes were
+// cancelled.
 //
 // The write logs are in memory and no part of the replicated state, so they change nothing that a
-// command does. A write log may lack writes, but what it has is true. A lock key counts as
-// abandoned only if a write log accounts for all of its writes.
+// command does. A write log may lack writes, but what it has is true.
 type lockWriteTracker struct {
 	writeLogs sync.Map // of *writeLog, by group
 }
@@ -50,11 +53,12 @@ type writeLog struct {
 	mu     sync.Mutex
 	writes []lockWrite
 	// bytes is the size of writes. Once it exceeds capacity, add shrinks the write log. The first
-	// unmeteredBytes of the capacity are too few to count in the keyspace's memory budget, and
-	// reservation covers the rest.
+	// unmeteredBytes of the capacity do not count in the keyspace's memory budget, and reservation
+	// covers the rest.
 	bytes, capacity int64
 	reservation     *budget.Reservation
-	// rejected has the requests that were cancelled before their write came, oldest first.
+	// rejected has the requests that were cancelled before their write came, oldest first. Vet
+	// refuses such a write if it still comes.
 	rejected            []uint64
 	rejectedReservation *budget.Reservation
 }
@@ -141,8 +145,8 @@ func (t *lockWriteTracker) isRejected(g flotilla.GroupID, request uint64) bool {
 	return slices.Contains(l.rejected, request)
 }
 
-// reject keeps the write of request out of the Raft log. If there is no memory to remember that,
-// the keyspace's oldest rejected request is evicted.
+// reject keeps the write of request out of the Raft log. If the list is full, or there is no memory
+// to make it longer, the oldest rejected request is forgotten.
 func (l *writeLog) reject(request uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -170,8 +174,8 @@ func (l *writeLog) cancel(request uint64) bool {
 // add appends a write. If the write log then exceeds its capacity, add drops the writes of deleted
 // keys, adjusts the capacity, and drops the oldest writes until half of the capacity is free.
 //
-// Only the replica's Apply calls add, so it can release the lock while it reads the
-// keyspace's file.
+// add does not hold l.mu while it reads the keyspace's file. That is safe, because only the
+// replica's Apply changes the writes.
 func (l *writeLog) add(m *mvcc.Machine, w lockWrite) {
 	l.mu.Lock()
 	l.writes, l.bytes = append(l.writes, w), l.bytes+w.size()
@@ -237,7 +241,8 @@ func (l *writeLog) abandoned(kv mvccwire.KeyValue) bool {
 	return kv.Version > 0 && int64(len(revisions)) == kv.Version
 }
 
-// serve answers lockAbandonedService. The lease field of kv holds the group's id.
+// serve answers lockAbandonedService. The request has no field for the group, so kv.Lease holds the
+// group's id.
 func (t *lockWriteTracker) serve(_ context.Context, _ flotilla.NodeID, kv mvccwire.KeyValue) (abandoned bool, _ error) {
 	l, found := t.writeLogs.Load(flotilla.GroupID(kv.Lease))
 	return found && l.(*writeLog).abandoned(kv), nil

@@ -16,14 +16,19 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// This file decides the condition Ready of a resource whose steps have run: can its clients read
-// and write? Package serving judges each keyspace, as it does for `flotilla status`. A request with
-// the tenant's certificate would tell too, but it would wake the keyspace.
+// This file decides the condition Ready of a Keyspace resource, after the controller has tried to
+// bring it to its declared state: can its clients read and write? Package serving judges each
+// keyspace, as it does for `flotilla status`, and names the obstacle if there is one. An obstacle
+// is "brief" if it ends within seconds, as an election does. A request with the tenant's
+// certificate would tell too, but it would wake the keyspace.
 //
-// There are two sources. The observer polls all keyspaces every few seconds. If the last poll
-// agrees with the present condition, that is enough, so an idle resource costs no request of its
-// own. Before the condition changes, a survey asks the cluster again, because the poll is seconds
-// old and may not know a new keyspace.
+// There are two sources. The observer polls all keyspaces every few seconds (p.observed). If the
+// last poll agrees with the present condition, that is enough, so an idle resource costs no request
+// of its own. Before the condition changes, a survey asks the cluster again, because the poll is
+// seconds old and may not know a new keyspace.
+//
+// The resource's keyspaces are the active claims of its record. p.state has them as this reconcile
+// has read them from the catalog.
 
 // verdict says which of a resource's keyspaces does not serve, and what the obstacle is. It is zero
 // if they all serve.
@@ -57,7 +62,8 @@ func (p *reconciliation) health(ctx context.Context, stepsErr error) error {
 	}
 	if stepsErr != nil {
 		// If a step failed for no known reason, or because flotilla is unreachable, a keyspace that
-		// is down is the better explanation.
+		// is down is the better explanation. A refusal is a known reason, and so is a conflict with
+		// another writer in Kubernetes.
 		_, refused := errors.AsType[*refusal](stepsErr)
 		unexplained := (!refused && !apierrors.IsConflict(stepsErr)) || errors.Is(stepsErr, errUnreachable)
 		if unexplained && (polled.Obstacle == serving.NoQuorum || polled.Obstacle == serving.Stuck) {
@@ -75,9 +81,9 @@ func (p *reconciliation) health(ctx context.Context, stepsErr error) error {
 	}
 
 	surveyed, err := p.survey(ctx)
-	// If the survey differs from the last poll, have schedule reconcile again soon. The next poll
-	// may find the same as the last one and so cause no reconcile, and the passing state that the
-	// survey saw would stay in the status.
+	// The survey may have seen a short-lived state that no poll sees. Only a change between two
+	// polls causes a reconcile, so that state would stay in the status. If the survey differs from
+	// the last poll, therefore have schedule reconcile again soon.
 	p.pollDisagrees = surveyed != polled && !p.hasNewKeyspace()
 	if err != nil {
 		return err

@@ -8,14 +8,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Import reserves a group id while Node builds the first replica from an exported state. Until then
-// the group is neither placed nor routed to. An abandoned import leaves a tombstone.
+// Import reserves a group id while Node builds the group's first replica from an exported state.
+// BeginImport adds it to the catalog, and EndImport replaces it by the group. In between the group
+// is neither placed nor routed to.
+//
+// A cancelled import leaves a tombstone, which is a row of a deleted group. That keeps the id from
+// being used again, and has the node remove the files that it has made.
 type Import struct {
 	ID   wire.GroupID
 	Kind string `max:"kind"`
 	Node wire.NodeID
-	// Token identifies the attempt. After a restart the node no longer knows it, and cancels
-	// the import.
+	// Token identifies the attempt. The node keeps the tokens of its running imports in memory.
+	// After a restart it no longer knows this one, and cancels the import.
 	Token uint64
 	// Name is reserved for the keyspace that is imported. It is empty for other groups.
 	Name string `max:"name" record:",optional"`
@@ -38,7 +42,8 @@ type EndImport struct {
 	ID    wire.GroupID
 	Token uint64
 	Made  bool
-	// Until makes the keyspace a successor for a Swap, with this Group.Until. It must be 0 before
+	// Until, if not 0, says that the keyspace is to replace another one, by a later Swap of names.
+	// If that does not happen, it is deleted at this Unix time. Until must be 0 before
 	// View.Upgraded is set.
 	Until int64 `record:",optional"`
 }
@@ -111,6 +116,8 @@ func (s *pendingView) finishImport(i Import, created bool) {
 		s.Imports = nil
 	}
 
+	// A new group has the importing node as its only voter. A keyspace is marked as Spreading until
+	// it has been copied to a majority of its voters.
 	g := Group{ID: i.ID, Deleted: true}
 	if created {
 		g = Group{

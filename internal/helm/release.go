@@ -2,9 +2,15 @@
 // serve". The jobs decide which node each pod is, record that in the roster (a ConfigMap), and
 // provide the certificates (ADR 0024).
 //
-// Helm calls Prepare before it changes the StatefulSet, and Finish afterwards. The controller calls
-// RenewDue, and a release without one has a CronJob that calls Renew. After a disaster, Recover or
-// Restore runs between the two. Each may be repeated after it was cut short.
+// Helm calls Prepare before it changes the StatefulSet, and Finish afterwards. After a disaster,
+// Recover or Restore runs between those two. Certificates are renewed by the controller, which
+// calls RenewDue, or else by a CronJob that calls Renew. Each job may be repeated after it was
+// cut short.
+//
+// In this package the variable list holds the roster. Its IDs are the node ids by the pods'
+// ordinals, and its Replicas is the number of pods, or 0 if there is no roster yet. Founding is set
+// from the first installation until the cluster has served. Only then may a pod with an empty
+// volume bootstrap the cluster. A claim is a pod's PersistentVolumeClaim.
 //
 // The names of objects and the ports must agree with the chart's templates.
 package helm
@@ -41,8 +47,8 @@ const (
 	pollInterval = time.Second
 )
 
-// Nodes is the running cluster, as *client.Client shows it. One goroutine calls it, except as
-// declared.Target says.
+// Nodes is the running cluster, as *client.Client shows it. It is called from one goroutine, except
+// for the methods that declared.Target requires to be safe for concurrent use.
 type Nodes interface {
 	Status(context.Context) (client.Status, error)
 	Survey(context.Context) (client.Status, error)
@@ -109,8 +115,8 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 	if err != nil {
 		return err
 	}
-	// There is no roster. If one was lost, the nodes' certificates still say which node each
-	// pod is.
+	// There is no roster. Either this is a new installation, or the roster was lost. In the second
+	// case the nodes' certificates still say which node each pod is.
 	if list.Replicas == 0 {
 		if err := r.recoverRoster(ctx, list); err != nil {
 			return err
@@ -121,7 +127,8 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 	// of a node, and none of the administrator.
 	_, err = r.readSecret(ctx, r.admin().secret)
 	fresh := list.Replicas == 0 && errors.Is(err, ErrNotFound)
-	// Create no CA before a restore: the tenants of a restored cluster trust only its old CA.
+	// Only a fresh release may get a new CA, and not even that before a restore: the tenants of a
+	// restored cluster trust only its old CA.
 	certIssuer, err := r.openIssuer(ctx, fresh && r.RestoreClaim == nil)
 	if err != nil {
 		return err
@@ -143,6 +150,7 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 		}
 	}
 
+	// A restore needs the first pod's volume before there are pods.
 	if err := r.provideClaim(ctx); err != nil {
 		return err
 	}
@@ -179,19 +187,21 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 	if err := r.ensureCertificates(ctx, certIssuer, r.keyspaceCertificates()...); err != nil {
 		return err
 	}
+	// Mark the Secrets, so that deployment tools do not delete them.
 	return r.keepSecrets(ctx, list)
 }
 
 // refuseRenaming fails if a bootstrapped cluster would get another name or other addresses, as
-// after an upgrade without its values.
+// after a helm upgrade that leaves out the values of the installation. It takes the present name
+// and addresses from the first node's certificate.
 func (r *Release) refuseRenaming(ctx context.Context, list *roster) error {
 	leaf, name, err := r.nodeCertificate(ctx, 0)
 	if leaf == nil || (name.Cluster == r.Cluster && slices.Contains(leaf.DNSNames, r.host(0))) {
 		return err
 	}
 	if list.Founding {
-		// A pod that runs has written the old addresses to its volume, and would refuse the
-		// new ones.
+		// The cluster has never served, so it may still be renamed, unless a pod runs. That pod has
+		// written the old addresses to its volume, and would refuse the new ones.
 		if !r.anyPodAnswers(ctx, list.Replicas) {
 			return nil
 		}
@@ -334,6 +344,7 @@ func (r *Release) finish(ctx context.Context) error {
 			list = &bootstrapped
 		}
 
+		// Mark the claims, so that deployment tools do not delete them.
 		r.keepClaims(ctx, list)
 		if err := r.provideKeyspaces(ctx, nodes, list); err != nil {
 			return err

@@ -17,15 +17,30 @@ var errNotAwaited = errors.New("the snapshot is not awaited any more")
 // errStalled cancels a transfer that made no progress for too long; a new one replaces it.
 var errStalled = errors.New("it made no progress for too long: another transfer takes its place")
 
-// snapshotSend is one transfer to a follower. It lasts until the follower accepts entries again,
-// and holds back compaction until then. Owner: the worker.
+// snapshotSend is one transfer of a snapshot to a follower. The worker owns it.
+//
+// A follower needs a snapshot if it lacks entries that the leader has compacted away. That goes as
+// follows:
+//
+//  1. The group's Raft core reports the need. It repeats that every election timeout until it
+//     is met.
+//  2. startTransfers picks a stored snapshot that is recent enough, or has one made. It takes one
+//     of the node's slots, which limit the number of transfers.
+//  3. send gives the snapshot to the courier, which carries it in another goroutine and reports its
+//     progress and its end back to the worker.
+//  4. The transfer stays listed until the follower accepts entries again (cancelUnawaited). Until
+//     then it holds back compaction, so that the entries after the snapshot are still there.
+//
+// A snapshot is either a file of its own, or a reference to the file in which the machine keeps its
+// state. A reference becomes unreadable when the machine replaces that file.
 type snapshotSend struct {
 	to       wire.NodeID
 	term     wire.Term  // in which the transfer began
 	minIndex wire.Index // the log after this index is kept for the follower
 	cancel   context.CancelCauseFunc
-	// urgentFrom is a value of the running count of log bytes (logSizes.total). Once the log has
-	// grown beyond it, the transfer no longer slows down for clients.
+	// A transfer normally slows down to leave the disk to clients. It stops doing so once the log
+	// has grown too far, which is when the running count of log bytes (logSizes.total) passes
+	// urgentFrom.
 	urgentFrom int64
 }
 
@@ -49,8 +64,10 @@ func (w *worker) startTransfers(g *group) {
 			continue
 		}
 
-		// Raise the required index, so that this follower is reported as behind.
+		// A replica is reported as behind if it lacks the required index (behind.go). Raise that
+		// index, so that this follower is.
 		g.required.index = max(g.required.index, min(need.Index, g.snaps.applied))
+		// false means that a reference will do as well as a file.
 		state := w.e.newestReadable(g.id, false)
 		// No snapshot is recent enough. The newest was damaged, or is a reference to a file that
 		// the machine has replaced since.
@@ -77,9 +94,9 @@ func (w *worker) startTransfers(g *group) {
 	}
 }
 
-// postpone keeps need until the snapshot that is being made is there, if that may be a reference to
-// the machine's file. Waiting for the core to ask again could take for ever: a busy machine might
-// replace its file each time before that, which makes the reference useless.
+// postpone keeps need until the snapshot that is being made is there, so that it is sent
+// immediately. It does so only if that snapshot may be a reference. A busy machine might replace
+// its file before the core asks again, each time anew, and the follower would never get a snapshot.
 func (s *snapshots) postpone(need raft.SnapshotNeed) {
 	if s.saving && s.referable {
 		s.needs = append(s.needs, need)
@@ -119,8 +136,8 @@ func (w *worker) send(g *group, need raft.SnapshotNeed, state wire.Snapshot) {
 	})
 }
 
-// report tells the core about a transfer's progress. It ignores a transfer that was dropped,
-// because the core would credit the one that replaced it.
+// report tells the core about a transfer's progress. It ignores a transfer that is no longer
+// listed, because the core would take the report for one about its replacement.
 func (w *worker) report(g *group, transfer *snapshotSend, r raft.SnapshotReport) {
 	if slices.Contains(g.snaps.sends, transfer) {
 		g.snaps.followerCatchingUp = r != raft.SnapshotFailed
@@ -128,8 +145,8 @@ func (w *worker) report(g *group, transfer *snapshotSend, r raft.SnapshotReport)
 	}
 }
 
-// finishSend handles the end of a transfer. The follower counts as caught up only when it
-// acknowledges that its log has moved.
+// finishSend handles the end of a transfer. The transfer stays listed, because the follower counts
+// as caught up only when it acknowledges that its log has moved to the snapshot.
 func (w *worker) finishSend(g *group, transfer *snapshotSend, index wire.Index, err error) {
 	transfer.cancel(nil)
 	w.e.emit(SnapshotSent{Group: g.id, Peer: transfer.to, Index: index, Err: err})
@@ -183,7 +200,8 @@ func (w *worker) requestNewerSnapshot(g *group, core *raft.Core) {
 	// If the newest snapshot already includes every applied entry, a newer one needs a further
 	// entry. Propose an empty one, unless uncommitted entries are on their way anyway.
 	if st := core.Status(); g.snaps.wantedAfter >= g.handedOut && st.Last == st.Commit {
-		_, _, _ = core.ProposeEmpty() // a deposed leader needs no snapshot
+		// it fails if this node no longer leads, and then no snapshot is needed
+		_, _, _ = core.ProposeEmpty()
 	}
 	w.takeSnapshot(g)
 }
@@ -199,7 +217,7 @@ func isSnapshotUnusable(err error) bool {
 //
 // A transfer is urgent here if it goes to a voter or is of group 0. After an urgent transfer has
 // found no slot, the other transfers leave one free for a while, unless there is only one.
-// Otherwise it would compete with the learners of hundreds of moving groups.
+// Otherwise the urgent one would have to compete with the learners of hundreds of moving groups.
 func (e *Engine) beginSend(urgent bool) bool {
 	slots := int64(e.cfg.SnapshotSends)
 	now := e.ticks.Load()
@@ -208,7 +226,7 @@ func (e *Engine) beginSend(urgent bool) bool {
 	}
 	if e.sends.Add(1) > slots {
 		e.endSend()
-		if urgent { // The core asks again within one election timeout, so keep a slot free for two.
+		if urgent { // the core asks again within one election timeout; two leave a margin
 			e.urgentUntil.Store(now + 2*int64(e.cfg.electionTicks()))
 		}
 		return false

@@ -8,9 +8,18 @@ import (
 )
 
 // Stepper drives an engine step by step, for simulators. It starts no goroutine and never blocks,
-// so the same steps give the same results. One goroutine must make all calls, also those on the
-// Engine. AddGroup, HandleMessages, HandlePeer, Watch and Status work on the Engine as usual.
-// Methods that would block, such as Propose, Query and Close, have counterparts here.
+// so the same steps give the same results. Each step does what a goroutine does in a
+// running engine:
+//
+//   - Turn is the workers, which run the groups' Raft cores.
+//   - BeginCommit and EndCommit are the log writer. They are two steps, so that a simulator can
+//     crash the node during a write.
+//   - Apply is the appliers, which run the state machines.
+//   - Save is the goroutines that write and remove snapshots.
+//
+// One goroutine must make all calls, also those on the Engine. AddGroup, HandleMessages,
+// HandlePeer, Watch and Status work on the Engine as usual. Methods that would block, such as
+// Propose, Query and Close, have counterparts here.
 //
 //	s, err := multiraft.NewStepper(cfg, forward)
 //	s.Tick()
@@ -58,7 +67,8 @@ func (s *Stepper) Engine() *Engine { return s.e }
 func (s *Stepper) Tick() { s.e.tick() }
 
 // Due returns which steps have something to do now. CommitDue stands for BeginCommit, and is not
-// due while a commit is in progress.
+// due while a commit is in progress. A goroutine's step is due if the channel that would wake it
+// holds a signal.
 func (s *Stepper) Due() (due Work) {
 	for n, w := range s.e.workers {
 		if s.again[n] || len(w.inbox.wake) > 0 {
@@ -197,7 +207,7 @@ type Call struct {
 	cancel func()              // ends the forward in progress
 }
 
-// start is Engine.do with a callback.
+// start begins a request, and has done called with its outcome. It is Engine.do with a callback.
 func (s *Stepper) start(r request, done func(Result, error)) *Call {
 	c := &Call{s: s, r: r, done: done}
 	c.r.callback = func(out outcome) {
@@ -211,7 +221,8 @@ func (s *Stepper) start(r request, done func(Result, error)) *Call {
 	return c
 }
 
-// proceed does what the state of the request asks for.
+// proceed takes the request's next step. A request is in one of three states: it waits in this node
+// (local is set), it is to be sent to another node (forwardTo is set), or it has its outcome.
 func (c *Call) proceed() {
 	switch {
 	case c.r.local != nil: // The request waits in this node. Its callback calls proceed again.
@@ -249,7 +260,9 @@ func (c *Call) finish(r Result, err error) {
 	}
 }
 
-// forward is Engine.forward through the Forwarder.
+// forward sends the request to the node forwardTo, as Engine.forward does, but through the
+// Forwarder. If that node answers that another one leads, the request is redirected, and proceed is
+// called again.
 func (c *Call) forward() {
 	c.r.data = bytes.Clone(c.r.data) // a redirect needs it after the caller has reused its buffer
 	e := c.s.e
@@ -262,7 +275,8 @@ func (c *Call) forward() {
 	}
 
 	c.s.forwards = append(c.s.forwards, c)
-	// The reply and a cancellation both end the forward. Only the first of them gets true.
+	// The reply and a cancellation both end the forward. Only the first of them gets true, and
+	// gives back the memory that beginForward has counted for the request.
 	endForward := func() (first bool) {
 		at := slices.Index(c.s.forwards, c)
 		if at >= 0 {
@@ -271,8 +285,8 @@ func (c *Call) forward() {
 		}
 		return at >= 0
 	}
-	// The Forwarder may call Leave before it has returned its own cancel function. This one serves
-	// until then.
+	// The Forwarder may call Leave before it has returned its own cancel function, so set a
+	// provisional one first.
 	c.cancel = func() { endForward() }
 	cancel := c.s.forward(c.r.forwardTo, encoded, func(reply []byte, err error) {
 		if !endForward() {
@@ -284,8 +298,8 @@ func (c *Call) forward() {
 			c.finish(result, err)
 		}
 	})
-	// The Forwarder has replied before it returned, and the request was redirected. c.cancel then
-	// belongs to the next forward, and must stay.
+	// If the count of redirects has changed, the Forwarder has replied before it returned, and the
+	// request was redirected. c.cancel then belongs to the next forward, and must stay.
 	if c.r.redirects != redirects {
 		return
 	}

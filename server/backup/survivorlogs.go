@@ -19,12 +19,19 @@ import (
 )
 
 // This file decides whether a replica that survived the loss of its quorum has every write that the
-// backup has (ADR 0051).
+// backup has (ADR 0051). If no survivor does, a recovery from the survivors would lose writes.
 //
 // Indexes alone cannot tell. Everything in the backup was committed, but a log that reaches the
 // same index may hold other entries, because a deposed leader keeps entries that no other node
 // received. Conversely, a log whose commit index is lower usually does hold the writes, because a
-// replica forgets its commit index in a crash. So the entries themselves are compared.
+// replica forgets its commit index in a crash.
+//
+// So the entries themselves are compared. It is enough to compare the backup's last entry, because
+// two Raft logs with the same entry also agree on all earlier ones. An entry is identified by its
+// parentHash, the hash of its last command's index, term and data.
+//
+// The backup stores a group in pieces: runs of commands (changes), full copies of a keyspace
+// (bases), and snapshots of other groups. A piece ends at the log index To, and at the time Last.
 
 // entriesService asks a node to describe one entry in the log of each of several groups.
 var entriesService = peerrpc.NewService(
@@ -77,13 +84,13 @@ func (s *Shipper) serveEntries(_ context.Context, _ flotilla.NodeID, q logEntrie
 	return reply, nil
 }
 
-// claim is the end of a group's history in the backup. Unless a survivor holds that end, the backup
-// is ahead of the survivors.
+// claim is the end of one group's history in the backup, to be checked against the group's
+// survivors. Unless one of them holds that end, the backup is ahead of them.
 type claim struct {
 	survivors
 	from *Reader
-	// last is the last piece, if there is one. upTo is the index up to which the group was shipped.
-	// It is beyond last if objects are missing.
+	// last is the group's last piece in the backup, if there is one. upTo is the index up to which
+	// the group was uploaded. It is beyond the end of last if objects are missing.
 	last piece
 	upTo flotilla.Index
 
@@ -111,8 +118,9 @@ func (s *Shipper) checkClaims(ctx context.Context, claims []*claim) error {
 			for flotilla.CodeOf(err) == wire.CodeStaleEpoch && syncutil.Sleep(ctx, pollInterval) == nil {
 				reply, err = entriesService.Call(ctx, s.host, node, logEntries{some})
 			}
-			// A node may be unable to describe its log, as before version 0.5. If keptUpTo is set,
-			// assume that its log is committed up to that index.
+			// A node may be unable to describe its log, as before version 0.5. If the caller has
+			// set keptUpTo, assume that the log is committed up to that index. The highest possible
+			// term passes any comparison of terms.
 			if c := byGroup[some[0].Group]; err != nil && c.keptUpTo != 0 {
 				reply.Of = []logEntry{{Group: c.group, Commit: c.keptUpTo, Last: c.keptUpTo, LastTerm: wire.MaxNumber}}
 			} else if err != nil {
@@ -147,7 +155,8 @@ func (c *claim) isHeldBy(ctx context.Context, log logEntry) bool {
 	if log.Last < c.upTo {
 		return false
 	}
-	// A snapshot's name has an index from just before it was made, so read its header.
+	// The index in a snapshot's name is from just before it was made, and may be too low. So
+	// compare with the index and term in its header.
 	if c.last.Kind == kindSnapshot {
 		if state, read := c.from.snapshotState(ctx, c.last); read {
 			return log.Last >= state.Index && log.LastTerm >= state.Term
@@ -160,17 +169,20 @@ func (c *claim) isHeldBy(ctx context.Context, log logEntry) bool {
 		// everywhere.
 		return true
 	case log.Hash == parentHash{}:
+		// The survivor's entry at that index has no command, or could not be read.
 		return false
 	case log.Commit+1 == c.last.To:
-		// A term begins with an empty entry, so two commands that follow the same committed entry
-		// are the same command.
+		// Both entries are commands, and follow the same committed entry. A new term begins with an
+		// empty entry, so both have the term of that committed entry. Entries with the same index
+		// and term are the same.
 		return true
 	}
 
 	if hash := c.from.hashAtEnd(ctx, c.last); hash != (parentHash{}) {
 		return hash == log.Hash
 	}
-	// Without the private key, only the time of the last command can be compared.
+	// The backup's hash cannot be read, as when it is encrypted. Then only the time of the last
+	// command can be compared.
 	return c.last.Kind == kindChanges && c.last.Last == log.Time
 }
 
@@ -197,6 +209,7 @@ func (r *Reader) hashAtEnd(ctx context.Context, p piece) (hash parentHash) {
 		// After an error the hash stays zero.
 		_ = r.peek(ctx, p, func(content io.Reader) { hash = parentHashIn(content) })
 	case p.Kind == kindChanges:
+		// Skip the sections of the piece that end before its last entry.
 		p.after = p.To - 1
 		if last, err := r.lastParentHash(ctx, p, p.To-1, p.To); err == nil {
 			hash = last

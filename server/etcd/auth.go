@@ -17,7 +17,18 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// authAPI is etcd's Auth service.
+// authAPI is etcd's Auth service, which manages a keyspace's users and roles. The keyspace's state
+// machine does the work. This file only replaces passwords by their hashes, so that none reaches
+// the log, and passes the requests on: as commands if they change something (authCommand), and
+// otherwise as queries (authQuery).
+//
+// Version 0.2 knows no users or roles. So the first command raises the cluster to upgrade level 3
+// (level.Tenants), which shuts such nodes out. Below that level, a query may reach a replica of
+// version 0.2, which answers with ErrMalformed. That is taken to mean that there are no users.
+//
+// In a method, nodeLevel says that it finds its keyspace itself, secret that its request may have a
+// password, and writes that read-only certificates may not call it. All reads in this file are
+// linearizable: in c.read, false means not stale, and 0 means no extra time.
 var authAPI = []method{
 	{
 		name:      pb.Auth_Authenticate_FullMethodName,
@@ -54,8 +65,9 @@ var errWouldLockOut = status.Error(codes.FailedPrecondition,
 	"flotilla: Auth stays on, because switching it off would lock out you and every other client that has only a password: "+
 		"do it with a client certificate, or have the operator run `flotilla keyspace open` first, which then lets anyone in")
 
-// authMethod returns a method of the Auth service, without its handler. The names of its messages
-// begin with "Auth", which the names of AuthEnable and AuthDisable have already.
+// authMethod returns a method of the Auth service, without its handler. The message types of a
+// method such as UserAdd are named AuthUserAddRequest and so on. Only AuthEnable and AuthDisable
+// have types that are named after the method itself.
 func authMethod(name, path string) method {
 	m := method{name: "/etcdserverpb.Auth/" + name, paths: []string{"/v3/auth/" + path}}
 	if path != "enable" && path != "disable" {
@@ -77,7 +89,8 @@ func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []
 		defer func(original []byte) { c.auditUsers(name, which, original, err) }(request)
 		err = c.permitLatest(mvccwire.NeedAdmin)
 		if err == nil && which == mvccwire.AuthDisable {
-			// needsAuth says that only its password lets this caller in.
+			// needsAuth says that only its password lets this caller in. With Auth off, it would be
+			// locked out.
 			if c.needsAuth(c.keyspace) {
 				return nil, errWouldLockOut
 			}
@@ -114,8 +127,9 @@ func (c *call) firstAuthCommand(message []byte) (mvccwire.Answer, error) {
 		return answer, err
 	}
 
-	// Try the command on an empty set of users. Skip that if the keyspace already has an Auth
-	// revision: then it has users, so the level has risen, and only this node's catalog lags.
+	// Try the command on an empty set of users. Skip that if the keyspace's Auth revision, which
+	// counts the changes of users and roles, is not 0. The level has then risen already, and only
+	// this node's catalog lags.
 	if summary, err := mvccwire.ReadSummary(answer.Message); err == nil && summary.AuthRevision == 0 {
 		if changes, err := mvcc.TryFirstAuth(message); !changes {
 			return mvccwire.Answer{Revision: answer.Revision}, statusOf(err)

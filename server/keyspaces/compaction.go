@@ -37,9 +37,9 @@ type Retention struct {
 	Revisions int64
 }
 
-// AutoCompact sets the retention of the keyspaces that this node leads, unless they or the cluster
-// have the setting compaction. A zero Retention keeps all history. Call it once, after Start, and
-// alike on every node.
+// AutoCompact sets the retention of the keyspaces that this node leads. The setting "compaction" of
+// a keyspace or of the cluster takes precedence. A zero Retention keeps all history. Call
+// AutoCompact once, after Start, and with the same value on every node.
 func (n *Node) AutoCompact(r Retention) {
 	p := retention.Policy{Age: max(r.Age, 0), Revisions: max(r.Revisions, 0)}
 	if p.IsOff() {
@@ -57,16 +57,19 @@ func (n *Node) retentionOf(g flotilla.GroupID) (retention.Policy, retention.Sour
 	return retention.Of(n.host.View(), g, *n.compactor.flags.Load())
 }
 
-// compactor compacts the keyspaces that this node leads. It works in rounds: each round visits all
-// local replicas, and proposes the compactions that are due.
+// compactor compacts the keyspaces that this node leads, which discards their old revisions. A
+// policy says how much history a keyspace keeps, and its step is the time between two compactions.
+// The compactor works in rounds: each round visits all local replicas, and proposes the compactions
+// that are due.
 //
-// A revision carries no time, and writing times to a keyspace would wake it. So each replica keeps
-// a timeline, which records when it has seen some of the revisions (timeline.go). These rules hold:
+// To keep history by age, it must know when each revision was current. A revision carries no time,
+// and writing times to a keyspace would keep it from sleeping. So each replica keeps a timeline,
+// which records when it has seen some of the revisions (timeline.go). These rules hold:
 //
 //  1. No age is overestimated. Ages come from the monotonic clock alone, so the time for which a
 //     node is down does not count.
 //  2. Ages survive a change of leader, a restart and the move of a replica: followers record them
-//     too, nodes store them, and a new replica asks for them.
+//     too, nodes store them, and a new replica asks the others for them (inheritAges).
 //  3. A keyspace with nothing to free has no timeline, and gets no proposal.
 //  4. Group 0 is never asked. The settings come from the node's own catalog, once the node has
 //     caught up after its start.
@@ -75,9 +78,10 @@ func (n *Node) retentionOf(g flotilla.GroupID) (retention.Policy, retention.Sour
 // compaction waits for it.
 type compactor struct {
 	node *Node
-	// flags is the policy of AutoCompact. It is never nil.
+	// flags is the policy of AutoCompact, which comes from the node's command-line flags. It is
+	// never nil.
 	flags atomic.Pointer[retention.Policy]
-	// flagsDiffer is the result of the last comparison with the other nodes, or nil.
+	// flagsDiffer is the warning for status if other nodes have other flags, or else nil.
 	flagsDiffer atomic.Pointer[protocol.Finding]
 
 	// mu guards the map of timelines and the timelines in it. Only the goroutine of tick changes
@@ -191,7 +195,8 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 	}
 
 	summary := machine.Summary()
-	// If all of the size is in use, there is no history that a compaction could free.
+	// Size counts all versions of the keys, and SizeInUse only the current ones. If they are equal,
+	// there is no history that a compaction could free.
 	if line == nil && summary.Size == summary.SizeInUse {
 		return nil, compaction{}
 	}
@@ -209,7 +214,8 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 	switch {
 	case line == nil:
 		line = new(timeline)
-	case !leads && summary.Revision < line.newest().revision: // the replica has yet to catch up
+	case !leads && summary.Revision < line.newest().revision:
+		// the replica is catching up, as after a restart, so keep its timeline
 		return line, compaction{}
 	case summary.Size == summary.SizeInUse:
 		return nil, compaction{}
@@ -218,7 +224,8 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 	// Read the clock after Summary, so that the revision is never taken for older than it is.
 	now := time.Now()
 	line.record(policy, summary.Revision, now)
-	// A keyspace that follows a source repeats the compactions of that source.
+	// Only the leader compacts, and not while the keyspace is suspended. A keyspace that follows a
+	// source repeats the compactions of that source instead.
 	if !leads || suspended || machine.Link().Follows() {
 		return line, compaction{}
 	}
@@ -227,8 +234,8 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 
 // inService reports whether a keyspace is in normal use under its own name. Other keyspaces are not
 // compacted:
-//   - A keyspace that is being imported or restored has yet to get its settings, so neither the age
-//     of its history nor revisionGrace may begin to run.
+//   - A keyspace that is being imported or restored has yet to get its settings. Its timeline must
+//     not begin before that, or it could be compacted under the wrong policy.
 //   - A keyspace that a restore has replaced is kept for the sake of its contents.
 func inService(v *catalog.View, id flotilla.GroupID) bool {
 	g, _ := v.FindGroup(id)
@@ -262,7 +269,7 @@ func (c *compactor) compactAll(due map[flotilla.GroupID]compaction) {
 // compacted further in the meantime.
 func (c *compactor) compact(g flotilla.GroupID, next compaction) error {
 	n := c.node
-	// The policy may have changed while the proposal waited for a slot.
+	// The policy may have changed while this compaction waited for earlier ones to end.
 	if p, _ := n.retentionOf(g); p != next.policy {
 		return nil
 	}

@@ -25,7 +25,8 @@ import (
 type Outcome struct {
 	// Notes are sentences for the operator.
 	Notes []string
-	// LostSource has the URLs of a source to which the tenant was linked, and no longer is.
+	// LostSource has the URLs of the source that the saved keyspace followed, if that link was lost
+	// on the way.
 	LostSource string
 	// Follows says that the result follows a source.
 	Follows bool
@@ -47,6 +48,15 @@ func Peek(r io.Reader) (_ state.Head, whole io.Reader, _ error) {
 // brought back by path. live is the head of the keyspace that is replaced, or nil if that is
 // not known.
 //
+// These paths need more than the rules of package property:
+//
+//   - FromBackup recovers a keyspace that has lost its quorum. It keeps the saved link to a source,
+//     without what concerned only the lost group (Recovered).
+//   - WholeCluster makes a new cluster. The original may still run, so the link is kept in a form
+//     that cannot change the source (Inherit).
+//   - OverLive replaces a keyspace that exists. It keeps that keyspace's fences: the alarms that
+//     stop its writes because another keyspace has taken over from it.
+//
 // As its last step, Head calls raise to set the revision in h. It skips that step for a keyspace
 // that follows a source, because such a keyspace has the source's revisions.
 func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error) (outcome Outcome, _ error) {
@@ -63,8 +73,8 @@ func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error
 	property.Tenant.Carry(path, h, &saved, live)
 	switch {
 	case path == property.FromBackup:
-		// The rules leave these cases to the caller: the saved link in an adjusted form, and the
-		// fences of the live keyspace.
+		// This case and the next two are those that the rules leave to this function, as
+		// listed above.
 		h.Link = string(oldLink.Recovered().Append(nil))
 	case path == property.WholeCluster:
 		h.Link = string(oldLink.Inherit().Append(nil))
@@ -79,14 +89,16 @@ func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error
 
 	outcome.Follows, outcome.Notes = newLink.Follows(), linkNotes(path, oldLink, newLink)
 	// A keyspace that follows a source gives a new lease a placeholder TTL until the link has
-	// fetched the real one. If the link ends here, the placeholder stays, so warn about it.
+	// fetched the real one. If the link ends here, the placeholder stays, so warn about it. Stamp
+	// counts the grants and renewals of leases.
 	if hadLeases := saved.Stamp > 0; hadLeases && oldLink.Follows() && !newLink.Follows() {
 		outcome.Notes = append(outcome.Notes, "the original was following a source: "+
 			linkwire.LeaseWarning("a lease that was granted there in the last seconds"))
 	}
 
-	// Report a link that was lost on the way. A copy is not meant to have a link. And if there is a
-	// live keyspace without a link, somebody has ended the saved link on purpose.
+	// Report a link that was lost on the way, with two exceptions. The path Copy is not meant to
+	// keep a link. And if there is a live keyspace without a link, somebody has ended the saved
+	// link on purpose.
 	if oldLink.State != linkwire.None && newLink.State == linkwire.None && path != property.Copy && live == nil {
 		outcome.LostSource = strings.Join(oldLink.Endpoints, ",")
 	}
@@ -137,7 +149,8 @@ func linkNotes(path property.Path, oldLink, newLink linkwire.Link) (notes []stri
 	return notes
 }
 
-// revertedNotes names the properties that a path has set back to the saved ones.
+// revertedNotes names the properties that a path has set back from the live values to the saved
+// ones. It leaves out those that no operator has chosen (Bookkeeping).
 func revertedNotes(path property.Path, h, live *state.Head) []string {
 	var reverted property.Table
 	for _, p := range property.Tenant {

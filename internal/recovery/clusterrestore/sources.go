@@ -15,14 +15,18 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// sources are the open sources of one restore.
+// sources are the open sources of one restore. A restore makes a new cluster from what is left of a
+// lost one, and there are three kinds of source: the data directories of stopped nodes, archive
+// files, and the continuous backup. Each is opened as a saved.Cluster, which has a catalog and
+// offers a state of each group. The restore takes the newest state of each group, from whichever
+// source has it.
 type sources struct {
 	// all has the directories, then the archives, then the backup. Of two states that are equally
 	// new, the earlier one is used.
 	all []*saved.Cluster
-	// backup is the location of the backup among the sources, if there is one, and life names the
-	// history of the cluster in it that is restored. history maps each keyspace name to its
-	// revisions in that backup.
+	// backup is the location of the backup among the sources, if there is one. A backup can hold
+	// several histories of a cluster, and life names the one that is restored. history maps each
+	// keyspace name to its revisions in that backup.
 	backup, life string
 	history      map[string][]revisions.Seen
 	notes        []string
@@ -107,8 +111,9 @@ func openSources(ctx context.Context, q *Request) (*sources, error) {
 	return s, s.addNamedBackup(ctx, q)
 }
 
-// openDirectories opens the data directories of stopped nodes as a single source. The scratch files
-// of a group are discarded when its state is closed.
+// openDirectories opens the data directories of stopped nodes as a single source. Package salvage
+// gets a group's state by replaying its log into a machine, which for a keyspace needs scratch
+// files. Those are discarded when the state is closed.
 func openDirectories(ctx context.Context, dirs []string) (*saved.Cluster, error) {
 	machines := &Machines{}
 	c, err := salvage.Open(ctx, salvage.Config{
@@ -164,9 +169,9 @@ func (s *sources) add(c *saved.Cluster, err error) error {
 	return nil
 }
 
-// shareDisk reports whether two catalogs know the same data directory. A cluster that is
-// bootstrapped again has the id and the group numbers of the lost one, so only a shared disk shows
-// that two catalogs belong to one history.
+// shareDisk reports whether two catalogs know the same data directory, which a node's generation
+// identifies. A cluster that is bootstrapped again has the id and the group numbers of the lost
+// one, so only a shared disk shows that two catalogs belong to one history.
 func shareDisk(a, b *catalog.View) bool {
 	return slices.ContainsFunc(a.Topology.Nodes, func(n catalog.Node) bool {
 		other, _ := b.Topology.Find(n.ID)
@@ -175,8 +180,9 @@ func shareDisk(a, b *catalog.View) bool {
 }
 
 // newest returns the source with the newest catalog. An archive's catalog shows the groups that
-// were left out of the archive as deleted. So an archive loses a tie, and a partial archive loses
-// to any complete source.
+// were left out of the archive as deleted, so it is the less reliable one. An archive therefore
+// loses a tie, and an archive from which groups were left out (Partial) loses to any
+// complete source.
 func (s *sources) newest() *saved.Cluster {
 	best := s.all[0]
 	for _, c := range s.all[1:] {

@@ -11,7 +11,8 @@ import (
 )
 
 // check runs a round for g if one is due, and a second round if the first has found a difference.
-// If both rounds show that no hash can have a majority, it raises the group's alarm.
+// If both rounds show that the voters differ so much that no hash can have a majority (deadlocked),
+// it raises the group's alarm.
 func (c *Checker) check(ctx context.Context, g wire.GroupID) {
 	first := c.lead(ctx, g)
 	// The results from outvoted on (outvoted, disputed, deadlocked) all mean that hashes differ.
@@ -57,9 +58,19 @@ func (c *Checker) lead(ctx context.Context, g wire.GroupID) []checkResult {
 	}
 }
 
-// round is one comparison of the hashes of a group's replicas, as the leader sees it. Its steps are
-// ask, begin and finish. A member's hash is its "vote". A node takes part in one round at a time,
-// for which it holds its "slot".
+// round is one comparison of the hashes of a group's replicas, as the leader sees it. A member's
+// hash is its "vote". A node takes part in one round at a time, for which it holds its "slot". The
+// steps are:
+//
+//  1. ask finds the members that can take part, and whether any is due for a check.
+//  2. begin takes their slots. Each then waits for the next entry without commands.
+//  3. barrier commits such an entry, and each member hashes its state at that index.
+//  4. collect polls them until they have their votes.
+//  5. end gives all votes to all members, and each judges its own replica (session.go).
+//
+// A pass is one walk of the Checker through all groups that this node leads. A node that gets stuck
+// in a round becomes a "laggard", and is left out for the rest of the pass, so that not every group
+// waits for it.
 type round struct {
 	*Checker
 	members wire.Membership
@@ -97,8 +108,9 @@ func (r *round) ask(ctx context.Context) bool {
 	return wanted && r.quorate()
 }
 
-// begin takes the slot of each participant, and reports whether none was busy. All leaders take
-// slots in the same order, so no two wait for each other.
+// begin takes the slot of each participant, and reports whether none was busy. A member that is
+// unable to take part is dropped. All leaders take slots in the order of the node ids, so no two
+// wait for each other.
 func (r *round) begin(ctx context.Context) bool {
 	asked := r.participants
 	r.participants = nil
@@ -167,8 +179,8 @@ func (r *round) collect(ctx context.Context) (votes []vote) {
 			case answer.Status == working && time.Since(last[id].at) < r.elections(timeoutElections):
 				pollAgain = true
 			default:
-				// The participant has dropped out or is stuck. Only a stuck one is left out of the
-				// rest of the pass.
+				// The participant has dropped out, or is still working and has made no progress for
+				// too long. Only in the second case does it become a laggard.
 				r.send(ctx, id, stepEnd) // frees its slot
 				r.laggards[id] = answer.Status == working
 				if r.laggards[id] {
@@ -181,7 +193,8 @@ func (r *round) collect(ctx context.Context) (votes []vote) {
 			return false
 		})
 	}
-	// Let the group rest in proportion to the time that its hashing took.
+	// Leave the group out of the passes for idleFactor times as long as its hashing took. That
+	// bounds the share of the time that a large group takes.
 	r.skipUntil[r.request.Group] = time.Now().Add(idleFactor * lastMoved.Sub(began))
 	return votes
 }

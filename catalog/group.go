@@ -57,25 +57,28 @@ type Group struct {
 	Access Access `record:",optional"`
 	// Wishes are the operator's settings of a keyspace or, in group 0, of the whole cluster.
 	Wishes Wishes `record:",optional"`
-	// Until is when a keyspace that is set aside for a Swap is deleted, in Unix seconds. It is 0
-	// for all others.
+	// Until is when a keyspace with a temporary name is deleted, in Unix seconds. It is 0 for all
+	// others. A restore in place gives such names, both to the new keyspace before the command Swap
+	// hands it the real name, and to the old keyspace afterwards.
 	Until int64 `record:",optional"`
-	// Backup is set only in group 0.
+	// Backup says where the cluster's continuous backup goes. It is set only in group 0.
 	Backup Backup `record:",optional"`
-	// FormerName is the name that a Swap has taken from a keyspace.
+	// FormerName is the name that a keyspace had before a Swap gave it to another.
 	FormerName string `max:"name" record:",optional"`
-	// Recovery is set only in group 0.
+	// Recovery records the recoveries after group 0 has lost its majority. It is set only in
+	// group 0.
 	Recovery Recovery `record:",optional"`
-	// Missing is set only in group 0, and sorted. See View.Missing.
+	// Missing lists what restores have not brought back; see View.Missing. It is sorted, and set
+	// only in group 0.
 	Missing []Missing `max:"missing" record:",optional"`
-	// Tenant identifies a keyspace across restores, from level 5 on. See Group.TenantID.
+	// Tenant identifies a keyspace across restores, from upgrade level 5 on. See Group.TenantID.
 	Tenant uint64 `record:",optional"`
-	// Standby is set only in group 0.
+	// Standby declares the cluster to be the standby of another. It is set only in group 0.
 	Standby Standby `record:",optional"`
 }
 
-// Since is a join index or a removal index: Node became a member (or, in Group.Left, was removed)
-// not after Index.
+// Since is a node with its join index, or in Group.Left with its removal index. The change itself
+// may have happened before Index, because not every membership is reported.
 type Since struct {
 	Node  wire.NodeID
 	Index wire.Index
@@ -112,6 +115,7 @@ func (g *Group) ReplicaSince(n wire.NodeID) wire.Index {
 	// A member that has reported damage (ReplicaBroken) is in Left, at or after its join index. An
 	// index in Left that is below the join index stems from an earlier removal instead.
 	reportedDamage := g.Members.Contains(n) && g.LeftAt(n) >= max(g.SinceOf(n), 1)
+	// The replica is due for deletion, and not because of reported damage.
 	if known && g.ID != wire.MetadataGroup && !g.Hosted(n) && !reportedDamage {
 		return wire.MaxNumber
 	}
@@ -152,10 +156,10 @@ func (g Group) withMembers(members wire.Membership) Group {
 		case at != 0:
 			since = append(since, Since{n, at})
 		}
-		// If n was added again before it destroyed its old replica, it may still do so at any time.
-		// So the replica counts as lost.
-		early := !g.Members.Contains(n) && g.LeftAt(n) != 0
-		if slices.Contains(g.Lost, n) || early {
+		// If n was added again while it is still in Left, it may yet delete its replica at any
+		// time. So the replica counts as lost.
+		addedTooEarly := !g.Members.Contains(n) && g.LeftAt(n) != 0
+		if slices.Contains(g.Lost, n) || addedTooEarly {
 			lost = append(lost, n)
 		}
 	}
@@ -213,7 +217,7 @@ func (s *View) Live() iter.Seq[*Group] {
 // Only returns s with only those of its groups that are among ids, which must be sorted.
 func (s *View) Only(ids []wire.GroupID) *View {
 	v := *s
-	v.Spent = 0 // a missing id below Spent would count as deleted
+	v.Spent = 0 // otherwise a group that is left out would count as deleted; see View.Spent
 	v.Groups = make([]Group, 0, len(ids))
 	for _, id := range ids {
 		if g, found := s.FindGroup(id); found {

@@ -34,11 +34,12 @@ const (
 	// cacheBytes bounds the cached nodes of all files, and the cached counts. It holds the latest
 	// versions of two million short keys.
 	cacheBytes = 128 << 20
-	// A file counts as large from largeFileShare times Options.FlushBytes. In a large file, small
-	// leaves save enough writing to be worth their additional reads.
+	// A file counts as large once it has largeFileShare times Options.FlushBytes. A large file's
+	// tree may use small leaves, because there they save enough writing to be worth their
+	// additional reads.
 	largeFileShare = 8
-	// maxFlushBytes keeps a layer, which may grow to 15 times Options.FlushBytes, within the 16 GiB
-	// that it can address.
+	// maxFlushBytes bounds Options.FlushBytes. A layer, which holds a keyspace's changes in memory,
+	// may grow to 15 times that, and can address only 16 GiB.
 	maxFlushBytes = 1 << 30
 )
 
@@ -75,6 +76,14 @@ type Options struct {
 
 // Store has the machines of one node and owns their directory. Its methods are safe for
 // concurrent use.
+//
+// A machine is the state machine of one keyspace, and has one file in the directory, named after
+// its group. It keeps recent changes in memory, in layers. The owner of the Store calls Tick
+// periodically, which flushes those changes to the files and does other maintenance. Tick visits
+// only the active machines, so idle keyspaces cost nothing.
+//
+// A leftover is a file that no machine uses, but that is kept: it was set aside as damaged, or no
+// machine could be made from it.
 type Store struct {
 	// Set by Open.
 	dir     string
@@ -104,15 +113,16 @@ type Store struct {
 	closed    bool
 	cluster   wire.ClusterID            // zero before Identify
 	leftovers map[flotilla.GroupID]bool // see Leftovers
-	// incoherent marks the leftovers whose damage no checksum shows.
+	// incoherent marks the leftovers whose damage no checksum shows, such as a missing entry.
 	incoherent map[flotilla.GroupID]bool
-	listed     bool // leftovers includes those of earlier processes
+	listed     bool // whether the directory was searched for the leftovers of earlier processes
 
 	// mu guards the fields below. No other lock is taken under it.
 	mu       sync.RWMutex
 	machines map[flotilla.GroupID]*Machine
-	suspects map[flotilla.GroupID]error // why a machine has stopped, until its file is checked
-	woken    []*Machine                 // active from the next Tick on
+	// for a machine that has stopped, the reason; kept until its file is checked
+	suspects map[flotilla.GroupID]error
+	woken    []*Machine // machines that join active at the next Tick
 }
 
 // Open returns the Store in dir. It reads nothing before the first call of Machine, and makes dir
@@ -274,6 +284,8 @@ func (s *Store) prune() {
 	files, _ := os.ReadDir(s.dir) // most nodes have no such directory
 	for _, f := range files {
 		g, suffix, ours := parseName(f.Name())
+		// Only a keyspace's file or a half-built one is removed. A file with another suffix stays,
+		// as does that of a group with a machine or a leftover.
 		if !ours || suffix != "" && suffix != newSuffix || s.Lookup(g) != nil || s.leftovers[g] {
 			continue
 		}

@@ -24,8 +24,17 @@ import (
 // host is one simulated node. Its directory survives a crash, and its process does not.
 //
 // The host runs the product's engine without goroutines, through a multiraft.Stepper. After every
-// call into the engine, scheduleDueWork asks which work is due (a turn, a commit, an apply or a
-// snapshot), and schedules each as a task with a random delay.
+// call into the engine, scheduleDueWork asks which work is due (a turn of a worker, a write of the
+// log, an apply or a snapshot), and schedules each as a task with a random delay. A task that is
+// scheduled with host.after is dropped if the process ends first.
+//
+// The file uses these parts of the simulation:
+//
+//   - s.plan has the settings of the run. Its rates are in thousandths, as chance takes them.
+//   - s.checks has the checkers, and s.failIf fails the run if one of them returns an error.
+//   - A sabotage is a deliberate bug, which proves that the checkers would notice it.
+//   - A host is forked in a group if it was lost in a disaster, and the survivors have recovered
+//     the group without it. The checkers then ignore its history of that group.
 type host struct {
 	s    *Sim
 	id   wire.NodeID
@@ -34,9 +43,10 @@ type host struct {
 	links []*link // to each other host
 
 	directory
-	// known is the epoch of the catalog after its last transaction that is known to have succeeded.
-	// The catalog itself may be ahead, if a transaction failed but reached the disk.
+	// known is the epoch that the catalog had after the last transaction that is known to have
+	// succeeded. The catalog itself may be ahead, if a transaction failed but reached the disk.
 	known epoch.Epoch
+	// stage says whether the node has yet to join, is a member, or is gone.
 	stage stage
 	// staleDir is a data directory that the node has lost and replaced. While onStaleDir is set,
 	// the node runs from the lost directory, and staleDir holds the new one.
@@ -106,8 +116,8 @@ func (h *host) status(g wire.GroupID) multiraft.GroupStatus {
 
 func (h *host) paused() bool { return h.pausedTo > h.s.now }
 
-// fakesSyncs reports whether the disk acknowledges writes that are not durable. That is a sabotage:
-// a deliberate bug, which proves that the checkers would notice it.
+// fakesSyncs reports whether the run has a sabotage in which the disk acknowledges writes that are
+// not durable.
 func (h *host) fakesSyncs() bool {
 	return h.s.plan.sabotage == forgetfulDisk || h.s.plan.sabotage == earlyAck
 }
@@ -203,6 +213,8 @@ func (s *Sim) start(h *host) {
 	h.known = h.catalog.Epoch
 	h.fence = epoch.NewHolder(h.catalog.Epoch)
 	port := &port{h}
+	// The Seed differs for each run, node and start. The large factor only spreads the bits of the
+	// incarnation.
 	cfg := multiraft.Config{
 		Self:            h.id,
 		Workers:         s.plan.Workers,
@@ -257,6 +269,7 @@ func (s *Sim) start(h *host) {
 		if l.up {
 			s.disconnect(l, wire.PeerDown) // the previous process's connection is reset
 		} else {
+			// This schedules a new connection.
 			s.review(l)
 		}
 	}
@@ -499,7 +512,8 @@ func (s *Sim) event(h *host, e multiraft.Event) {
 		switch {
 		case errors.Is(e.Err, errMachine):
 			s.fail(h, 20*time.Second)
-		case h.snapDisk.PowerIsCut(): // without power, damaged files cannot be set aside
+		case h.snapDisk.PowerIsCut():
+			// without power, damaged files cannot be set aside, so expect anything
 		case s.quarantineExpected(h, e.Group, e.Err):
 		case h.broken != e.Group || !errors.Is(e.Err, raft.ErrInconsistent):
 			s.failIf("quarantine", fmt.Errorf("node %d, group %d: %w", h.id, e.Group, e.Err))
@@ -533,7 +547,8 @@ func (s *Sim) fail(h *host, within time.Duration) {
 	s.restart(h, within)
 }
 
-// restart schedules the next start of h. If its process still runs then, it crashes first.
+// restart schedules the next start of h at a random time within the given one. If its process still
+// runs then, it crashes first.
 func (s *Sim) restart(h *host, within time.Duration) {
 	h.after(between(s.rng, time.Millisecond, within), func() {
 		s.crash(h)

@@ -13,15 +13,20 @@ import (
 	"flotilla/internal/tenant/fair"
 )
 
-// leaseMirror is the state with which a runner copies the source's leases.
+// leaseMirror is the state with which a link's runner copies the source's leases to the copy, the
+// keyspace that follows the source.
 //
 // A watch does not show grants, so the runner lists the source's leases periodically. If a replayed
-// put names a lease that the copy lacks, the machine grants a placeholder with
+// put names a lease that the copy lacks, the copy's machine grants a placeholder with
 // linkwire.PlaceholderTTL. The next list corrects that TTL, and also brings the leases that have
 // no keys.
+//
+// A list has only ids, and each TTL costs another call. So mirrorLeases asks only for the TTLs that
+// are uncertain: those of leases that the copy lacks, that may be placeholders, or that have got a
+// new key.
 type leaseMirror struct {
-	// gate is held from a list until its changes are committed, so that an older list never undoes
-	// a newer one.
+	// gate is held from the request for a list until the resulting changes are committed, so that
+	// an older list never undoes a newer one.
 	gate *fair.Gate
 	// realTTLs has the sorted ids of the leases whose true TTL happens to equal PlaceholderTTL, so
 	// that the source is not asked about them again. It belongs to the holder of gate.
@@ -77,8 +82,8 @@ func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error 
 	// Charge the tenant's memory 24 bytes for each lease: 8 for its id, and 16 for its entry in the
 	// list of uncertain leases.
 	reservation.Count(24 * int64(len(ids)))
-	// Wait until the copy is as new as the list. By then, a lease that is gone has lost its keys
-	// here too, and can be dropped.
+	// Wait until the copy has the revision at which the list was made. A lease that is missing from
+	// the list has then lost its keys in the copy too, and can be dropped.
 	if err := r.awaitRevision(ctx, revision); err != nil {
 		return err
 	}
@@ -133,7 +138,8 @@ func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int
 				realTTLs = append(realTTLs, ours.ID)
 			}
 		}
-		// from overflows after the highest possible id
+		// Go on after a full page, unless it ended with the highest possible id, so that from has
+		// overflowed.
 		more = len(page) == leaseBatch && from != math.MinInt64
 	}
 

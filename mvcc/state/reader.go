@@ -9,7 +9,13 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Reader reads a stream. Its errors are ErrInvalid and those of the underlying reader.
+// Reader reads a stream with the state of a keyspace. Its errors are ErrInvalid and those of the
+// underlying reader.
+//
+// A stream begins with magic bytes that name its format. There are three formats: the plain one,
+// one with users and roles, and one with a link to a source. Then come frames, each with one item:
+// the head, the users, roles, leases and records, perhaps staged parts, and an end mark. The Reader
+// checks the order and the limits of the items by the same rules as the Writer.
 type Reader struct {
 	r     *bufio.Reader
 	rules rules
@@ -59,8 +65,8 @@ type Visitor struct {
 	Record func(Record) error
 }
 
-// OnPart makes Visit pass the staged parts of a linked keyspace to use. Without it, Visit
-// skips them.
+// OnPart makes Visit pass the staged parts to use. Without it, Visit skips them. A keyspace that
+// follows a source has such parts while it has received only some of a large revision.
 func (r *Reader) OnPart(use func(index int64, body []byte) error) { r.part = use }
 
 // Each is Visit for leases and records alone.
@@ -76,6 +82,8 @@ func (r *Reader) Visit(v Visitor) error {
 			return err
 		}
 
+		// A body is a message in protobuf's encoding. Decode stores its fields by their numbers, in
+		// arrays that are long enough for a lease, a record or a part.
 		var ints [max(leaseStamp, recordDeleted) + 1]int64
 		var blobs [recordKV + 1][]byte
 		if mvccwire.Decode(r.body, ints[:], blobs[:]) != nil {
@@ -127,7 +135,8 @@ func (r *Reader) Visit(v Visitor) error {
 	}
 }
 
-// pass gives an item to use, unless it is invalid.
+// pass gives an item to use, unless use is nil. If invalidErr, the result of checking the item, is
+// not nil, it returns that instead.
 func pass[T any](item T, invalidErr error, use func(T) error) error {
 	if invalidErr != nil || use == nil {
 		return invalidErr
@@ -151,7 +160,8 @@ func (r *Reader) frame() (kind byte, err error) {
 	return kind, r.fill(int(n))
 }
 
-// fill reads n bytes into r.body, which grows only as they arrive.
+// fill reads n bytes into r.body. The buffer grows only as bytes arrive, so that a damaged length
+// cannot cause a large allocation.
 func (r *Reader) fill(n int) error {
 	for r.body = r.body[:0]; len(r.body) < n; {
 		have := len(r.body)

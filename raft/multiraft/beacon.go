@@ -10,12 +10,19 @@ import (
 
 // beacons watches other nodes on behalf of the sleeping groups. An idle group sleeps: it sends no
 // heartbeats and has no election timeout. Instead, each node sends each peer one small message per
-// tick, the beacon, which stands for all groups. A beacon may also carry a wake-up, which asks the
-// peer to wake its replica of one group. sleep.go describes the whole mechanism.
+// tick, the beacon, which stands for all groups. sleep.go describes the whole mechanism. A beacon
+// has these fields:
 //
-// beacons notifies the workers when a peer is lost, is back, or sends a wake-up. Groups that are
-// awake act on a lost peer too, which spares them the random part of their election timeouts. It is
-// safe for concurrent use.
+//   - Boot identifies the sender's process, so that the receiver notices a restart.
+//   - Hears echoes the receiver's Boot, if its beacons arrive at the sender. A peer counts as alive
+//     only while beacons pass in both directions.
+//   - Wake, if it is not 0, is a wake-up: it asks the receiver to wake its replica of that group.
+//   - Alarms counts the wake-ups so far, so that the receiver notices a lost one.
+//
+// beacons notifies the workers when a peer is lost, is back, or sends a wake-up. Each worker then
+// acts for those of its groups that rely on that peer (group.reliesOn). Groups that are awake act
+// on a lost peer too, which spares them the random part of their election timeouts. beacons is safe
+// for concurrent use.
 //
 // It changes a peer's state before it notifies the workers. So a replica that is about to sleep
 // either sees the new state, or is asleep when its worker gets the notification.
@@ -110,7 +117,9 @@ func (b *beacons) tick() {
 		if p.silentTicks > b.e.cfg.electionTicks() {
 			b.setAlive(p, false)
 		} else if p.alive && p.silentTicks > freshBeaconTicks {
-			// A beacon is overdue, so the peer may be gone. Prepare the ticker for elections.
+			// A beacon is overdue, so the peer may be gone and elections may follow. expectElection
+			// moves this node's ticks to a random phase, so that the nodes do not campaign at the
+			// same moment.
 			b.e.expectElection()
 		}
 		out = b.appendBeacons(out, p)
@@ -136,8 +145,9 @@ func (b *beacons) tick() {
 	}
 }
 
-// appendBeacons appends p's unsent wake-ups, or else a plain beacon. A peer that sends beacons gets
-// them even if it shares no group: a new or lagging replica here may not know yet that it does.
+// appendBeacons appends one beacon for each of p's unsent wake-ups, or else a plain beacon. A peer
+// that sends beacons gets them even if it seems to share no group with this node. A new or lagging
+// replica here may not know yet that the peer is a member.
 func (b *beacons) appendBeacons(out []wire.Message, p *peer) []wire.Message {
 	// Alarms is the wire's name for the count of wake-ups. It starts at the count before the unsent
 	// ones, and each of those raises it by one below.
@@ -158,8 +168,8 @@ func (b *beacons) appendBeacons(out []wire.Message, p *peer) []wire.Message {
 	return out
 }
 
-// isResponsive reports whether the replicas here would react if they were woken. Only then may a
-// beacon vouch for them.
+// isResponsive reports whether the replicas here would react if they were woken: the log has not
+// halted, and no worker has stopped ticking. Peers rely on that when they get a beacon.
 func (e *Engine) isResponsive() bool {
 	hangs := func(w *worker) bool {
 		return e.sinceTick(w.ticked.Load()) > deadElections*e.cfg.ElectionTimeout
@@ -199,8 +209,8 @@ func (b *beacons) handleBeacon(from wire.NodeID, beacon wire.Beacon) {
 	b.setAlive(p, beacon.Hears == b.bootID)
 }
 
-// handlePeerEvent handles an event of the transport. It is the only sign that a node without
-// beacons is back.
+// handlePeerEvent handles the transport's report that a peer has connected (up) or disconnected.
+// For a node that sends no beacons, that is the only sign that it is back.
 func (b *beacons) handlePeerEvent(id wire.NodeID, up bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -222,8 +232,9 @@ func (b *beacons) setAlive(p *peer, alive bool) {
 		b.e.expectElection()
 		b.forAllGroups((*worker).peerLost, p.id)
 	}
-	// Wake the groups that rely on the peer when it is back. With noBeacons it has connected again
-	// and may run a version without beacons, so it would never count as alive.
+	// Wake the groups that rely on the peer when it is back. Also wake them when the peer is lost
+	// while noBeacons is set. It has then connected again, perhaps with a version that sends no
+	// beacons, so it may never be seen to come back.
 	if alive || p.noBeacons {
 		b.forAllGroups((*worker).wakeIfReliesOn, p.id)
 	}

@@ -64,8 +64,14 @@ func (s *Server) newGRPC() *grpc.Server {
 	)
 }
 
-// serveGRPC serves every method. Unlike a generated handler it can refuse a request before
-// reading it.
+// serveGRPC serves every method, in place of the handlers that gRPC would generate. Those read and
+// decode a whole request before the server sees it, and do not tell when a response has left. This
+// server must count all such memory in the keyspace's budget. So:
+//
+//   - Messages stay encoded (passThrough).
+//   - A request is admitted by its size before it is read (grpcReceiver).
+//   - The bytes that gRPC may buffer ahead of the server are reserved (window).
+//   - A response stays counted until gRPC has written it (track).
 func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 	ctx := stream.Context()
 	path, _ := grpc.Method(ctx)
@@ -74,7 +80,7 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 	if m == nil {
 		return unknownMethod(name)
 	}
-	if !m.isLongLived() { // each request starts on a new, small stack
+	if !m.isLongLived() { // a new goroutine has a small stack; grow it once, not in several steps
 		stack.Grow16KiB()
 	}
 
@@ -91,7 +97,8 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 		// accepts uncompressed messages.
 		_ = grpc.SetSendCompressor(ctx, encoding.Identity)
 	}
-	// Read the header only for a connection's first call, because that allocates.
+	// peerOf records who the client is. Do that only for a connection's first call, because reading
+	// the header allocates.
 	if t.conn.peer.Load() == nil {
 		s.peerOf(t.conn, incoming(ctx, "user-agent"))
 	}
@@ -139,9 +146,9 @@ type grpcReceiver struct {
 	method *method
 }
 
-// messageReader is the stream below a grpc.ServerStream. RecvMsg tells the size of a message only
-// once all of it is in memory. gRPC does not promise these methods, so
-// TestARequestIsCountedBeforeItIsRead guards them.
+// messageReader is the stream below a grpc.ServerStream, which can read a message's header
+// separately. The official RecvMsg tells the size of a message only once all of it is in memory.
+// gRPC does not promise these methods, so TestARequestIsCountedBeforeItIsRead guards them.
 type messageReader interface {
 	RecvCompress() string
 	ReadMessageHeader(header []byte) error
@@ -185,15 +192,16 @@ func (t *grpcReceiver) recvFrom(r messageReader, admit admitFunc) ([]byte, error
 
 	compressed := t.header[0] != 0
 	switch {
-	// t.window counts the memory that gRPC may buffer of further messages. If the method takes only
-	// one message, that memory can be released once the client has ended its stream. This does not
-	// apply after an error, or if more messages may come.
+	// t.window reserves the memory that gRPC may buffer of further messages. If the method takes
+	// only one message, awaitEnd can release that memory once the client has ended its stream.
+	// There are three cases. First, keep the window after an error, or if more messages may come.
 	case err != nil || t.method.clientStreams:
 	case t.method.stream != nil:
+		// Second, the server streams its responses and may run for long. Wait for the end here.
 		err = t.awaitEnd(r)
-	// The call is unary. etcd answers such a call without waiting for the end of the client's
-	// stream, so this server must not wait either. It takes a goroutine to learn of the end. That
-	// is worth its cost only if memory is in demand, or if the call may wait for long.
+	// Third, the call is unary. etcd answers such a call without waiting for the end of the
+	// client's stream, so this server must not wait either. It takes a goroutine to learn of the
+	// end. That is worth its cost only if the call may wait for long, or if memory is in demand.
 	case t.method.waits || !t.window.reservation.Account().Uncontended():
 		go func() { _ = t.awaitEnd(r) }() // returns with the call at the latest
 	}
@@ -261,7 +269,8 @@ func (t *grpcTransport) send(message encoded, released func()) error {
 // If a connection or stream breaks, gRPC may drop a buffer without freeing it. So released is also
 // called when the connection ends, or when the buffer is garbage collected.
 func (t *grpcTransport) track(part []byte, released func()) mem.Buffer {
-	// gRPC tells the pool only about buffers that are large enough.
+	// gRPC returns a buffer to its pool, and so calls Put below, only if the buffer is
+	// large enough.
 	if cap(part) < minPooled {
 		part = append(make([]byte, 0, minPooled), part...)
 	}

@@ -19,9 +19,11 @@ const (
 	// maxCatchUps bounds the streams of a keyspace that read its history at one time.
 	maxCatchUps = 4
 	// A batch is the result of one read of history. Its limit starts at minBatch bytes. While a
-	// revision does not fit, the limit is multiplied by batchGrowth, up to historyBytes. After one
-	// such step a batch still counts as a small reservation in the memory budget. So watches of
-	// ordinary values continue even while large reads wait for memory.
+	// revision does not fit, the limit is multiplied by batchGrowth, up to historyBytes.
+	//
+	// The memory budget keeps an extra share for small reservations, and a batch of
+	// minBatch*batchGrowth bytes still counts as small. So watches of ordinary values continue even
+	// while large reads wait for memory.
 	minBatch    = 4 << 10
 	batchGrowth = 16
 	// batchCopies is how many times a batch is in memory: as it was read or received, as a list of
@@ -49,9 +51,10 @@ type feeds struct {
 	byGroup map[flotilla.GroupID]*Feed
 }
 
-// Feed supplies the watch.Hub of one keyspace with events. It reads them from the local replica
-// while that serves, or else from another node's. All watch streams of the keyspace share the Feed.
-// Its methods are safe for concurrent use.
+// Feed supplies the watch.Hub of one keyspace with events, and the hub distributes them to the
+// watches. The Feed reads the events from the keyspace's history: at the local replica while that
+// is in service, or else at another node's. All watch streams of the keyspace at this node share
+// the Feed. Its methods are safe for concurrent use.
 //
 // Events reach a watch in one of two ways:
 //   - The Feed's one goroutine (follow) reads each new revision, and publishes it to the watches
@@ -64,8 +67,8 @@ type feeds struct {
 type Feed struct {
 	*historySource
 	memory *budget.Account
-	// replicas is a handle of the group that remembers the newest Raft term it has seen. It learns
-	// that term from the reads of sharedPosition.
+	// replicas is the handle of the group through which sharedPosition reads. It is monotonic: its
+	// queries avoid replicas that are behind one that has answered it before.
 	replicas *flotilla.Group
 
 	// The goroutine that runs follow lives for as long as the feed has users.
@@ -154,9 +157,9 @@ func (f *Feed) Release() {
 	}
 }
 
-// Life returns the feed's context, which ends when the feed has failed after a panic. Its queues
-// may then have a part of a revision, so its streams must end without sending them. Later streams
-// get a new feed.
+// Life returns the feed's context, which ends when the feed has failed after a panic. The queues of
+// its streams may then hold only a part of a revision, so the streams must end without sending what
+// is queued. Later streams get a new feed.
 func (f *Feed) Life() context.Context { return f.ctx }
 
 // Do runs use, which must not block, as the only user of the hub and its streams.
@@ -180,11 +183,11 @@ func (f *Feed) Do(use func(*watch.Hub)) {
 func (f *Feed) follow(ctx context.Context, revision int64) (err error) {
 	reservation := f.memory.ReservationFor(budget.Waiting)
 	defer reservation.Close()
-	// Count takes the memory without asking the budget. That is safe, because the first stream has
-	// just been granted more than this.
+	// Count charges the memory even if the budget is full. That is safe, because the stream that
+	// has started this feed has just been granted more than this.
 	reservation.Count(feedMemory)
-	// Unlike the reads of streams that catch up, these are not shared, and so need no reservation
-	// passed in.
+	// withBatch passes a reservation for reads that streams share (readShared). The feed's own
+	// reads are not shared, and ignore it.
 	read := func(ctx context.Context, q historyRequest, _ *budget.Reservation) (history, error) {
 		return f.read(ctx, q)
 	}
@@ -201,7 +204,8 @@ func (f *Feed) follow(ctx context.Context, revision int64) (err error) {
 					revision = h.Revision()
 				})
 			}
-			// batch.revision is the replica's current revision.
+			// batch.revision is the replica's current revision. If that is further on, more history
+			// is waiting, and the next read may be a large one.
 			backlog = revision < batch.revision
 		})
 		if large {
@@ -274,7 +278,8 @@ func (f *Feed) withBatch(ctx context.Context, q historyRequest, backlog bool, re
 		for {
 			batch, err := read(ctx, q, reservation)
 			if err != nil || batch.Empty() {
-				// Try again, and do not hold the memory of a large batch while waiting for
+				// The read has failed, or the replica has no new revision yet. Try again with a
+				// small batch, so as not to hold the memory of a large one while waiting for
 				// new events.
 				backlog = false
 				return true, err

@@ -217,7 +217,8 @@ func (c *Cluster) awaitReady(n *Node) {
 		c.t.Fatalf("node %d is not ready: %v", n.Host.NodeID(), n.Host.Err())
 	}
 	// Tasks of the node also wait for Ready, such as the one that records events. A simulated node
-	// commits a command in no time, so the test could overtake them.
+	// commits a command in no time, so the test could run ahead of those tasks. Wait until they
+	// have all blocked.
 	if _, inBubble := c.network.(*simulated); inBubble {
 		synctest.Wait()
 	}
@@ -278,7 +279,8 @@ func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) error {
 		}
 	}
 	if cfg.Bare {
-		// Options.Host may wrap NewMachine.
+		// The node is not complete. Set NewMachine before Options.Host runs, so that it can wrap
+		// the function.
 		cfg.Host.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() }
 		cfg.Etcd.ElectionTimeout = time.Second
 	} else if c.network == (loopback{}) {
@@ -296,6 +298,8 @@ func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) error {
 
 	ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
 	defer cancel()
+	// The probe carries hooks for tests into the node. On a simulated network, the sockets that the
+	// node opens as a client must be simulated too.
 	p := probe.From(ctx)
 	if c.network != (loopback{}) {
 		p.ClientSocket = func() net.PacketConn { return c.network.ListenUDP(c.t, "") }

@@ -60,8 +60,9 @@ func (s *View) NameHolder(name string) (wire.GroupID, bool) {
 }
 
 // AwaitsVoters reports whether g is an imported keyspace that does not yet have a majority of the
-// voters that it should have. It must accept no command until then, because too few disks would
-// hold the command.
+// voters that it should have. An import begins with a single voter, and sets Spreading. The
+// keyspace must accept no command until it has that majority, because too few disks would hold the
+// command.
 func (s *View) AwaitsVoters(g *Group) bool {
 	if !g.Spreading {
 		return false
@@ -94,8 +95,9 @@ func namesOf(groups []Group) (names []Keyspace) {
 	return names
 }
 
-// indexName updates s.Names before g is put into the table. A name changes only by a deletion or
-// a Swap.
+// indexName updates s.Names, the index of the keyspaces by name, before g is put into the table of
+// groups. A name changes only by a deletion or a Swap. s.Names may be shared with the published
+// view, and is copied before its first change (ownsNames).
 func (s *pendingView) indexName(g *Group) {
 	old, _ := s.FindGroup(g.ID)
 	if old.Name == g.Name {
@@ -129,8 +131,9 @@ func validName(name, kind string) error {
 	return CheckKeyspaceName(name)
 }
 
-// validNames checks that no name is used twice. It also checks that s sets UsesKeyspaces if it has
-// a name, or has garbage-collected tombstones (Spent), which only clusters with keyspaces do.
+// validNames checks that no name is used twice. It also checks that s has UsesKeyspaces set if it
+// shows any sign of keyspaces. One sign is a name. The other is a Spent above 0, which says that
+// the rows of deleted groups were dropped, as only clusters with keyspaces do.
 func validNames(s *View) error {
 	var names []string
 	for _, k := range namesOf(s.Groups) {

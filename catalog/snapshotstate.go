@@ -13,13 +13,23 @@ import (
 const stateName = "group 0's state in a snapshot"
 
 // WriteState writes group 0's part of s as the body of a snapshot (docs/internals/format.md, "group
-// 0's state"). Equal states give equal bytes. The applied index is left out: the snapshot's header
-// has it, and nodes differ in how they count entries without commands.
+// 0's state").
+//
+// A catalog is stored as records, each with a key. Most are shared: they are group 0's state, and
+// the same on all nodes. A node's own records (ownRecords), with its identity and its count of
+// starts, are in no snapshot.
+//
+// The state is written in the oldest format that can hold it, so that older versions can read it.
+// In rising order these are formatWithoutImports, sharedFormat, formatWithKeyspaces, and then one
+// for each upgrade level, from formatUpgraded on.
+//
+// Equal states give equal bytes. The applied index is left out: the snapshot's header has it, and
+// nodes differ in how they count entries without commands.
 func (s *View) WriteState(w io.Writer) (int64, error) {
 	shared := *s
 	shared.Applied = 0
-	// Choose the oldest format that can hold the state. From upgrade level 3 on, formatOr replaces
-	// it by the level's format.
+	// From upgrade level 3 on (Upgraded), formatOr below replaces this choice by the
+	// level's format.
 	version := sharedFormat
 	keys := slices.Sorted(slices.Values(s.sharedRecords()))
 	if s.UsesKeyspaces {
@@ -42,9 +52,9 @@ func (s *View) WriteState(w io.Writer) (int64, error) {
 }
 
 // Restore replaces group 0's state by a snapshot's and sets the applied index to at, in one
-// transaction. Identity and incarnation stay. It refuses an invalid state, one that is not newer
-// (ErrOlder) and an unknown format (*FormatError). After ErrFenced the outcome is unknown. Any
-// other error leaves the catalog unchanged.
+// transaction. The node's own records stay. It refuses an invalid state, one that is not newer
+// (ErrOlder) and an unknown format (*FormatError). After ErrFenced, which means that writing the
+// file has failed, the outcome is unknown. Any other error leaves the catalog unchanged.
 func (c *Catalog) Restore(at wire.Index, state io.Reader) error {
 	r, err := readState(state)
 	if err != nil {
@@ -68,7 +78,8 @@ func (s *View) Restored(at wire.Index, state io.Reader) (View, error) {
 }
 
 // ReadState reads and validates the output of WriteState, as of index at. The view belongs to no
-// node: Born is false and Identity is zero. Errors: *FormatError, *CorruptionError, the reader's.
+// node, so its Identity is zero, and Born, which says that a node has been bootstrapped, is false.
+// An error is a *FormatError, a *CorruptionError, or one from the reader.
 func ReadState(at wire.Index, state io.Reader) (*View, error) {
 	all, err := readState(state)
 	if err != nil {
@@ -129,8 +140,8 @@ func readState(state io.Reader) (records, error) {
 	if r.Err() == nil && format > newestFormat() {
 		return nil, &FormatError{Path: stateName, Found: format, Known: newestFormat()}
 	}
-	// Below formatUpgraded, exactly the format formatWithKeyspaces has a record of keyspaces. In
-	// later formats the record is optional.
+	// Below formatUpgraded, a state has a record of keyspaces if and only if its format is
+	// formatWithKeyspaces. In later formats the record is optional.
 	if _, has := all[keyKeyspaces]; has != (format == formatWithKeyspaces) && format < formatUpgraded {
 		r.Fail("record of keyspaces", wire.ErrInvalid)
 	}

@@ -10,6 +10,12 @@ import (
 
 // nodeLoad is the planner's entry for one node: its condition, and the load that it will have under
 // the plan so far.
+//
+// The planner normally evens out the numbers of replicas and of leaderships. But it also moves them
+// by their measured weight, which is a group's work (its requests) and its bytes. A node with a few
+// heavy groups is then meant to have fewer than the others. Its shift records that intended
+// difference, so that evening out the numbers does not undo those moves. For example, with a shift
+// of -3 it should have three replicas fewer than a node without one.
 type nodeLoad struct {
 	id    wire.NodeID
 	state catalog.NodeState
@@ -17,22 +23,23 @@ type nodeLoad struct {
 	registered bool
 	// eligible says that the node may be given replicas.
 	eligible bool
-	// down, full and lowOnSpace come from Conditions. dead says that the node is down and its
-	// voters are to be replaced.
+	// down says that the node cannot be reached, full that it has no disk space for another
+	// replica, and lowOnSpace that its disk is filling. dead says that the node has been down for
+	// so long that its voters are to be replaced.
 	down, full, lowOnSpace, dead bool
 	zone                         string
-	// absent says that the node is down and is to lose its vote in group 0. unstable says that it
-	// is flapping, or back early from an outage.
+	// absent says that the node has been down for longer than a restart takes, and is to lose its
+	// vote in group 0. unstable says that it keeps failing, or is back from an outage while other
+	// nodes of that outage are still down.
 	absent, unstable bool
 	// replicas and leads count the data groups that want the node as a member and as their leader.
-	// load adds up the weights of those groups, by measure: work of its replicas, bytes of its
-	// replicas, and work of its leaderships. shift is the part of the two counts that comes from
-	// rebalancing for load, and is intended.
+	// load has three sums of those groups' weights: the work of its replicas, the bytes of its
+	// replicas, and the work of its leaderships.
 	replicas, leads int
 	load            [measures]int64
 	shift           Shift
-	// baseDisk is the node's disk as it would be without the replicas whose sizes are known. It is
-	// valid if measured is set.
+	// baseDisk is the node's disk as it would be without the replicas whose sizes are known. Adding
+	// the wanted replicas to it gives the disk under the plan. It is valid if measured is set.
 	baseDisk Disk
 	measured bool
 	// shedding counts the replicas that the node has but is not to keep.
@@ -70,7 +77,8 @@ func (node *nodeLoad) acceptsOptionalMove() bool {
 	return node.eligible && !node.down && !node.full && !node.unstable
 }
 
-// deadFor reports whether a voter of g on node is to be replaced.
+// deadFor reports whether a voter of g on node is to be replaced. Group 0 (g.meta) does not wait
+// until the node is dead.
 func (node *nodeLoad) deadFor(g *plannedGroup) bool { return node.dead || g.meta && node.absent }
 
 // sharesZone reports whether node and other may fail together. A node without a zone fails
@@ -99,17 +107,18 @@ func newNodeTable(v *catalog.View, c Conditions) nodeTable {
 		}
 	}
 
-	// If the operator has turned off balancing by load, the earlier shifts are ignored, so the
-	// numbers are evened out again.
+	// With CountOnly, the operator has turned off balancing by load. The earlier shifts are then
+	// ignored, so the numbers are evened out again.
 	if !v.Wishes().CountOnly {
 		r.setShifts(c.Shifts)
 	}
 	return r
 }
 
-// setShifts gives the nodes their shifts. The shifts of removed nodes are spread over the other
-// nodes that have a shift, so that the sum stays near 0. Otherwise a new node would get too many
-// replicas or too few.
+// setShifts gives the nodes their shifts. One node's gain is another's loss, so the shifts should
+// add up to 0. They do not after a node with a shift was removed, so the remainder is spread over
+// the nodes that have one. Otherwise a new node, whose shift is 0, would get too many replicas or
+// too few.
 func (r nodeTable) setShifts(shifts []Shift) {
 	var shifted []*nodeLoad
 	var sum Shift

@@ -12,12 +12,19 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// If the tenant's clients have moved from the source to another cluster, the source makes no more
-// revisions, and its standby seems to have no lag although it is out of date. This file looks for
-// three signs of such a move:
-//   - Another keyspace has fenced the source.
-//   - A restore has retired the source, and put a successor in its place.
+// A standby is a keyspace that keeps a copy of a source, which is another cluster. The tenant is
+// the application whose data that is. If the tenant's clients have moved from the source to yet
+// another cluster, the source makes no more revisions, and the standby seems to have no lag
+// although it is out of date. This file looks for three signs of such a move:
+//
+//   - Another keyspace has taken over from the source, and has fenced it: it has raised the alarm
+//     CORRUPT there, so that the source refuses writes.
+//   - A restore has retired the source, and put a new keyspace, its successor, in its place.
 //   - The source's members disagree, so they are no longer one cluster.
+//
+// The first two are the source's "standing", for which one member is asked. The third takes a read
+// at every member. The checks belong to the runner, which works on the link at the standby's
+// leader. While a sign shows, the runner reports the problem Moved, and lets the reported lag grow.
 
 // Moved means that the copy has everything from its source, but the tenant's clients may be writing
 // elsewhere.
@@ -57,8 +64,9 @@ func (r *runner) watchSource(ctx context.Context) {
 	}
 }
 
-// step checks the source if the link follows it normally. If the link has a problem that a restore
-// of the source would explain, it looks for the source's successor.
+// step checks the source if the link follows it normally. If the source is known to have been
+// restored or replaced (checkSourceUnchanged fails), and the keyspace still wants its data, step
+// looks for the source's successor.
 func (w *sourceWatch) step(ctx context.Context) {
 	switch l, s := w.link(), w.verified.Load(); {
 	case l.State == linkwire.Switched:
@@ -66,10 +74,13 @@ func (w *sourceWatch) step(ctx context.Context) {
 		// both checks.
 		w.recordMoved(checkingStanding, "", time.Time{})
 		w.recordMoved(checkingMembers, "", time.Time{})
+		// A problem with the fence may mean that the source was restored, and that its successor
+		// has to be fenced instead.
 		if len(w.currentProblems()) > 0 {
 			w.seekSuccessor(ctx)
 		}
 	case l.State == linkwire.Following && s != nil && s.ctx.Err() == nil:
+		// s is the running watch at one member of the source, whose history has been verified.
 		w.checkCurrent(ctx, s)
 	case w.checkSourceUnchanged() != nil && (l.State == linkwire.Following || w.wantsCopy(l)):
 		w.seekSuccessor(ctx)
@@ -103,9 +114,10 @@ func (w *sourceWatch) checkCurrent(ctx context.Context, s *session) {
 	}
 }
 
-// whyNoWrites returns why a source takes no writes, or "". before and after are the link as it was
-// before and after the source was asked. The alarms of the attempts in either are the link's own,
-// and do not count.
+// whyNoWrites returns why a source takes no writes, or "". A fence carries the id of the attempt to
+// take over that has raised it. The link's own attempts, current or aborted (Unlifted), do not
+// count. One may have begun or ended while the source was asked, so before and after are the link
+// at both times.
 func whyNoWrites(s source.Standing, before, after linkwire.Link) string {
 	if s.Retired {
 		return retiredSource
@@ -142,7 +154,8 @@ func (w *sourceWatch) whyMembersDiffer(ctx context.Context, followed *source.Cli
 		}
 	}
 
-	// Read the followed member last. If all are one cluster, its revision cannot be lower then.
+	// Read the followed member last. In a single cluster, a later linearizable read cannot return a
+	// lower revision.
 	revision, err := followed.Revision(ctx)
 	if err == nil && revision < highest {
 		return fmt.Sprintf("the source has split: %v, which the keyspace follows, is at revision %d, and %v at %d",
@@ -152,7 +165,8 @@ func (w *sourceWatch) whyMembersDiffer(ctx context.Context, followed *source.Cli
 }
 
 // recordMoved records the result of the check named work. reason is empty if the check has passed.
-// Otherwise the lag counts from lastChecked, the time of the previous check.
+// Otherwise the clients may have been writing elsewhere since lastChecked, the time of the previous
+// check, and the lag is reported as at least the time since then.
 func (w *sourceWatch) recordMoved(work, reason string, lastChecked time.Time) {
 	if reason != "" {
 		w.lag.doubt(lastChecked)

@@ -17,12 +17,20 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// After a failover, the old primary has data of its own, and is fenced: the keyspace that has taken
-// over has raised the alarm CORRUPT there. To fail back, the operator first makes the old primary a
-// standby of that keyspace, which this file implements. The old primary keeps its name, trust and
-// settings, and its old content is set aside.
+// A standby is a keyspace that follows a source at another site, the primary. In a failover the
+// standby switches: it takes over, and fences the old primary by raising the alarm CORRUPT there.
+// Each try at a switch is an attempt, whose id the alarm carries.
 //
-// No cycle of links can form that way. The new source must serve linearizable reads to a link, so
+// To fail back, the operator first makes the old primary a standby of the keyspace that has taken
+// over, which this file implements. So here "the keyspace" is the fenced old primary, and "the
+// source" is the former standby. The keyspace keeps its name, trust and settings. Its old content
+// is set aside under another name, and a new copy of the source takes its place.
+//
+// info is what the source says of itself. Its Tenant is an id that stays the same across restores.
+// Until its own link is ended, it also reports the Attempt with which it switched, and the last
+// revision (Final) and Auth revision that it had copied by then.
+//
+// No cycle of links can form this way. The new source must serve linearizable reads to a link, so
 // it is no follower. And it must not be fenced, so it cannot be turning into a follower itself.
 
 // turnAround makes the fenced keyspace id follow the keyspace that has fenced it. With Options.Anew
@@ -40,15 +48,17 @@ func (m *Manager) turnAround(
 		return none, err
 	}
 
-	// FollowInPlace, below, replaces the keyspace by an empty follower. It calls confirm to repeat
-	// the check, and expires to ask whether the old content may be deleted automatically.
+	// FollowInPlace, below, replaces the keyspace by an empty follower. Just before that it calls
+	// confirm, which repeats the check. Afterwards it calls expires, to ask whether the old content
+	// may be deleted automatically.
 	confirm := func(ctx context.Context) error {
 		if _, err := m.checkTakenOver(ctx, name, id, info, o); err != nil {
 			return err
 		}
-		// Give the old content a random tenant id, which must not be 0. The other site's link,
-		// which has fenced the old content, may outlive this step. If it took this keyspace for its
-		// source's successor, it would fence it again after the next switch.
+		// Give the keyspace a new, random tenant id, which must not be 0. The other site may still
+		// have its link, which keeps the old tenant fenced, and follows that tenant across
+		// restores. With the old id it would take the new copy for such a restore, and fence it
+		// again after the next switch.
 		return m.host.Admin().SetTenant(ctx, id, rand.Uint64()|1)
 	}
 	// The old content expires automatically only if the new source has all its writes.
@@ -96,8 +106,9 @@ func (m *Manager) checkTakenOver(
 			Detail: name + detail,
 		}
 	}
-	// A fence is the source's if it has the id of the source's current attempt, or if the upper
-	// half of its id carries the tag of the source's tenant.
+	// The source has raised a fence if the fence has the id of the source's current attempt. If the
+	// source's link has ended, the id still shows it, because its upper half is derived from the
+	// tenant id of the keyspace that made the attempt (fenceTag).
 	raisedBySource := func(attempt uint64) bool {
 		return info.Tenant != 0 && (attempt == info.Attempt || attempt>>32 == fenceTag(info.Tenant))
 	}
@@ -126,17 +137,19 @@ func fencesOf(h state.Head) (attempts []uint64) {
 }
 
 // nothingLeftBehind reports whether the fenced keyspace id is known to have no write that its
-// successor lacks. Only a successor whose link has not ended knows the last revision that it took.
+// successor, the keyspace that has taken over, lacks. Only a successor whose link has not ended
+// knows the last revision that it took.
 func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, successor linkwire.Identity) bool {
 	head, err := m.node.ReadHead(ctx, id)
 	if err != nil ||
-		// The successor must have raised the fence, and must have the keyspace's latest users. Auth
-		// revisions 0 and 1 count as equal.
+		// The successor must have raised the fence, and must have the keyspace's latest users and
+		// roles. An Auth revision of 1, like 0, means that there has been no change of those.
 		!slices.Contains(fencesOf(head), successor.Attempt) ||
 		head.Auth.Revision > max(successor.AuthRevision, 1) {
 		return false
 	}
-	// The keyspace has gone back, so its last revisions may differ from those that were copied.
+	// The keyspace's revision is lower than the last one that was copied from it, as after a
+	// restore. Its last revisions may then differ from the copied ones.
 	if head.Revision < successor.Final {
 		return false
 	}
@@ -144,9 +157,10 @@ func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, su
 	return err == nil && !written
 }
 
-// writtenAfter reports whether a fenced source has writes after the revision final. revision and
-// compacted are the source's. Usually a higher revision proves a write. But a restore raises the
-// revision and compacts there without any write, and then the keys' mod revisions decide.
+// writtenAfter reports whether a fenced keyspace or etcd, which read reads, has writes after the
+// revision final. revision and compacted are its current and compact revisions. Usually a higher
+// revision proves a write. But a restore raises the revision by at least minBump without any write,
+// and compacts at the new revision. In that case the keys' mod revisions decide.
 func writtenAfter(ctx context.Context, read keyReader, final, revision, compacted int64) (bool, error) {
 	// Unless the numbers look like such a restore, the revision alone decides.
 	if revision <= final || compacted != revision || revision-final < minBump {

@@ -13,8 +13,16 @@ import (
 )
 
 // saver is a goroutine that runs slow disk work, one job at a time, so that snapshots leave disk
-// time for the log. Removing snapshots has a saver of its own, so that it does not wait for a large
-// state to be written.
+// time for the log. A snapshot is made in three steps, by three goroutines:
+//
+//  1. The applier, which runs the group's machine, has the machine freeze its state between two
+//     entries (freeze). The result is an unchanging view, a Frozen.
+//  2. A saver writes that view to the snapshot store, while the machine goes on (write).
+//  3. The group's worker is told the result (finishSave).
+//
+// Group 0 has a saver of its own, and so has the removal of snapshots, so that neither waits for a
+// large state to be written. All calls of a machine go through callIsolated, which turns a panic
+// into an error for which guard.Aborted is true.
 type saver struct {
 	wake    chan struct{} // capacity 1
 	helpers atomic.Int64  // further goroutines, started by addSaverIfBlocked
@@ -114,7 +122,8 @@ type concurrentFreezer interface {
 
 // freeze has the machine freeze its state, which is then written while the machine continues. A
 // concurrentFreezer is called in another goroutine, and the applier waits only until it calls
-// resume or returns.
+// resume or returns. An engine that was not started is driven by a Stepper and must start no
+// goroutine, so it uses the plain Freeze.
 func (a *applier) freeze(g *group, req *freezeRequest) error {
 	e := a.e
 	req.lastCommand = g.apply.lastCommand.Load()
@@ -134,6 +143,7 @@ func (a *applier) freeze(g *group, req *freezeRequest) error {
 		defer close(ended)
 		err := e.freezeAndSave(g, req, func(c *machineCall) (Frozen, error) {
 			return m.FreezeBeside(func(progress *atomic.Uint64) {
+				// From here on, judge by progress whether this call is stuck.
 				e.calls.continueAsFlush(c, progress)
 				resumed <- nil
 			})
@@ -155,7 +165,8 @@ func (s *applyState) awaitFreeze() {
 }
 
 // freezeAndSave calls freeze and has the state saved. It returns only errors that must take the
-// replica out of service.
+// replica out of service: a panic, a machine that asks to be opened again (ErrReopen), and a Freeze
+// without a result.
 func (e *Engine) freezeAndSave(g *group, req *freezeRequest, freeze func(*machineCall) (Frozen, error)) error {
 	var frozen Frozen
 	err := e.callIsolated(g.id, "Freeze", func(c *machineCall) (err error) {
@@ -171,6 +182,8 @@ func (e *Engine) freezeAndSave(g *group, req *freezeRequest, freeze func(*machin
 		// An ordinary error fails only this snapshot, which the worker tries again later.
 		g.w.inbox.enqueueTask(func(w *worker) { w.finishSave(g, req.state, err) })
 	default:
+		// Freezing has made the state of a machine on disk durable, so the log may be compacted up
+		// to here.
 		g.durableApplied.Store(req.lastCommand)
 		// For a large state on disk, a reference to the machine's file may take the place of
 		// a copy.
@@ -207,7 +220,8 @@ func (e *Engine) write(g *group, state wire.Snapshot, frozen Frozen) error {
 		if err := to.finish(counted, err); err != nil {
 			return err
 		}
-		// A removed replica must not get a snapshot after its others were dropped.
+		// Fail if the replica was removed meanwhile. Its snapshots have been dropped, and this one
+		// would be left behind.
 		return e.stopReason(g)
 	})
 }
@@ -260,8 +274,9 @@ func (e *Engine) saverOf(g *group) *saver {
 }
 
 // addSaverIfBlocked starts another goroutine for the snapshots that wait, if all present savers are
-// in a machine's code. inMachines is how many are. While a saver is in the store, the disk or its
-// pace is the limit, and another one would not help.
+// in a machine's code, so that one slow machine does not hold up the others. inMachines is how many
+// savers are in such code. While a saver is in the store, the disk or its pace is the limit, and
+// another one would not help.
 func (e *Engine) addSaverIfBlocked(inMachines int) {
 	s := e.saver
 	savers := 1 + int(s.helpers.Load())

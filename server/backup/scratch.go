@@ -23,9 +23,11 @@ const (
 	// recordBytes is the overhead of one record in a keyspace's file, including its entry in the
 	// index, but not its key and value.
 	recordBytes = 128
-	// The backup knows only compressed sizes. Data is assumed to fit, without measuring, if there
-	// is space for usualRatio times its compressed size, plus extremeRatio times that size up to
-	// ampleBytes. Measuring downloads a keyspace twice, and so happens only where space is short.
+	// The backup knows only compressed sizes. Measuring the real size downloads a keyspace a second
+	// time, so it is done only where space is short. Space is not short if it holds usualRatio
+	// times the compressed size, plus a margin for data that compresses extremely well. That margin
+	// is extremeRatio times the compressed size, but at most ampleBytes. So 1 MiB needs about 4 GiB
+	// to go unmeasured, and 1 GiB needs about 32 GiB.
 	usualRatio, extremeRatio, ampleBytes = 16, 4096, 16 << 30
 )
 
@@ -53,9 +55,13 @@ func wrapScratchError(err error) error {
 // while it is replayed, and archive what all keyspaces take in an archive.
 type footprint struct{ scratch, archive int64 }
 
-// checkSpace fails early if a restore would run out of disk. Each chain, replayed up to m, must fit
-// into the temporary directory, and all chains together into archiveDir if that is given. It
-// returns the scratch space that they need.
+// checkSpace fails early if a restore would run out of disk. A restore rebuilds each keyspace from
+// a chain, which is a base (a full copy) and the commands after it, both stored in pieces. It
+// replays the chain up to the moment m, in a temporary directory, the scratch space. A restore of a
+// whole cluster then writes all keyspaces to an archive in archiveDir, if that is given.
+//
+// So each chain must fit into the scratch space, and all chains together into archiveDir.
+// checkSpace returns the scratch space that they need.
 func (r *Reader) checkSpace(ctx context.Context, chains []chain, m Moment, archiveDir string) (int64, error) {
 	probe, err := os.MkdirTemp(r.tempDir, "flotilla-restore-")
 	if err != nil {
@@ -74,9 +80,11 @@ func (r *Reader) checkSpace(ctx context.Context, chains []chain, m Moment, archi
 	}
 
 	archiveFree, err := r.free(archiveDir)
-	// An error is ignored here, because creating the archive reports a wrong directory.
+	// archiveTight says that the archive may not fit, so that all chains must be measured. An error
+	// is ignored here, because creating the archive reports a wrong directory.
 	archiveTight := archiveDir != "" && err == nil && archiveFree < ample(stored)
-	// Cache the packs that measuring downloads, until this function returns.
+	// One object in the bucket may hold pieces of many keyspaces. Cache those objects until this
+	// function returns, so that measuring downloads each only once.
 	defer r.beginSpool(chains, 0)()
 
 	var all footprint
@@ -119,7 +127,8 @@ func ample(stored int64) int64 {
 	return scratchReserve + usualRatio*stored + min(extremeRatio*stored, ampleBytes)
 }
 
-// until returns the pieces of c that a replay to m needs.
+// until returns the pieces of c that a replay to m needs: the base, and the changes up to and
+// including the first piece that m precedes.
 func (c *chain) until(m Moment) []piece {
 	changes := c.changes
 	if i := slices.IndexFunc(changes, m.precedes); i >= 0 {
@@ -161,7 +170,8 @@ func (r *Reader) measure(ctx context.Context, c chain, m Moment) (footprint, err
 
 		err := readChanges(content, func(c change) error {
 			add(c.Data)
-			// A compaction may discard all changes so far, so the archive may shrink to the base.
+			// A compaction, by a client or replayed from a source, may discard all changes so far.
+			// So the archive may shrink to the size of the base.
 			if len(c.Data) > 0 && mvccwire.Op(c.Data[0]) == mvccwire.OpCompact || linkwire.Compacts(c.Data) {
 				f.archive = baseBytes
 			}

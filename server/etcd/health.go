@@ -20,7 +20,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// healthOf is gRPC's health check, which is about the node.
+// healthOf answers gRPC's health check, which is about the node. It knows only the service "",
+// which stands for the whole server.
 func (s *Server) healthOf(service string) *healthpb.HealthCheckResponse {
 	switch {
 	case service != "":
@@ -97,20 +98,23 @@ func (c *call) alarms(stale bool) (names []string, _ error) {
 // the node instead.
 func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error) {
 	c := s.httpCall(r)
+	// A diagnostic call accepts even the stale state of a replica that is cut off.
 	c.needsLeader, c.isDiagnostic = !stale, true
 	c.keyspace, err = c.choose()
 	if err == nil {
 		c.caller = nil // as in etcd, a check of health needs no login
 		alarms, err = c.alarms(stale)
 		if err == nil {
+			// A keyspace that follows a source is healthy only if that link lets it serve reads.
 			err = c.linkHealth(stale)
 		}
 		return alarms, err
 	}
 
-	// The caller reaches no keyspace. Check the node instead for three kinds of callers: an
-	// anonymous one, one with a certificate for metrics, and an operator in a cluster whose default
-	// keyspace is missing or suspended.
+	// The caller reaches no keyspace. Check the node instead for three kinds of callers: one
+	// without a certificate or login, one with a certificate for metrics, and an operator in a
+	// cluster whose default keyspace is missing or suspended. The node must be serving. For the
+	// first kind it must also reach a majority, unless the check is stale.
 	scope := c.conn.rights.Scope
 	anonymous := c.conn.isAnonymous() && asksForLogin(err)
 	noDefault := errors.Is(err, noSuchKeyspace(DefaultKeyspace)) || errors.Is(err, errSuspended(DefaultKeyspace))
@@ -124,8 +128,8 @@ func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error)
 }
 
 // reachesMajority reports whether group 0 answers a linearizable read, or else another group has a
-// leader in reach. A load balancer in front of clients with passwords has no login, so it may learn
-// nothing of a keyspace, but it must stop using a node that is cut off.
+// leader in reach. It serves a load balancer in front of clients with passwords. That has no login,
+// and so must learn nothing of a keyspace, but it has to stop using a node that is cut off.
 func (s *Server) reachesMajority(ctx context.Context) bool {
 	if meta, _ := s.host.Replica(wire.MetadataGroup); meta.Leader != wire.NoNode {
 		ctx, cancel := context.WithTimeout(ctx, 3*s.cfg.ElectionTimeout)
@@ -134,14 +138,16 @@ func (s *Server) reachesMajority(ctx context.Context) bool {
 			return true
 		}
 	}
-	// Group 0 does not answer. The node is still of use if another group has a leader in reach, and
-	// it has not been cut off for too long.
+	// Group 0 does not answer. The node is still of use if that is its only trouble, so that
+	// another group has a leader in reach (awaitsGroup0), and if it has not been out of contact
+	// with the cluster for too long.
 	return s.awaitsGroup0() && s.contact.Err() == nil
 }
 
 // logWorks reports whether the node's Raft log works. It judges by group 0, which has a replica on
-// every node and shares the log with all other groups. After a start without a leader that replica
-// may stay in the state Replaying, because nobody commits the end of its log.
+// every node and shares the log with all other groups. After a start without a leader, that replica
+// may stay in the state Replaying, because nobody commits the end of its log. That is no fault of
+// the log, as long as the disk reports none.
 func (s *Server) logWorks() bool {
 	c := s.host.Group(wire.MetadataGroup).Condition()
 	return c.Serves() || c == multiraft.Replaying && s.host.Health().Disk == nil

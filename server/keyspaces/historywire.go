@@ -7,19 +7,28 @@ import (
 	"flotilla/mvcc/watch"
 )
 
-// historyRequest asks a replica for the events from a revision on. With wait, the replica waits a
-// while for that revision. With noPrev, it leaves out the previous record of each event.
+// historyRequest asks a replica for a keyspace's events from the revision from on, to feed watches.
+// The replica may be at another node, so this file has the encoding of the request and of its
+// response, history. Both are protobuf messages, written by hand.
+//
+// A response normally has whole revisions. A revision that does not fit in maxBytes is called
+// large, and is read in slices. For example, a response has its first 100 changes and sets rest to
+// 100. The next request then has the same from, and a skip of 100.
+//
+// With wait, the replica waits a while for the revision from. With noPrev, it leaves out the
+// previous record of each event.
 type historyRequest struct {
 	group  flotilla.GroupID
 	from   int64
 	wait   bool
 	noPrev bool
-	// maxBytes bounds the response, which is an mvcc.Slice that begins after skip changes of the
-	// first revision. Version 0.2 knows neither field, and sends whole revisions.
+	// maxBytes bounds the response. skip is how many changes of the first revision to leave out.
+	// Version 0.2 knows neither field, and sends whole revisions.
 	maxBytes int
 	skip     int64
-	// With ranges, the response may leave out the events of other keys. Versions before 0.5 ignore
-	// them. They are kept as encodeRanges returns them, so that requests can be compared.
+	// ranges are the keys that are watched. If there are any, the response may leave out the events
+	// of other keys, which is called a leap. Versions before 0.5 ignore them. They are kept as
+	// encodeRanges returns them, so that requests can be compared.
 	ranges string
 }
 
@@ -110,7 +119,7 @@ func decodeRanges(encoded string) (ranges []mvcc.KeyRange, err error) {
 	return ranges, f.Err
 }
 
-// history answers a historyRequest.
+// history answers a historyRequest. Its Batch has the events of the revisions From to Through.
 type history struct {
 	watch.Batch
 	// revision and term are the replica's current ones. The term is set only in responses to other
@@ -118,9 +127,9 @@ type history struct {
 	revision int64
 	term     flotilla.Term
 	// skip is copied from the request. If rest is not 0, the response ends within revision From,
-	// which continues after that many changes. If need is not 0, the first event alone takes that
-	// many bytes, which is more than maxBytes. leapt says that the response has only the events of
-	// the request's ranges.
+	// and the next slice begins after that many changes of the revision. If need is not 0, the
+	// first event alone takes that many bytes, which is more than maxBytes. leapt says that the
+	// response has only the events of the request's ranges.
 	skip, rest int64
 	need       int
 	leapt      bool

@@ -16,8 +16,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ErrNoAnswer says that a node let the time for its report pass. That is a fault. A refusal is not,
-// because a node need not serve clients.
+// ErrNoAnswer says that a node let the time for its report pass. Status counts that as a fault. It
+// does not count a refusal to report as one, because a node need not serve clients.
 var ErrNoAnswer = errors.New("no answer in time")
 
 // NodeFailed is the code of the finding by which a node says that its loop or its log has stopped.
@@ -72,8 +72,15 @@ var replicaFindings = map[string]struct {
 // levels has the levels of findings, the worst first.
 var levels = []string{protocol.LevelOutage, protocol.LevelFault, protocol.LevelWarning}
 
-// evaluate gives the view its findings and its verdict. Within a level, causes come before their
-// effects.
+// evaluate gives the view its findings and its verdict. Each node has sent a report of its own
+// status, and m.view is those reports merged into the status of the cluster. A finding is one thing
+// that the operator should know. It has a kind, a level (outage, fault or warning), a text, and
+// advice on the next step. Package phrase builds the last two, and the first argument of
+// phrase.Next is a stable code for the advice. The verdict is the overall health.
+//
+// evaluate takes the findings that the nodes have reported themselves, and adds those that only the
+// merged view shows. It sorts them by level. Within a level they stay in the order of the checks,
+// which puts causes before their effects.
 func (m *merger) evaluate() {
 	for _, id := range m.reporters {
 		for _, f := range m.reports[id].Findings {
@@ -91,7 +98,8 @@ func (m *merger) evaluate() {
 	m.checkKeyspaces()
 	m.checkGroups(nameOf)
 
-	// The long texts, and the errors that any text quotes, have only the ids of groups so far.
+	// Some texts, and the errors that they quote, name groups only by id. Put in the
+	// keyspaces' names.
 	for i := range m.view.Findings {
 		f := &m.view.Findings[i]
 		f.Text = NameGroups(f.Text, nameOf)
@@ -111,8 +119,9 @@ func (m *merger) evaluate() {
 func (m *merger) checkGroups(nameOf func(wire.GroupID) string) {
 	byState := map[string][]wire.GroupID{}
 	for _, g := range m.view.Groups {
-		// Skip a group that is short of voters only because the operator has left replicas closed
-		// (--leave-closed). That has a finding of its own.
+		// g.Short is the number of voters that the group lacks. Skip the group if it lacks only
+		// those that the operator has left closed (--leave-closed), because that has a finding of
+		// its own.
 		if g.State != protocol.GroupShort || g.Short > m.votersLeftClosed(&g) {
 			byState[g.State] = append(byState[g.State], g.ID)
 		}
@@ -176,7 +185,7 @@ func (m *merger) checkNodes() {
 		case n.State == "removed":
 			continue
 		case m.hasFinding(findings.NodeForeign, n.ID), m.hasFinding(findings.NodeReverted, n.ID):
-			// The node is out of reach, but it has not stopped.
+			// The node is out of reach, but it has not stopped, and a finding already says why.
 		case !n.Reached && n.State == "listed":
 			// A listed node was added to the cluster, but has never started.
 			listed = append(listed, n.ID)
@@ -233,7 +242,8 @@ func (m *merger) checkNodes() {
 	}
 }
 
-// LinkOf returns the two nodes of a finding link_down, and reports whether f is one.
+// LinkOf returns the two nodes of a finding link_down, which says that they have no connection to
+// each other. It reports whether f is such a finding.
 func LinkOf(f protocol.Finding) (a, b wire.NodeID, ok bool) {
 	// Either f is another kind of finding, or it has the two nodes in its fields.
 	if f.Code != findings.LinkDown.Code || f.From != wire.NoNode {
@@ -260,8 +270,9 @@ func (m *merger) checkLinks(r *protocol.Status) {
 	}
 }
 
-// checkReplicas adds one finding for each node and replica state, with the first reason given. An
-// unhealthy voter is always a fault.
+// checkReplicas adds one finding for each node and unhealthy state of its replicas, with the first
+// reason given. It skips replicas that the operator has left closed, and new ones that are catching
+// up. The finding is a fault if the node votes in any of the groups.
 func (m *merger) checkReplicas(nameOf func(wire.GroupID) string) {
 	type key struct {
 		node  wire.NodeID
@@ -293,6 +304,7 @@ func (m *merger) checkReplicas(nameOf func(wire.GroupID) string) {
 		if reasons[k] != "" {
 			text = phrase.Of("%s: %s", text, phrase.Detail(reasons[k]))
 		}
+		// The replica is being repaired: it is fetching the state of a peer.
 		if reasons[k] == protocol.ReasonBorrowing {
 			f.next = phrase.Next("wait", "wait for the repair, and keep the other nodes running")
 		}
@@ -309,9 +321,9 @@ func isCatchingUp(g *protocol.GroupStatus, r protocol.ReplicaStatus) bool {
 		slices.Contains(g.WantedVoters, r.Node)
 }
 
-// checkMajorities finds the groups that have too few replicas in service to elect a leader, which
-// alone can replace a replica. Waiting repairs such a group only if enough of them are getting the
-// state of a peer.
+// checkMajorities finds the groups that have too few replicas in service to elect a leader. Only a
+// leader can replace a replica, so waiting repairs such a group only if enough of its replicas are
+// already fetching the state of a peer.
 func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 	// The groups in lost will not regain a quorum by waiting. names has their keyspaces, and
 	// replaced has those keyspaces that a restore has replaced.
@@ -326,7 +338,8 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 			continue
 		}
 		// A group will repair itself if it has a quorum once the replicas that are fetching a
-		// peer's state are back.
+		// peer's state are back. A keyspace that a restore has replaced counts as lost in any case,
+		// and gets its own advice.
 		if name := nameOf(g.ID); catalog.IsReplaced(name, g.ID) {
 			replaced = append(replaced, name)
 		} else if quorumWithout(&g, notFetching) {

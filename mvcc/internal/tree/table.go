@@ -8,14 +8,15 @@ import (
 	"unsafe"
 )
 
-// table has those items of a layer's memory whose keys begin with the same byte, in the order in
-// which they came. An item is a key with its changes, and is known by its address (items.go). That
-// first byte is the table's name.
+// table lists those keys of a memory that begin with the same byte, in the order in which they
+// came. That byte is the table's name. A memory holds the changes of a layer that are not yet
+// flushed to the file. One goroutine writes it while any number read it, without a lock. An item is
+// a key with its changes, and is known by its address in the memory, which is never 0 (items.go).
 //
-// Putting each key in its place would be most of the cost of a change, and is mostly wasted. Some
-// tables get their keys in rising order, some are only read by key, and some are hardly read before
-// the flush. So the writer only appends. As long as each new key is greater than the last, the list
-// is sorted, and a lookup is a binary search. Once a key comes out of order, the table gets a hash
+// Keeping the keys sorted would be most of the cost of a change, and is mostly wasted. Some tables
+// get their keys in rising order, some are only read by key, and some are hardly read before the
+// flush. So the writer only appends. As long as each new key is greater than the last, the list is
+// sorted, and a lookup is a binary search. Once a key comes out of order, the table gets a hash
 // index for lookups, and a scan or flush sorts the keys when it needs them in order (order.go).
 //
 // A table that is full or needs an index is replaced by a copy. A reader may go on using the old
@@ -27,8 +28,11 @@ type table struct {
 
 	// index is a hash table with open addressing, or nil. It has twice as many slots as items has.
 	// A free slot is 0. A used slot is split by the mask len(index)-1: the bits under the mask hold
-	// 1 + a position in items, and the bits above it are those of the key's hash.
+	// 1 + a position in items, and the bits above it are those of the key's hash. With 16 slots, a
+	// key with the hash 0xabcd at position 2 has the slot value 0xabc3. So most slots of other keys
+	// can be passed over without reading those keys.
 	index []uint32
+	// order has as much of the sorted order as readers have worked out so far, or is nil.
 	order atomic.Pointer[runs]
 }
 
@@ -45,8 +49,8 @@ func tableName(key []byte) byte {
 	return key[0]
 }
 
-// memory returns the bytes that t takes. It includes the sorted order, which a reader may add at
-// any time.
+// memory returns the bytes that t takes. For a table with an index it includes the sorted order,
+// which a reader may add at any time.
 func (t *table) memory() int64 {
 	size := int64(unsafe.Sizeof(*t)) + int64(len(t.items)+len(t.index))*wordBytes
 	if t.index != nil {

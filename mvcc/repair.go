@@ -35,9 +35,10 @@ func (s *Store) Mender() repairapi.FileRepairer { return storeRepairer{s} }
 // Testify is the peer's side of both: it serves fragments.
 type storeRepairer struct{ *Store }
 
-// openFiles opens the current file of g and those that were set aside as damaged. It leaves out
-// set-aside commits from before the index since. An earlier replica has left those, and its state
-// may have diverged from the majority's.
+// openFiles opens the current file of g and those that were set aside as damaged, and lists their
+// commits, the latest first. since is the log index at which this replica joined the group. A
+// set-aside commit from before that index is left out, because it stems from an earlier replica,
+// whose state may have diverged from the majority's.
 func (s storeRepairer) openFiles(g flotilla.GroupID, since flotilla.Index, mode int) *salvageSet {
 	s.createMu.Lock()
 	own, path := fileOwner{s.cluster, g}, s.path(g)
@@ -70,8 +71,8 @@ func (s storeRepairer) Testify(g flotilla.GroupID, since flotilla.Index, encoded
 	}
 
 	// Flush if the file is behind the requester's state, so that it has all the records that the
-	// requester needs. Only try the lock: a rebuild on this node holds it while it queries the
-	// requesting peer, so waiting for it would deadlock both.
+	// requester needs. Do not wait for the lock. A rebuild on this node may be holding it while it
+	// queries the requester, and then each node would wait for the other.
 	if m := s.Lookup(g); m != nil && m.fileMu.TryLock() {
 		if m.stored.applied < requester.applied {
 			_ = m.flush() // if it fails, the file still has the older records
@@ -100,9 +101,11 @@ func peerDonor(ask func([]byte) ([]byte, error)) donor {
 }
 
 // tryCommits calls repair for each commit in the group's files, the latest first, until one call
-// succeeds. A file has two headers, and so up to two commits. It tries only commits from which the
-// replica could continue: those at the Raft index job.Least or later, and ahead of the current
-// machine.
+// succeeds. A commit is one state of a file. A file has two headers, and so up to two commits. The
+// commit under repair is the repairer's base, and all other commits and the peers are its donors.
+//
+// It tries only commits from which the replica could continue. Such a commit is at the Raft index
+// job.Least or later, so that the log continues it, and is ahead of the current machine.
 func (s storeRepairer) tryCommits(job repairapi.Job, mode int, repair func(*Machine, *repairer) error) error {
 	machine := s.Lookup(job.Group)
 	if machine == nil {
@@ -134,7 +137,8 @@ func (s storeRepairer) tryCommits(job repairapi.Job, mode int, repair func(*Mach
 // and makes that file the group's again.
 func (s storeRepairer) Patch(job repairapi.Job) error {
 	return s.tryCommits(job, os.O_RDWR, func(machine *Machine, r *repairer) error {
-		// A file opens at its newer commit, so only that one is worth patching.
+		// A file opens at its newer commit, so only that one is worth patching. Nor does patching
+		// help against damage that no checksum shows.
 		if !r.base.newest || s.isIncoherent(job.Group) {
 			return repairapi.ErrNoUsableFile
 		}
@@ -202,9 +206,9 @@ func (m *Machine) replaceFile(path string) error {
 // repeats failed attempts, and each would otherwise write most of a file.
 func (s storeRepairer) Stitch(job repairapi.Job) error {
 	return s.tryCommits(job, os.O_RDONLY, func(machine *Machine, r *repairer) error {
-		// The new file needs as much space as the old one's content. While it is built, a restore
-		// also keeps a temporary copy of the key index, which is about the content without
-		// the data.
+		// The new file needs as much space as the live tree nodes of the old one (Live). While it
+		// is built, a restore also keeps a temporary copy of the key index. The index takes about
+		// Live minus the size of the keyspace's data.
 		indexBytes := max(r.base.Live-r.base.size(), 0)
 		if err := s.checkFreeSpace(r.base.Live + indexBytes); err != nil {
 			return err

@@ -15,9 +15,12 @@ const (
 	valueOverhead = 96
 
 	// A sort with a limit gathers at most this many candidates (keys that pass the filters), and
-	// then drops all but the best. Below that number, ties come out in the same order as in etcd. A
-	// transaction with more than maxSortedByCommand candidates has exceeded its bound on work, so
-	// no later operation depends on the order of its ties.
+	// then drops all but the best. With fewer candidates, ties come out in the same order as
+	// in etcd.
+	//
+	// With more, the order of ties may differ. In a command that must not change the outcome, and
+	// it does not: a transaction that has read maxSortedByCommand keys has exceeded its bound on
+	// work, so none of its later operations depends on that order.
 	maxSortedByQuery   = 1 << 16
 	maxSortedByCommand = 1 << 20
 )
@@ -25,19 +28,27 @@ const (
 // sorts reports whether the response to r has another order than that of the keys.
 func (r *rangeRequest) sorts() bool { return r.target != byKey || r.order == orderDescend }
 
-// sortedRange answers a sorted range that has more candidates than the first pass (range.go) has
-// kept. It gathers them in a second pass. With a limit, it sorts and cuts the list whenever that is
-// full, so its memory is bounded.
+// sortedRange answers a range request that asks for another order than that of the keys. A first
+// pass (range.go) has counted the candidates, which are the keys that pass the filters, and has
+// measured their sizes in stats. There were too many to keep, so sortedRange gathers them in a
+// second pass. Each becomes a hit, which is a key's version without its value. The encoded key and
+// value in the response are called a pair.
+//
+// Without a limit, all hits are gathered and sorted together. With a limit, the list is sorted and
+// cut to the limit whenever it is full, so its memory is bounded. That memory is reserved as
+// scratch, and counts until d.scratch is reset.
 func (d *draft) sortedRange(r *rangeRequest, stats *rangeStats) error {
 	defer func() { d.scratch = 0 }()
 	bytesPerHit, capacity := int64(hitBytes), stats.candidates
 	if r.keysOnly {
-		// A key keeps its tree node in memory.
+		// With keysOnly, each hit keeps its key. The key points into a tree node, and keeps that
+		// in memory.
 		bytesPerHit += stats.keyBytes/stats.candidates + recordOverhead
 	}
 
-	// All candidates are in the response, so its length is known without a sort. If there is no
-	// memory, only count that length.
+	// All candidates are in the response, so its length is known without a sort. If the response is
+	// only being measured (d.skipped counts the bytes that were left out), or the sort gets no
+	// memory, just add that length.
 	if !stats.more(r) {
 		if err := d.checkLimit(stats.responseSize); err != nil {
 			return err
@@ -46,9 +57,9 @@ func (d *draft) sortedRange(r *rangeRequest, stats *rangeStats) error {
 			return nil
 		}
 	} else {
-		// Only the best r.limit candidates are in the response. Refuse early if even the smallest
-		// pairs would be too large. The list must hold a quarter more than the limit, so that each
-		// cut makes room.
+		// Only the best r.limit candidates are in the response. Refuse early if the response would
+		// be too large even with the smallest pairs. The list must hold a quarter more than the
+		// limit, so that each cut makes room.
 		if err := d.checkLimit(encodedSize{counted: r.limit * stats.smallest}); err != nil {
 			return err
 		}
@@ -67,7 +78,8 @@ func (d *draft) sortedRange(r *rangeRequest, stats *rangeStats) error {
 			}
 		}
 		if !r.keysOnly {
-			// The stored pair has the key, so do not keep its tree node in memory.
+			// The key will be taken from the stored record. Drop it here, so that its tree node
+			// need not stay in memory.
 			h.key = nil
 		}
 		hits = append(hits, h)
@@ -83,8 +95,9 @@ func (d *draft) sortedAtOnce(r *rangeRequest, stats *rangeStats) int64 {
 	case d.isQuery || r.target == byKey:
 		return maxSortedByQuery
 	case stats.smallest != stats.largest && d.checkLimit(longest) != nil:
-		// The order of ties may decide whether the response is too large, and so whether the
-		// command is refused. Sort all candidates together, as every release does.
+		// The pairs differ in size, and the response may exceed its bound. Then the order of ties
+		// may decide whether the command is refused, and replicas of all releases must decide that
+		// alike. So sort all candidates together, which is what the other releases do.
 		return stats.candidates
 	}
 	return maxSortedByCommand
@@ -117,6 +130,7 @@ func (d *draft) sort(r *rangeRequest, hits []hit) {
 		}
 		switch r.target {
 		case byVersion:
+			// count is what etcd calls the key's version.
 			return cmp.Compare(a.count, b.count)
 		case byCreate:
 			return cmp.Compare(a.created, b.created)

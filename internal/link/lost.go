@@ -14,23 +14,26 @@ import (
 // sourceAnswers is the advice for an operator who declares a source lost that still answers.
 const sourceAnswers = "switch without --source-lost, which loses nothing, or stop the source first"
 
-// checkLost decides whether the source is really lost, before the keyspace is promoted without it.
-// A wrong promotion would leave both sides taking writes, so all voters are asked to try
-// the source.
+// checkLost decides whether the source is really lost, before the keyspace is promoted, which means
+// that it takes over without the source's help. A wrong promotion would leave both sides taking
+// writes. So the leader runs a survey, in which every voter tries a read at each of the link's
+// URLs. The survey has a view for each voter, with one answer for each URL. The kind of an answer
+// is "" if the read was served, and otherwise names the failure.
 //
-// It returns the checks "source" and "voters". The first fails if the source serves any voter. It
-// also fails if the source may be serving other clients, unless the operator has chosen to ignore
-// its writers.
+// checkLost returns the checks "source" and "voters". The first fails if the source serves any
+// voter. It also fails if there is a doubt, that is, if the source may be serving other clients
+// that the voters cannot see. The operator can overrule a doubt with --ignore-writers.
 func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters Check) {
 	notAsked := Check{Verdict: Skipped, Detail: "the leader knows enough"}
 	for _, p := range r.currentProblems() {
-		if p.Kind == Restored { // whatever answers at the source has lost the copy's history
+		// the source was restored, so the history that the keyspace has copied is lost there
+		if p.Kind == Restored {
 			return warned("%s", p.Detail), notAsked
 		}
 	}
 
-	// Try the existing connection first. On a busy node, new connections for a thousand keyspaces
-	// could all time out.
+	// Try the connection of the runner's live session first. On a busy node, new connections for a
+	// thousand keyspaces could all time out, and a running source would seem lost.
 	if s := r.verified.Load(); s != nil && s.ctx.Err() == nil {
 		limited, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
@@ -47,7 +50,8 @@ func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters C
 	if lost.Verdict != Failed && r.lag.sinceContact(time.Now()) < time.Since(began) {
 		lost = failed("the source answers again: %s", sourceAnswers)
 	}
-	if s.best() == served { // the survey has ended early
+	// a survey ends as soon as a read is served, so its other answers mean nothing
+	if s.best() == served {
 		return lost, Check{Verdict: Skipped, Detail: `the check "source" has failed`}
 	}
 
@@ -57,8 +61,9 @@ func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters C
 	return lost, passed("every voter has asked the source")
 }
 
-// judgeLoss returns the check "source" for a survey that asked lostQuestion. With ignoreWriters, a
-// doubt about the loss is a warning and not a failure.
+// judgeLoss returns the check "source" for a survey that asked lostQuestion. c says how many of the
+// source's members the link's URLs lead to. With ignoreWriters, a doubt about the loss is a warning
+// and not a failure.
 func (s surveyResult) judgeLoss(c coverage, ignoreWriters bool) Check {
 	if !slices.ContainsFunc(s.views, func(v voterView) bool { return len(v.Answers) > 0 }) {
 		return failed("no voter has asked the source: try again")
@@ -80,6 +85,7 @@ func (s surveyResult) judgeLoss(c coverage, ignoreWriters bool) Check {
 	case doubt != "":
 		return failed("%s. If you know that no client can write there, add --ignore-writers", doubt)
 	}
+	// A server answers at the URL, but it is another cluster, or no etcd that a link can use.
 	if _, a, node := s.findAnywhere(source.Replaced, source.Unsupported); node != 0 {
 		return warned("%s", a.Detail)
 	}
@@ -101,8 +107,8 @@ func (s surveyResult) judgeLoss(c coverage, ignoreWriters bool) Check {
 // doubtOfLoss says why a source that serves no voter may be serving its own clients, or returns "".
 func (s surveyResult) doubtOfLoss(c coverage) string {
 	for i := range s.endpoints {
-		// If a member has let one voter in and said why it cannot serve, ignore that it has refused
-		// another voter.
+		// The member at this URL raises no doubt if it has told some voter that it has no quorum,
+		// or has turned out not to be the source. That holds even if it has refused another voter.
 		if _, node := s.find(i, source.NoLeader, source.Replaced, source.Unsupported); node != 0 {
 			continue
 		}
@@ -121,6 +127,7 @@ func (s surveyResult) doubtOfLoss(c coverage) string {
 	case c.Members == 0 && len(s.endpoints) == 1:
 		return "the source may have more members than the one that is named, and they may be running: " + nameThem
 	case !c.meetsEveryQuorum():
+		// The members to which no URL leads could form a majority, and take writes unseen.
 		return fmt.Sprintf("%v, and the others may be running: %s", c, nameThem)
 	}
 	return ""

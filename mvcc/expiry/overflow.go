@@ -13,8 +13,8 @@ const (
 	// leaseBytes is what a lease takes in the two trees of its group, whose nodes may be
 	// half empty.
 	leaseBytes = 192
-	// The last 1/reservePart of the capacity is for groups that hold less than 1/smallGroupPart
-	// of it.
+	// The last 1/reservePart of the queue's capacity is a reserve for small groups. A group is
+	// small while it holds at most 1/smallGroupPart of the capacity.
 	reservePart    = 8
 	smallGroupPart = 2048
 	// maxCheckpoints bounds the checkpoints of one group, checkpointBytes is the size of one, and
@@ -35,32 +35,36 @@ const (
 	never time.Duration = math.MaxInt64
 )
 
-// overflow stands for all leases of a group that do not fit in the queue. Its size does not depend
-// on their number.
+// overflow stands for all leases of a group that do not fit in the Queue, which keeps a deadline in
+// memory for each of the others. Its size does not depend on their number.
 //
-// The machine has the TTL and the stamp of each lease, which is the sequence number of its last
-// grant or renewal. Stamps rise with time, so a few checkpoints tell for any stamp a time by which
-// it was applied. That gives a deadline that may be late, but is never early. When the first of
-// these deadlines has come, the leader makes a pass over the machine's leases, to find those that
-// are due. A pass consists of searches, each of which fills one Batch.
+// The group's state machine has the TTL and the stamp of each lease. The stamp is the sequence
+// number of the lease's last grant or renewal. Stamps rise with time, so a few checkpoints tell for
+// any stamp a time by which it was applied. For example, if a checkpoint says that stamp 900 was
+// applied by 12:00:05, then a lease with stamp 850 and a TTL of 60 seconds is due by 12:01:05. Such
+// a deadline may be late, but is never early.
 //
-// Only a lease in the queue can be extended in memory, and only a lease outside it is found by a
-// search. So a lease never leaves the queue while it lasts, and once a search may have found it, it
-// enters only with a new stamp.
+// When the first of these deadlines has come, the leader makes a pass over the machine's leases, to
+// find those that are due. A pass consists of searches, each of which fills one Batch.
+//
+// A short lease in the queue can be renewed in memory alone, which leaves its stamp as it is. A
+// search judges by the stamp, and would expire that lease too early. So searches skip the leases in
+// the queue, and a lease never leaves the queue while it lasts. Once a search may have found a
+// lease, it enters the queue only with a new stamp.
 type overflow struct {
 	checkpoints []checkpoint // by rising stamp; never empty
 	// elected is when this node last became the leader, or zero if that was before the
 	// overflow began.
 	elected time.Duration
-	// sealed keeps Adopt from putting leases into the queue. They may have been renewed, or found
-	// by a search, since they were read.
+	// sealed keeps Queue.Adopt from putting leases into the queue. Adopt gets leases that were read
+	// from the machine earlier, and they may have been renewed, or found by a search, since then.
 	sealed bool
 
 	// next is when the next pass must begin. No deadline is earlier, except those that the running
 	// pass has yet to see.
 	next time.Duration
-	// While passing is set, a pass over all leases is under way, and goes on at the id from.
-	// notBefore is the earliest time for the next search.
+	// While passing is set, a pass over all leases is under way, and from is the lease id at which
+	// it goes on. notBefore is the earliest time for the next search.
 	passing   bool
 	from      int64
 	notBefore time.Duration
@@ -73,10 +77,14 @@ type checkpoint struct {
 	first, last time.Duration
 }
 
-// hasCapacity reports whether g may put l into the queue. A small group may use the whole capacity,
-// including the reserve. Any other may hold as many leases as it leaves free for the others. For a
-// short lease it may hold twice that, because a late expiry and a renewal through the log cost such
-// leases most.
+// hasCapacity reports whether g may put l into the queue. The rules keep one group from taking all
+// of it:
+//
+//   - A small group may use the whole capacity, including the reserve.
+//   - Any other group may hold as many leases as are still free outside the reserve. Alone, it
+//     gets half.
+//   - For a short lease (InMemory) that bound is doubled. Outside the queue, such a lease suffers
+//     most from a late expiry, and needs the log for each renewal.
 func (q *Queue) hasCapacity(g *group, l Lease) bool {
 	own := int64(g.leases.Len())
 	free := q.capacity - q.capacity/reservePart - q.tracked
@@ -120,6 +128,8 @@ func (b Batch) Wants() (from int64, wants bool) { return b.searchFrom, b.searchi
 // is empty after the last lease.
 func (q *Queue) Search(b *Batch, page []Lease, now time.Duration) {
 	g := q.groups[b.Group]
+	// The group's state was replaced or its leadership has changed since b was made, so end
+	// the search.
 	if g != b.from || q.terms[b.Group] != b.Term {
 		b.searching = false
 		return
@@ -167,7 +177,8 @@ func (q *Queue) endSearch(b Batch, appliedIn wire.Term, now time.Duration) {
 	// Charge the search to the node's rate limit.
 	q.searchedUntil = max(q.searchedUntil, now-searchSlack) + time.Duration(b.searched)*searchPace
 	o.notBefore = q.searchedUntil
-	// The expiries may not have been applied, so another pass must find those leases again.
+	// appliedIn is the term in which the batch's expiries were applied. If it is not the batch's
+	// term, they may have had no effect, so another pass must find those leases again.
 	if appliedIn != b.Term {
 		o.next = min(o.next, now)
 	}
@@ -248,6 +259,6 @@ func (o *overflow) deadline(l Lease, now time.Duration) time.Duration {
 	// The lease has its full time from the renewal. From the election, it has its full time or the
 	// Grace, whichever is shorter.
 	deadline := max(fullTime(l, renewed), min(fullTime(l, o.elected), o.elected+Grace))
-	// The value never is kept for "no lease is left".
+	// Stay below never, because overflow.next has that value when no lease is left.
 	return min(deadline, never-1)
 }

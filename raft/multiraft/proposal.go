@@ -11,16 +11,25 @@ import (
 )
 
 // proposal is a command, a change of the membership or a barrier, on its way through a group's log.
-// It passes from the worker's inbox to group.incoming, then to group.pending once it is in the log,
-// and to an applier once it is committed. Whoever holds it last calls finish. Proposals are pooled.
+// The embedded caller is how its outcome reaches whoever waits for it. A proposal takes
+// these steps:
+//
+//  1. The caller's goroutine validates it, reserves its bytes, and puts it into the inbox of the
+//     group's worker.
+//  2. The worker moves it to group.incoming, and then to group.pending once it is in the log.
+//  3. Once it is committed, an applier gets it and applies it.
+//
+// Whoever holds it last calls finish. Proposals are pooled.
 type proposal struct {
 	caller
-	g            *group
-	data         []byte
-	change       *wire.ChangeSet // nil for a command
-	empty        bool            // a barrier, which is an entry without content
-	cost         int             // the bytes that it reserves
-	buffer       []byte          // memory for data that is reused with the proposal
+	g      *group
+	data   []byte
+	change *wire.ChangeSet // nil for a command
+	empty  bool            // a barrier, which is an entry without content
+	cost   int             // the bytes that it reserves
+	buffer []byte          // memory for data that is reused with the proposal
+	// validateCall is the record of the call of the validator. It is part of the proposal so that
+	// the call allocates nothing.
 	validateCall machineCall
 }
 
@@ -41,8 +50,8 @@ func (e *Engine) Propose(ctx context.Context, id wire.GroupID, data []byte) (Res
 func (e *Engine) Submit(ctx context.Context, id wire.GroupID, data []byte) (wait func() (Result, error)) {
 	r := &request{group: id, op: opPropose, data: data}
 	r.begin(e, context.Cause(ctx))
-	// The request must be forwarded, but the leader may change before wait is called. So wait
-	// starts it again.
+	// begin has found that another node leads. The leader may change before wait is called, so do
+	// not forward now, and have wait propose the command from the start.
 	if r.forwardTo != wire.NoNode {
 		data := bytes.Clone(data)
 		return func() (Result, error) { return e.Propose(ctx, id, data) }
@@ -86,7 +95,8 @@ func (r *request) beginProposal() error {
 			return err
 		}
 	}
-	// Config.Stamp appends to the command. A command that has no room for that goes without.
+	// Config.Stamp appends a few bytes to the command. A command that would then be too large is
+	// proposed without them.
 	if r.op == opPropose && g.usesStamp && len(p.data)+maxStampBytes <= int(g.maxCommand) {
 		p.data = g.e.cfg.Stamp(p.data)
 	}
@@ -110,7 +120,8 @@ type NotYet string
 // Error returns the reason.
 func (n NotYet) Error() string { return string(n) }
 
-// validate refuses a command that the machine could not read.
+// validate has the group's validator, GroupConfig.Vet, check the command, and refuses one that the
+// machine could not read. The validator is the application's code, so a panic in it is caught.
 func (p *proposal) validate() (err error) {
 	g := p.g
 	if g.e.cfg.NoGoexit { // unlike callIsolated, this allocates nothing
@@ -206,7 +217,8 @@ func (q *pendingQueue) add(p pendingEntry) {
 		assert.That(p.term > last.term || p.term == last.term && p.index > last.index,
 			"proposals in order: %d/%d after %d/%d", p.index, p.term, last.index, last.term)
 	}
-	// Reclaim the space of finished entries even if others wait: a busy queue may never run empty.
+	// Reclaim the space of the finished entries once they are at least half of the slice. A busy
+	// queue may never run empty.
 	if q.head >= q.len() {
 		q.entries = slices.Delete(q.entries, 0, q.head)
 		q.head = 0

@@ -14,7 +14,12 @@ import (
 )
 
 // Some calls show that a client's access is set up wrongly, and the client cannot be told. This
-// file tells the operator, in the log and in status.
+// file tells the operator, in the log and as a finding in status. There are three such notices:
+//
+//   - KeyspaceMismatch: a client dials one keyspace with the certificate of another.
+//   - PasswordsLockedOut: clients with only a password cannot get into a keyspace.
+//   - UnsafeForProxy: a proxy seems to use a certificate that gives its callers rights without
+//     a login.
 
 const (
 	// noticeTTL is how long a finding stays after the last call that caused it.
@@ -52,7 +57,8 @@ func (c *call) recordWrongHost() {
 	if c.conn.serverName == "" {
 		return
 	}
-	// Work out the keyspace that the host name selects once for each connection.
+	// Work out which keyspace the client has dialled, once for each connection. If the client was
+	// shown a keyspace's own server certificate (certifiedFor), it is that keyspace.
 	host := c.conn.lastHost.Load()
 	if host == nil {
 		name, _ := c.server.keyspaceIn(c.dialled())
@@ -70,9 +76,10 @@ func (c *call) recordWrongHost() {
 	}
 }
 
-// recordLockout records whether a login with only a password must fail because k is closed and has
-// Auth off. The client gets the error of a wrong password, since an anonymous caller must not learn
-// that the keyspace exists.
+// recordLockout is called for a login. It records a notice if a client with only a password cannot
+// get in: k has users but Auth is off, so that no login works, and k is not open to callers without
+// a certificate. The client gets the error of a wrong password, since an anonymous caller must not
+// learn that the keyspace exists.
 func (c *call) recordLockout(k *keyspace, state authState) {
 	n := (notice{kind: findings.PasswordsLockedOut, keyspace: k.name})
 	if !state.Enabled && state.HasUsers && c.needsAuth(k) {
@@ -97,8 +104,10 @@ func lockoutAdvice(keyspace string) string {
 		"or let anyone in with `flotilla keyspace open %[1]s`", keyspace)
 }
 
-// recordUnsafeProxy records a successful login over a certificate that etcd grpc-proxy accepts and
-// that has rights of its own. Its holder needs no login, so it is likely to be a proxy.
+// recordUnsafeProxy is called for a successful login. It records a notice if the connection's
+// certificate has rights to k, and is of a kind that etcd grpc-proxy accepts. The holder of such a
+// certificate needs no login, so the login probably comes from a client behind a proxy. The proxy's
+// callers who do not log in then get all the certificate's rights.
 func (c *call) recordUnsafeProxy(k *keyspace) {
 	conn := c.conn
 	// grpc-proxy accepts only a certificate without a common name.
@@ -115,6 +124,8 @@ func (s *Server) recordNotice(n notice) {
 	}
 }
 
+// add records n or renews it, and reports whether it has added it. A notice beyond the bounds is
+// dropped.
 func (m *notices) add(n notice) (isNew bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -24,13 +24,19 @@ const (
 	// further sources do not wait there, but ask again every pollInterval.
 	maxPolls     = 3072
 	pollInterval = time.Second
-	// localZoneRetryInterval is how often a source that gets its events from another zone tries its
-	// own again. If the member there lags, each try delays the watches by historyWait.
+	// localZoneRetryInterval is how often a historySource that gets its events from another zone
+	// tries this node's zone again. If the member in this zone lags, each try delays the watches by
+	// historyWait.
 	localZoneRetryInterval = time.Minute
 )
 
-// historySource reads the history of one keyspace from a replica that serves. It prefers the one
-// here, and then one in this zone.
+// historySource reads the history of one keyspace, that is, its events from some revision on, for
+// the watches at this node. It tries the replicas in this order:
+//
+//  1. The local replica, if it serves, which means that it applies what its group commits.
+//  2. The other members, beginning with those in this node's zone. A member that has no new
+//     revision holds the call for up to historyWait, unless too many calls are waiting (maxPolls).
+//  3. The local replica, even if it is stale.
 type historySource struct {
 	node  *Node
 	group flotilla.GroupID
@@ -45,7 +51,7 @@ type historySource struct {
 	term atomic.Uint64
 }
 
-// position returns the position of some replica.
+// position returns the current revision and the compact revision of some replica.
 func (s *historySource) position(ctx context.Context) (watch.Position, error) {
 	if m, _ := s.node.servingMachine(s.group); m != nil {
 		return positionOf(m.Summary()), nil
@@ -161,8 +167,9 @@ func (s *historySource) ask(ctx context.Context, member flotilla.NodeID, q histo
 	h, err := decodeHistory(q.from, reply)
 	syncutil.StoreMax(&s.term, uint64(h.term))
 	h.NoPrev = q.noPrev
-	// The response can be used as it is if the member has skipped the events that q asks it to
-	// skip, or has no events for q.from.
+	// A large revision is read in slices, and q.skip is the number of its events that earlier
+	// slices have had. The response can be used as it is if the member has skipped those, or has no
+	// events for q.from.
 	if err != nil || h.skip == q.skip || h.Through < q.from {
 		return h, err
 	}

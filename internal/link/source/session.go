@@ -15,12 +15,15 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// LinkHeader marks each request as coming from a link. A keyspace that forwards refuses reads with
-// this header, and so cannot become a source: fencing it would leave its own source taking writes.
+// LinkHeader marks each request as coming from a link, by which a keyspace follows a source. A
+// keyspace that forwards its writes to a source of its own refuses reads with this header, and so
+// cannot be followed. A follower that takes over must stop the writes at its source. Stopping them
+// at a keyspace that forwards would leave the real source taking writes.
 const LinkHeader = "flotilla-link"
 
-// session is one attempt of a call, at one member and on one connection. The errors of its methods
-// are of type *Error.
+// session is one attempt of a call to the source, at one member and on one connection. If it fails,
+// the client may make another attempt at another member. The errors of its methods are of
+// type *Error.
 type session struct {
 	member  *member
 	conn    *connection
@@ -36,7 +39,8 @@ type response interface {
 	GetHeader() *pb.ResponseHeader
 }
 
-// run connects and calls work. If the token has expired, it logs in and calls work again.
+// run connects and calls work. If the token has expired, it logs in and calls work a second time,
+// unless the first call may have had an effect.
 func (s *session) run(ctx context.Context, work func(*session) error) (err error) {
 	dialing, cancel := context.WithTimeout(ctx, s.timeout)
 	s.conn, err = s.member.connect(dialing)
@@ -72,7 +76,8 @@ func (s *session) handshake(ctx context.Context) error {
 	return s.identifyServer(ctx)
 }
 
-// markSuspect makes later calls begin at the next member.
+// markSuspect is called when the member has failed. It makes later calls begin at the next member,
+// and clears the time of the connection's last answer.
 func (s *session) markSuspect() {
 	m := s.member
 	m.cluster.preferred.CompareAndSwap(m.index, (m.index+1)%int32(len(m.cluster.members)))
@@ -116,8 +121,9 @@ func (s *session) call(ctx context.Context, method string, request proto.Message
 	return s.checkCluster(into.GetHeader().GetClusterId())
 }
 
-// checkCluster compares an answer's cluster id with the pinned one. Snapshots and the alarms of
-// etcd 3.4 have none.
+// checkCluster fails if id, the cluster id in an answer, is not the source's. The source's id is
+// called pinned once it is known. An id of 0 passes, because snapshots and the alarms of etcd 3.4
+// come without one. checkCluster also records that the connection has answered.
 func (s *session) checkCluster(id uint64) error {
 	pinned := &s.member.cluster.id
 	// If no id is pinned yet, this answer pins its own.
@@ -180,7 +186,7 @@ func (s *session) open(
 	st.grpc.Context() // this call turns off the transparent retries that WithDisableRetry leaves on
 	for _, request := range requests {
 		if st.grpc.SendMsg(request) != nil {
-			break // receiving tells why
+			break // the next receive returns the cause
 		}
 	}
 	return st, nil
@@ -214,8 +220,8 @@ func (st *stream) expect(into response, timeout time.Duration) error {
 // fail closes a stream that has outlived its attempt, and returns the error for its reader.
 func (st *stream) fail(err error) error {
 	defer st.close()
-	// The caller has ended the stream. limit cancels it too, but with DeadlineExceeded as
-	// the cause.
+	// Check whether the caller has ended the stream. A timeout from limit cancels the context too,
+	// but has DeadlineExceeded as its cause.
 	if errors.Is(st.ctx.Err(), context.Canceled) && !errors.Is(context.Cause(st.ctx), context.DeadlineExceeded) {
 		return context.Canceled
 	}

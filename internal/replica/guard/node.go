@@ -33,8 +33,17 @@ const NoGroup wire.GroupID = 0
 // ErrLeftClosed is why a replica is out of service if the operator has asked for that.
 var ErrLeftClosed = errors.New("the keyspace is left closed at this node (--leave-closed)")
 
-// Guard catches the panics in one node's work for its keyspaces, and keeps their record. Its
-// methods are safe for concurrent use. A nil Guard catches them too, and reports nothing.
+// Guard catches the panics in one node's work for its keyspaces, so that a bug which one keyspace
+// meets does not end the node for all. It turns each panic into an error of type *Fault, logs it,
+// and keeps a Record for each group and kind of work. The methods differ in what happens
+// afterwards:
+//
+//   - Recover, Do and Try only catch and report.
+//   - Persist and Attempt also skip the work for a while, until a backoff has passed.
+//   - Keep runs the work again.
+//
+// A Guard also knows the keyspaces that the operator has told the node to leave closed. Its methods
+// are safe for concurrent use. A nil Guard catches panics too, and reports nothing.
 type Guard struct {
 	// Log is required. Name returns the name of a keyspace, and IsSuspended whether it is
 	// suspended. Those two may be nil.
@@ -67,9 +76,11 @@ type Record struct {
 	failing bool
 }
 
-// Recover must be deferred. It stops a panic, reports it, and stores a *Fault in err unless that is
-// nil. It also reports a Fault that Catch has made, if the function returns one. work is a noun for
-// messages, such as "the flush".
+// Recover must be deferred. It stops a panic, reports it, and stores a *Fault in *err unless err is
+// nil. work is a noun for messages, such as "the flush".
+//
+// If there is no panic, it looks at the error that the function returns in *err. A helper goroutine
+// may have caught a panic with Catch, and Recover then reports that Fault.
 func (g *Guard) Recover(id wire.GroupID, work string, err *error) {
 	if r := recover(); r != nil {
 		f := g.report(id, work, faultOf(r))
@@ -118,7 +129,8 @@ func (g *Guard) Persist(id wire.GroupID, work string, f func() error) error {
 }
 
 // Attempt is Persist, except that work which has panicked is not tried again while its keyspace is
-// suspended. Work that brings replicas back must use Persist.
+// suspended. Work that brings replicas back into service must not stop then, and so must use
+// Persist.
 func (g *Guard) Attempt(id wire.GroupID, work string, f func() error) error {
 	if r := g.recordOf(task{id, work}); r.failing && g.Suspended(id) {
 		return r.Fault
@@ -143,7 +155,8 @@ func (g *Guard) Keep(ctx context.Context, work string, loop func()) {
 // RecordCaught records a panic that the caller has caught with Call or Run, and has logged. It
 // ignores any other error.
 func (g *Guard) RecordCaught(id wire.GroupID, work string, err error) {
-	// A *Fault wraps an *Abort too, but is recorded by Recover.
+	// Call and Run return an *Abort. A *Fault wraps an *Abort too, but Recover records it, so skip
+	// it here.
 	if abort, ok := errors.AsType[*Abort](err); ok && g != nil && !errors.As(err, new(*Fault)) {
 		g.record(&Fault{Group: id, Work: work, abort: abort})
 	}

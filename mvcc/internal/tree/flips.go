@@ -9,12 +9,14 @@ import (
 )
 
 // This file repairs one or two flipped bits with the help of a checksum. CRC-32C is linear:
-// flipping a bit changes the checksum by a pattern that depends only on that bit's position, its
-// syndrome. So the difference between the expected and the actual checksum shows which bits have
-// flipped.
+// flipping a bit changes the checksum by a pattern that depends only on that bit's position. That
+// pattern is the bit's syndrome. So if the expected and the actual checksum differ (by XOR) by the
+// syndrome of one bit, that bit has flipped. If they differ by the XOR of two syndromes, those two
+// bits have.
 //
-// But n bits of garbage look like one flip with odds of n in 2^32, and like two with odds of n*n in
-// 2^33. So whoever uses a correction needs further evidence for it.
+// Other damage can match by chance. In a message of n bits, garbage looks like one flip with odds
+// of n in 2^32, and like two with odds of n*n in 2^33. So whoever uses a correction needs further
+// evidence for it.
 
 const (
 	// maxFlipped is the size of the largest node in which flipped bits are looked for. The search
@@ -23,7 +25,8 @@ const (
 	// metadataAt is where a header's metadata begins. Before it come the checksum (4 bytes), the
 	// magic, and 34 bytes of fixed fields, of which the last 2 are the metadata's length.
 	metadataAt = 4 + len(magic) + 34
-	// maxCorrectedMetadata is above the length of metadata with all alarms raised.
+	// maxCorrectedMetadata is the length of the longest metadata that correctHeader considers. A
+	// keyspace's metadata is shorter even with all its alarms raised.
 	maxCorrectedMetadata = 600
 )
 
@@ -93,11 +96,14 @@ func hasMagic(h []byte) bool {
 	return bytes.HasPrefix(h[4:], []byte(magic)) || bytes.HasPrefix(h[4:], []byte(magicNewer))
 }
 
-// correctHeader returns the original of the damaged header h, or nil. It undoes any damage after
-// the metadata, where a header has only zeros, and up to two flipped bits in the rest. That rest
-// lies in one sector, so a write that garbles it leaves no magic, and is not mistaken for flips.
+// correctHeader returns the original of the damaged header h, or nil. A header has its fields and
+// metadata at the beginning, and only zeros after them. correctHeader undoes any damage to the
+// zeros, and up to two flipped bits in the beginning.
+//
+// The beginning lies in one sector. A write that garbles that sector destroys the magic too. The
+// result must have the magic, so such garbage is not mistaken for flips.
 func correctHeader(h []byte) []byte {
-	if order.Uint64(h[4:]) == 0 { // a file's first commit leaves one header unwritten
+	if order.Uint64(h[4:]) == 0 { // never written, as is one header after a file's first commit
 		return nil
 	}
 
@@ -115,7 +121,8 @@ func correctHeader(h []byte) []byte {
 		copy(candidate, h[:metadataAt+length])
 		order.PutUint16(candidate[metadataAt-2:], uint16(length))
 
-		// The first 32 bits are the checksum, which does not cover itself.
+		// The first 32 bits are the stored checksum, which does not cover itself. So their
+		// syndromes are different, and are replaced.
 		syndromes := bitSyndromes(headerBytes, metadataAt+length)
 		for syndrome, bit := range syndromes {
 			if bit < 32 {
@@ -123,8 +130,8 @@ func correctHeader(h []byte) []byte {
 			}
 		}
 
-		// A flip in the stored checksum changes the difference by just that bit. The checksum is
-		// big-endian, so its lowest bits are in byte 3.
+		// A flip in the stored checksum changes the difference by just that bit, so that is its
+		// syndrome. The checksum is big-endian, so its lowest bits are in byte 3.
 		for bit := range 32 {
 			syndromes[1<<bit] = 8*(3-bit/8) + bit%8
 		}

@@ -335,7 +335,9 @@ func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 	}
 	if errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign) || errors.Is(err, storage.ErrArchived) {
 		b.log("a pack of the backup cannot be read", "object", o.Key, "error", err)
-		if old {
+		// An archived pack is intact, and may have a base that is still needed. It stays until the
+		// operator has restored it in the bucket.
+		if old && !errors.Is(err, storage.ErrArchived) {
 			b.toDelete = append(b.toDelete, o.Key)
 		}
 		return nil

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"context"
 	"crypto/rand"
 	"errors"
 	"slices"
@@ -149,5 +150,38 @@ func TestAnArchivedPackHoldsNothingUp(t *testing.T) {
 			t.Errorf("status has %v", found)
 		}
 		c.expect("a", Moment{}, want)
+	})
+}
+
+// A damaged pack is deleted once it is older than the retention. An archived one cannot be read
+// either, but may have the only base of a keyspace.
+func TestAnArchivedPackOutlastsTheRetention(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		rules := ruleOf(moveTo("GLACIER"), lifecycle.Filter{ObjectSizeGreaterThan: 1})
+		bucket := &s3test.Lifecycle{Rules: rules, HideRules: true}
+		c.startWithS3(bucket.Serve)
+		c.apply(c.create("a"), put("k", "v", 0))
+		c.configureS3(DefaultKeep)
+		bucket.Pass(30)
+
+		target := c.openTarget()
+		packs := func() (keys []string) {
+			for o, err := range target.bucket.List(t.Context(), target.cluster.String()+"/packs/") {
+				check(t, err)
+				keys = append(keys, o.Key)
+			}
+			return keys
+		}
+		archived := packs()
+		if len(archived) == 0 {
+			t.Fatal("the bucket has no pack")
+		}
+
+		c.wait(2 * time.Second)
+		target.settings.KeepSeconds = 1
+		c.retry(func(ctx context.Context, s *Shipper) error { return s.sortPacks(ctx, target) })
+		if left := packs(); !slices.Contains(left, archived[0]) {
+			t.Errorf("of the archived packs %v, sorting has left %v", archived, left)
+		}
 	})
 }

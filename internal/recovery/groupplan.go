@@ -22,15 +22,21 @@ type CatalogNode interface {
 	View() *catalog.View
 }
 
-// Groups plans and directs the recovery of data groups that have lost their majority. It runs at
-// one surviving node, At, and keeps no state.
+// Groups plans and directs the recovery of data groups (all but group 0) that have lost their
+// majority. It runs at one surviving node, At, and keeps no state.
 //
-// The plan chooses where each group comes back from: a surviving replica ("in place"), the backup,
-// an empty state, or nowhere. See groupPlan.choose.
+// Planning changes nothing, and has these steps:
+//  1. Every remaining node reports on its replica of each group.
+//  2. NextGroup decides from the reports whether the group still has a quorum (the plan is then
+//     Done), and otherwise which node has the most up-to-date replica (the plan's Source).
+//  3. That replica is compared with the backup's copy of the group (the plan's Backup).
+//  4. groupPlan.choose decides where the group comes back from: the surviving replica ("in place"),
+//     the backup, an empty state, or nowhere.
 type Groups struct {
 	At CatalogNode
-	// FirstOfKV is a command of package kv that changes no key. CheckKV, unless nil, fails for a
-	// group with another machine, which that command could take out of service.
+	// FirstOfKV is the first command that a recovered group of package kv gets. It changes no key.
+	// A group with another state machine could be taken out of service by that command, so CheckKV,
+	// unless nil, returns an error for such a group.
 	FirstOfKV []byte
 	CheckKV   func(context.Context, wire.GroupID) error
 	// CompareBackup compares the surviving replicas with the backup. PrepareBackup keeps a
@@ -43,6 +49,7 @@ type Groups struct {
 // groupPlan is the plan of one group.
 type groupPlan struct {
 	ops.GroupRecovery
+	// remains describes the replica at Source, for the comparison with the backup.
 	remains ops.Remains
 	// err is why the group cannot be recovered in place.
 	err error
@@ -68,8 +75,9 @@ func (p *groupPlan) result() ops.GroupRecovery {
 	return r
 }
 
-// Plan returns a page of the groups that have no quorum without the nodes q.Gone and the removed
-// ones. It changes nothing, and does not need group 0.
+// Plan returns a page of the groups that have no quorum without the nodes q.Gone and the nodes that
+// were already removed. The page begins after the group q.After. Plan changes nothing, and does not
+// need group 0.
 func (gs Groups) Plan(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, error) {
 	var next wire.GroupID
 	q.Groups = nil
@@ -95,14 +103,15 @@ func (gs Groups) Plan(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, er
 	}
 
 	reply.Next = next
+	// Only the first page lists the keyspaces that exist only in the backup.
 	if q.After != 0 {
 		reply.OnlyInBackup = nil
 	}
 	return reply, err
 }
 
-// PlanOne returns the plan of a group of kv whose majority was removed, whatever the backup has, or
-// why it cannot be recovered.
+// PlanOne returns the plan of a group of kv whose majority was removed, or the reason why it cannot
+// be recovered. It never chooses the backup.
 func (gs Groups) PlanOne(ctx context.Context, id wire.GroupID) (ops.GroupRecovery, error) {
 	switch g, found := gs.At.View().FindGroup(id); {
 	case id == wire.MetadataGroup:
@@ -165,6 +174,8 @@ func (gs Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan
 		}
 		p := planGroup(v, q.Groups[i], nodes, answers)
 		plans = append(plans, p)
+		// The recovery of a keyspace needs keyspaceLevel. If the cluster is below that level and
+		// can reach it, tell the operator that the recovery will finalize the upgrade.
 		isLostKeyspace := !p.Done && p.Keyspace != ""
 		if isLostKeyspace && v.Level() < commonLevel && commonLevel == keyspaceLevel {
 			reply.Finalizes = true
@@ -225,8 +236,9 @@ func planGroup(
 }
 
 // reachableLevel returns the upgrade level, up to keyspaceLevel, to which a recovery can take the
-// nodes that gave these answers. keyspaceLevel is reached by finalizing the upgrade, which the
-// cluster refuses while its nodes run different versions.
+// nodes that gave these answers. An answer's Top is the highest level that its node knows.
+// keyspaceLevel is reached by finalizing the upgrade, which the cluster refuses while its nodes run
+// different versions.
 func reachableLevel(answers map[wire.NodeID]ReplicaReport) level.Level {
 	lowest, highest := level.Level(math.MaxUint8), level.Level(0)
 	for _, a := range answers {
@@ -239,8 +251,9 @@ func reachableLevel(answers map[wire.NodeID]ReplicaReport) level.Level {
 	return min(lowest, keyspaceLevel)
 }
 
-// lastCommand returns an index after which none of the survivors has a command, or 0 if one of them
-// cannot tell.
+// lastCommand returns an index after which none of the survivors has a command. It returns 0 if a
+// survivor cannot tell, because its version does not report that index, or because its replica is
+// faulty and has reported none.
 func lastCommand(survivors []wire.NodeID, answers map[wire.NodeID]ReplicaReport) (last wire.Index) {
 	for _, n := range survivors {
 		a := answers[n]
@@ -259,10 +272,11 @@ func whyStalled(g *catalog.Group, answers map[wire.NodeID]ReplicaReport) (why er
 	var working []wire.NodeID
 	hasLost := false
 	for _, n := range g.Members.Voters {
-		switch a, remains := answers[n]; {
+		switch a, survives := answers[n]; {
 		case a.Closed:
+			// The group is being deleted, and needs no quorum.
 			return nil
-		case !remains:
+		case !survives:
 			hasLost = true
 		case a.Report.Fault != "":
 			why = refusal("its quorum needs the replica at node %d, which does not work (%.200s): fix that",
@@ -313,9 +327,13 @@ func (gs Groups) compare(ctx context.Context, plans []*groupPlan, reply *ops.Gro
 // replicas. The revision clock advances by this much per second.
 const minBump = 100_000
 
-// isNewerThanEarlierLife reports whether the keyspace was recovered without its copy in an earlier
-// life, and has not been shipped since. That copy may still have the longer log, but the survivors
-// have the later writes.
+// isNewerThanEarlierLife reports whether the survivors are newer than the backup's copy, although
+// that copy may have the longer log. This happens if a previous recovery did without the copy and
+// began a new life of the backup, and the keyspace has not been shipped to the new life since.
+//
+// The sign of such a recovery is that the survivors' revision is more than minBump above the
+// copy's. The sign is not trusted if the copy is of another group, if an unreadable object may have
+// later changes (Doubt), or if the keyspace takes its revisions from a source that it follows.
 func (p *groupPlan) isNewerThanEarlierLife() bool {
 	b := &p.Backup
 	return b.Earlier && b.Group == p.Group && b.Doubt == "" && !p.Follows && p.Revision > b.Revision+minBump
@@ -324,6 +342,9 @@ func (p *groupPlan) isNewerThanEarlierLife() bool {
 // prefersBackup reports whether the group should be restored from the backup. A restore deletes the
 // surviving replicas, so the backup must be known to have everything that they have committed.
 func (p *groupPlan) prefersBackup() bool {
+	// Ahead says that the backup has more than the survivors with which it was compared. A faulty
+	// survivor may have still more. In that case the backup must also cover the commands of all
+	// survivors, or be of a newer group that has replaced this one.
 	covered := p.coveredFrom > 0 && p.Backup.Index >= p.coveredFrom
 	if p.Backup.Ahead && (!p.faulty || covered || p.Backup.Group != p.Group) {
 		return true
@@ -352,6 +373,7 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 			p.Keyspace,
 		)
 	case slices.Contains(v.Routing.Shards[:], p.Group):
+		// No replica of this group of kv is left. An empty group takes over its shards.
 		p.From = ops.FromEmpty
 	default:
 		p.From = ops.FromNothing

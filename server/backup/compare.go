@@ -23,6 +23,15 @@ import (
 // A life is one history of the cluster, with a folder of its own in the bucket. The recovery itself
 // may have begun a new life already. A group without a quorum is not shipped to the new life, so
 // the newest life that has anything of a keyspace has its newest state.
+//
+// listLives finds each group's end in the lives: the stored piece that reaches the highest log
+// index. findCopies then checks whether a survivor's log has that end. If none has, the backup's
+// copy is Ahead.
+//
+// If group 0 was recovered too, the catalog may have lost its last changes. The catalog records
+// each such recovery as a fork. The backup may then have keyspaces that the lost changes have
+// created or restored, and lostKeyspaces finds those. Group ids only grow, so of two keyspaces with
+// the same name, the one with the higher id is the later one.
 
 const (
 	// reachTimeout is how long the first listing of a comparison may take. A bucket that hangs must
@@ -70,7 +79,7 @@ type survivors struct {
 type comparison struct {
 	view  *catalog.View
 	lives []*lifeEnds
-	// shipped has the positions that this node knew before the listing.
+	// shipped says how far each group was shipped, as this node knew it before the listing.
 	shipped map[wire.GroupID]position
 }
 
@@ -94,7 +103,8 @@ func (s *Shipper) Compare(ctx context.Context, groups []ops.Remains) (ops.Backup
 
 	result := ops.BackupComparison{Copies: copies}
 	for _, k := range c.lostKeyspaces() {
-		// Running the command again finds the keyspaces beyond this limit.
+		// Only says that the cluster has no keyspace of that name. The reply has a limit. The
+		// operator finds the keyspaces beyond it by running the recovery again.
 		if k.Only && len(result.OnlyInBackup) < ops.MaxGroupsPerRequest {
 			result.OnlyInBackup = append(result.OnlyInBackup, ops.GroupRecovery{
 				Group:    k.Group,
@@ -119,19 +129,19 @@ func (s *Shipper) tooSlow(b catalog.Backup) error {
 	return fmt.Errorf("node %d cannot read %s in time", s.host.NodeID(), b.To)
 }
 
-// readLives lists the lives of a backup, and then calls read. The listing must answer within reach.
-// readLives returns before ctx ends even if a directory hangs, so that its caller has time to
-// report that the backup cannot be read. After an error, read may still be running.
+// readLives lists the lives of a backup, and then calls read. The listing must answer within
+// listTimeout. readLives returns before ctx ends even if a directory hangs, so that its caller has
+// time to report that the backup cannot be read. After an error, read may still be running.
 func (s *Shipper) readLives(
 	ctx context.Context,
 	b catalog.Backup,
-	reach time.Duration,
+	listTimeout time.Duration,
 	read func(context.Context, *target, map[wire.ClusterID]foundLife) error,
 ) error {
 	ctx, cancel := withTimeToAnswer(ctx)
 	defer cancel()
 	done := make(chan error, 1)
-	silence := time.NewTimer(reach)
+	silence := time.NewTimer(listTimeout)
 	defer silence.Stop()
 
 	go func() {
@@ -186,7 +196,8 @@ func (s *Shipper) listLives(
 	}
 
 	forks := c.view.Recovery().Forks
-	if !s.catalogHasLeader() { // Assume the fork that a recovery would record now.
+	// Group 0 may need a recovery too. Assume the fork that it would record now.
+	if !s.catalogHasLeader() {
 		forks = append(slices.Clip(forks), catalog.Fork{
 			Epoch:     wire.MaxNumber,
 			Shared:    c.view.Applied,
@@ -201,6 +212,7 @@ func (s *Shipper) listLives(
 			byName:  map[string][]groupEnd{},
 		}
 		unchecked, settled, err := uncheckedForks(ctx, life.bucket, id, forks)
+		// Once an operator has settled a life, its forks need no check.
 		if !settled {
 			life.forks = unchecked
 		}
@@ -214,6 +226,7 @@ func (s *Shipper) listLives(
 		}
 
 		c.lives = append(c.lives, life)
+		// Search the older lives only for the groups that this life does not have.
 		groups = slices.DeleteFunc(slices.Clone(groups), func(r survivors) bool {
 			_, has := life.endOf(c.view, r)
 			return has
@@ -250,6 +263,7 @@ func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []surviv
 		l.byName[end.last.Name] = append(l.byName[end.last.Name], end)
 		return nil
 	}
+	// For eachKeyspace, the empty name stands for all keyspaces.
 	names := map[string]bool{"": true}
 	if len(l.forks) == 0 && len(groups) <= fewNames {
 		clear(names)
@@ -304,6 +318,7 @@ func (l *lifeEnds) endOf(view *catalog.View, group survivors) (groupEnd, bool) {
 // through a change that the catalog has lost.
 func (l *lifeEnds) lostKeyspace(view *catalog.View, name string) (groupEnd, bool) {
 	ends := l.byName[name]
+	// A name with "-restoring-" is the temporary name of a keyspace during a restore in place.
 	if name == "" || len(ends) == 0 || strings.Contains(name, "-restoring-") {
 		return groupEnd{}, false
 	}
@@ -377,6 +392,8 @@ func (s *Shipper) findCopies(
 	for _, lost := range groups {
 		for _, life := range c.lives {
 			end, has := life.endOf(c.view, lost)
+			// shipped is the index that the backup should have, by the life's stored record (the
+			// watermark) or by this node's own knowledge. It is beyond end if objects are missing.
 			shipped := life.watermarks[lost.group].To
 			if at := c.shipped[lost.group]; !life.earlier && at.Name != "" {
 				shipped = max(shipped, at.Index)
@@ -387,6 +404,9 @@ func (s *Shipper) findCopies(
 			}
 
 			found := life.copyOf(end)
+			// A pack that cannot be read may have later changes of a keyspace, which puts the copy
+			// in doubt. Without such a doubt, go on to the next life if this one never had
+			// the group.
 			err := life.unreadableSince(max(end.last.Last, life.watermarks[lost.group].Until))
 			if err != nil && lost.name != "" {
 				found.Doubt = err.Error()
@@ -394,6 +414,8 @@ func (s *Shipper) findCopies(
 				continue
 			}
 
+			// A copy in doubt counts as ahead, and so does the copy of a successor. For a copy of
+			// the group itself, add a claim, which checkClaims checks against the survivors' logs.
 			found.Ahead = found.Doubt != "" || found.Group != lost.group
 			if found.Group == lost.group {
 				found.Index = max(found.Index, shipped)

@@ -27,18 +27,18 @@ import (
 
 const (
 	// sortInterval is how often the sections of packs are sorted into the folders of their
-	// keyspaces. It is a trade-off: a restore reads the index of every pack, and sorting costs a
-	// request for each keyspace that has changed. retentionInterval is how often the retention is
-	// applied, which lists the whole bucket. Neither interval exceeds a quarter of the
-	// retention period.
+	// keyspaces (see runMaintenance for these words). It is a trade-off: a restore reads the index
+	// of every pack, and sorting costs a request for each keyspace that has changed.
+	// retentionInterval is how often the retention is applied, which lists the whole bucket. Both
+	// intervals are shortened to a quarter of the retention period if that is less.
 	sortInterval      = 30 * time.Minute
 	retentionInterval = 6 * time.Hour
 	// One batch of packs is held in a temporary file. The file is limited to maxSpoolBytes, to an
 	// eighth of the free space, and to maxSpoolSections.
 	maxSpoolBytes    = 4 << 30
 	maxSpoolSections = 1 << 19
-	// singlePacks bounds the packs that one run sorts alone, because each then costs a request for
-	// every keyspace in it.
+	// singlePacks is how many packs sortOrFreeSpace sorts one at a time, at most. Each such pack
+	// costs a request for every keyspace in it.
 	singlePacks = 64
 	// maxUndelivered is how many packs a batch may skip because the bucket does not deliver them.
 	// More failures mean that the bucket is down.
@@ -48,8 +48,9 @@ const (
 	// maintenanceTimeout bounds one batch, and one run of the retention.
 	maintenanceTimeout = time.Hour
 	// A task that has failed is repeated after minRetryDelay, and the delay doubles with each
-	// failure. While the bucket throttles, it stops at maxThrottledDelay: such a run gives up at
-	// its first call, and the warning is to end soon after the throttling.
+	// failure. While the bucket throttles requests, the delay grows only to maxThrottledDelay. A
+	// throttled run is cheap, since it gives up at its first call. And the warning about the failed
+	// task ends only with a successful run, which should come soon after the throttling ends.
 	minRetryDelay     = 3 * shipInterval
 	maxThrottledDelay = time.Minute
 )
@@ -83,25 +84,36 @@ func (c *periodicTask) finish(changeCount uint64, err error) {
 	*c = periodicTask{last: time.Now(), changeCount: changeCount, done: err == nil, retryDelay: delay}
 }
 
-// runMaintenance sorts packs, applies the retention and audits while this node is the coordinator.
-// A new coordinator runs each task once, because it does not know what its predecessor has
+// runMaintenance keeps the backup in order while this node is the coordinator, the one node that
+// maintains the cluster's whole folder in the bucket. It has three tasks:
+//   - Sorting. Every few seconds, each node uploads a pack: one object with new sections of all the
+//     keyspaces that it leads. A section is a base (a keyspace's whole state) or a run of changes.
+//     Sorting copies the sections into a folder for each keyspace, and deletes the packs.
+//   - The retention deletes the objects that no moment in the retention period needs.
+//   - The audit compares the folder with what the nodes have shipped.
+//
+// Each task is repeated at an interval, but only if something was shipped since its last run. A new
+// coordinator runs each task once in any case, because it does not know what its predecessor has
 // left undone.
 func (s *Shipper) runMaintenance() {
 	var sorting, retention periodicTask
-	checked := time.Now()
+	overdueChecked := time.Now()
 	var audits auditSchedule
+	// expiry is when the retention has more to delete even if nothing is shipped, or zero.
 	var expiry time.Time
 	var settings catalog.Backup
 	for syncutil.Sleep(s.ctx, shipInterval) == nil {
 		s.observeClock()
 		view := s.host.View()
-		if time.Since(checked) >= sortInterval {
-			checked = time.Now()
+		if time.Since(overdueChecked) >= sortInterval {
+			overdueChecked = time.Now()
 			s.sortIfOverdue(view.Backup())
 		}
 		if b := view.Backup(); !s.isCoordinator() || b.IsZero() || !b.Equal(settings) {
-			// Reset the schedule. The first run comes early, or frequent elections would put it off
-			// forever.
+			// This node has no maintenance to do, or the settings have changed. Reset the schedule,
+			// and forget the results. The first run of each task is due after a sixth of
+			// sortInterval. With a whole interval, frequent changes of the coordinator would put it
+			// off forever.
 			early := time.Now().Add(-sortInterval * 5 / 6)
 			sorting = periodicTask{last: early}
 			retention = periodicTask{last: time.Now().Add(sortInterval/6 - retentionInterval)}
@@ -117,9 +129,13 @@ func (s *Shipper) runMaintenance() {
 			continue
 		}
 
+		// Wait until the folder is known to hold this cluster's history, and not a fork of it.
 		if !s.ownsFolder() {
 			continue
 		}
+		// After a recovery, keep track of the data that it has left in an earlier folder. Also
+		// compare the present folder with the recovered catalog, before any task changes
+		// the folder.
 		s.watchLeftBehind(view)
 		if !s.isReconciled(view) {
 			s.runWork(workAuditing, settings, func(ctx context.Context, t *target) error {
@@ -132,7 +148,9 @@ func (s *Shipper) runMaintenance() {
 		shipments := s.shipments.Load()
 		if sorting.due(min(sortInterval, quarter), shipments) {
 			sort := s.sortPacks
-			if sorting.retryDelay != 0 { // One failure does not show that space is lacking.
+			// Only a retry tries to free space, since one failure does not show that space is
+			// lacking.
+			if sorting.retryDelay != 0 {
 				sort = s.sortOrFreeSpace
 			}
 			sorting.finish(shipments, s.runTask(settings, sort))
@@ -141,7 +159,8 @@ func (s *Shipper) runMaintenance() {
 			retention.done = false
 		}
 
-		// A deletion changes the catalog, and so counts as a shipment.
+		// The deletion of a keyspace makes the retention due too: it changes the catalog, and
+		// saving the catalog counts as a shipment.
 		if sorting.done && s.mayApplyRetention() && retention.due(min(retentionInterval, quarter), shipments) {
 			retention.finish(shipments, s.runTask(settings, func(ctx context.Context, t *target) (err error) {
 				expiry, err = s.retain(ctx, t)
@@ -180,18 +199,19 @@ func (s *Shipper) sortOrFreeSpace(ctx context.Context, t *target) error {
 	if err := s.sortPacks(ctx, t); err == nil || errors.Is(err, storage.ErrThrottled) {
 		return err
 	}
-	var sweepErr error
+	var retentionErr error
 	if s.mayApplyRetention() {
-		_, sweepErr = s.retain(ctx, t)
+		_, retentionErr = s.retain(ctx, t)
 	}
 	packs, err := listPacks(ctx, t.bucket, t.cluster)
 	for i := 0; i < singlePacks && len(packs) > 0 && err == nil; i++ {
+		// A batch with the limit 0 takes only one pack.
 		packs, err = (&batch{log: s.log.Warn}).sort(ctx, t, s.dir, packs)
 	}
 	if err == nil {
 		err = s.sortPacks(ctx, t)
 	}
-	return cmp.Or(err, sweepErr)
+	return cmp.Or(err, retentionErr)
 }
 
 // sortPacks moves the sections of all packs into the folders of their keyspaces. (A pack is the
@@ -247,7 +267,9 @@ type batch struct {
 	stored []piece
 }
 
-// sort sorts as many of the packs as fit into the batch, and returns the rest.
+// sort sorts as many of the packs as fit into the batch, and returns the rest. It downloads them,
+// uploads their sections to the folders of the keyspaces, adds the new objects to the inventory
+// (the stored list that saves readers a listing), and only then deletes the packs.
 func (b *batch) sort(
 	ctx context.Context,
 	t *target,
@@ -279,19 +301,19 @@ func (b *batch) sort(
 		return nil, readErrs[0]
 	}
 
-	putting, failing := errgroup.WithContext(ctx)
+	putting, putCtx := errgroup.WithContext(ctx)
 	putting.SetLimit(putsAtOnce)
 	for sections := range maps.Values(b.sections) {
 		for _, run := range runsOf(sections) {
 			putting.Go(func() error {
-				return guard.Catch(func() error { return b.put(failing, t, run) })
+				return guard.Catch(func() error { return b.put(putCtx, t, run) })
 			})
 		}
 	}
 
 	for _, s := range b.damaged {
 		putting.Go(func() error {
-			return guard.Catch(func() error { return b.put(failing, t, []locatedSection{s}) })
+			return guard.Catch(func() error { return b.put(putCtx, t, []locatedSection{s}) })
 		})
 	}
 	if err := putting.Wait(); err != nil {
@@ -319,7 +341,7 @@ func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 	if len(bad) > 0 || errors.Is(err, ErrDamaged) { // The damage may have happened in transit.
 		sections, bad, err = b.copy(ctx, t, o)
 	}
-	if errors.Is(err, bucket.ErrMissing) { // An earlier leader has just sorted the pack.
+	if errors.Is(err, bucket.ErrMissing) { // An earlier coordinator has just sorted the pack.
 		return nil
 	}
 
@@ -327,17 +349,17 @@ func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 		t.reportDamage(pieceID{o.Key, s.offset})
 	}
 	createdAt, _ := packTime(o.Key)
-	old := time.Since(time.UnixMilli(createdAt)) > t.keep()
-	// A damaged pack is sorted once it is old, because its intact sections may be bases that are
-	// still needed.
-	if len(bad) > 0 && !old {
+	pastRetention := time.Since(time.UnixMilli(createdAt)) > t.keep()
+	// A pack with a bad section counts as unreadable during the retention period. After that it is
+	// sorted and not just deleted, because its intact sections may be bases that are still needed.
+	if len(bad) > 0 && !pastRetention {
 		err = fmt.Errorf("%w: a section fails its checksum", ErrDamaged)
 	}
 	if errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign) || errors.Is(err, storage.ErrArchived) {
 		b.log("a pack of the backup cannot be read", "object", o.Key, "error", err)
 		// An archived pack is intact, and may have a base that is still needed. It stays until the
 		// operator has restored it in the bucket.
-		if old && !errors.Is(err, storage.ErrArchived) {
+		if pastRetention && !errors.Is(err, storage.ErrArchived) {
 			b.toDelete = append(b.toDelete, o.Key)
 		}
 		return nil
@@ -347,8 +369,8 @@ func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 
 	for _, s := range sections {
 		if slices.ContainsFunc(bad, func(x locatedSection) bool { return x.offset == s.offset }) {
-			// Change the time, so that this object's key differs from that of an intact copy and
-			// cannot overwrite it.
+			// An object's key contains the time Last. Change that time, so that this object's key
+			// differs from that of an intact copy and cannot overwrite it.
 			s.Extent.Last++
 			s.offset += b.size
 			b.damaged = append(b.damaged, s)

@@ -14,8 +14,23 @@ import (
 )
 
 // plan says from which stored pieces each group is rebuilt when the whole cluster is restored to a
-// moment. Assemble turns a plan into an archive, and Saved hands out its groups one by one. A group
-// of the catalog that is in neither keyspaces nor snapshots is left out, and counts as deleted.
+// moment. The zero moment stands for the latest state. Assemble turns a plan into an archive, and
+// Saved hands out its groups one by one.
+//
+// A piece is one stored part of a group's history. A keyspace is stored as bases (its whole state
+// at one log index) and changes (the commands after that). A base with the changes that follow it
+// without a gap is a chain. All pieces of one group under one name are a history. The groups that
+// are not keyspaces, including the catalog, are stored as snapshots.
+//
+// newPlan makes a plan in three steps:
+//  1. It finds the saved catalog of the moment, which says which groups existed.
+//  2. It finds a chain for each keyspace, and a snapshot for each other group. It skips keyspaces
+//     with a temporary name (Group.Until is not 0), which belong to a restore in place.
+//  3. It adds remarks on what may be missing. The watermarks tell it how far the backup of each
+//     keyspace is known to have been complete.
+//
+// A group of the catalog that is in neither keyspaces nor snapshots is left out, and counts as
+// deleted.
 type plan struct {
 	*Reader
 	moment    Moment
@@ -42,7 +57,8 @@ type remark struct {
 type keyspaceSource struct {
 	history *keyspaceHistory
 	chain   chain
-	// inventoried says that history is what the inventory has, and not yet a listing.
+	// inventoried says that history was read from the inventory, and not from a listing of the
+	// bucket. The inventory names only the objects that the newest states need.
 	inventoried bool
 }
 
@@ -54,7 +70,8 @@ func (p *plan) addFault(id wire.GroupID, err error) {
 	p.remarks = append(p.remarks, remark{id, err.Error(), err})
 }
 
-// newPlan finds the catalog of a time, or the latest, and the pieces of each group in it.
+// newPlan finds the catalog of the time at, or the latest if at is zero, and the pieces of each
+// group in that catalog. need says how much of each keyspace's history must be read.
 func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, error) {
 	p := &plan{
 		Reader:    r,
@@ -78,6 +95,9 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, 
 		return nil, err
 	}
 
+	// Report the packs (objects with the recent pieces of many keyspaces) whose index could not be
+	// read. A pack that the bucket did not deliver is always a fault. For the others,
+	// checkUnreadablePacks decides below whether they matter.
 	for _, key := range slices.Sorted(maps.Keys(r.unreadable)) {
 		if err := r.unreadable[key]; errors.Is(err, errUndelivered) {
 			p.addFault(0, err)
@@ -86,6 +106,7 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, 
 		}
 	}
 
+	// A name is mixed if its folder has pieces from two different histories of the cluster.
 	histories, mixed := r.withoutMixed(ctx, histories, p.moment)
 	for _, name := range slices.Sorted(maps.Keys(mixed)) {
 		id, _ := p.catalog.Keyspace(name)
@@ -120,7 +141,8 @@ func (p *plan) checkUnreadablePacks() {
 		if g.Name == "" || g.Until != 0 {
 			continue
 		}
-		// This stays zero for a keyspace that is left out, whose base may be in any pack.
+		// complete is the time up to which the chain is known to have all writes. It stays zero for
+		// a keyspace that is left out, whose base may be in any pack.
 		var complete time.Time
 		if k := p.keyspaces[g.ID]; k != nil {
 			complete, _ = p.watermarks.completeUntil(k.chain) // checkEnds reports the error.
@@ -160,6 +182,10 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 			formatTime(p.catalog.saved), fault))
 	}
 
+	// Bring the access rules up to date. A group that still has its name gets its newest rules. A
+	// keyspace that was deleted or replaced since admits only the clients that all of these admit:
+	// its rules at the moment, its last saved rules, and those of the keyspace that has the
+	// name now.
 	for i := range p.catalog.Groups {
 		g := &p.catalog.Groups[i]
 		if now, _ := newest.FindGroup(g.ID); g.ID == wire.MetadataGroup || now.Name == g.Name && !g.Deleted {
@@ -182,8 +208,9 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 
 // fitAccessToLevel makes the catalog v valid again after it has received the access rules of
 // newest, which may date from after an upgrade. v keeps its upgrade level, so that the version of
-// that moment can run the restored cluster. The level rises only if that version could not hold all
-// revocations.
+// that moment can run the restored cluster. For a level before 0.5, the fields that 0.5 has added
+// are therefore cleared, and all revocations go into the one list Access.Revoked. If they do not
+// fit there, v takes the level of newest instead.
 func fitAccessToLevel(v, newest *catalog.View) {
 	if v.Level() >= level.Version05 {
 		return
@@ -211,9 +238,12 @@ func (p *plan) byName(histories []*keyspaceHistory) map[string][]*keyspaceHistor
 		e, earlier := history.pieces[0].extent, !p.moment.Time.IsZero()
 		switch g, _ := p.catalog.FindGroup(e.Group); {
 		case g.Name == e.Name && g.Until == 0, earlier && g.FormerName == e.Name:
-			// This excludes a history that was shipped under a temporary name.
+			// The name of the history is the group's permanent name, or for an earlier moment the
+			// name that the group had before a restore replaced it. This excludes a history that
+			// was shipped under a temporary name.
 			byName[e.Name] = append(byName[e.Name], history)
 		case !p.existedByMoment(history):
+			// The history begins after the moment, so its absence needs no warning.
 		case isLater(e, p.catalog.View):
 			p.later = append(p.later, history)
 			p.addWarning(e.Group, "keyspace %s was created or restored after the catalog was last saved: restore it by itself into the new cluster",
@@ -226,7 +256,8 @@ func (p *plan) byName(histories []*keyspaceHistory) map[string][]*keyspaceHistor
 	return byName
 }
 
-// isLater reports whether the group of e got its name after the catalog view was saved.
+// isLater reports whether the group of e got its name after the catalog view was saved. Either view
+// does not know the group, or it still gives the name to an older group, which has a lower id.
 func isLater(e extent, view *catalog.View) bool {
 	if isDeleted(view, e.Group) {
 		return false
@@ -243,7 +274,9 @@ func (p *plan) existedByMoment(history *keyspaceHistory) bool {
 		})
 }
 
-// mayHaveExisted reports whether nothing shows that a deleted keyspace had ended by the moment.
+// mayHaveExisted reports whether a keyspace that p.catalog has as deleted may still have existed at
+// the moment. That is so if the catalog was saved after the moment, and no marker of the keyspace's
+// end (kindEnded) shows that it was deleted by then.
 func (p *plan) mayHaveExisted(history *keyspaceHistory) bool {
 	at := p.moment.Time.UnixMilli()
 	endedBefore := func(marker piece) bool { return marker.Last <= at }
@@ -251,11 +284,11 @@ func (p *plan) mayHaveExisted(history *keyspaceHistory) bool {
 }
 
 // findKeyspace adds a keyspace's chain to the plan, or a remark that says why it has none. shipped
-// is an index that the backup is known to have had, so a backup with less has lost objects. Changes
-// without a base show a loss too, even before an audit has seen them.
+// is an index that the backup is known to have reached for the keyspace, or 0.
 //
-// A keyspace that still waits for its first base is no loss. That also holds for an earlier moment,
-// whose catalog may have keyspaces that were created afterwards.
+// A keyspace without a chain gets only a warning if it still waits for its first base. That also
+// holds for an earlier moment, whose catalog may have keyspaces that were created afterwards. If
+// shipped is not 0, or if there are changes, then a base has existed and is lost, which is a fault.
 func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceHistory, shipped wire.Index) {
 	if len(histories) > 0 && !slices.ContainsFunc(histories, p.existedByMoment) {
 		p.addWarning(id, "keyspace %s is left out: its backup begins after that time", name)
@@ -310,8 +343,8 @@ func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID, snapshots []pi
 		return nil
 	}
 
-	until := savedBy(snapshots, p.moment.Time)
-	for i, s := range slices.Backward(snapshots[:max(until, 1)]) {
+	savedByMoment := savedBy(snapshots, p.moment.Time)
+	for i, s := range slices.Backward(snapshots[:max(savedByMoment, 1)]) {
 		if err := p.readPieces(ctx, []piece{s}, discard); isPieceError(err) {
 			p.addFault(id, fmt.Errorf("group %d lacks its state of %s: %w", id, formatTime(s.Last), err))
 			continue
@@ -319,7 +352,7 @@ func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID, snapshots []pi
 			return err
 		}
 		p.snapshots[id] = s
-		if until == 0 || i+1 < len(snapshots) {
+		if savedByMoment == 0 || i+1 < len(snapshots) {
 			p.addWarning(id, "group %d, which is not a keyspace, is as it was at %s", id, formatTime(s.Last))
 		}
 		return nil

@@ -126,9 +126,11 @@ func (s *secrets) tlsConfig(serverName string, protocols ...string) *tls.Config 
 type credentialDir struct {
 	path string
 
-	mu           sync.Mutex
-	valid        *secrets        // the last secrets that could be read
-	reading      context.Context // ends when the latest check of the files is done
+	mu      sync.Mutex
+	valid   *secrets        // the last secrets that could be read, or nil
+	reading context.Context // ends when the latest check of the files is done
+	// checked is when the latest check began, and err is its error. failingSince is when the checks
+	// began to fail.
 	checked      time.Time
 	err          error
 	failingSince time.Time

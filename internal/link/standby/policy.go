@@ -24,9 +24,17 @@ import (
 	"flotilla/server/keyspaces"
 )
 
+// A standby cluster ("here") keeps a copy of each keyspace of its source cluster ("there"). The
+// keyspace at the source is the copy's original. A pair has both sides of one name, and its field
+// here is nil if the copy does not exist yet.
+//
 // The policy of a keyspace is its quota, its settings and its access. This file gives each copy the
-// policy of its original at the source. It expresses the source's policies as a declared.File, so
-// that package declared plans and makes the changes as it does for `flotilla apply`.
+// policy of its original. It expresses the source's policies as a declared.File, so that package
+// declared plans and makes the changes as it does for `flotilla apply`.
+//
+// Issuers are handled separately. An issuer is the CA of another flotilla cluster, whose
+// certificates for the keyspace's name the keyspace accepts. A copy needs the source as an issuer,
+// so that the original's clients can connect after a failover.
 
 // localCluster lets package declared work on this node's cluster, without a connection.
 type localCluster struct {
@@ -101,6 +109,7 @@ func (c *comparison) planPolicy(ctx context.Context, local localCluster, pairs [
 		})
 		k := original.Declare(name)
 		k.Suspended = &original.Suspended
+		// Declare no quota if the original's is not valid in a file, or the copy cannot take it.
 		if _, err := declared.ParseQuota(k.Quota); err != nil || p.here != nil && !takesQuota(p) {
 			k.Quota = ""
 		}
@@ -120,8 +129,8 @@ func (c *comparison) accessChanges(p pair) certauth.Difference {
 	return certauth.CompareAccess(p.here.Access(), want)
 }
 
-// canTrust reports whether this cluster lets the copy trust a CA of its original, and records a
-// refusal in the plan. It does not record that of an expired CA, which has no clients.
+// canTrust reports whether this cluster lets the copy trust a CA of its original. If not, it
+// records the refusal in the plan, unless the CA has expired and so has no clients.
 func (pp *policyPlan) canTrust(local localCluster, p pair, ca *x509.Certificate) bool {
 	isThisCA := func(has ops.TrustedCA) bool { return bytes.Equal(has.DER, ca.Raw) }
 	if p.here != nil && slices.ContainsFunc(p.here.Trust, isThisCA) {
@@ -147,6 +156,7 @@ func takesQuota(p pair) bool {
 // there. So a tenant that fails over to a smaller site and comes back still has its five replicas
 // and its zones.
 func (c *comparison) keepPlacement(wanted map[string]string, current []ops.Setting) {
+	// replicas is the sum of the voters and the read replicas that the copy's own settings ask for.
 	var replicas uint64
 	for _, s := range current {
 		n, _ := strconv.ParseUint(s.Value, 10, 64) // the value "default" counts as 0
@@ -160,6 +170,8 @@ func (c *comparison) keepPlacement(wanted map[string]string, current []ops.Setti
 			}
 		}
 	}
+	// Check whether the source has enough nodes for these replicas. If the copy has the default
+	// replication, replicas counts only read replicas, and the source's default is added.
 	if !slices.Contains(current, ops.Setting{Name: "replication", Value: "default"}) {
 		if replicas > c.there.Nodes {
 			delete(wanted, "replication")
@@ -183,7 +195,8 @@ func settingOf(settings []ops.Setting, name string) string {
 }
 
 // issuersOf returns the issuers that a copy needs, so that every certificate that works at its
-// original works at the copy too.
+// original works at the copy too. Those are the source cluster's own CAs and the original's
+// issuers, without this cluster's own CAs.
 func (c *comparison) issuersOf(original *side) (list []catalog.Issuer) {
 	for _, issuer := range slices.Concat(c.there.Issuers, original.Issuers) {
 		if !slices.Contains(c.here.Issuers, issuer) &&
@@ -195,11 +208,13 @@ func (c *comparison) issuersOf(original *side) (list []catalog.Issuer) {
 	return list
 }
 
-// heldBack returns the copies whose access would change if the source's new life were accepted. If
-// there are any, an operator must decide.
+// heldBack returns the copies whose access, or whose setting audit-writes or compaction, would
+// change if the source's new life were accepted. If there are any, an operator must decide.
 //
-// A source has a new life after a restore. It then has the access rules of its backup, and lacks
-// any distrust or suspension that came later. The copy may be the only place that still has those.
+// A life is one history of a cluster, and c.declared.Life is the one that this standby has
+// accepted. A source has a new life after a restore. It then has the access rules of its backup,
+// and lacks any distrust or suspension that came later. The copy may be the only place that still
+// has those.
 func (c *comparison) heldBack() (names []string) {
 	if c.there.Life == c.declared.Life {
 		return nil
@@ -215,8 +230,9 @@ func (c *comparison) heldBack() (names []string) {
 	return names
 }
 
-// seesAllOriginals reports whether heldBack could judge every copy. It cannot while a rebuilt
-// source has yet to restore a keyspace.
+// seesAllOriginals reports whether heldBack could judge every copy. It cannot while an original is
+// missing, as when a rebuilt source has yet to restore it. Nor can it while a keyspace that may be
+// a copy has not answered on one of the two sides (Known is false).
 func (c *comparison) seesAllOriginals() bool {
 	mayBeCopy := func(name string) bool {
 		k := c.local[name]
@@ -243,6 +259,8 @@ var errSwitched = errors.New("the keyspace no longer follows the source")
 func (pp *policyPlan) apply(ctx context.Context, local localCluster) error {
 	stillFollows := func(ctx context.Context, name string) error {
 		id, _ := local.node.Host().View().Keyspace(name)
+		// Refuse if the keyspace is gone, or if this node's replica has a link that has stopped
+		// following. If there is no replica here, or it has no link yet, ReadLink decides below.
 		if l, here := local.node.LocalLink(id); id == 0 || here && !l.Follows() && l.State != linkwire.None {
 			return errSwitched
 		} else if here && l.Follows() {
@@ -265,6 +283,8 @@ func (pp *policyPlan) apply(ctx context.Context, local localCluster) error {
 				ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 				defer cancel()
 				err := stillFollows(ctx, name)
+				// Also leave the issuers alone if the plan has failed to suspend the copy. The
+				// error of the plan is returned below.
 				if err != nil || failure != nil && pp.awaitsSuspension(local, name) {
 					return err
 				}

@@ -36,7 +36,12 @@ func (e *RevokeError) Unwrap() error { return e.Err }
 var errRevokedSince = errors.New("the keyspace's certificates were revoked since")
 
 // applier gives a restored keyspace its saved policy (trust, settings and revocations), with the
-// same requests as an operator would make. A restore calls it in this order:
+// same requests as an operator would make. Each part of the policy, such as the suspension or one
+// setting, is a property (see package property).
+//
+// A restore can be interrupted between the data and the policy. So the catalog first gets a record
+// (catalog.Missing) for each property. Status reports the property as missing until it is set,
+// which removes the record. A restore calls the applier in this order:
 //
 //  1. revoke repeats the saved revocations.
 //  2. announce records in the catalog that the rest of the policy is missing.
@@ -53,7 +58,7 @@ type applier struct {
 	// warnings are further notes, such as what the restored trust does to the clients of other
 	// keyspaces.
 	warnings []string
-	// denied is the reason why access must not be widened, or nil.
+	// denied is the reason why no request may let more clients in, or nil.
 	denied error
 	// unreadable says that the keyspace should get its saved policy, but that cannot be read.
 	unreadable bool
@@ -94,6 +99,7 @@ func (a *applier) revoke(ctx context.Context) error {
 
 	for c := range certauth.CompareRevocations(present, a.policy.Revoked) {
 		r := c.Revocation
+		// The effect Restricts marks a saved revocation that the cluster lacks.
 		if c.Effect != certauth.Restricts || !a.concerns(r) {
 			continue
 		}
@@ -157,7 +163,8 @@ type item struct {
 	what string
 	// widens says that it lets clients in.
 	widens bool
-	// ofResource says that it is the trust in the CA of a Keyspace resource.
+	// ofResource says that the item restores the trust in a CA that the Kubernetes controller made
+	// for a Keyspace resource.
 	ofResource bool
 	request    func(context.Context) error
 }
@@ -167,6 +174,8 @@ func (a *applier) items() (items []item) {
 	saved := groupOf(a.policy)
 	access := a.accessChanges()
 	for _, p := range property.Tenant {
+		// Skip a property that a restore under an unused name does not take from the backup, or
+		// that was not set.
 		if p.Rules[property.FreeName] != property.Saved || p.Value(&saved) == "" {
 			continue
 		}
@@ -232,9 +241,9 @@ func groupOf(t backup.Terms) catalog.Group {
 }
 
 // controllersFirst sorts CAs so that the newest one that the Kubernetes controller made for a
-// Keyspace resource comes first. Trusting any CA removes the record that trust is missing. From
-// then on, the controller would conclude from the absence of its CA that an operator has
-// distrusted it.
+// Keyspace resource comes first. The controller takes the absence of its CA for an operator's
+// distrust, unless the catalog records that trust is missing. Trusting any CA removes that record,
+// so the controller's CA must be the first to be trusted.
 func controllersFirst(all []catalog.Authority) []catalog.Authority {
 	made := func(der catalog.Authority) int64 {
 		if ca, err := x509.ParseCertificate([]byte(der)); err == nil && certauth.MadeByController(ca) {
@@ -268,8 +277,9 @@ func (a *applier) announce(ctx context.Context) {
 		missing = append(missing, catalog.Missing{Name: property.Terms})
 	}
 	for _, it := range a.items() {
-		// Access that was denied is not recorded, except for the CA of a Keyspace resource. Without
-		// that record, the controller would take the unconfirmed trust for a distrust, and end the
+		// An item that lets clients in is not recorded if that is denied. The exception is the CA
+		// of a Keyspace resource, unless the keyspace's certificates were revoked. Without the
+		// record, the controller would conclude that an operator has distrusted its CA, and end the
 		// resource's certificates permanently.
 		if !it.widens || a.denied == nil || it.ofResource && a.denied != errRevokedSince {
 			missing = catalog.WithMissing(missing, catalog.Missing{Name: it.property, Value: it.value})
@@ -281,7 +291,8 @@ func (a *applier) announce(ctx context.Context) {
 	}
 }
 
-// record replaces what announce has recorded.
+// record removes the records that announce has made (the request's Back), and adds those in
+// missing.
 func (a *applier) record(ctx context.Context, missing []catalog.Missing) error {
 	q := ops.MissingRequest{Keyspace: a.name, Missing: missing}
 	for _, m := range a.announced {
@@ -330,8 +341,9 @@ func (a *applier) finish(ctx context.Context) {
 	}
 }
 
-// restoreTenantID lets the links of other clusters know the keyspace again. If it fails, as it does
-// below upgrade level 5, they take the keyspace for a stranger and report that.
+// restoreTenantID gives the keyspace its saved tenant id, by which the links of other clusters
+// recognize it. If the request fails, as it does below upgrade level 5, those links take the
+// keyspace for a different one and report that.
 func (a *applier) restoreTenantID(ctx context.Context) {
 	if q := (ops.TenantRequest{Keyspace: a.name, Tenant: a.policy.Tenant}); q.Tenant != 0 {
 		_ = a.call(ctx, func(ctx context.Context) error {
@@ -343,15 +355,19 @@ func (a *applier) restoreTenantID(ctx context.Context) {
 
 // trustAgain restores the trust in a CA. If several keyspaces shared the CA and the cluster does
 // not know it yet, the clients of all of them would land in whichever keyspace is restored first.
-// In that case the CA's saved routes are restored before the trust.
+// In that case the CA's saved routes are restored before the trust. Routes are records that keep
+// the clients of the other keyspaces out. They have the form of revocations, but revoke nothing.
 func (a *applier) trustAgain(ctx context.Context, ca *x509.Certificate) error {
 	plan, err := ops.PlanTrust.Call(ctx, a.cluster, ops.TrustRequest{Keyspace: a.name, Authority: ca.Raw})
 	switch der := catalog.Authority(ca.Raw); {
-	case errors.Is(err, client.ErrUsage): // Nodes older than 0.4 have no bindings.
+	case errors.Is(err, client.ErrUsage):
+		// Nodes older than 0.4 do not bind a CA to a keyspace, and need no routes.
 	case err != nil:
 		return err
 	case plan.Bound || !slices.Contains(a.policy.Shared, der):
+		// The cluster knows the CA already, or no other keyspace shared it. No routes are needed.
 	case len(a.policy.Routes[der]) == 0:
+		// No routes are saved for a CA that hundreds of keyspaces shared.
 		return errors.New(
 			"too many other keyspaces shared it, and their clients would land in this one: restore them too, " +
 				"then run 'flotilla keyspace trust' for each, first for the one whose clients name no keyspace",

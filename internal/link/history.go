@@ -17,12 +17,17 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// This file checks that the source continues the history of the copy, and has not been restored
-// from a backup. Ids and revisions do not prove that: a restored etcd can have its old cluster id,
-// and may have passed the copy's revision by the time that it is reached again. So the contents are
-// compared:
+// A keyspace (the copy) follows another cluster (the source) by watching it. This file checks that
+// the source continues the history of the copy, and has not been restored from a backup. Ids and
+// revisions do not prove that: a restored etcd can have its old cluster id, and may have passed the
+// copy's revision by the time that it is reached again. So the contents are compared:
 //   - If both sides still have the copy's last revisions, those must be equal (checkOverlap).
 //   - Otherwise the source's keys must be able to descend from those of the copy (checkLineage).
+//     For example, if the copy is at revision 100 and the source has a key that was created at
+//     revision 90, the copy must have that key too.
+//
+// In the code, "ours" is the copy's and "theirs" is the source's. A failed check returns an error
+// from restoredf, and the source then counts as "found restored".
 //
 // The errors name revisions and no keys, because status is shown to people who may not read the
 // keyspace.
@@ -41,6 +46,8 @@ func checkNotBehind(revision, applied int64) error {
 // is the source's compact revision.
 func (r *runner) lastEvents(last, compacted int64) ([]mvcc.Event, error) {
 	oldest := max(compacted, r.machine.Summary().Compacted) + 1
+	// A slice that ends before last was cut off by overlapBytes. Try again with a quarter as many
+	// revisions.
 	for span := int64(overlapRevisions); span > 0 && oldest <= last; span /= 4 {
 		slice, err := r.machine.Slice(mvcc.SliceQuery{
 			From:     max(last-span+1, oldest),
@@ -69,6 +76,7 @@ func (s *session) checkOverlap(
 			}
 		}
 		if !sameEvent(ours, events[0]) {
+			// The difference proves nothing if the source has compacted these revisions meanwhile.
 			if err := s.checkUncompacted(ctx, known[0].Revision); err != nil {
 				return nil, err
 			}
@@ -77,6 +85,7 @@ func (s *session) checkOverlap(
 		events = events[1:]
 	}
 
+	// The source must not have more events in the last known revision than the copy has.
 	if last := known[len(known)-1].Revision; len(events) > 0 && events[0].Kv.ModRevision == last {
 		return nil, errOtherRevision(last)
 	}
@@ -91,9 +100,10 @@ func sameEvent(ours mvcc.Event, theirs *mvccpb.Event) bool {
 	return err == nil && !ours.Deleted && bytes.Equal(kv.Append(nil), keyValueOf(theirs.Kv).Append(nil))
 }
 
-// checkLastPut checks that the source has the newest put among known. It is a cheap test for a
-// source that was found restored, and is checked again and again: it takes one read, whereas each
-// watch would make the source read its whole backlog.
+// checkLastPut checks that the source has the newest put among known, the copy's last events. A
+// source that was found restored is checked again and again, and this test keeps that cheap. It
+// takes one read, whereas the watch for checkOverlap would make the source read all its revisions
+// since then.
 func (s *session) checkLastPut(ctx context.Context, known []mvcc.Event) error {
 	for _, ours := range slices.Backward(known) {
 		if ours.Deleted {
@@ -163,15 +173,20 @@ func (s *session) readKeys(ctx context.Context, request *pb.RangeRequest) (*pb.R
 }
 
 // checkLineage checks that the source's keys can descend from the copy's, by the rules of type
-// lineage. It reads the keys of both sides in pages, without their values. revision and compacted
-// are the source's. This is weaker evidence than an overlap, so it never clears a source that was
-// found restored.
+// lineage. It reads the keys of both sides in pages, without their values. Finally it compares one
+// value, that of the newest key that is unchanged (descent.newest). revision and compacted are the
+// source's.
+//
+// This is weaker evidence than an overlap. So if the link's state records that the source was found
+// restored, checkLineage returns that finding and checks nothing.
 func (r *runner) checkLineage(ctx context.Context, read keyReader, revision, compacted int64) error {
 	if reason := leaderStateOf(r.link()).Restored; reason != "" {
 		return &Problem{Restored, reason}
 	}
 	descent := lineage{copied: r.revision(), compacted: compacted}
 	var readAt int64 // 0 reads the latest revision, which no compaction can remove during the check
+	// If the source still has the copy's revision, read at that revision. The keys must then be
+	// exactly the same.
 	if compacted <= descent.copied && revision >= descent.copied {
 		readAt, descent.exact = descent.copied, true
 	}
@@ -185,8 +200,10 @@ func (r *runner) checkLineage(ctx context.Context, read keyReader, revision, com
 	return checkValue(ctx, r.rangeOfCopy, read, descent.newest)
 }
 
-// traceLineage passes all keys to the lineage: those that readCopy has at its revision copied, and
-// those that read has at readAt.
+// traceLineage passes the keys of both sides to descent. It reads the copy with readCopy at the
+// revision descent.copied, and the source with read at the revision readAt. Each page of the copy
+// sets the range of keys that is then read from the source. As in etcd, the key {0} stands for the
+// first key at the beginning of a range, and for no limit at its end.
 func traceLineage(ctx context.Context, readCopy, read keyReader, descent *lineage, readAt int64) error {
 	for from, more := []byte{0}, true; more; {
 		ours, err := readCopy(ctx, &pb.RangeRequest{
@@ -246,6 +263,7 @@ func checkPage(
 			if err := descent.present(unmatched[string(kv.Key)], kv); err != nil {
 				return err
 			}
+			// A key that was created later is not the copy's key, even if it has the same name.
 			if kv.CreateRevision <= descent.copied {
 				delete(unmatched, string(kv.Key))
 			}
@@ -257,10 +275,13 @@ func checkPage(
 	}
 
 	for _, kv := range unmatched {
+		// descent keeps only the highest create revision of a missing key, in lost. An older key
+		// cannot change that, so it is not worth a read.
 		if kv.CreateRevision <= descent.lost {
 			continue
 		}
-		// Read the key again, because a keys-only range omits its lease.
+		// Read the key again, because a keys-only range omits its lease. A missing key with a lease
+		// may simply have expired.
 		whole, err := readCopy(ctx, &pb.RangeRequest{Key: kv.Key, Revision: descent.copied})
 		if err != nil {
 			return err
@@ -274,6 +295,7 @@ func checkPage(
 
 // checkValue compares the value of a key that has the same revisions on both sides.
 func checkValue(ctx context.Context, readCopy, read keyReader, kv *mvccpb.KeyValue) error {
+	// MaxModRevision leaves the key out if it has been written again, and nothing is compared then.
 	request := &pb.RangeRequest{Key: kv.Key, Serializable: true, MaxModRevision: kv.ModRevision}
 	ours, err := readCopy(ctx, request)
 	if err != nil {

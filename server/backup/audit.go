@@ -34,7 +34,8 @@ const (
 )
 
 // auditMessage carries a batch of audit results. If Wanted is set, it asks the coordinator for an
-// audit instead.
+// audit instead. Series identifies the run of the backup, and a node that follows another series
+// ignores the message.
 type auditMessage struct {
 	Series  uint64
 	Wanted  bool
@@ -49,7 +50,9 @@ type auditResult struct {
 	// Holes are the runs of commands that the folder lacks after the group's oldest base, in
 	// log order.
 	Holes []hole
-	// Baseless says that the group needs a base or a snapshot that is later than BaseAt.
+	// Baseless says that the group needs a new full copy of its state: a base for a keyspace, or a
+	// snapshot for another group. BaseAt is the time of the newest copy that was shipped before the
+	// audit, so the new copy must be later than that.
 	Baseless bool
 	BaseAt   int64
 }
@@ -64,17 +67,26 @@ type hole struct {
 	Needed bool
 }
 
+// isComplete reports whether the folder has all that the group's newest state needs.
 func (r *auditResult) isComplete() bool {
 	return !r.Baseless && !slices.ContainsFunc(r.Holes, func(h hole) bool { return h.Needed })
 }
 
-// audit checks that the backup's folder still has everything that the nodes have shipped (ADR
-// 0050). Objects can vanish, for example through a lifecycle rule of the bucket. The coordinator
-// runs the audit. It has the leaders ship again what is missing, and stores a watermark for each
-// keyspace, which says how far its backup is complete.
+// audit checks that the backup's folder still has everything that the nodes have shipped
+// (uploaded). Objects can vanish, for example through a lifecycle rule of the bucket. The
+// coordinator, which is the node that maintains the whole folder, runs the audit (ADR 0050):
+//  1. It collects the positions, which say how far each group was shipped. This comes before the
+//     listing, so everything that they cover must appear in the listing.
+//  2. It lists the folder, and compares each group's history (its stored pieces) with its position.
+//     Objects that are damaged, or that the bucket has moved to archival storage, count as missing.
+//  3. It sends the results to the nodes, and the leaders ship again what is missing.
+//  4. It stores a watermark for each group. That records the index up to which the group was
+//     shipped (To), a time by which it had no later command (Until), and when it was last found
+//     complete (Seen).
 //
-// The positions (how far each group was shipped) are collected before the folder is listed, so
-// everything that they cover must appear in the listing.
+// The listing also yields a new inventory, which is a stored list of objects that saves readers a
+// listing of their own. And it shows mixtures, which are keyspace names with pieces from two
+// different clusters.
 func (s *Shipper) audit(ctx context.Context, t *target) error {
 	began, view := time.Now().UnixMilli(), s.host.View()
 	latest := s.latestIndexes(ctx)
@@ -83,6 +95,8 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	results := map[flotilla.GroupID]auditResult{}
 	stored := map[flotilla.GroupID]bool{}
 	for g := range view.Live() {
+		// Until is set for a keyspace that has a temporary name because of a restore. It is not
+		// audited.
 		if at, known, _ := s.tracker.position(g.ID); known && g.Until == 0 {
 			shipped[g.ID] = at
 			// This result stands if the listing has nothing of the group.
@@ -100,12 +114,14 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	}
 
 	listed := newInventory()
+	// The new inventory replaces only the inventory objects that exist before the folder is listed.
 	listed.replaces, err = listInventory(ctx, t.bucket, t.cluster)
 	if err != nil {
 		return err
 	}
 
-	// List the folder, and compare each group with its position.
+	// List the folder, and compare each group with its position. mixtures examines the names that
+	// exist in the cluster, and formerMixtures the names that do not.
 	archives, ctx := newArchiveSearch(ctx, t.bucket)
 	mixtures := mixtureSearch{reader: readerOf(t.bucket, t.cluster)}
 	formerMixtures := mixtureSearch{reader: mixtures.reader}
@@ -139,7 +155,9 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 
 	mixed := mixtures.result(ctx)
 	s.audits.setMixed(mixed)
-	// Only the whole history shows a mixture, so readers must go on listing such a folder.
+	// Readers rely on an inventory only if it is marked complete. An inventory omits the older
+	// objects, and only the whole history shows a mixture. So a folder with a mixture gets no such
+	// mark, and readers go on listing it.
 	listed.complete = mayCompleteInventory(view) && len(mixed)+len(formerMixtures.result(ctx)) == 0
 
 	// Advance the watermarks.
@@ -178,6 +196,8 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	if err != nil {
 		return err
 	}
+	// An intent is a small object that announces an upload which the inventory does not have yet.
+	// Delete the intents that the new inventory covers, and the old objects of the watermarks.
 	intents, err := listIntents(ctx, t.bucket, t.cluster, "")
 	return errors.Join(err, listed.deleteFulfilled(ctx, t, intents), t.bucket.Delete(ctx, old))
 }
@@ -186,6 +206,8 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 // position at.
 func (history *keyspaceHistory) compareWith(at position, t *target) auditResult {
 	result := auditResult{Group: at.Group, BaseAt: at.BaseAt}
+	// isLatest reports whether a base or snapshot is as new as the last that was shipped. A group
+	// without a name is not a keyspace, and is saved only as snapshots.
 	isLatest := func(p piece) bool { return p.Last >= at.BaseAt || p.To >= at.Index }
 	if at.Name == "" {
 		result.Baseless = !slices.ContainsFunc(history.ofKind(kindSnapshot), isLatest)
@@ -193,13 +215,16 @@ func (history *keyspaceHistory) compareWith(at position, t *target) auditResult 
 	}
 
 	bases := history.ofKind(kindBase)
-	// An older base is enough, unless the backup is encrypted: that base may be for another key.
+	// Any base is enough, because the changes after it lead to the newest state. But an encrypted
+	// backup needs the latest base, since an older base may be encrypted to another key.
 	result.Baseless = len(bases) == 0 || len(t.recipients) > 0 && !slices.ContainsFunc(bases, isLatest)
 	if len(bases) == 0 {
 		return result
 	}
 
-	// Walk the changes from the oldest base. An empty piece at the position reveals a lost tail.
+	// Walk the changes from the oldest base. end is the furthest extent so far, and a piece that
+	// begins after it leaves a hole. An empty piece is appended at the position, so that changes
+	// which are lost at the very end leave a hole too.
 	end, newest := bases[0].extent, bases[len(bases)-1].To
 	for _, p := range append(history.ofKind(kindChanges), piece{extent: extent{From: at.Index}}) {
 		if to := min(p.From, at.Index); to > end.To {
@@ -271,8 +296,8 @@ func (s *Shipper) serveProgress(context.Context, flotilla.NodeID, peerrpc.None) 
 }
 
 // latestIndexes returns the index of each keyspace's last command. It includes a keyspace only if a
-// majority of the voters report the leader's term and commit index, because a leader alone may have
-// been deposed. Unlike a linearizable read, this wakes no sleeping group.
+// majority of the voters report the leader's term and commit index, because a node that claims to
+// lead may have been deposed. Unlike a linearizable read, this wakes no sleeping group.
 func (s *Shipper) latestIndexes(ctx context.Context) map[flotilla.GroupID]flotilla.Index {
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
@@ -303,12 +328,13 @@ type auditSchedule struct {
 	checkMarker periodicTask
 }
 
-// errIncomplete has an audit repeated like one that has failed, because it has found something
-// missing.
+// errIncomplete stands for an audit that has found something missing. The schedule treats it as a
+// failure, and so repeats the audit early.
 var errIncomplete = errors.New("the folder is incomplete")
 
-// auditIfDue audits at an interval while anything is shipped, and also when the operator or a
-// missing marker asks for it.
+// auditIfDue audits at an interval while anything is shipped, and after idleAuditInterval
+// otherwise. It also audits when the operator or checkMarker has asked for that. Between audits it
+// runs checkMarker, provided that the last audit has succeeded.
 func (s *Shipper) auditIfDue(schedule *auditSchedule, settings catalog.Backup, interval time.Duration) {
 	shipments := s.shipments.Load()
 	wanted := s.audits.wanted.Swap(false)
@@ -326,11 +352,13 @@ func (s *Shipper) auditIfDue(schedule *auditSchedule, settings catalog.Backup, i
 		err = errIncomplete
 	}
 	schedule.finish(shipments, err)
-	schedule.retryDelay = min(schedule.retryDelay, sortInterval) // hasFailed relies on this.
+	// audits.hasFailed assumes a retry within sortInterval.
+	schedule.retryDelay = min(schedule.retryDelay, sortInterval)
 }
 
-// checkMarker asks for an audit if the marker object or the series entry that register stores is
-// gone. These are the oldest objects, so a rule that expires objects removes them first.
+// checkMarker asks for an audit if the marker or the series entry is gone. These are the two small
+// objects by which register announces this backup in the bucket, and register stores them again.
+// They are the oldest objects, so a rule that expires objects removes them first.
 func (s *Shipper) checkMarker(ctx context.Context, t *target) error {
 	missing, err := s.register(ctx, t)
 	if missing {

@@ -28,6 +28,11 @@ import (
 // The answer comes from the listings of the backup, in the present life (history of the cluster)
 // and in earlier ones, and needs no private key. Nothing extra is stored, so a name is forgotten
 // when the retention or a purge removes its objects.
+//
+// In each life, a keyspace's data can be in two places. New data is uploaded in packs, which are
+// objects with sections of many keyspaces. Sorting later moves each section into the folder of its
+// keyspace's name. A search therefore reads the indexes of the packs, and lists that folder. Both
+// yield extents, each of which gives the group, the revision and the times of some stored data.
 
 // EmptyRevision is the revision of a keyspace that was never written to.
 const EmptyRevision = 1
@@ -60,6 +65,7 @@ func (n namesakes) add(e extent) {
 	n[e.Group] = w
 }
 
+// lastWritten returns the newest group that was written to. Newer groups have higher ids.
 func (n namesakes) lastWritten() (Written, bool) {
 	ids := slices.Sorted(maps.Keys(n))
 	for i, id := range slices.Backward(ids) {
@@ -88,6 +94,7 @@ func (p *packedNames) update(ctx context.Context, r *Reader) error {
 	}
 
 	listed, err := r.readPacks(ctx)
+	// The listing itself has failed. After any other error, some indexes may have been read.
 	if listed == nil && err != nil {
 		return err
 	}
@@ -160,7 +167,11 @@ func (s *pastSearch) inPacks(
 }
 
 // find returns, for each name, the last keyspace that was written to, from the first of the lives
-// that has one. It reads the packs of the first life only if recent is true for one of the names.
+// that has one. lives begins with the present life.
+//
+// The packs of the present life are soon sorted, so they can hold the only data of a name only if
+// its keyspace has existed recently. recent reports whether that is possible for a name. find skips
+// those packs if recent is false for all names.
 func (s *pastSearch) find(
 	ctx context.Context,
 	b bucket.Bucket,
@@ -228,10 +239,12 @@ func (r *Reader) lastWrittenOf(ctx context.Context, name string, packed namesake
 	return w, has, err
 }
 
-// lineage returns the life own and its predecessors back to the time since, newest first. A cluster
-// that is restored, or bootstrapped again with another CA, has another id. So a life with the same
-// cluster name counts as a predecessor too, unless it was still written to when its
-// successor began.
+// lineage returns the life own and its predecessors back to the time since, newest first. found has
+// all lives in the bucket, and name is the cluster's name.
+//
+// An earlier life with the same cluster id is always a predecessor. But a cluster that is restored,
+// or bootstrapped again with another CA, has another id. So a life with the same cluster name
+// counts as a predecessor too, unless it was still written to when its successor began.
 func lineage(
 	ctx context.Context,
 	b bucket.Bucket,
@@ -240,6 +253,7 @@ func lineage(
 	name string,
 	since int64,
 ) ([]wire.ClusterID, error) {
+	// next is the oldest life accepted so far, and so the successor of the life that is examined.
 	lives, next := []wire.ClusterID{own.id}, own
 	newestFirst := slices.SortedFunc(maps.Values(found), func(a, b foundLife) int {
 		return cmp.Compare(b.began, a.began)
@@ -264,7 +278,8 @@ func lineage(
 		}
 		lives, next = append(lives, life.id), life
 	}
-	// A name that could not be read in time must not count as a different name.
+	// life.name reports no error. If ctx has ended, a predecessor may have been skipped only
+	// because its name was not read, so the result must not be used.
 	return lives, ctx.Err()
 }
 
@@ -302,6 +317,8 @@ func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error
 	if view.Backup().IsZero() || len(names) == 0 {
 		return ops.Pasts{}, nil
 	} else if q.Unread != "" {
+		// An earlier reply has told the caller why the backup cannot be read. Do not wait for the
+		// bucket again.
 		return s.possiblePasts(view, names, q.Unread), nil
 	}
 
@@ -316,6 +333,7 @@ func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error
 			now := time.Now()
 			own, registered := found[t.cluster]
 			if !registered {
+				// The bucket does not list the present life yet. Treat it as beginning now.
 				own = foundLife{id: t.cluster, cluster: s.cluster(), began: now.UnixMilli()}
 			}
 
@@ -358,11 +376,14 @@ func (w Written) Flags(present string) (life, moment string) {
 	return life, "--at " + formatTime(w.Time.UnixMilli())
 }
 
-// describe returns w for an operator of the cluster that has this life and this catalog.
+// describe returns w in the form that is shown to an operator. present is the cluster's present
+// life, and view is its catalog.
 func (w Written) describe(name string, present wire.ClusterID, view *catalog.View) ops.PastKeyspace {
 	life, moment := w.Flags(present.String())
 	k := ops.PastKeyspace{Name: name, Deleted: w.ended || life == "" && isDeleted(view, w.Group)}
 	k.Known = fmt.Sprintf("the backup has its revision %d of %s", w.Revision, formatTime(w.Time.UnixMilli()))
+	// Without a later keyspace of this name, the restore finds w without --at. The flag is then
+	// returned separately, for use after an empty keyspace has taken the name.
 	if !w.hidden {
 		k.Moment, moment = moment, ""
 	}
@@ -374,14 +395,17 @@ func (w Written) describe(name string, present wire.ClusterID, view *catalog.Vie
 // as deleted, or all names if there may be earlier lives. So an outage of the bucket does not block
 // new tenants in a cluster that has lost no keyspace.
 func (s *Shipper) possiblePasts(view *catalog.View, names []string, why string) ops.Pasts {
-	present, laterLife := parseID(view.Backup().Life)
+	// The settings name a life only if the folder with the cluster's id holds another history, so a
+	// valid id suggests earlier lives. If the last search was for the present life, its result is
+	// used instead.
+	present, hasEarlierLives := parseID(view.Backup().Life)
 	if lives := s.past.lives.Load(); lives != nil && (*lives)[0] == cmp.Or(present, s.cluster()) {
-		laterLife = len(*lives) > 1
+		hasEarlierLives = len(*lives) > 1
 	}
 
 	pasts := ops.Pasts{Unread: why}
 	for _, name := range names {
-		if deleted := certauth.WasDeleted(view, name); deleted || laterLife {
+		if deleted := certauth.WasDeleted(view, name); deleted || hasEarlierLives {
 			pasts.Keyspaces = append(pasts.Keyspaces, ops.PastKeyspace{
 				Name:      name,
 				Known:     fmt.Sprintf("the backup cannot tell (%.300s)", why),

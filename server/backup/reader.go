@@ -28,8 +28,8 @@ const (
 	// is fetched whole and ahead of its use.
 	fetchesAtOnce = 16
 	maxFetched    = 4 << 20
-	// A read starts again up to rereads times if a pack has vanished, which happens when the
-	// coordinator sorts its sections into folders meanwhile.
+	// A read starts again up to rereads times if a pack has vanished since it was listed. That
+	// happens when the pack is sorted meanwhile.
 	rereads     = 3
 	rereadDelay = 200 * time.Millisecond
 	// maxIdentityBytes bounds a file of private keys.
@@ -52,23 +52,36 @@ type Source struct {
 
 // Reader reads the backup of one cluster, and only Purge changes it. It needs no running cluster.
 // It is not safe for concurrent use.
+//
+// The unit of storage is a section: a full copy of a group's state, or a run of its commands. An
+// object is a series of sections with an index at its end. The nodes upload new sections in packs,
+// which are objects with sections of many keyspaces. One node later sorts the packs: it moves their
+// sections into a folder for each keyspace, and deletes the packs.
+//
+// A read has two steps:
+//  1. eachKeyspace finds the pieces of each group, which together are its history. A piece is one
+//     section of a pack, or a whole object in a folder.
+//  2. readPieces downloads and decodes the pieces that the caller has chosen from a history.
 type Reader struct {
 	bucket bucket.Bucket
 	// life is the history of the cluster that is read. cluster is the id of that life, which
-	// appears in its keys and objects.
+	// appears in its keys and objects, and may differ from the id that Cluster returns. marker is
+	// the object with the cluster's name, which is fetched to test whether the bucket responds.
 	life       foundLife
 	cluster    wire.ClusterID
 	marker     bucket.Object
 	identities []age.Identity
 	tempDir    string
 	url        string
-	// packs has the sections of the packs that were listed last. unreadable are the packs whose
-	// index is damaged or foreign.
+	// packs has the sections of the packs that were listed last, by key. unreadable has an error
+	// for each pack whose index is damaged, belongs to another cluster, or cannot be downloaded.
+	// spool, unless nil, caches whole packs in a temporary file.
 	packs      map[string][]locatedSection
 	unreadable map[string]error
 	spool      *spool
-	// inventory is the one that was read last. tookInventory is set whenever one takes the place
-	// of a listing.
+	// An inventory is a stored list of the objects that the newest states need, which saves listing
+	// the folders. inventory is the last that was read. tookInventory is set whenever an inventory
+	// is used in place of a listing.
 	inventory     *inventory
 	tookInventory bool
 	// freeSpace replaces the query of the file system, in tests.
@@ -105,6 +118,7 @@ func Open(ctx context.Context, s Source) (_ *Reader, err error) {
 	return r, nil
 }
 
+// trimLines removes the spaces and quotes around each line.
 func trimLines(text string) string {
 	var lines []string
 	for line := range strings.Lines(text) {
@@ -132,10 +146,12 @@ func (r *Reader) Life() string { return r.cluster.String() }
 // List returns what can be restored of the keyspace with that name, or of all if it is empty, by
 // name and then by age. It needs no key.
 func (r *Reader) List(ctx context.Context, name string) (spans []Span, err error) {
-	// An error is tolerated: without watermarks, List only cannot show that an end is lost.
+	// A watermark records how far a keyspace was once uploaded. An error is tolerated: without
+	// watermarks, List works, but cannot show that the end of a history is lost.
 	watermarks, _, _ := readWatermarks(ctx, r.bucket, r.cluster)
 	err = r.eachKeyspace(ctx, name, wholeHistory, func(history *keyspaceHistory) error {
 		spans = append(spans, history.spans()...)
+		// If the history ends without a gap, compare its end with the watermark.
 		if c, found := history.newestChain(); found && c.afterGap == nil {
 			_, lost := watermarks.completeUntil(c)
 			spans[len(spans)-1].Lost = lost != nil
@@ -153,7 +169,7 @@ func (r *Reader) histories(ctx context.Context, name string) ([]*keyspaceHistory
 	return r.historiesFor(ctx, name, wholeHistory)
 }
 
-// historiesFor is like histories, for a reader that may need less.
+// historiesFor is like histories, but need can limit it to what the newest states require.
 func (r *Reader) historiesFor(ctx context.Context, name string, need scope) (histories []*keyspaceHistory, err error) {
 	err = r.eachKeyspace(ctx, name, need, func(history *keyspaceHistory) error {
 		histories = append(histories, history)
@@ -190,6 +206,7 @@ func (r *Reader) eachKeyspace(ctx context.Context, name string, need scope, visi
 		delete(packed, k)
 		return visit(history)
 	})
+	// The groups that are left have sections only in packs.
 	for _, pieces := range packed {
 		if err == nil {
 			err = visit(&keyspaceHistory{pieces})
@@ -223,6 +240,9 @@ func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 					sections, err = r.indexOf(failing, o)
 				}
 
+				// If the bucket delivers other objects, the failure is this pack's own, and the
+				// read goes on without the pack. A pack that is missing has been sorted or removed,
+				// and is no error either.
 				onlyThisPack := errors.Is(err, errUndelivered) && r.bucketResponds(failing)
 				mu.Lock()
 				defer mu.Unlock()
@@ -271,6 +291,7 @@ type openedPiece struct {
 	err      error
 }
 
+// open finds the sections of a piece, and downloads the piece unless it is larger than maxFetched.
 func (r *Reader) open(ctx context.Context, p piece) (o openedPiece) {
 	switch {
 	case p.packed != nil:
@@ -356,6 +377,8 @@ func (r *Reader) readPiece(ctx context.Context, p piece, o openedPiece, use func
 	}
 
 	for _, s := range o.sections {
+		// The caller already has the commands up to p.after. Skip such a section without decoding
+		// it, because it may be encrypted to another key.
 		if s.Extent.Kind == kindChanges && s.Extent.To <= p.after {
 			if _, err := io.CopyN(io.Discard, stored, s.Length); err != nil {
 				return err

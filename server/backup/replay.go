@@ -17,6 +17,19 @@ import (
 	"flotilla/raft/wire"
 )
 
+// A keyspace is restored by loading a base, which is its whole state at one log index, into a
+// temporary store, and applying (replaying) the commands that followed. The words of this file:
+//   - A piece is a stored base, or a stored run of commands (changes). It consists of sections,
+//     which are decoded one by one.
+//   - A history is all the pieces of one group. A name has several histories if several groups have
+//     had that name.
+//   - A chain is a base and the changes that follow it without a hole.
+//   - A watermark is a separate record of how far a keyspace was once shipped (uploaded). It shows
+//     whether the end of a history is lost.
+//
+// restore chooses a chain, has it replayed, and checks that the result is the state that was
+// asked for.
+//
 // maxBatch and maxBatchBytes bound the commands that are applied at once.
 const maxBatch, maxBatchBytes = 1024, 4 << 20
 
@@ -50,11 +63,12 @@ type State struct {
 	term       flotilla.Term
 	batch      []flotilla.Command
 	batchBytes int
-	// parentHash is that of the entry at index.
+	// parentHash is the hash of the last command in the entry at index. The next section must have
+	// the same hash for that index, or it belongs to another history.
 	parentHash parentHash
-	// through, unless 0, is the revision at which the replay stops. One command of a link can
-	// replay several revisions, and is then cut after this one. shortened says that a command
-	// was cut.
+	// through, unless 0, is the revision at which the replay stops. A keyspace that follows a
+	// source copies several of the source's revisions with one command, and such a command is cut
+	// off after the revision through. shortened says that the last command was cut off.
 	through   int64
 	shortened bool
 }
@@ -87,6 +101,8 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 		return err
 	}
 	if m == (Moment{}) {
+		// The zero Moment asks for the latest state. newestFirst tries with only the newest base
+		// and what follows it, before it resorts to the whole history.
 		err = r.newestFirst(ctx, read)
 	} else {
 		err = read(wholeHistory)
@@ -94,12 +110,14 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 	return s, err
 }
 
+// restore does the work of Restore. need says how much of the histories to list.
 func (r *Reader) restore(ctx context.Context, name string, m Moment, need scope) (s *State, err error) {
 	err = reread(ctx, func() error {
 		// An error is tolerated: without watermarks, less of the backup counts as complete.
 		watermarks, _, _ := readWatermarks(ctx, r.bucket, r.cluster)
 		histories, err := r.historiesFor(ctx, name, need)
 		if err == nil {
+			// Refuse pieces that two different clusters have written.
 			histories, err = r.unmixed(ctx, histories, m)
 		}
 		if err != nil {
@@ -110,6 +128,7 @@ func (r *Reader) restore(ctx context.Context, name string, m Moment, need scope)
 		if err != nil {
 			return errors.Join(r.unreadableSince(c.end.Last), explainTimes(histories, m, err))
 		}
+		// Refuse a time at which the name may already have belonged to a later group.
 		if err := checkSuccessors(histories, c, m.Time); err != nil {
 			return err
 		}
@@ -117,6 +136,8 @@ func (r *Reader) restore(ctx context.Context, name string, m Moment, need scope)
 			return err
 		}
 
+		// A state can come with an error. With errClock, the times of its commands are in doubt.
+		// With any other error, it is the furthest state that the usable pieces reach.
 		s, err = r.replayWithFallback(ctx, historyOf(histories, c), c, m)
 		if errors.Is(err, errClock) {
 			return errors.Join(err, s.Close())
@@ -133,11 +154,15 @@ func (r *Reader) restore(ctx context.Context, name string, m Moment, need scope)
 				s.Close(),
 			)
 		}
+		// The remaining checks look for lost changes after the end of the backup. Such changes do
+		// not matter if the replay has stopped before the end, or if a revision was asked for.
 		if err != nil || !s.Latest || m.Time.IsZero() && m.Revision > 0 {
 			return err
 		}
 
-		// The replay has reached the end of the backup. Check that no later state is missing.
+		// The replay has reached the end of the backup. Check that no later state is missing. It
+		// could be in an object whose index cannot be read, in objects that the watermark shows as
+		// lost, or in a later group of this name that has no base.
 		complete, _ := watermarks.completeUntil(c) // Its error is checked below.
 		if err := r.unreadableSince(complete.UnixMilli()); err != nil {
 			return errors.Join(
@@ -147,6 +172,8 @@ func (r *Reader) restore(ctx context.Context, name string, m Moment, need scope)
 			)
 		}
 
+		// An error says that the changes after s.Complete are lost. That does not affect a restore
+		// to a time up to s.Complete.
 		s.Complete, err = watermarks.completeUntil(c)
 		if err != nil && (m.Time.IsZero() || m.Time.After(s.Complete)) {
 			return errors.Join(err, s.Close())
@@ -168,9 +195,12 @@ func (r *Reader) restore(ctx context.Context, name string, m Moment, need scope)
 	return s, nil
 }
 
-// replay loads the base of a chain, and applies its changes up to m, but at least up to minIndex.
-// stopped says that it has met a command after m. If m is a time, the applied commands are recorded
-// in times.
+// replay loads the base of a chain, and applies its changes up to m. stopped says that it has met a
+// command after m. If m is a time, the times of the applied commands are recorded in times.
+//
+// The commands up to minIndex are applied even if they seem to be after m. minIndex is the index of
+// the base that was first chosen for m. A chain that replaces that base by an older one must get at
+// least as far.
 func (r *Reader) replay(
 	ctx context.Context,
 	c chain,
@@ -186,9 +216,12 @@ func (r *Reader) replay(
 		s.through = m.Revision
 	}
 
+	// Record the times of the pieces up to the base. false says that their commands were not read.
 	times.pass(c.base.To, false)
 	err = r.advance(ctx, s, c.changes, func(next change) (bool, error) {
 		stop := !m.Time.IsZero() && next.time > m.Time.UnixMilli()
+		// s.Revision does not include the batch. Apply the batch to learn whether the wanted
+		// revision is reached.
 		if s.through > 0 && s.mayReach(s.through) {
 			if err := s.flush(); err != nil {
 				return false, err
@@ -207,8 +240,9 @@ func (r *Reader) replay(
 	return s, stopped || s.shortened && s.Revision == s.through, nil
 }
 
-// mayReach reports whether applying the batch may reach a revision. It must be called after each
-// command, because it assumes that every command but the last creates at most one revision.
+// mayReach reports whether applying the batch may reach a revision. An ordinary command creates at
+// most one revision, but some commands can jump further. mayReach looks for such a jump only in the
+// last command, so it must be called after each command.
 func (s *State) mayReach(revision int64) bool {
 	n := len(s.batch)
 	return s.Revision+int64(n) >= revision || n > 0 && linkwire.MayJumpRevision(s.batch[n-1].Data)
@@ -255,6 +289,8 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 			return fmt.Errorf("%w after index %d", errHole, have)
 		}
 
+		// Check that the section continues the history that s has, by comparing their parent hashes
+		// at the index have.
 		continuity := newContinuityCheck(have, s.parentHash, e, content)
 		last := flotilla.Command{}
 		err := readChanges(content, func(c change) error {
@@ -284,6 +320,7 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 			return err
 		}
 
+		// The section may end with log entries that have no command. The hash is zero then.
 		s.index, s.parentHash = e.To, (parentHash{})
 		if last.Index == e.To {
 			s.parentHash = parentHashOf(last)

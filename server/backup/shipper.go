@@ -40,6 +40,15 @@ const (
 // which it uploads ("ships") the new commands of the keyspaces that the node leads, all in one
 // object, a pack. It does nothing while the cluster has no backup.
 //
+// A keyspace's backup begins with a base, which is a full copy, and goes on with the commands from
+// its Raft log. Its position says how far it has been shipped, and its backlog is what has been
+// applied beyond that. The tracker holds both, and the log is kept from the position on. The last
+// commands of a deleted keyspace are shipped separately, in a final flush.
+//
+// A restore in place gives the new keyspace a temporary name, and then swaps the names. The
+// replaced keyspace is set aside under a temporary name, and its FormerName is the real one. In the
+// catalog, Until is set for every keyspace with a temporary name.
+//
 // A Shipper only reads what is committed, so a bucket that is slow or down delays no write. Its
 // methods are safe for concurrent use.
 type Shipper struct {
@@ -68,7 +77,8 @@ type Shipper struct {
 	// own requests to the bucket.
 	shipments atomic.Uint64
 	requests  atomic.Int64
-	// reconciled holds the last reconciliation that this node knows of.
+	// reconciled holds a value of type reconciliation. It names the last recovery of group 0 with
+	// which the backup's folder is known to agree.
 	reconciled atomic.Value
 
 	// The goroutine of the rounds owns the following fields. target is where the rounds ship to.
@@ -109,11 +119,13 @@ type target struct {
 	cluster    wire.ClusterID
 	bucket     bucket.Bucket
 	recipients []age.Recipient
-	// audits is notified of damage, unless it is nil. forkMarked says that the marker object of a
-	// fork is stored.
+	// audits is notified of damage, unless it is nil. forkMarked says that the folder has the
+	// object which marks a fork, that is, a later history in the folder than the cluster's
+	// disks have.
 	audits     *audits
 	forkMarked bool
-	// registered says that registerFirst has nothing left to do.
+	// registered says that the life needs no further announcement in the bucket (see
+	// registerFirst).
 	registered bool
 }
 
@@ -147,7 +159,9 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s.firstSeries = s.followSeries()
 	s.loadPositions()
 	s.recoverReplacedEarlier()
-	s.mergeHistoryState(historyState{}) // Record the start time before the node takes commands.
+	// Merging an empty state makes the fork detector record its start time. That must happen before
+	// the node takes commands.
+	s.mergeHistoryState(historyState{})
 	historyService.Serve(s.host, s.serveHistory)
 	progressService.Serve(s.host, s.serveProgress)
 	auditService.Serve(s.host, s.serveAudit)
@@ -180,7 +194,8 @@ func (o keyspaceObserver) Applied(g flotilla.GroupID, index flotilla.Index, revi
 // position, as after a crash or while another node writes the first base.
 func (o keyspaceObserver) Shipped(g flotilla.GroupID) (flotilla.Index, bool) {
 	if index, known := o.tracker.neededAfter(g); known {
-		return max(index, 1) - 1, true // Keep the last shipped entry too, for the parent hash.
+		// Keep the last shipped entry too: the next upload includes its hash.
+		return max(index, 1) - 1, true
 	}
 	view := o.host.View()
 	return 0, view.Backup().Series != 0 && view.NameOf(g) != ""
@@ -215,9 +230,10 @@ func (s *Shipper) followSeries() uint64 {
 	return now.Series
 }
 
-// recoverReplacedEarlier corrects replacedEarlier after a restart, which followSeries mistakes for
-// the beginning of the series. A replaced keyspace has had its name during the series if it, or an
-// earlier keyspace of that name, was shipped.
+// recoverReplacedEarlier corrects replacedEarlier after a restart. followSeries mistakes a restart
+// for the beginning of the series, and so lists every replaced keyspace there. A keyspace is taken
+// off the list if it, or an earlier keyspace of its former name, has a position. That shows that it
+// still had the name during the series.
 func (s *Shipper) recoverReplacedEarlier() {
 	_, positions := s.tracker.all()
 	maps.DeleteFunc(s.replacedEarlier, func(id flotilla.GroupID, _ bool) bool {
@@ -242,6 +258,7 @@ func (s *Shipper) watchCatalog() {
 				s.named[g.ID] = time.Now().UnixMilli()
 			}
 			s.following.Unlock()
+			// A final flush may be waiting for this deletion, so ask for a round.
 			if g.Deleted && s.finalFlushes.any.Load() {
 				select {
 				case s.roundRequests <- func() {}:
@@ -260,9 +277,9 @@ func (s *Shipper) namedAt(g flotilla.GroupID) int64 {
 	return s.named[g]
 }
 
-// hadRealName reports whether a keyspace that was set aside has had a real name during the series.
-// Other such keyspaces must get no base, because it would pass for the state of the name's
-// present owner.
+// hadRealName reports whether a keyspace with a temporary name has had a real name during the
+// series, and was then replaced. Any other keyspace with a temporary name must get no base, because
+// that base would pass for the state of the keyspace that has the real name.
 func (s *Shipper) hadRealName(g *catalog.Group) bool {
 	s.following.Lock()
 	defer s.following.Unlock()
@@ -293,9 +310,10 @@ func (s *Shipper) Abandon() {
 	}
 }
 
-// run does a round every shipInterval, and immediately if the last round has left something over. A
-// round comes early after a start, and when this node takes over a keyspace with a backlog.
-// Otherwise the changes from before a failure would wait for a second interval.
+// run does a round every shipInterval, and immediately if the last round has left something over.
+// It also polls, so that a round comes early in two cases: the node has started but could not ship
+// yet, or it has become the leader of a keyspace with a backlog. Without that, the changes from
+// before a node's failure would wait for a second interval.
 func (s *Shipper) run() {
 	defer s.cancel()
 	defer func() { s.target.close() }()
@@ -326,6 +344,7 @@ func (s *Shipper) run() {
 
 		s.guard.Try(guard.NoGroup, panicLabel, func() {
 			began := time.Now()
+			// Repeat while there is more to ship, but stop in time to store the positions on disk.
 			for s.round(s.ctx) {
 				if time.Since(began) >= storeInterval || syncutil.Sleep(s.ctx, time.Millisecond) != nil {
 					break
@@ -358,7 +377,9 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 
 	finalFlushes := s.dueFinalFlushes(view)
 	if view.Backup().IsZero() {
-		s.mergeHistoryState(historyState{}) // This makes the fork detector forget the folder.
+		// Without a backup, merging an empty state makes the fork detector forget the
+		// former folder.
+		s.mergeHistoryState(historyState{})
 		s.workErrors.clear()
 		return false
 	}
@@ -373,6 +394,8 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 		s.target = t
 	}
 
+	// Ship nothing until the folder is known to hold this cluster's history. The check can move the
+	// cluster to another folder, so the settings are compared again after it.
 	err := s.checkHistory(ctx, s.target)
 	if err != nil && ctx.Err() == nil {
 		s.workErrors.record(workShipping, err)

@@ -16,10 +16,18 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// The backup may have a later catalog than the survivors. Each change in it that keeps clients out,
-// such as a revocation, is repeated before any keyspace serves again. All other changes are only
-// reported: we delete nothing and admit nobody on the basis of a catalog that the cluster has not
-// committed.
+// When group 0 has lost its majority, it is recovered from the replicas that are left, the
+// survivors. Their catalog may lack the last changes, while the backup has a catalog with those
+// changes. This file compares the two, which the code calls live and later:
+//   - A change that keeps clients out, such as a revocation, is repeated before any keyspace serves
+//     again (Restrict).
+//   - All other changes are only reported. We delete nothing and admit nobody on the basis of a
+//     catalog that the cluster has not committed.
+//
+// The comparison begins with a review, in which a node lists what the backup has and the cluster
+// has lost: later catalogs, and keyspaces. Each of them is in a life, which is one history of the
+// cluster in the backup. The cluster warns of such a life until Finish settles it, by recording
+// that its changes were restored or reported.
 
 // lostChange is a change that the backup's catalog has and the cluster's lacks. repeat makes the
 // change again. It is nil unless the change keeps clients out.
@@ -43,7 +51,11 @@ func (b *Bucket) review(ctx context.Context) (review ops.BackupReview, err error
 	return review, err
 }
 
-// findLostChanges compares the cluster's catalog with each later catalog in the backup.
+// findLostChanges compares the cluster's catalog with each later catalog in the backup. It also
+// sets b.unsettled, which says that Finish has lives to settle.
+//
+// If the comparison fails and the operator has chosen to recover without the backup, the failure is
+// returned as one more lost change, and not as an error.
 func (b *Bucket) findLostChanges(ctx context.Context) (changes []lostChange, _ error) {
 	review, err := b.review(ctx)
 	b.unsettled = len(review.Lives()) > 0
@@ -60,6 +72,7 @@ func (b *Bucket) findLostChanges(ctx context.Context) (changes []lostChange, _ e
 		}
 	}
 	if err != nil && b.options.WithoutBackup {
+		// If the node could not read the backup, Finish does not ask for another review.
 		b.unsettled = b.unsettled && review.Error == ""
 		return append(changes, lostChange{
 			what: fmt.Sprintf("any revocation, suspension or withdrawal of trust that only the backup has (%v)", err),
@@ -79,10 +92,12 @@ func (b *Bucket) savedCatalog(ctx context.Context, life string) (*catalog.View, 
 	return r.NewestCatalog(ctx)
 }
 
-// catalogWait is how long liveCatalog asks survivors that refuse for lack of a leader. One that is
-// alone and runs version 0.5 refuses until group 0 is recovered.
+// catalogWait is how long liveCatalog keeps asking while the survivors refuse because group 0 has
+// no leader. The wait is short, because a lone survivor that runs version 0.5 refuses until group 0
+// is recovered.
 const catalogWait = 3 * time.Second
 
+// liveCatalog returns the newest catalog that a reachable node has.
 func (b *Bucket) liveCatalog(ctx context.Context) (view *catalog.View, err error) {
 	err = b.call(ctx, func(ctx context.Context) error {
 		ctx = ops.WithLeaderWait(ctx, catalogWait)
@@ -105,7 +120,8 @@ func (b *Bucket) lostRevocations(live, later *catalog.View) (changes []lostChang
 		}
 		what := "the revocation " + c.Revocation.String()
 		changes = append(changes, lostChange{what, func(ctx context.Context) error {
-			// Nodes that can review a backup are too new for a warning.
+			// RepeatRevocation warns only about nodes that are too old for it. Nodes that can
+			// review a backup are newer than that, so the warnings are dropped.
 			_, err := keyspacerestore.RepeatRevocation(ctx, b.cluster, c.Revocation)
 			return err
 		}})
@@ -119,6 +135,8 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 		changes = append(changes, lostChange{what: fmt.Sprintf(format, args...)})
 	}
 	for g := range live.Live() {
+		// saved is the group that has g's name in the later catalog. That is another group than g
+		// if the keyspace was replaced. sameID is g itself in the later catalog.
 		id, exists := later.Keyspace(g.Name)
 		saved, _ := later.FindGroup(id)
 		sameID, _ := later.FindGroup(g.ID)
@@ -128,6 +146,8 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 			if !saved.Wishes.Equal(g.Wishes) {
 				report("a change of the cluster's settings")
 			}
+			// Life and Series identify histories, and are not settings that the operator has
+			// chosen. Copy them, here and for the standby, so that the comparisons ignore them.
 			saved.Backup.Life = g.Backup.Life
 			saved.Backup.Series = g.Backup.Series
 			if !saved.Backup.Equal(g.Backup) {
@@ -138,13 +158,16 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 				report("a change of the standby declaration")
 			}
 		case g.Name == "" || g.Until != 0:
-			// The group is not a keyspace, or a restore has set it aside.
+			// There is nothing to compare. The group is not a keyspace, or it has a temporary name
+			// because of a restore, and is deleted at the time Until.
 		case exists:
 			changes = append(changes, b.lostAccessChanges(g.Name, g.Access, saved.Access)...)
 			if !saved.Wishes.Equal(g.Wishes) {
 				report("a change of the settings of keyspace %s", g.Name)
 			}
 		case sameID.Deleted || later.Swept(g.ID):
+			// The later catalog has a tombstone for the group, or has already removed (swept) that
+			// tombstone.
 			report("the deletion of keyspace %s", g.Name)
 		}
 	}
@@ -201,6 +224,7 @@ func (b *Bucket) repeatRestriction(ctx context.Context, name string, c certauth.
 	case certauth.Openness:
 		return b.cluster.SetKeyspaceOpen(ctx, name, false)
 	}
+	// What remains is the trust in a CA or in another cluster. Both are identified by a CA.
 	return b.cluster.DistrustAuthorities(ctx, name, c.CA.Fingerprint())
 }
 
@@ -240,8 +264,10 @@ func (b *Bucket) Restrict(ctx context.Context) (notes []string, _ error) {
 	return notes, failures
 }
 
-// Finish implements Backup. It names the keyspaces that are still only in the backup, and then ends
-// the warning about them.
+// Finish implements Backup. It returns a note for each keyspace whose data in the backup the
+// recovery has not restored. It then settles the lives, which ends the cluster's warning about
+// them. It fails if a keyspace exists only in the backup, unless that keyspace was deleted before
+// the loss, or the operator has chosen to recover without the backup.
 func (b *Bucket) Finish(ctx context.Context) (notes []string, _ error) {
 	if !b.unsettled {
 		return nil, nil
@@ -261,6 +287,7 @@ func (b *Bucket) Finish(ctx context.Context) (notes []string, _ error) {
 				how,
 			))
 		case !k.Only:
+			// The cluster has a keyspace of this name, so the backup's is not the only one.
 			notes = append(notes, fmt.Sprintf(
 				"keyspace %s goes on as the survivors have it, but the gone nodes had replaced it: %s; %s takes that",
 				k.Name,

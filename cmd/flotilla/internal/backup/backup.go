@@ -37,6 +37,8 @@ import (
 const shippingTimeout = 12 * time.Second
 
 // surveyTime allows for the age of a survey, which is the status that is collected from all nodes.
+// A lag in a survey was measured a little earlier, and so understates how old the unshipped
+// changes are.
 const surveyTime = time.Second
 
 // Command returns "flotilla backup".
@@ -131,6 +133,8 @@ func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		s.Refuse("--credentials names a file at the nodes: give its absolute path")
 	}
 	if s.On("anew") {
+		// Any value but 0 asks the cluster for a new series, which begins with a full copy (a base)
+		// of every keyspace.
 		b.Series = 1
 	}
 
@@ -142,7 +146,8 @@ func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 				"give --encrypt-to again, or --unencrypted if you mean it")
 		}
 
-		_, before := os.Stat(b.To)
+		// Note whether the directory exists before the nodes get the chance to create it.
+		_, statErr := os.Stat(b.To)
 		if err == nil {
 			l := shell.Loss{Question: "Change the backup?", Costs: backupCosts(was, b), Yes: yes}
 			err = sh.ConfirmAndRun(c.BaseCtx, l, func() error {
@@ -155,7 +160,7 @@ func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		if err != nil {
 			return err
 		}
-		if before != nil && !bucket.IsS3(b.To) {
+		if statErr != nil && !bucket.IsS3(b.To) {
 			sh.PrintNotes([]string{newDirectoryWarning(b.To)})
 		}
 
@@ -300,15 +305,20 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 		t := shell.NewTable("name", "from", "to", "revisions", "size", "note")
 		for i, span := range spans {
 			line, note := listedSpan{Span: span}, ""
+			// k is the status of the span's group. It is zero if the cluster has no such group, or
+			// if there is no cluster to ask.
 			switch k := runningKeyspaces[span.Group]; {
 			case span.Gap:
 				note = "a gap follows"
 			case span.Lost || k.Name == span.Name && missingObjects(k, span.ToRevision) != nil:
+				// The backup's own records show the loss, or the cluster has shipped more than the
+				// span has.
 				line.Lost = true
 				note = "later objects were uploaded, but are missing"
 			case i+1 < len(spans) && spans[i+1].Name == span.Name:
 				note = "replaced"
 			case span.Deleted || len(runningKeyspaces) > 0 && k.Name == "":
+				// The backup records the deletion, or the cluster has answered and lacks the group.
 				note = "deleted"
 			case LagUnknown(k):
 				note = "no leader: later writes may be missing"
@@ -401,7 +411,8 @@ func willShip(k protocol.KeyspaceStatus, at time.Time) bool {
 		return lagsBehind(k.Backup, at.Add(surveyTime)) && k.Backup.Error == ""
 	}
 	// The keyspace reports no backup. Its leader may not have heard of the backup yet, which is
-	// worth waiting for. But a keyspace that a restore has replaced never reports one.
+	// worth waiting for if the group is healthy. But a keyspace with a temporary name is not waited
+	// for: a restore has replaced it, or is still filling it.
 	return hasHealthyGroup(k) && !catalog.IsReplaced(k.Name, k.Group) && !restoringName.MatchString(k.Name)
 }
 
@@ -417,6 +428,9 @@ type verifiedSpan struct {
 	Error  string `json:"error,omitzero"`
 }
 
+// backupVerify restores the backup on this machine, and prints a verdict for each span (a stretch
+// of a keyspace's history without a gap) and for each other saved group. If a cluster is running,
+// it also checks that the backup reaches the revisions that the cluster has shipped.
 func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := readOptionalName(s)
 	verify := (*backup.Reader).Verify
@@ -458,6 +472,8 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			return fmt.Errorf("%w: there is nothing to verify", backup.ErrNoMoment)
 		case len(failures) > 0 && errors.Is(failures[0], backup.ErrKey),
 			len(failures) > 0 && !slices.ContainsFunc(failures, backup.IsUnsound):
+			// The private key does not fit, or no failure is due to damaged or missing data.
+			// Neither shows that the backup is corrupt.
 			return failures[0]
 		case len(failures) > 0:
 			return exit.New(
@@ -481,6 +497,9 @@ func missingObjects(k protocol.KeyspaceStatus, reached int64) error {
 		backup.ErrNoMoment, k.Name, k.Backup.Revision, reached)
 }
 
+// describeVerification returns the line that verify prints for v. A verdict without a Name is about
+// a group that is not a keyspace, or about a pack (an object with the data of many keyspaces) that
+// cannot be read. Bytes is 0 if there is no stored span to describe.
 func describeVerification(v backup.Verdict) string {
 	what := fmt.Sprintf("keyspace %s, revisions %d to %d", v.Name, v.FromRevision, v.ToRevision)
 	switch {

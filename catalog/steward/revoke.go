@@ -27,14 +27,16 @@ func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) erro
 	return a.Revoke(ctx, certauth.RevocationOf(c))
 }
 
-// Revoke is RevokeCertificate for a serial, or for all certificates that a keyspace's name has got
-// so far. Give r.Kind and r.Name. A zero Until is the expiry of the cluster's CA. A certificate
-// that is issued after the call has returned is not concerned.
+// Revoke is RevokeCertificate for a serial, or for all certificates that have been issued for a
+// keyspace's name so far. The caller must set r.Kind and r.Name. r.Until is when those certificates
+// expire, and zero stands for the expiry of the cluster's CA. A certificate that is issued after
+// the call has returned stays valid.
 //
-// The certificate of a member is refused with CodeUnsafe, if it is known as such: remove the node
-// first. The call is safe to repeat. It is refused with CodeConflict while a node may run version
-// 0.2 or older.
+// If the certificate is known to be a member's, the call is refused with CodeUnsafe: remove the
+// node first. The call is safe to repeat. It is refused with CodeConflict while a node may run
+// version 0.2 or older.
 func (a *Admin) Revoke(ctx context.Context, r catalog.Revocation) error {
+	// RepeatRevocation lowers this time to the present.
 	r.At = math.MaxUint64
 	return a.RepeatRevocation(ctx, r)
 }
@@ -55,6 +57,7 @@ func (a *Admin) RepeatRevocation(ctx context.Context, r catalog.Revocation) erro
 
 	now := time.Now()
 	r.At = min(r.At, uint64(now.Unix()))
+	// The revocation counts as this cluster's own, and not as one that a standby has copied.
 	r.Origin = 0
 	if r.Until == 0 {
 		for _, ca := range a.s.cfg.TLS.Current().CAs {
@@ -78,7 +81,9 @@ func (a *Admin) RepeatRevocation(ctx context.Context, r catalog.Revocation) erro
 	return nil
 }
 
-// revocationRefusal returns the error for a refused catalog.Revoke.
+// revocationRefusal returns the error for a refused catalog.Revoke. r.Value is the limit that was
+// reached, or 0 if there was another reason. That limit is either the length of the list of
+// revocations, or the size in bytes of the separate table for the revocations of keyspaces.
 func revocationRefusal(r catalog.Result) error {
 	switch r.Value {
 	case 0:
@@ -149,7 +154,8 @@ func (a *Admin) checkNotNodeCertificate(ctx context.Context, r catalog.Revocatio
 
 // Unrevoke removes the revocation with the Kind and Name of r. It is safe to repeat.
 func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
-	// The revocation may be the only trace of a deleted keyspace's name, so record the name first.
+	// The revocation may be the only trace of a deleted keyspace's name. So first add a record of
+	// that name, which takes a place in the same list as the revocations.
 	var keepName []catalog.Change
 	err := a.bind(ctx, func(v *catalog.View) []catalog.Change {
 		keepName = certauth.BeforeUnrevoke(v, r)
@@ -265,27 +271,29 @@ func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Re
 // or "".
 func (a *Admin) NameWarning(name string) string {
 	v := a.s.cfg.Meta.View()
-	var all []string
-	// see ops.ForReturningClients
-	next := "to end them, run `flotilla cert revoke keyspace:" + name + "` before you issue new ones"
+	var warnings []string
+	// ops.ForReturningClients depends on the wording of this advice.
+	advice := "to end them, run `flotilla cert revoke keyspace:" + name + "` before you issue new ones"
 	switch {
 	case v.HadTenant(name):
-		all = append(all, "an earlier keyspace had the name "+name+", and its certificates open this one too: "+next)
+		warnings = append(warnings, "an earlier keyspace had the name "+name+", and its certificates open this one too: "+advice)
 	case !v.Upgraded && (v.Spent > 0 || slices.ContainsFunc(v.Groups, func(g catalog.Group) bool { return g.Deleted })):
-		all = append(
-			all,
+		// Groups have been deleted, but before upgrade level 3 the catalog keeps no record of
+		// their names.
+		warnings = append(
+			warnings,
 			"this cluster has not recorded which names it has deleted; if "+name+
-				" is one, the old certificates open it: "+next,
+				" is one, the old certificates open it: "+advice,
 		)
 	}
 
 	if host := a.hostOfKeyspace(name); host != "" && name != "default" {
-		all = append(
-			all,
+		warnings = append(
+			warnings,
 			"clients that dial "+host+" now name keyspace "+name+", unless that is the host of --etcd-advertise; "+
 				"if it is the name of the whole cluster, delete the keyspace and run `flotilla keyspace forget "+
 				name+"`",
 		)
 	}
-	return strings.Join(all, "; ")
+	return strings.Join(warnings, "; ")
 }

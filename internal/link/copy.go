@@ -20,20 +20,24 @@ type copyProgress struct {
 	bytes  atomic.Int64
 }
 
-// copyOrWait brings the keyspace up to date from a snapshot of the source. cause is why the watch
-// cannot go on, or nil if the keyspace has no good copy to lose. If cause is errLongBacklog, the
-// missing revisions are replayed out of the snapshot. Otherwise a new copy replaces the keyspace.
+// copyOrWait brings the keyspace up to date from a snapshot of the source. Normally the keyspace
+// (the "copy") follows the source through a watch. cause is why the watch cannot go on, or nil if
+// the keyspace has no good copy to lose. If cause is errLongBacklog, the missing revisions are
+// replayed out of the snapshot. Otherwise a new copy, in a new group, replaces the keyspace.
 //
 // It returns these errors for follower.step to handle:
 //   - any error that came before the first byte of the snapshot;
-//   - the first sign of a restored source;
+//   - a sign that the source was restored to an earlier state, unless the link has recorded that
+//     already;
 //   - a quota that has filled during a replay.
 //
-// After any other error it backs off and returns nil, because each try costs the source a snapshot.
+// After any other error it waits for f.recopy and returns nil. That backoff grows, because each try
+// costs the source a snapshot.
 func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 	quota := f.machine.Summary().Quota
 	longBacklog := errors.Is(cause, errLongBacklog)
 	_, _, caughtUp := f.lag.read(time.Now(), f.revision())
+	// Warn if a recent copy must be replaced before it has ever caught up with the source.
 	if cause != nil && !longBacklog && !caughtUp && time.Since(time.UnixMilli(f.link().Since)) < maxRecopy {
 		f.setProblem(replaying, fmt.Errorf(
 			"a new copy is out of date already, so the source may keep less history than a copy takes: %w",
@@ -49,13 +53,13 @@ func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 	}
 
 	fetched := f.copying.bytes.Swap(0)
-	unrecorded := leaderStateOf(f.link()).Restored == ""
+	restoreUnrecorded := leaderStateOf(f.link()).Restored == ""
 	switch {
 	case ctx.Err() != nil:
 		return err
 	case err != nil && fetched == 0:
 		return err
-	case err != nil && unrecorded && problemFromError(err).Kind == Restored:
+	case err != nil && restoreUnrecorded && problemFromError(err).Kind == Restored:
 		return err
 	case longBacklog && (err == nil || errors.Is(err, mvccwire.ErrNoSpace) && f.machine.Summary().NoSpace):
 		f.recopy = 0
@@ -66,7 +70,7 @@ func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 	f.setProblem(copyingSnapshot, quotaProblem(err))
 	f.recopy = min(max(2*f.recopy, minRecopy), maxRecopy)
 	if err == nil {
-		f.recopy = maxRecopy // the runner is about to end with its group
+		f.recopy = maxRecopy // the new copy has replaced this group, whose runner is about to end
 	}
 
 	end := time.Now().Add(f.recopy)
@@ -90,8 +94,9 @@ func quotaProblem(err error) error {
 }
 
 // copySnapshot replaces the keyspace by a new copy. If there is an old copy to lose (cause is not
-// nil), the keys of the new one must descend from it. That check reads the new copy, because
-// reading the keys at the source would cost several times as much as the snapshot.
+// nil), the keys of the new one must descend from it, which means that further writes to the old
+// copy could have produced them. That check reads the new copy, because reading the keys at the
+// source would cost several times as much as the snapshot.
 func (r *runner) copySnapshot(ctx context.Context, cause error) error {
 	if reason := leaderStateOf(r.link()).Restored; reason != "" {
 		return &Problem{Restored, reason}
@@ -119,7 +124,8 @@ func (r *runner) copySnapshot(ctx context.Context, cause error) error {
 	})
 }
 
-// withSnapshot calls use with a snapshot of the source that has at least the given revision.
+// withSnapshot calls use with a snapshot of the source, and with a revision that the snapshot has
+// at least reached.
 func (r *runner) withSnapshot(ctx context.Context, use func(snapshot io.Reader, revision int64) error) error {
 	return r.withSnapshotOf(ctx, r.pinMember, func(snapshot io.Reader, revision int64) error {
 		r.setProblem(connecting, nil)
@@ -151,7 +157,8 @@ func (r *runner) withSnapshotOf(ctx context.Context, pin func(context.Context) (
 	return use(progressReader{snapshot, r}, revision)
 }
 
-// pinMember chooses a member that has a quorum, and returns its revision.
+// pinMember chooses a member of the source that has a quorum, and returns a client of that member
+// and its revision. It fails if that revision is behind the copy's.
 func (r *runner) pinMember(ctx context.Context) (*source.Client, int64, error) {
 	applied := r.revision()
 	member, revision, err := r.source.Pin(ctx)

@@ -22,7 +22,10 @@ const roundTimeout = time.Second
 // needs another call, at any survivor.
 //
 // Recover makes a fresh plan, so a group whose backup is newer than its survivors is recovered only
-// with q.WithoutBackup.
+// with q.WithoutBackup. It then works in rounds. Each round asks the survivors for new reports, and
+// takes one step for each group. First the node with the most up-to-date replica (the plan's
+// Source) is ordered to lead. Once the group has a quorum and a leader, it commits one more entry
+// (a barrier), and is Done.
 func (gs Groups) Recover(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, error) {
 	plans, reply, err := gs.recover(ctx, q)
 	for _, p := range plans {
@@ -31,7 +34,8 @@ func (gs Groups) Recover(ctx context.Context, q ops.LostGroups) (ops.GroupPlans,
 	return reply, err
 }
 
-// RecoverOne carries out the plan of PlanOne, if that comes from a survivor.
+// RecoverOne carries out the plan of PlanOne, if that plan recovers the group from a surviving
+// replica.
 func (gs Groups) RecoverOne(ctx context.Context, id wire.GroupID) (ops.GroupRecovery, error) {
 	plans, _, err := gs.recover(ctx, ops.LostGroups{Groups: []wire.GroupID{id}, WithoutBackup: true})
 	if err != nil {
@@ -57,6 +61,7 @@ func (gs Groups) recover(ctx context.Context, q ops.LostGroups) ([]*groupPlan, o
 	}
 	if end, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
+		// Keep a tenth of the time for the answer.
 		ctx, cancel = context.WithTimeout(ctx, time.Until(end)*9/10)
 		defer cancel()
 	}
@@ -92,6 +97,7 @@ func (gs Groups) recover(ctx context.Context, q ops.LostGroups) ([]*groupPlan, o
 
 // protectBackup sets the error of each plan that would lose writes which only the backup has. Where
 // the operator accepts that loss, it calls PrepareBackup, so that those writes stay in the bucket.
+// PrepareBackup does that by beginning a new life, which is a separate history in the bucket.
 // unreadable says why the backup could not be read, or is empty.
 func (gs Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutBackup bool, unreadable string) {
 	var prepared, newLife bool
@@ -109,7 +115,8 @@ func (gs Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutB
 				unreadable)
 		case gs.PrepareBackup == nil,
 			gs.CompareBackup != nil && unreadable == "" && (!p.Backup.Ahead || p.Backup.Earlier):
-			// There is no backup, or its current life is known to have no later state.
+			// There is no backup, or the comparison shows that its current life has no later state.
+			// The copy is either not ahead of the survivors, or is in an earlier life.
 		default:
 			if !prepared { // One new life serves all groups, and so does one failure.
 				newLife, failed = gs.PrepareBackup(ctx, p.Group, p.KeptUpTo)
@@ -131,7 +138,7 @@ type rescue struct {
 	leader wire.NodeID
 	// sourceEnd is the end of the log of step.Source in those reports.
 	sourceEnd LogEnd
-	// refusedSince is zero unless the last step was a refusal.
+	// refusedSince is since when every round's step has had an error, or zero if the last had none.
 	refusedSince time.Time
 }
 
@@ -156,6 +163,7 @@ func (gs Groups) runRound(ctx context.Context, rescues []*rescue) {
 			if a.Report.Leads {
 				r.leader = n
 			}
+			// A closed group is being deleted, and needs no recovery.
 			r.plan.Done = r.plan.Done || a.Closed
 		}
 		// A deleted group has nothing left to commit.
@@ -184,6 +192,8 @@ func (gs Groups) takeStep(ctx context.Context, r *rescue) {
 	switch {
 	case p.Done:
 	case step.err != nil && r.refusedSince.IsZero():
+		// Report the error only if it lasts. A node that has just died still looks connected for
+		// a moment.
 		r.refusedSince = time.Now()
 	case step.err != nil:
 		if time.Since(r.refusedSince) >= refusalTimeout {
@@ -200,6 +210,8 @@ func (gs Groups) takeStep(ctx context.Context, r *rescue) {
 	case p.From != ops.FromSurvivor ||
 		step.Source == wire.NoNode ||
 		step.KeptUpTo < p.KeptUpTo && step.remains.LastTerm <= p.remains.LastTerm:
+		// The group needs an election that the plan does not cover. It had a quorum when it was
+		// planned, or no replica is left, or the best log is now shorter and has no later term.
 		p.err = refusal("its replicas have changed since they were compared with the backup: repeat the command")
 	default:
 		order := GroupOrder{p.Group, step.Survivors, gs.FirstOfKV, r.sourceEnd}

@@ -36,8 +36,10 @@ const (
 	maxFinalFlushBytes = maxPackBytes
 )
 
-// finalFlush holds in memory the commands of a keyspace that are not yet shipped when it is
-// deleted, because the Raft log is deleted with the keyspace (ADR 0050). The steps are:
+// finalFlush holds in memory the commands of a keyspace that are not yet shipped (uploaded to the
+// backup) when it is deleted, because the Raft log is deleted with the keyspace (ADR 0050). The
+// group's position is the log index up to which it has been shipped, and its backlog is the
+// commands after that. A round is one of the shipper's periodic uploads. The steps are:
 //  1. BeforeDelete calls serveFinalFlush on each member, which copies the backlog from its log.
 //  2. Commands appends whatever the keyspace applies until it closes.
 //  3. Once the catalog shows the deletion, a round uploads the commands (shipFinalFlushes).
@@ -84,6 +86,7 @@ func (fs *finalFlushes) set(g flotilla.GroupID, f *finalFlush) {
 // copyLocked returns a deep copy of the commands, and charges its size to f. It reports false if
 // that would exceed maxFinalFlushBytes.
 func (fs *finalFlushes) copyLocked(f *finalFlush, commands []flotilla.Command) ([]flotilla.Command, bool) {
+	// overhead is about the size of a Command without its data.
 	const overhead = 48
 	size := 0
 	for _, c := range commands {
@@ -118,6 +121,8 @@ func (o keyspaceObserver) Commands(g flotilla.GroupID, batch []flotilla.Command)
 
 	f.full = true // If a panic loses this batch, no later batch may follow it.
 	kept, _ := fs.copyLocked(f, batch)
+	// Stop collecting if the batch is empty or does not fit, if the keyspace's machine is gone, or
+	// if the batch overlaps the commands that f has.
 	f.full = len(kept) == 0 || m == nil || batch[0].Index <= f.extent.To
 	if !f.full {
 		f.commands = append(f.commands, kept...)
@@ -130,6 +135,7 @@ func (o keyspaceObserver) Commands(g flotilla.GroupID, batch []flotilla.Command)
 // member that does not answer does not delay the deletion.
 func (o keyspaceObserver) BeforeDelete(ctx context.Context, id flotilla.GroupID) (refusal error) {
 	g, _ := o.host.View().FindGroup(id)
+	// There is no backup, or the group is not a keyspace.
 	if o.followSeries() == 0 || g.Name == "" {
 		return nil
 	}
@@ -167,6 +173,9 @@ func (s *Shipper) serveFinalFlush(
 		bounded, cancel := context.WithTimeout(ctx, shipNowTimeout)
 		defer cancel()
 		g, _ := s.host.View().FindGroup(id)
+		// After a linearizable read, this replica has every command that was acknowledged before
+		// f.began. That time is not recorded for a keyspace with a temporary name (g.Until is
+		// not 0).
 		_, err := s.host.Group(id).Query(bounded, mvccwire.Request(mvccwire.OpSummary, nil))
 		if err == nil && g.Until == 0 {
 			f.until = f.began.UnixMilli()
@@ -178,6 +187,8 @@ func (s *Shipper) serveFinalFlush(
 	}
 
 	at, known, _ := s.tracker.position(id)
+	// Keep nothing if the position is unknown, or if the backup may have another history of the
+	// group (see forkDetector).
 	if !known || s.isUnverified(id) {
 		return none, nil
 	}
@@ -248,6 +259,7 @@ func (s *Shipper) dueFinalFlushes(view *catalog.View) (list []finalFlush) {
 	s.finalFlushes.mu.Unlock()
 	for g, f := range all {
 		switch r, _ := s.host.Replica(g); {
+		// The backup has moved to another location, or the expected deletion has not come.
 		case f.to != backupLocationOf(view.Backup()),
 			!isDeleted(view, g) && r.Err == nil && time.Since(f.began) > finalFlushTTL:
 			s.finalFlushes.set(g, nil)
@@ -300,6 +312,7 @@ func (s *Shipper) shipNow(ctx context.Context) {
 	defer cancel()
 	select {
 	case s.roundRequests <- cancel:
+		// The round calls cancel when it ends.
 		<-ctx.Done()
 	case <-ctx.Done():
 	}

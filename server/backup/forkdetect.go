@@ -29,10 +29,14 @@ var historyService = peerrpc.NewService(
 // checked again. A virtual machine that is reverted together with its memory sees a larger jump.
 const maxClockJump = 10 * time.Second
 
-// historyState is the request and the reply of historyService.
+// historyState is what a node knows about the backup's folder (see forkDetector). It is the request
+// and the reply of historyService.
 type historyState struct {
+	// Series is the catalog.Backup.Series to which this applies. A new series begins when the data
+	// uploaded so far stops counting, as after a change of the backup's location.
 	Series uint64
-	// Followed has the series that the node has followed since it started, and the last one before.
+	// Followed has each series that the node has used since it started, and the last one from
+	// before its start.
 	Followed   []uint64
 	Listed     bool
 	Unverified []unverifiedPiece
@@ -41,23 +45,27 @@ type historyState struct {
 
 // forkDetector protects the backup from a cluster whose disks were all reverted to an earlier
 // state. The backup's folder then holds a later history that the cluster has lost (a fork), and
-// shipping into it would mix the two. Nothing on the disks looks wrong, so the folder is the only
-// evidence. The rules are:
+// shipping (uploading) into it would mix the two. Nothing on the disks looks wrong, so the folder
+// is the only evidence. The rules are:
 //  1. A node ships, sorts and deletes nothing until it has listed the folder, or has received the
 //     result of a listing from a running peer.
-//  2. A group is unverified if the folder has more of it than any node remembers shipping. The
-//     group waits until its log proves to have those commands too. A group that the local catalog
-//     cannot have had is unverified until group 0 confirms that catalog.
-//  3. Once a node has found a fork, it ships nothing more to that folder. It leaves a marker object
-//     there, because the logs show the fork only for a while.
+//  2. A group is unverified if its last piece (stored part of its history) in the folder is beyond
+//     its position, the index up to which the nodes remember shipping it. The group waits until its
+//     log proves to have those commands too.
+//  3. A piece is foreign if the local catalog cannot have produced it. Its group is unverified
+//     until group 0 confirms that catalog.
+//  4. Once a node has found a fork, it ships nothing more to that folder. It leaves a marker object
+//     there, because the logs show the fork only for a while. The cluster then begins a new life,
+//     which is a history with a folder of its own.
 type forkDetector struct {
 	mu sync.Mutex
 	of backupLocation
 	// startedAt is when the node began to follow that location, or last saw the clock jump.
 	// clockCheckedAt is when it last checked for a jump.
 	startedAt, clockCheckedAt time.Time
-	listed                    time.Time
-	unverified                map[flotilla.GroupID]unverifiedPiece
+	// listed is when the node got the result of a listing, or zero before that.
+	listed     time.Time
+	unverified map[flotilla.GroupID]unverifiedPiece
 	// fork describes the evidence that the folder has another history. It is empty without a fork.
 	fork string
 }
@@ -132,15 +140,17 @@ func (s *Shipper) exchangeHistory(ctx context.Context, state historyState) histo
 	return s.mergeHistoryState(state)
 }
 
-// ownsFolder reports whether this node may write to the folder. For a while after the listing, one
-// unverified replica blocks all groups, because a fork in one group is a fork in all. A group whose
-// majority is unreachable cannot be verified, so it blocks no other group.
+// ownsFolder reports whether this node may write to the folder: it has been listed, and no fork is
+// known. For a while after the listing, one unverified replica blocks all groups, because a fork in
+// one group is a fork in all. A group whose majority is unreachable cannot be verified, so it
+// blocks no other group.
 func (s *Shipper) ownsFolder() bool {
 	reached := s.host.Reached()
 	detector, _ := s.lockForkDetector()
 	defer detector.mu.Unlock()
 	for g, pending := range detector.unverified {
 		if isForeign(s.host.View(), pending.Last) {
+			// It is group 0 that verifies a foreign piece.
 			g = wire.MetadataGroup
 		}
 		r, here := s.host.Replica(g)
@@ -168,6 +178,7 @@ func (s *Shipper) isUnverified(g flotilla.GroupID) bool {
 // the unverified groups. If it finds a fork, it has the cluster begin another life, provided that
 // the upgrade level allows that.
 func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
+	// Merging an empty state only reads what this node knows.
 	known := s.mergeHistoryState(historyState{})
 	if known.Series != t.settings.Series {
 		return nil
@@ -189,9 +200,10 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 		if s.verifyPieces(ctx, t, known.Unverified) == "" {
 			return nil
 		}
-		// A peer may have shipped the piece after this node asked for the positions. If the
-		// leader's clock was ahead, its commands are then later than the piece, as those of another
-		// history would be.
+		// verifyPieces has found a sign of a fork. Check again with fresh positions, because a peer
+		// may have shipped the piece after this node last asked for them. If the leader's clock was
+		// ahead, the log's commands are dated later than such a piece, as those of another history
+		// would be.
 		s.fetchAllPositions(ctx, t)
 		known.Fork = s.verifyPieces(ctx, t, known.Unverified)
 		if known.Fork == "" {
@@ -249,6 +261,7 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 		return state, err
 	}
 
+	// Any object in this folder is the marker of a fork.
 	for _, err := range t.bucket.List(ctx, forksFolder(t.cluster)) {
 		state.Fork = "that was found before"
 		return state, err
@@ -269,7 +282,8 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 		return nil
 	}
 	err := r.eachGroup(ctx, newestState, visit)
-	// Without its past, a history may seem mixed although it is not.
+	// The inventory, which can replace a listing, has only the objects that the newest states need.
+	// Without the older ones, a history may seem mixed although it is not, so list them all.
 	if err == nil && state.Fork != "" && r.tookInventory {
 		state.Fork, state.Unverified = "", nil
 		err = r.eachGroup(ctx, wholeHistory, visit)
@@ -285,7 +299,11 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 }
 
 // isForeign reports whether a piece contradicts the catalog: no earlier state of this catalog can
-// have produced it.
+// have produced it. That is so if the catalog does not have the group as deleted, and one of
+// these holds:
+//   - The catalog does not know the group.
+//   - The piece marks the group as deleted.
+//   - The names differ, and neither is the temporary name that a restore gives.
 func isForeign(view *catalog.View, e extent) bool {
 	g, found := view.FindGroup(e.Group)
 	temporary := g.Until != 0 || strings.Contains(e.Name, "-restoring-")

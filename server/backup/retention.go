@@ -17,6 +17,16 @@ const dayMillis = 24 * 60 * 60 * 1000
 // applyRetention deletes the objects that are not needed to restore any moment within the retention
 // period, and marks the groups that were deleted. It returns when the next object will expire if
 // nothing more is shipped, or the zero time. view returns the present catalog.
+//
+// It looks at one group's history at a time. A history consists of pieces, and a piece's Last is
+// its time in Unix milliseconds. The kinds of pieces are:
+//   - a base, which is a keyspace's whole state at the log index To;
+//   - changes, which are a keyspace's commands up to To;
+//   - a snapshot, which is the state of any other group, such as the catalog;
+//   - two empty markers: kindEnded says when the group was found deleted, and kindBegan keeps the
+//     time of a first base that has expired.
+//
+// keyspaceHistory.expired has the rules. In this file, keep is the length of the retention period.
 func applyRetention(
 	ctx context.Context,
 	t *target,
@@ -24,7 +34,8 @@ func applyRetention(
 	now time.Time,
 ) (next time.Time, err error) {
 	next, err = applyRetentionOnce(ctx, t, view, now)
-	// A full bucket accepts the marker objects only after the first deletions.
+	// A full bucket refuses the marker objects. It may accept them after the deletions of the first
+	// pass, so make a second one.
 	if err != nil && !errors.Is(err, storage.ErrThrottled) {
 		next, err = applyRetentionOnce(ctx, t, view, now)
 	}
@@ -47,11 +58,11 @@ func applyRetentionOnce(
 		}
 		return markerErr == nil
 	}
-	visit := func(l *keyspaceHistory) error {
-		e := l.pieces[0].extent
+	visit := func(history *keyspaceHistory) error {
+		e := history.pieces[0].extent
 		// A group that this catalog has never contained does not count as deleted.
 		deleted := isDeleted(view(), e.Group)
-		if deleted && !slices.ContainsFunc(l.pieces, func(p piece) bool { return p.Kind == kindEnded }) {
+		if deleted && !slices.ContainsFunc(history.pieces, func(p piece) bool { return p.Kind == kindEnded }) {
 			ended := extent{
 				Kind:  kindEnded,
 				Group: e.Group,
@@ -60,14 +71,14 @@ func applyRetentionOnce(
 				Last:  now.UnixMilli(),
 			}
 			if putMarker(ended) {
-				l.pieces = append(l.pieces, piece{extent: ended})
+				history.pieces = append(history.pieces, piece{extent: ended})
 			}
 		}
 
-		expired, due, err := l.safelyExpired(ctx, t, deleted, now)
+		expired, due, err := history.safelyExpired(ctx, t, deleted, now)
 		readErr = cmp.Or(readErr, err)
-		partlyExpired := len(expired) > 0 && len(expired) < len(l.pieces)
-		if partlyExpired && expired[0].Kind == kindBase && len(l.ofKind(kindBegan)) == 0 {
+		partlyExpired := len(expired) > 0 && len(expired) < len(history.pieces)
+		if partlyExpired && expired[0].Kind == kindBase && len(history.ofKind(kindBegan)) == 0 {
 			// Record when the group began. Otherwise the expired moments would seem to belong to an
 			// earlier keyspace of this name.
 			began := expired[0].extent
@@ -100,14 +111,14 @@ func putEmpty(ctx context.Context, t *target, e extent) error {
 
 // safelyExpired is like expired, but first verifies the oldest base that stays, since it replaces
 // the older ones. A damaged base counts as absent.
-func (l *keyspaceHistory) safelyExpired(
+func (history *keyspaceHistory) safelyExpired(
 	ctx context.Context,
 	t *target,
 	deleted bool,
 	now time.Time,
 ) (expired []piece, due int64, _ error) {
-	expired, due = l.expired(deleted, now.UnixMilli(), t.keep().Milliseconds())
-	bases := l.ofKind(kindBase)
+	expired, due = history.expired(deleted, now.UnixMilli(), t.keep().Milliseconds())
+	bases := history.ofKind(kindBase)
 	expiredBases := len((&keyspaceHistory{expired}).ofKind(kindBase))
 	if expiredBases == 0 || expiredBases == len(bases) {
 		return expired, due, nil
@@ -124,7 +135,7 @@ func (l *keyspaceHistory) safelyExpired(
 	switch {
 	case len(bad) > 0 || errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign):
 		t.reportDamage(bases[expiredBases].id())
-		rest := slices.DeleteFunc(slices.Clone(l.pieces), func(p piece) bool {
+		rest := slices.DeleteFunc(slices.Clone(history.pieces), func(p piece) bool {
 			return p.object == next
 		})
 		return (&keyspaceHistory{rest}).safelyExpired(ctx, t, deleted, now)
@@ -144,20 +155,22 @@ func (l *keyspaceHistory) safelyExpired(
 //     within keep.
 //   - The catalogs on both sides of a deletion stay too, because the earlier one has the last trust
 //     and settings of the deleted keyspace.
-func (l *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piece, due int64) {
+func (history *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piece, due int64) {
 	dueAt := func(at int64) {
 		if at > now && (due == 0 || at < due) {
 			due = at
 		}
 	}
-	for _, p := range l.ofKind(kindEnded) {
+	for _, p := range history.ofKind(kindEnded) {
 		dueAt(p.Last + keep)
 		if deleted && p.Last+keep <= now {
+			// Everything has expired. The end marker goes last, so that an interrupted deletion
+			// still finds it.
 			return slices.Concat(
-				slices.DeleteFunc(slices.Clone(l.pieces), func(x piece) bool {
+				slices.DeleteFunc(slices.Clone(history.pieces), func(x piece) bool {
 					return x.Kind == kindEnded
 				}),
-				l.ofKind(kindEnded),
+				history.ofKind(kindEnded),
 			), 0
 		}
 	}
@@ -165,12 +178,14 @@ func (l *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piec
 	// A deleted keyspace stays for keep after its end was marked, and its catalogs must stay as
 	// long. The mark follows the deletion within one sorting and one run of the retention, which is
 	// within half of keep and within a few hours. markDelay covers that.
-	snapshots := l.ofKind(kindSnapshot)
+	snapshots := history.ofKind(kindSnapshot)
 	markDelay := min(keep, dayMillis)
 	for i := 0; i+1 < len(snapshots); i++ {
 		p, next := snapshots[i], snapshots[i+1]
-		// A catalog's Revision counts its deletions. A snapshot is named before it is made, so its
-		// name may lack a deletion: look two snapshots ahead.
+		// For a snapshot of the catalog, Revision counts the deletions so far, so a deletion lies
+		// between two snapshots whose Revisions differ. Revision is part of the object's name,
+		// which is chosen before the snapshot is made. It may thus miss a deletion that the
+		// snapshot has, so look two snapshots ahead.
 		later := snapshots[min(i+2, len(snapshots)-1)]
 		lastOfDay := p.Last/dayMillis != next.Last/dayMillis
 		followsDeletion := p.Revision != snapshots[max(i-1, 0)].Revision
@@ -183,17 +198,19 @@ func (l *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piec
 		}
 	}
 
-	bases, needed := l.ofKind(kindBase), 0
+	// Find the last base from before the retention period. The older bases expire, and so do the
+	// changes that it already contains.
+	bases, firstKept := history.ofKind(kindBase), 0
 	for i := 1; i < len(bases); i++ {
 		dueAt(bases[i].Last + keep)
-		if bases[i].Last+keep <= now && !l.isBackdated(bases[i], now) {
-			needed = i
+		if bases[i].Last+keep <= now && !history.isBackdated(bases[i], now) {
+			firstKept = i
 		}
 	}
 
-	expired = append(expired, bases[:needed]...)
-	for _, p := range l.ofKind(kindChanges) {
-		if len(bases) > 0 && bases[needed].Last+keep <= now && p.To <= bases[needed].To {
+	expired = append(expired, bases[:firstKept]...)
+	for _, p := range history.ofKind(kindChanges) {
+		if len(bases) > 0 && bases[firstKept].Last+keep <= now && p.To <= bases[firstKept].To {
 			expired = append(expired, p)
 		}
 	}
@@ -203,8 +220,8 @@ func (l *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piec
 // isBackdated reports whether a base is dated clearly before a piece that precedes it in the log.
 // The clock was behind when the base was taken, so the base may really be recent. If the other
 // piece is dated in the future, that piece has the wrong time instead.
-func (l *keyspaceHistory) isBackdated(base piece, now int64) bool {
-	return slices.ContainsFunc(l.pieces, func(p piece) bool {
+func (history *keyspaceHistory) isBackdated(base piece, now int64) bool {
+	return slices.ContainsFunc(history.pieces, func(p piece) bool {
 		precedes := p.To <= base.To && (p.Kind == kindChanges || p.Kind == kindBase)
 		return precedes && p.Last > base.Last+ordinarySkew && !isFuture(p.Last, now)
 	})

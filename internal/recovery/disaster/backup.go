@@ -32,6 +32,11 @@ type BackupOptions struct {
 // runs, and restores the groups whose backup is newer than their surviving replicas. It serves one
 // recovery, and must be closed.
 //
+// The nodes have already compared the backup with the survivors. Each group arrives as an
+// ops.GroupRecovery, whose field Backup describes the copy to restore. Check tests whether those
+// copies can be restored, and Restore restores them. Both report through the group: they set Done
+// if nothing is left to do, or Problem if the operator must act.
+//
 // A "life" is one history of the cluster in the bucket. Different groups may come from
 // different lives.
 type Bucket struct {
@@ -142,6 +147,7 @@ func copiesOf(groups []*ops.GroupRecovery) (copies []ops.BackupCopy) {
 // Check implements Backup.
 func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (BackupPlan, error) {
 	for _, g := range groups {
+		// Doubt names an object that cannot be read and may have later changes.
 		if g.Backup.Doubt != "" {
 			g.Problem = g.Backup.Describe() +
 				"; move that object away, or go on with --without-backup, which leaves the backup as it is"
@@ -179,6 +185,7 @@ func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (Backup
 func (b *Bucket) markDeleted(ctx context.Context, r *backup.Reader, groups []*ops.GroupRecovery) {
 	var ids []wire.GroupID
 	for _, g := range groups {
+		// Only says that the backup has the keyspace and the cluster does not.
 		if g.Backup.Only {
 			ids = append(ids, g.Backup.Group)
 		}
@@ -205,16 +212,16 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 			continue
 		}
 
-		saved := &policyReader{
+		policies := &policyReader{
 			turn: make(chan struct{}, 1),
 			open: func() (*backup.Reader, error) { return b.open(ctx, life) },
 		}
 		notesOf := make([][]string, len(keyspaces))
 		problems := r.RestoreCopies(ctx, copiesOf(keyspaces), func(i int, s *backup.State, bump int64) (err error) {
-			notesOf[i], err = b.restoreKeyspace(ctx, keyspaces[i], s, savedKeyspace{saved, bump})
+			notesOf[i], err = b.restoreKeyspace(ctx, keyspaces[i], s, savedKeyspace{policies, bump})
 			return err
 		})
-		saved.close()
+		policies.close()
 		for i, g := range keyspaces {
 			g.Done = problems[i] == nil
 			if !g.Done {
@@ -260,8 +267,9 @@ func (b *Bucket) restoreKeyspace(
 	s *backup.State,
 	saved keyspacerestore.Backup,
 ) ([]string, error) {
-	// The names differ if a restore, perhaps an interrupted one, has already replaced the keyspace.
-	// Only the deletion of the old group is left.
+	// The cluster's name for the group differs from the backup's if a restore, perhaps an
+	// interrupted one, has already given the name to a new group. Only the deletion of the old
+	// group is left.
 	if g.Keyspace != g.Backup.Name {
 		note := fmt.Sprintf("it had been replaced, and is removed; life %s of the backup has it as %s, up to revision %d",
 			g.Backup.Life, g.Backup.Name, s.Revision)
@@ -339,6 +347,7 @@ func (p *policyReader) close() {
 // savedKeyspace is the keyspacerestore.Backup of one keyspace.
 type savedKeyspace struct {
 	*policyReader
+	// bump is how far the restore raises the keyspace's revision.
 	bump int64
 }
 

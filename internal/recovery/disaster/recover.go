@@ -15,20 +15,27 @@ import (
 	"flotilla/raft/wire"
 )
 
-// run is one call of Recover.
+// run is one call of Recover. The embedded Result begins as the plan, and is updated as carryOut
+// executes it. Result.Done is only about group 0, and each entry of Result.Groups has a Done of
+// its own.
+//
+// A restriction is a revocation, or another limit on access, that the backup has and the recovered
+// catalog has lost. The recovery repeats restrictions before it brings back any data group.
 type run struct {
 	Result
 	cluster Cluster
 	request Request
-	// lost names the lost nodes. Its WithQuorum is set unless the nodes run version 0.4.
+	// lost names the lost nodes. Its WithQuorum lets the recovery go on although group 0 has its
+	// quorum. Nodes of version 0.4 do not know that field and can recover only group 0, so
+	// WithQuorum is false exactly when the nodes run that version.
 	lost ops.LostNodes
 	// needsLevel says that a keyspace waits for the upgrade to be finalized.
 	needsLevel bool
-	// restricts is BackupPlan.Restricts of the latest plan.
+	// restricts says that the latest plan has found a restriction to repeat.
 	restricts bool
 	// failureNote is the position in Notes of BackupPlan.Failure, counted from 1, or 0.
 	failureNote int
-	// drained are the survivors that have to take replicas again.
+	// drained are the survivors whose drain must end, because they have to take replicas again.
 	drained []wire.NodeID
 }
 
@@ -142,8 +149,8 @@ func (r *run) carryOut(ctx context.Context) error {
 }
 
 // recoverCatalog shuts the lost nodes out and removes them. It then plans the groups again, because
-// only at this point has group 0 applied the end of its log, and the survivors ignore whatever the
-// lost nodes still ship to the backup.
+// the first plan may be outdated. Only at this point has group 0 applied the end of its log, and
+// only from here on do the survivors ignore what the lost nodes still ship to the backup.
 func (r *run) recoverCatalog(ctx context.Context) error {
 	done, err := call(ctx, r, ops.Recover, r.lost)
 	if err != nil {
@@ -211,7 +218,8 @@ func (r *run) recoverGroups(ctx context.Context) {
 
 	running.Wait()
 
-	// Count the recovered groups as serving.
+	// Count the recovered groups as serving. WithoutQuorum lists groups without a quorum, and
+	// MoreWithoutQuorum counts those that did not fit into that list.
 	back := map[wire.GroupID]bool{}
 	for _, g := range r.Groups {
 		back[g.Group] = g.Done
@@ -232,8 +240,9 @@ func (r *run) recoverGroups(ctx context.Context) {
 	}
 }
 
-// rescue asks the survivors to recover groups in place. It repeats the request until all groups
-// have a result, or until none has got one for the length of the timeout.
+// rescue asks the survivors to recover groups in place, which means from their surviving replicas.
+// It repeats the request until every group is Done or has a Problem. It gives up after a whole
+// timeout in which no group has finished and the node's listing of the backup has not advanced.
 func (r *run) rescue(ctx context.Context, groups []*ops.GroupRecovery) {
 	waiting := map[wire.GroupID]*ops.GroupRecovery{}
 	for _, g := range groups {
@@ -251,7 +260,8 @@ func (r *run) rescue(ctx context.Context, groups []*ops.GroupRecovery) {
 		var reply ops.GroupPlans
 		err := whileListing(ctx, r.request.Timeout, func() (_ uint64, err error) {
 			reply, err = call(ctx, r, ops.RecoverGroups, q)
-			if q.WithoutBackup { // The node has gone on without the comparison.
+			// The node does not wait for its listing of the backup, so neither do we.
+			if q.WithoutBackup {
 				return 0, err
 			}
 			if reply.Listed > 0 {

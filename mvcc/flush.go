@@ -21,10 +21,22 @@ func (m *Machine) Flush() error {
 	return m.flush()
 }
 
-// flush writes the changes in memory to the file while Apply goes on. It seals the view's recent
-// layer, so that Apply adds to a new one, commits the sealed layer to the file, and then drops it
-// from the view. The comment on Machine has the invariants that it keeps. The caller of flush, and
-// of all functions below that write the file, holds m.fileMu.
+// flush writes the changes in memory to the file while Apply goes on.
+//
+// A view is an immutable state of the keyspace. Its data has three parts: the last commit of the
+// file (Stored), and above it two layers of changes in memory, Sealed and Recent. Apply adds only
+// to Recent. The view's head has the small state that is always in memory, such as the applied
+// index. A flush has three steps:
+//  1. It makes the recent layer the sealed one, so that Apply adds to a new layer.
+//  2. It commits the sealed layer to the file, with the matching head (m.sealed) in the header.
+//  3. It drops the sealed layer from the view.
+//
+// A snapshot needs a commit of exactly one earlier view, and asks for it with a freezeRequest. The
+// flush then seals only the changes up to that "frozen" view, and commits the rest in a
+// second pass.
+//
+// The comment on Machine has the invariants that flush keeps. The caller of flush, and of all
+// functions below that write the file, holds m.fileMu.
 func (m *Machine) flush() error { return m.guardPanic(flushTask, m.flushLayers) }
 
 func (m *Machine) flushLayers() error {
@@ -47,14 +59,15 @@ func (m *Machine) flushNext() (all bool, err error) {
 		return true, m.failure()
 	}
 
-	// The changes that came after a frozen view must stay in memory, so they get a layer of their
-	// own, later. They can be many, so most are copied here, before updateView makes Apply wait.
-	// copied is the recent layer as far as it has been dealt with.
-	var copied, later tree.Layer
+	// The changes that came after a frozen view must stay in memory, so they are copied to a layer
+	// of their own, afterFreeze. They can be many, so most are copied here, before updateView makes
+	// Apply wait. copied is the recent layer as it was at this point, and only changes beyond it
+	// are left to copy. Without a freezeRequest, afterFreeze stays empty.
+	var copied, afterFreeze tree.Layer
 	earlyFreeze := m.pendingFreeze.Load()
 	if earlyFreeze != nil {
 		copied = m.view.Load().data.Recent
-		later = copied.Since(earlyFreeze.at.data.Recent)
+		afterFreeze = copied.Since(earlyFreeze.at.data.Recent)
 	}
 
 	// Seal the recent layer of the view that is to be committed.
@@ -72,7 +85,7 @@ func (m *Machine) flushNext() (all bool, err error) {
 		}
 		m.sealed = new(target.head)
 		v.data.Sealed = target.data.Recent
-		v.data.Recent = v.data.Recent.AddSince(copied, later)
+		v.data.Recent = v.data.Recent.AddSince(copied, afterFreeze)
 	})
 	if err == nil {
 		err = m.commitSealed()
@@ -142,9 +155,10 @@ func (m *Machine) updateView(change func(*view)) error {
 	return m.publish(&v)
 }
 
-// commit merges layer into base and makes the result durable, with h and s in its header. It then
-// publishes a view that has this version of the file under its layers. If base has no file, commit
-// creates the machine's first one.
+// commit merges layer into base and makes the result durable. The header gets h, and s, which says
+// how far compacted history has been removed from the file. commit then publishes a view that has
+// this version of the file under its layers. If base has no file, commit creates the machine's
+// first one.
 func (m *Machine) commit(base tree.Version, layer tree.Layer, h head, s sweep) (err error) {
 	first := base.File == nil
 	if first {
@@ -158,7 +172,7 @@ func (m *Machine) commit(base tree.Version, layer tree.Layer, h head, s sweep) (
 	changes := layer.Changes()
 	next, err := m.store.merge(base, changes, layer.Bytes)
 	if err != nil {
-		m.dropRewrite() // the rewrite's copy may take the disk space that is missing
+		m.dropRewrite() // a rewrite (a copy to a new file) may hold the disk space that is missing
 		return err
 	}
 
@@ -171,12 +185,13 @@ func (m *Machine) commit(base tree.Version, layer tree.Layer, h head, s sweep) (
 		return err
 	}
 	m.stored = h
+	// If a rewrite is under way, its new file needs these changes too.
 	m.mirror(changes, layer.Bytes)
 	return m.updateView(update)
 }
 
-// commitWithMetadata makes v durable. Once a keyspace has had users or roles, its file is one that
-// version 0.2 refuses.
+// commitWithMetadata makes v durable, with h and s in its header. Once a keyspace has had users or
+// roles, CommitNewer marks its file so that version 0.2 refuses it.
 func commitWithMetadata(v tree.Version, h head, s sweep) error {
 	if h.Auth.Revision != 0 {
 		return v.CommitNewer(appendMetadata(nil, h, s))

@@ -15,6 +15,17 @@ import (
 
 // peer is another node, known from SetPeer or from an incoming connection. The transport's mutex
 // guards it.
+//
+// Either node may dial, so a peer can have several connections for a moment, but only one is in
+// use. A connection goes through these steps:
+//  1. begin registers it, once TLS has authenticated the peer.
+//  2. Each side sends a preface (hello), and validate checks the peer's.
+//  3. establish puts it to use.
+//  4. drop removes it when it has ended.
+//
+// The preface says which process is at the other end. Its Generation identifies the data directory,
+// and its Incarnation counts the starts from that directory. Its Boot is random for each start, so
+// it differs even between processes that run on copies of one directory.
 type peer struct {
 	t  *Transport
 	id wire.NodeID
@@ -167,6 +178,7 @@ func (t *Transport) begin(c *conn) *CloseError {
 	case t.closing:
 		return &CloseError{Reason: ReasonShutdown, Text: "node is stopping"}
 	case t.withdrawn != nil:
+		// After Withdraw, every peer is refused. Withdraw is told when a peer has dialled.
 		if !c.dialed {
 			syncutil.Notify(t.dialed)
 		}
@@ -247,6 +259,7 @@ func (t *Transport) validateLocked(c *conn) error {
 		return ban
 	}
 	if old := t.peers[c.peer].conn; old != nil {
+		// Another process, at another address, claims to be the same node.
 		if old.hello.Boot != c.hello.Boot && old.qc.RemoteAddr().String() != c.qc.RemoteAddr().String() {
 			return t.refuseSecondProcess(old, c)
 		}
@@ -273,6 +286,7 @@ func (t *Transport) refuseDuplicate(old, c *conn) string {
 	case candidate.Incarnation == current.Incarnation && candidate.Boot != current.Boot:
 		return "another process with the same identity is connected: was the data directory copied?"
 	case candidate.Boot == current.Boot && old.dialed != c.dialed && c.dialed != (t.cfg.Self < c.peer):
+		// Each side has dialled one of the two, and c is the one that the higher id has dialled.
 		return "the connection dialled by the lower node id is kept"
 	}
 	return ""

@@ -128,10 +128,11 @@ func run(cfg *Config, src saved.Stream) (Restored, error) {
 // builder writes the contents of a data directory: a snapshot of each group that has a replica on
 // this node, a log for each that begins after its snapshot, and the catalog.
 type builder struct {
-	cfg         *Config
-	src         saved.Stream
-	plan        birth.Refounding
-	last        epoch.Epoch // the highest epoch in the archive
+	cfg  *Config
+	src  saved.Stream
+	plan birth.Refounding
+	last epoch.Epoch // the highest epoch in the archive
+	// bases says, for each group on this node, at which index and term its log begins.
 	bases       []birth.Base
 	spaceNeeded spaceNeeded
 	revision    int64 // the highest revision that a keyspace has got
@@ -199,6 +200,7 @@ func (b *builder) writeSnapshots(dir, scratch string) error {
 	_, meta := b.src.Catalog()
 	b.bases = []birth.Base{{Group: wire.MetadataGroup, Index: meta.Index, Term: meta.Term}}
 	err = b.src.Each(scratch, func(g saved.Snapshot) error {
+		// Check that the new cluster's epoch also exceeds that of this snapshot.
 		if _, err := b.cfg.initialEpoch(max(b.last, g.Epoch)); err != nil {
 			return err
 		}
@@ -209,6 +211,7 @@ func (b *builder) writeSnapshots(dir, scratch string) error {
 				return fmt.Errorf("group %d: %w", g.Group, err)
 			}
 		}
+		// Origin is the group's first membership in the new cluster.
 		if !group.Origin.Contains(b.cfg.NodeID) {
 			return nil
 		}

@@ -78,6 +78,11 @@ func Plan(ctx context.Context, at Node, q ops.LostNodes) (ops.Recovery, error) {
 
 // Run recovers group 0 without the lost nodes. If that has been done, it only describes the result.
 // Errors are *wire.Error, and after any of them Run may be called again, at any survivor.
+//
+// Run keeps no plan. It repeatedly collects a report from each survivor, derives the next Step from
+// the reports, and carries it out. First every survivor shuts out the lost nodes, which means that
+// it refuses their connections. Then one survivor is ordered to lead, and removes them. If group 0
+// still has its quorum, it removes them by ordinary commits instead (Step.Remove).
 func Run(ctx context.Context, at Node, q ops.LostNodes) (ops.Recovery, error) {
 	q.Nodes = union(q.Nodes)
 	for begun, removed := false, false; ; begun = true {
@@ -103,8 +108,8 @@ func Run(ctx context.Context, at Node, q ops.LostNodes) (ops.Recovery, error) {
 	}
 }
 
-// runStep carries out a step. It returns only refusals: the next reports show what any other
-// failure has left undone.
+// runStep carries out a step. It returns only refusals, which have the code CodeUnsafe. The next
+// reports show what any other failure has left undone.
 func runStep(ctx context.Context, at Node, gone []wire.NodeID, step *Step) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

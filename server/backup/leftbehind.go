@@ -17,10 +17,12 @@ import (
 // A life is one history of a cluster, with a folder of its own in the bucket. A recovery that loses
 // changes begins a new life, and leaves the old one behind (ADR 0052).
 //
-// The old life may have keyspaces and revocations that the recovered catalog lacks. `flotilla
-// cluster recover` brings those back or names them, and then settles that life by writing a marker
-// object. Until then status warns. No recovery takes anything from the catalog of a settled life,
-// so a keyspace that is deleted later stays deleted.
+// The old life may have keyspaces and revocations that the recovered catalog lacks. A review lists
+// those keyspaces, and the lives that have a later catalog. `flotilla cluster recover` brings back
+// or reports what the review lists, and then settles each such life by writing a marker object.
+// Until then, the coordinator (the node that maintains the backup's folder) has status warn. No
+// recovery takes anything from the catalog of a settled life, so a keyspace that is deleted later
+// stays deleted.
 
 // leftBehindInterval is how often the coordinator looks for the marker while it warns.
 const leftBehindInterval = 3 * shipInterval
@@ -37,6 +39,7 @@ func (s *Shipper) Review(ctx context.Context, name string) (review ops.BackupRev
 	if g, _ := view.FindGroup(id); exists && !hasMajority(g.Members.Voters, reached) {
 		groups = []survivors{{group: id, name: name, nodes: s.reachedMembers(&g)}}
 	} else if exists || view.Recovery().Index == 0 && hadLeader {
+		// Nothing is lost: the keyspace has its quorum, or group 0 works and was never recovered.
 		return review, nil
 	}
 
@@ -48,6 +51,7 @@ func (s *Shipper) Review(ctx context.Context, name string) (review ops.BackupRev
 	review = c.review()
 	if name == "" {
 		if s.catalogHasLeader() && hadLeader {
+			// Remember these lives, so that Settle need not list the backup again.
 			s.comparisons.setNamed(view, review.Lives())
 		}
 		return review, nil
@@ -103,6 +107,8 @@ func (s *Shipper) Settle(ctx context.Context, lives []string) error {
 			}
 		}
 	}
+	// Ask the coordinator for an audit. It then looks for the markers without delay, and ends its
+	// warning.
 	s.sendAuditResults(ctx, auditMessage{Series: t.settings.Series, Wanted: true})
 	return nil
 }
@@ -110,8 +116,8 @@ func (s *Shipper) Settle(ctx context.Context, lives []string) error {
 // leftBehind is the coordinator's knowledge of the lives that are not settled.
 type leftBehind struct {
 	review atomic.Pointer[ops.BackupReview]
-	// of names the life and the recovery for which review was made, and checked is the time of the
-	// last look at the bucket. Only runMaintenance uses these two fields.
+	// of says for which folder and which recovery the review was made, and checked is the time of
+	// the last look at the bucket. Only runMaintenance uses these two fields.
 	of      reconciliation
 	checked time.Time
 }
@@ -125,27 +131,32 @@ func (b *leftBehind) forget() {
 // do not change. After that it only looks for their markers.
 func (s *Shipper) watchLeftBehind(view *catalog.View) {
 	b := &s.leftBehind
-	was := b.review.Load()
+	previous := b.review.Load()
+	// Nothing is left behind if group 0 was never recovered, or if the backup is in its first life
+	// (Life is empty). Without a leader of group 0, the review has to wait.
 	if view.Recovery().Index == 0 || view.Backup().Life == "" || !s.catalogHasLeader() {
 		return
 	}
 
-	known := b.of == reconciliationOf(view)
-	if known && len(was.Lives()) == 0 || time.Since(b.checked) < leftBehindInterval && !s.audits.wanted.Load() {
+	// Stop if the review is current and has found nothing. Otherwise look at the bucket once per
+	// interval, or sooner if an audit was asked for.
+	current := b.of == reconciliationOf(view)
+	if current && len(previous.Lives()) == 0 || time.Since(b.checked) < leftBehindInterval && !s.audits.wanted.Load() {
 		return
 	}
 
 	b.checked = time.Now()
 	s.runWork(workLeftBehind, view.Backup(), func(ctx context.Context, t *target) error {
-		for i := 0; known && i < len(was.Lives()); i++ {
-			id, _ := parseID(was.Lives()[i])
+		// The review is outdated once one of its lives has been settled.
+		for i := 0; current && i < len(previous.Lives()); i++ {
+			id, _ := parseID(previous.Lives()[i])
 			_, settled, err := uncheckedForks(ctx, t.bucket, id, nil)
-			known = !settled
+			current = !settled
 			if err != nil {
 				return err
 			}
 		}
-		if known {
+		if current {
 			return nil
 		}
 
@@ -168,6 +179,7 @@ func (b *leftBehind) describe(view *catalog.View) (text phrase.Phrase, next phra
 	var names []string
 	var parts []phrase.Phrase
 	for _, k := range review.Keyspaces {
+		// Group ids rise, so the keyspace is still lost if its name has no group, or an older one.
 		if holder, _ := view.Keyspace(k.Name); holder < k.Group {
 			names = append(names, k.Name)
 		}

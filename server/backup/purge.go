@@ -18,8 +18,9 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// purgePasses bounds how often a purge lists again, because a node may be sorting the same sections
-// meanwhile.
+// purgePasses bounds how often a purge lists the backup. One pass may not suffice, because a node
+// may meanwhile move the keyspace's data from packs into its folder. A pack is an object with
+// sections of many keyspaces.
 const purgePasses = 8
 
 // Purged says what a purge has removed.
@@ -60,8 +61,9 @@ func (r *Reader) Deleted(ctx context.Context, ids []wire.GroupID) ([]wire.GroupI
 	}), nil
 }
 
-// OtherLives returns the ids of the other lives at the same location. A purge leaves them
-// alone, and nothing of an earlier life expires.
+// OtherLives returns the ids of the other lives (separate histories of a cluster) at the same
+// location. They may keep a purged keyspace's data indefinitely: a purge leaves them alone, and
+// nothing of an earlier life expires.
 func (r *Reader) OtherLives(ctx context.Context) (ids []string, _ error) {
 	found, err := findLives(ctx, r.bucket)
 	for id := range found {
@@ -100,6 +102,7 @@ func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ 
 			return done, err
 		}
 
+		// Nothing is left, unless a pack that cannot be read has some of the data.
 		if len(keys)+len(packs) == 0 {
 			return done, cmp.Or(r.dropFromInventory(ctx, ids), r.unreadableSince(0))
 		}
@@ -174,8 +177,8 @@ func (r *Reader) fetchVerbatim(ctx context.Context, o bucket.Object) ([]byte, er
 	return stored, err
 }
 
-// checkOwner fails if root has written an object into a directory, and could not give it to the
-// owner of its folder. The nodes could not read it.
+// checkOwner is for a backup in a directory. It fails if this process runs as root, and could not
+// give a new object to the owner of its folder. The nodes could not read such an object.
 func (r *Reader) checkOwner(key string) error {
 	if bucket.IsS3(r.url) {
 		return nil

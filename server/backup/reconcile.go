@@ -20,13 +20,15 @@ import (
 //
 // A recovery of group 0 may lose the last changes of the catalog, and the lost nodes may have
 // shipped their effects: a later catalog, a new keyspace, or one that has replaced another. A
-// restore would take those for the newest state, and the retention could erase them.
+// restore would take those for the newest state, and the retention could erase them. The catalog
+// has a catalog.Fork for each recovery, which says from where on changes may be lost.
 //
-// So after a recovery the coordinator compares the folder with the catalog, before it saves a
-// catalog there or deletes anything. If the folder has more, the histories have forked: the folder
-// stays as it is, and the cluster begins another life in a new folder. Otherwise the life
-// continues, and a marker object tells later coordinators that the catalogs after the recovery are
-// the cluster's own. The keyspaces are shipped throughout.
+// So after a recovery the coordinator (the node that maintains the folder) compares the folder with
+// the catalog, before it saves a catalog there or deletes anything. If the folder has more, the
+// histories have really forked: the folder stays as it is, and the cluster begins another life (a
+// separate history) in a new folder. Otherwise the life continues, and a marker object tells later
+// coordinators that the catalogs after the recovery are the cluster's own. The keyspaces are
+// shipped throughout.
 
 // reconciliation records that a folder agrees with the recovery at an index of group 0.
 type reconciliation struct {
@@ -91,7 +93,8 @@ func uncheckedForks(
 	}
 	unchecked = forks
 	for i, f := range forks {
-		// A marker also covers the recoveries before its own.
+		// A marker also covers the recoveries before its own. The epoch 0 stands for a recovery in
+		// a cluster from which this one was restored, which needs no check.
 		if f.Epoch == 0 || markers[reconciledKey(life, f.Epoch)] {
 			unchecked = forks[i+1:]
 		}
@@ -137,12 +140,16 @@ func (t *target) findLostChanges(
 	return found, err
 }
 
-// lostAt describes e if it may stem from a catalog change that was lost at the fork f, and
-// otherwise returns "". A group id that the recovery has skipped counts as foreign, because view
-// never knows it.
+// lostAt describes the stored piece e if it may stem from a catalog change that was lost at the
+// fork f, and otherwise returns "". There are two cases:
+//   - e is a catalog from after f.Shared, the last index that both histories are sure to have.
+//   - e contradicts view, and is of a group that may date from before the recovery: its id is below
+//     f.FirstFree. That includes the ids which the recovery has skipped, since view never
+//     knows them.
 func lostAt(f catalog.Fork, view *catalog.View, e extent) string {
 	g, _ := view.FindGroup(e.Group)
-	// In a lost swap, a restored keyspace got its real name, but the catalog still has its
+	// A restore creates a keyspace under a temporary name (Until is not 0), and then swaps it for
+	// the real name. If that swap was lost, e has the real name and the catalog still has the
 	// temporary one.
 	lostSwap := g.Until != 0 && g.FormerName == "" && !g.Deleted && g.Name != e.Name
 	switch {
@@ -154,11 +161,11 @@ func lostAt(f catalog.Fork, view *catalog.View, e extent) string {
 	return ""
 }
 
-// PrepareRecovery must precede the recovery of a data group whose log is kept up to an index. If
-// the folder has a later state of the group, or cannot be listed, the backup begins another life,
-// and PrepareRecovery reports true. In the old folder, the lost state would count as the newest
-// until the log had passed its index. It would then expire, although it is the last copy of
-// some writes.
+// PrepareRecovery must precede the recovery of a data group whose log is kept up to the index
+// keptUpTo. If the folder has a later state of the group, or cannot be listed, the backup begins
+// another life, and PrepareRecovery reports true. In the old folder, the lost state would count as
+// the newest until the log had passed its index. It would then expire, although it is the last copy
+// of some writes.
 func (s *Shipper) PrepareRecovery(
 	ctx context.Context,
 	id wire.GroupID,
@@ -179,6 +186,8 @@ func (s *Shipper) PrepareRecovery(
 	_, copies, err := s.compare(ctx, []survivors{{id, g.Name, s.reachedMembers(&g), keptUpTo}})
 	at, _, _ := s.tracker.position(id)
 	found := copies[id]
+	// The life can continue if the backup's copy is in an earlier life, or if neither the copy nor
+	// what is known to be shipped goes beyond the log that is kept.
 	if err == nil && (found.Earlier || !found.Ahead && max(found.Index, at.Index) <= keptUpTo) {
 		return false, nil
 	}
@@ -192,8 +201,8 @@ func (s *Shipper) PrepareRecovery(
 		return false, refusal("the upgrade is not finalized")
 	}
 
-	// Once the catalog has the new life, a bucket that is down must not hold up the
-	// recovery.
+	// beginLife may fail at the bucket after it has changed the catalog. That must not hold up the
+	// recovery, so only check whether the catalog has the new life.
 	err = s.beginLife(ctx, *t, nextLifeID(t.cluster))
 	if backupLocationOf(s.host.View().Backup()) == backupLocationOf(settings) {
 		return false, refusal(cmp.Or(err, errors.New("its settings have just changed")))

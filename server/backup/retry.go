@@ -88,6 +88,7 @@ func (d *download) Read(b []byte) (int, error) {
 		case errors.Is(err, storage.ErrArchived):
 			d.err = fmt.Errorf("%w: %w", errUndelivered, err)
 		case failing.shouldRetry(d.ctx, err):
+			// shouldRetry has slept, and the loop tries again.
 		case d.ctx.Err() != nil:
 			d.err = fmt.Errorf("%w (%v)", d.ctx.Err(), err)
 		case errors.Is(err, storage.ErrThrottled):
@@ -115,6 +116,7 @@ func (d *download) try(b []byte) (n int, err error) {
 		}
 	}
 	n, err = d.body.Read(b)
+	// A new request has brought no byte, so the object is shorter than the listing said.
 	if fresh && n == 0 && err == io.EOF {
 		err = fmt.Errorf("%w of the size that was listed", bucket.ErrMissing)
 	}
@@ -138,6 +140,8 @@ func (d *download) Close() (err error) {
 func (b retryingBucket) List(ctx context.Context, folder string) iter.Seq2[bucket.Object, error] {
 	return func(yield func(bucket.Object, error) bool) {
 		var failing outage
+		// yieldedIn has the try in which each folder was yielded. Within one try a folder can come
+		// up again after its subfolders, and must then not be skipped.
 		yieldedIn := map[string]int{}
 		for try := 0; ; try++ {
 			listing := withProgress(ctx, b.Bucket.List(ctx, folder))

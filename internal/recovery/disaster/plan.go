@@ -41,13 +41,14 @@ func whileListing(ctx context.Context, timeout time.Duration, request func() (li
 // plan fills the result with what the recovery would do. It changes nothing.
 func (r *run) plan(ctx context.Context) (err error) {
 	if len(r.lost.Nodes) == 0 {
+		// No node is to be removed, so group 0 needs no recovery. Only data groups may.
 		r.Done, r.KeptQuorum = true, true
 		return r.planGroups(ctx)
 	}
 
 	r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lost)
-	// Nodes of version 0.4 reject WithQuorum, so try without it. If the usage error has another
-	// cause, it comes again.
+	// WithQuorum lets a recovery go on although group 0 has its quorum. Nodes of version 0.4 reject
+	// that field, so try without it. If the usage error has another cause, it comes again.
 	if errors.Is(err, client.ErrUsage) {
 		r.lost.WithQuorum = false
 		r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lost)
@@ -83,7 +84,8 @@ func (r *run) leaveGroups() {
 	}
 }
 
-// planGroups asks for all pages of the plan, and has the backup check its part.
+// planGroups asks a node for all pages of the plan for the data groups, and sets r.Groups. It then
+// checks that the groups which are to come from the backup can be restored.
 func (r *run) planGroups(ctx context.Context) error {
 	var groups []ops.GroupRecovery
 	r.BackupError, r.needsLevel = "", false
@@ -133,7 +135,8 @@ func (r *run) planGroups(ctx context.Context) error {
 }
 
 // planUndrain plans to end the drains of the survivors if groups have to be created, and every
-// survivor is draining or leaving.
+// survivor is draining or leaving. Such nodes take no new replicas, so the groups would have
+// nowhere to go.
 func (r *run) planUndrain(ctx context.Context) error {
 	r.drained = nil
 	if len(r.from(ops.FromBackup))+len(r.from(ops.FromEmpty)) == 0 {
@@ -186,7 +189,8 @@ func (r *run) checkBackup(ctx context.Context) error {
 	return err
 }
 
-// from returns the groups that have yet to come back from a source, and have no problem.
+// from returns the groups that have yet to come back from source, which is a constant such as
+// ops.FromBackup, and have no problem.
 func (r *run) from(source string) (groups []*ops.GroupRecovery) {
 	for i := range r.Groups {
 		if g := &r.Groups[i]; g.From == source && !g.Done && g.Problem == "" {
@@ -196,7 +200,8 @@ func (r *run) from(source string) (groups []*ops.GroupRecovery) {
 	return groups
 }
 
-// checkReadable refuses to give up writes that the backup may have.
+// checkReadable returns an error if groups need a recovery and the backup cannot be read, since it
+// may have later writes than the survivors. WithoutBackup accepts that loss.
 func (r *run) checkReadable() error {
 	if r.BackupError == "" || r.request.WithoutBackup || len(r.Groups) == 0 {
 		return nil

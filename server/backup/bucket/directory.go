@@ -19,7 +19,7 @@ import (
 
 const (
 	// partialFolder has the objects that are being written. Only Prepare makes it. So if a volume
-	// is not mounted, Put fails instead of filling the empty directory below it.
+	// is not mounted, Put fails instead of writing to the disk that holds the empty mount point.
 	partialFolder = ".partial"
 	// partialAge is the time after which such a file counts as left by a crash.
 	partialAge = 24 * time.Hour
@@ -40,8 +40,8 @@ func Prepare(b Bucket) error {
 	return nil
 }
 
-// explainReadOnly names the usual cause, which an operator cannot see from a shell, where the
-// directory can be written.
+// explainReadOnly adds advice to the error of a read-only file system. Usually only the node's
+// process sees the directory as read-only, so an operator who tries it from a shell finds no fault.
 func explainReadOnly(err error) error {
 	if errors.Is(err, syscall.EROFS) {
 		return fmt.Errorf("%w; under systemd, add the directory to the unit's ReadWritePaths, and in a container, mount a volume there",
@@ -66,9 +66,9 @@ func makeFolder(path string) error {
 	return fileutil.SyncDir(filepath.Dir(path))
 }
 
-// mounted fails if the root is missing or empty, as a mount point is without its volume. Then an
-// object that is not found may well exist. It does not look for partialFolder, which a copy of a
-// backup may lack.
+// mounted fails if the root is missing or empty, as a mount point is without its volume. In that
+// case, an object that is not found may still exist on the volume. mounted does not look for
+// partialFolder, which a copy of a backup may lack.
 func (d directory) mounted() error {
 	f, err := os.Open(d.root)
 	if err != nil {
@@ -170,7 +170,8 @@ func (d directory) Delete(ctx context.Context, keys []string) error {
 		if err := os.Remove(d.path(key)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		// A folder near the top stays, because a Put may be about to use it.
+		// Remove the emptied folders above the object. Those of the top two levels stay, because a
+		// Put may be about to use them.
 		parent := filepath.Dir(filepath.FromSlash(key))
 		for folder := parent; filepath.Dir(filepath.Dir(folder)) != "."; folder = filepath.Dir(folder) {
 			_ = os.Remove(filepath.Join(d.root, folder)) // This fails unless the folder is empty.

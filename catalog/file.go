@@ -110,6 +110,7 @@ func openFile(path string, timeout time.Duration, a access) (db *bbolt.DB, file 
 	case file != nil && errors.As(err, &corrupt): // bbolt has panicked and has closed nothing
 		return nil, nil, errors.Join(corrupt, abandon(file))
 	case errors.Is(err, bbolterrors.ErrTimeout):
+		// Another process holds the lock on the file.
 		return nil, nil, &InUseError{Path: path, PID: holderOf(path)}
 	case errors.As(err, &corrupt):
 		// checkLength ran before the lock was taken, so it may have seen another process's write in

@@ -13,15 +13,25 @@ import (
 	"flotilla/internal/recovery/revisions"
 )
 
-// When a flotilla source or its whole cluster is restored, the tenant goes on in a successor: a
-// keyspace with the same tenant id, but another history. This file finds the successor. A link that
-// follows then copies it, and a link that has switched fences it. Any other cluster at the source's
-// URLs is only reported, and neither copied nor fenced.
+// A link connects a keyspace (the copy) to the source that it follows. When a flotilla source or
+// its whole cluster is restored, the tenant goes on in a successor: a keyspace with the same tenant
+// id, but another history. This file finds the successor, by asking each of the source's URLs who
+// answers there. What happens next depends on the link:
+//   - While the link follows, the copy is replaced by a snapshot of the successor.
+//   - Once the link has switched, the copy takes the writes, and the source is fenced by an alarm
+//     that makes it refuse writes. The successor is then fenced in the source's place.
+//
+// Any other cluster at the source's URLs is only reported, and neither copied nor fenced.
+//
+// leaderStateOf returns what the link has stored about its source. There, Flotilla says that the
+// source is a keyspace and not etcd. Restored, unless empty, says how the source's history has
+// contradicted the copy.
 
 const copyingSuccessor = "copying the source's successor"
 
-// successorBehind is the leaderState.Restored of a copy that only an operator may give up. Released
-// nodes store and compare it, so it never changes.
+// successorBehind is stored in leaderState.Restored when the successor has a lower revision than
+// the copy. Only an operator may then give up the copy. Released nodes store and compare this text,
+// so it never changes.
 const successorBehind = "the source was restored to a lower revision than the copy has, or the cluster from before its restore has come back"
 
 // wentBack reports whether a supposed successor at revision theirs is behind the copy at revision
@@ -31,7 +41,8 @@ func wentBack(l linkwire.Link, copied, theirs int64) bool {
 	return l.Replays() && (theirs < copied || leaderStateOf(l).Restored == successorBehind)
 }
 
-// urlAnswer is what answers at one of the source's URLs, whichever cluster that is.
+// urlAnswer is what answers at one of the source's URLs, whichever cluster that is. Standing is how
+// the keyspace there describes itself, with its cluster id and tenant id.
 type urlAnswer struct {
 	source.Standing
 	url string
@@ -94,6 +105,8 @@ func (w *sourceWatch) seekSuccessor(ctx context.Context) {
 	var found urlAnswer
 	switch {
 	case source.KindOf(err) == source.Replaced || standing.Retired:
+		// Another keyspace answers in the source's place, or the source says that it has been
+		// replaced (Retired).
 		answers := w.askAllUnpinned(ctx)
 		if slices.ContainsFunc(answers, w.followsThisKeyspace) && w.link().State == linkwire.Switched {
 			w.endLink(ctx)
@@ -101,6 +114,7 @@ func (w *sourceWatch) seekSuccessor(ctx context.Context) {
 		}
 		found = soleSuccessor(answers, w.source.Tenant(), w.source.ClusterID())
 	case err == nil && leaderStateOf(w.link()).Restored != "" && w.link().Follows():
+		// The source answers with its old ids, but its history has contradicted the copy.
 		found = w.recoveredInPlace(ctx, standing)
 	default:
 		w.searchDelay = 0
@@ -109,6 +123,7 @@ func (w *sourceWatch) seekSuccessor(ctx context.Context) {
 
 	if found.serves() && w.link().State == linkwire.Switched {
 		w.log.Warn("the source was restored, so its successor is fenced in its place", "url", found.url)
+		// The fence is raised through this client, which accepts the successor's ids from here on.
 		w.source.Accept(found.ClusterID, found.Tenant)
 		return
 	}
@@ -117,13 +132,14 @@ func (w *sourceWatch) seekSuccessor(ctx context.Context) {
 	delay := w.searchDelay
 	switch l := w.link(); {
 	case found.serves() && !wentBack(l, w.revision(), found.revision):
-		// Set the backoff even after a success. The runner then ends with its replaced
-		// group anyway.
+		// Back off in case the copy has failed. After a success the backoff does no harm, because
+		// this runner ends with the group that was replaced.
 		w.setProblem(copyingSuccessor, w.copySuccessor(ctx, found))
 		w.copyDelay = min(max(2*w.copyDelay, minRecopy), maxRecopy)
 		delay = w.copyDelay
 	case found.serves() && leaderStateOf(l).Restored != successorBehind:
-		// The successor is behind the copy. Store that, because later writes there would hide it.
+		// The successor is behind the copy. Store that finding, because later writes could raise
+		// the successor's revision past the copy's.
 		w.setProblem(copyingSuccessor, w.configure(ctx, func(_ *linkwire.Source, n *leaderState) {
 			n.Restored = successorBehind
 		}))
@@ -140,6 +156,8 @@ func soleSuccessor(answers []urlAnswer, tenant, clusterID uint64) urlAnswer {
 	answers = slices.DeleteFunc(slices.Clone(answers), func(a urlAnswer) bool {
 		return !a.serves()
 	})
+	// A successor has the source's tenant id and another cluster id. isAnother is true for an
+	// answer that is not from a successor, or is from another cluster than the first answer.
 	isAnother := func(a urlAnswer) bool {
 		succeeds := a.ClusterID != clusterID && sameTenant(a.Tenant, tenant, clusterID)
 		return !succeeds || a.ClusterID != answers[0].ClusterID
@@ -150,10 +168,11 @@ func soleSuccessor(answers []urlAnswer, tenant, clusterID uint64) urlAnswer {
 	return answers[0]
 }
 
-// recoveredInPlace returns an answer of the source if a recovery has raised its revision, and
+// recoveredInPlace returns an answer from the source if a recovery has raised its revision, and
 // otherwise the zero answer. A recovered source keeps its cluster id, and counts as its own
-// successor. A source whose disks were reverted keeps its ids too, but does not count: nobody has
-// chosen its state, and its revision has not jumped.
+// successor. It is recognized by a compact revision that is far beyond the copy's revision. A
+// source whose disks were reverted keeps its ids too, but does not count: nobody has chosen its
+// state, and its revision has not jumped.
 func (r *runner) recoveredInPlace(ctx context.Context, s source.Standing) urlAnswer {
 	if !sameTenant(s.Tenant, r.source.Tenant(), s.ClusterID) {
 		return urlAnswer{}
@@ -200,9 +219,11 @@ func (r *runner) copySuccessor(ctx context.Context, a urlAnswer) error {
 	})
 }
 
-// lastWritten tells real writes at a fenced source from a restore that has only raised its
-// revision. It returns l.Final if a restore explains the source's revision, and otherwise revision.
-// The caller holds r.fencing.
+// lastWritten tells real writes at a fenced source from a restore that has only raised (bumped) its
+// revision. revision is the source's present revision, and l.Final is the last that the keyspace
+// has taken from the source. lastWritten returns l.Final if a restore explains the difference, and
+// otherwise revision. A difference below minBump always counts as writes. The caller holds
+// r.fencing, which guards the cached result in r.examined.
 func (r *runner) lastWritten(ctx context.Context, l linkwire.Link, revision int64) (int64, error) {
 	if revision-l.Final < minBump || !leaderStateOf(l).Flotilla {
 		return revision, nil

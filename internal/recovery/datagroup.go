@@ -17,7 +17,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// keyspaceLevel is the upgrade level of the command that begins a keyspace's new term.
+// A data group is any group but group 0. If it has lost its quorum with the nodes that were removed
+// from the cluster, it is recovered in place:
+//  1. Each node reports on its replica (ReportGroup).
+//  2. NextGroup chooses the replica with the most up-to-date log, the source.
+//  3. The source is ordered to get itself elected by the surviving replicas alone (LeadGroup).
+//  4. In a keyspace, the first command of the new term raises the revision (FirstOfKeyspace),
+//     because clients may have seen revisions that are lost.
+//
+// A replica counts as gone if its node is removed, or if the catalog lists the node in the group's
+// Lost, which means that the replica's disk was lost.
+//
+// keyspaceLevel is the upgrade level that the command of step 4 needs.
 const keyspaceLevel = level.Version05
 
 // ReplicaReport describes a node's replica of a data group, if it has one.
@@ -26,8 +37,8 @@ type ReplicaReport struct {
 	// Report describes that replica instead of the replica of group 0. Of the fields about the
 	// node, only Node, Level, Removed and Connected are set.
 	Report Report
-	// Top is the highest upgrade level that the node knows. It and the later fields are zero from
-	// version 0.4.
+	// Top is the highest upgrade level that the node knows. A node that runs version 0.4 leaves it
+	// and the following fields zero.
 	Top     level.Level `record:",optional"`
 	Applied wire.Index  `record:",optional"`
 	// Closed says that the group has committed its end, as the first step of a deletion.
@@ -63,6 +74,8 @@ func (s *Survivor) reportGroups(ids []wire.GroupID) []ReplicaReport {
 			s.describeReplica(&r.Report, id, &status)
 			r.Applied = status.Applied
 			r.Closed = errors.Is(status.Err, multiraft.ErrGroupClosed)
+			// The end of the log is always a valid answer. If the whole log is applied, the
+			// machine's last command gives a tighter one.
 			r.LastCommand = r.Report.Last
 			applied, known := s.Engine.LastCommand(id)
 			if known && applied > 0 && status.Applied == r.Report.Last {
@@ -77,7 +90,9 @@ func (s *Survivor) reportGroups(ids []wire.GroupID) []ReplicaReport {
 	return reports
 }
 
-// LeadGroup begins to carry out o, unless that is under way or done, or o is late.
+// LeadGroup begins to carry out o, which orders this node to lead a group. It does nothing if the
+// survivors have a quorum and a leader already, or if o is late. An order is late if the replica
+// has left the state for which the order was planned.
 func (s *Survivor) LeadGroup(o GroupOrder) error {
 	status, _ := s.Engine.GroupStatus(o.Group)
 	if isMajority(o.Survivors, &status.Members) && status.Leader != wire.NoNode {
@@ -99,8 +114,9 @@ func (s *Survivor) LeadGroup(o GroupOrder) error {
 // into account when it applies the command, since nobody else knows the revision at the end of
 // its log.
 func FirstOfKeyspace(shipped int64, now time.Time) []byte {
-	// Ignore a long revision. The result of Fresh would look to the backup like a restore by
-	// version 0.3, and the margin that the keyspace adds is enough.
+	// Ignore a revision of more than 14 digits. Fresh would answer it with a clock in microseconds,
+	// which the backup would take for a restore by version 0.3. The margin that the keyspace adds
+	// to its own revision is enough then.
 	if revisions.Long(shipped) {
 		shipped = 0
 	}
@@ -126,7 +142,7 @@ func NextGroup(
 	var replicas []Report
 	var unanswered, removed []wire.NodeID
 	// members is the newest membership that any replica acts on. After a crash it can be older than
-	// the catalog's.
+	// the membership in the catalog.
 	var members wire.Membership
 	for _, n := range nodes {
 		a, answered := answers[n]
@@ -167,7 +183,8 @@ func NextGroup(
 }
 
 // keepsQuorum reports whether a group has a quorum without the removed nodes and its lost replicas.
-// members is what a replica acts on. If the catalog has later ones, those need a quorum too.
+// members is the membership that a replica acts on. If the catalog has a later membership, that
+// needs a quorum too.
 func keepsQuorum(g *catalog.Group, members *wire.Membership, removed []wire.NodeID) bool {
 	hasQuorum := func(m *wire.Membership) bool {
 		return isMajority(without(m.Members(), union(removed, g.Lost)), m)

@@ -12,9 +12,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Step is the next action in the recovery of group 0. First every survivor shuts out the lost
-// nodes. Then one survivor is ordered to lead, and removes them. If no field is set, the caller
-// waits and asks again.
+// Step is the next action in the recovery of group 0 from the permanent loss of some nodes. The
+// operator names these nodes (gone), and the others are the survivors.
+//
+// The caller repeatedly collects a Report from each survivor, and carries out the Step that follows
+// from the reports:
+//  1. Every survivor shuts out the lost nodes, that is, refuses their connections permanently.
+//  2. The survivor with the most up-to-date log is ordered to lead, and removes the lost nodes.
+//
+// If no field is set, the caller waits and asks again.
+//
+// A Report has several lists of nodes. Connected and ShutOut describe the survivor's connections.
+// Expected (should run), Announced (have yet to join) and Removed are from its catalog. Members is
+// the membership that its replica of group 0 acts on. In this file, all is the merge of all
+// reports.
 type Step struct {
 	// ShutOutAt are the survivors that have yet to shut out (refuse connections from) the
 	// permanently lost nodes.
@@ -25,7 +36,8 @@ type Step struct {
 	// Remove says that group 0 has its quorum, and is to remove the lost nodes by ordinary commits.
 	// Only NextOrRemove sets it.
 	Remove bool
-	// Epoch is the one that ShutOutAt and Remove are planned for.
+	// Epoch is the epoch of the newest catalog among the survivors. ShutOutAt and Remove are
+	// planned for that epoch.
 	Epoch epoch.Epoch
 	// Done says that group 0 works without the lost nodes, and that all its members know it.
 	Done bool
@@ -34,16 +46,21 @@ type Step struct {
 // Next returns the next step in recovering group 0 from the loss of the nodes in gone, or the
 // reason to refuse. reports has one entry for each node that answered, and must not be empty.
 //
-// The reports may be outdated, and of different moments. That every survivor has shut out the lost
-// nodes never ceases to be true, and the election checks whose log is the most up to date. For the
-// rest, each order names the state that it is planned for (orders.go).
+// The reports may be outdated, and of different moments. That is safe for three reasons. A node
+// that is shut out stays shut out. The election itself checks whose log is the most up to date. And
+// each order names the state that it is planned for, so it is ignored in any other state
+// (orders.go).
 func Next(gone []wire.NodeID, reports []Report) (Step, error) {
 	all, survivors := merge(reports)
+	// working are the nodes that have answered or are connected, except those that are shut out or
+	// report a fault.
 	working := slices.DeleteFunc(without(union(survivors, all.Connected), all.ShutOut), func(n wire.NodeID) bool {
 		return slices.ContainsFunc(reports, func(r Report) bool {
 			return r.Node == n && r.Fault != ""
 		})
 	})
+	// A recovery has begun if each lost node is shut out somewhere. It is then finished even if
+	// group 0 has a quorum.
 	begun := len(without(gone, all.ShutOut)) == 0
 	if !all.Starting && !begun && isMajority(working, &all.Members) {
 		return Step{}, cmp.Or(
@@ -76,6 +93,8 @@ func NextOrRemove(gone []wire.NodeID, reports []Report) (Step, error) {
 	case len(stillAccepting) > 0:
 		return Step{ShutOutAt: stillAccepting, Epoch: all.Epoch}, nil
 	case !allRemoved, listsGone(all.Level) && !allListed:
+		// The catalog has yet to remove a lost node. Or its upgrade level lets it list the nodes
+		// that are shut out (Recovery.Gone), and that list lacks a lost node.
 		return Step{Remove: true, Epoch: all.Epoch}, nil
 	}
 	return Step{Done: step.Done}, nil
@@ -97,8 +116,9 @@ func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 		if len(without(gone, r.ShutOut)) > 0 {
 			step.ShutOutAt = append(step.ShutOutAt, r.Node)
 		}
-		// A leader reports the voters only when a majority of them has stored that they are
-		// in effect.
+		// The recovery is not done while the catalog of a member lacks the removal, or still has a
+		// lost node among the voters of group 0. The leader updates those Voters only after a
+		// majority of the new voters has stored that the change is in effect.
 		if all.Members.Contains(r.Node) && (!r.isRecovered(gone, survivors) || len(common(gone, r.Voters)) > 0) {
 			step.Done = false
 		}
@@ -136,7 +156,7 @@ func checkKnown(gone []wire.NodeID, all *Report) error {
 	return nil
 }
 
-// check returns why the cluster must not be recovered without the lost nodes, or nil.
+// check returns the reason why the nodes in gone must not be given up, or nil.
 func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
 	if err := checkKnown(gone, all); err != nil {
 		return err
@@ -175,7 +195,8 @@ func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
 }
 
 // merge combines the reports into one, and returns the nodes that sent them. Lists are united, and
-// for the membership and the catalog the newest report wins.
+// for the membership and the catalog the newest report wins. all.Starting says that at least one
+// node is still starting.
 func merge(reports []Report) (all Report, nodes []wire.NodeID) {
 	for i := range reports {
 		r := &reports[i]

@@ -36,7 +36,16 @@ type Assembled struct {
 }
 
 // assembly is one attempt to write an archive (a file as `flotilla snapshot save` writes it) from
-// the backup. Its plan says which stored pieces each group is rebuilt from.
+// the backup.
+//
+// The embedded plan says which stored pieces each group is rebuilt from. Its field keyspaces has a
+// chain for each keyspace: a base (full copy), and the changes to replay on it. Its field snapshots
+// has a snapshot of each other group. Its remarks describe what the archive lacks, and a remark
+// with a fault makes the result ErrPartial.
+//
+// The groups are written one by one. A keyspace that can be replayed only in part is written as far
+// as it goes. A keyspace that cannot be replayed at all is removed from the plan, and a new
+// attempt begins.
 type assembly struct {
 	*plan
 	result Assembled
@@ -91,6 +100,8 @@ func (r *Reader) AssembleAt(
 		if err != nil {
 			return err
 		}
+		// Cache the objects that several keyspaces share, in the scratch space that is not needed
+		// otherwise.
 		defer r.beginSpool(chains, needed)()
 
 		// An archive begins with the list of its groups, so start again if a group drops out.
@@ -158,8 +169,9 @@ func (a *assembly) openKeyspace(ctx context.Context, id wire.GroupID) (saved.Sta
 	return s.saved(), nil
 }
 
-// dryRunAfter replays the keyspaces after id without writing them, to find all that drop out too.
-// The archive is then written twice in total, and not once for each such keyspace.
+// dryRunAfter replays the keyspaces after id without writing them, so that all others that cannot
+// be recovered are removed from the plan too. The archive is then written twice in total, and not
+// once for each such keyspace.
 func (a *assembly) dryRunAfter(ctx context.Context, id wire.GroupID) error {
 	for _, later := range slices.Sorted(maps.Keys(a.keyspaces)) {
 		if later < id {
@@ -185,6 +197,8 @@ func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err 
 		if source.inventoried && (isPieceError(err) || IsUnsound(err)) {
 			s, err = a.replayListed(ctx, source, s)
 		}
+		// After a transient error, an object may have moved since it was listed. List the history
+		// again for the next try, and take its new chain if that reaches as far as the old one.
 		if !isTransient(err) {
 			return err
 		}
@@ -217,9 +231,10 @@ func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err 
 	return s, err
 }
 
-// replayListed replays the latest state of a keyspace again from a listing, after the inventory has
-// led to a fault and to the state failed, which may be nil. Its results are those of
-// replayWithFallback.
+// replayListed replays the latest state of a keyspace a second time, from a listing of the bucket.
+// The first replay has relied on the inventory, a stored list of only the newest objects, and has
+// met an unusable object. A listing may show a way around that object. failed is the state that the
+// first replay has reached, or nil, and is closed. The results are those of replayWithFallback.
 func (a *assembly) replayListed(ctx context.Context, source *keyspaceSource, failed *State) (*State, error) {
 	if failed != nil {
 		if err := failed.Close(); err != nil {
@@ -237,6 +252,7 @@ func (a *assembly) replayListed(ctx context.Context, source *keyspaceSource, fai
 	}
 	s, err := a.replayWithFallback(ctx, source.history, c, a.moment)
 	if err == nil {
+		// Fail if the new chain ends before the chain from the inventory did.
 		_, err = watermarks{c.base.Group: {To: source.chain.end.To}}.completeUntil(c)
 	}
 	return s, err

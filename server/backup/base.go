@@ -49,8 +49,8 @@ func (j *jobs) has(g flotilla.GroupID) bool {
 	return j.running[g]
 }
 
-// areIdle reports whether no job runs, and any that has failed would have been begun again by now
-// if it were still needed.
+// areIdle reports whether no job runs, and none is about to be retried. A failed job is retried
+// after jobBackoff. If twice that time has passed without a retry, the job is not needed any more.
 func (j *jobs) areIdle() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -63,7 +63,9 @@ func (j *jobs) areIdle() bool {
 }
 
 // beginJob runs do in the background for a group. It does nothing if the group has a job already,
-// if its last job has just failed, or if too many jobs run. The next round then asks again.
+// if its last job has just failed, or if too many jobs run. The next round then asks again. The
+// last two limits do not apply to group 0, the catalog. work names the kind of job in reports
+// of errors.
 func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duration, do func(context.Context) error) {
 	j := &s.jobs
 	j.mu.Lock()
@@ -99,6 +101,10 @@ func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duratio
 
 // beginBase has a job ship the base of a large keyspace. The work counts towards the keyspace's
 // share of the processors.
+//
+// at is the keyspace's position, which says how far it has been shipped. If restart is set, the
+// position moves to the base, and later changes follow the base. Otherwise the changes continue
+// from the old position, without a gap.
 func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, restart bool) {
 	timeout := jobTimeout + time.Duration(m.Summary().Size/slowestUpload)*time.Second
 	s.beginJob(at.Group, workBases, timeout, func(ctx context.Context) error {
@@ -110,6 +116,7 @@ func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, restart boo
 
 		e, after := s.baseOf(capture, at, restart)
 		if restart {
+			// While the upload lasts, have the log kept from the base's index on.
 			s.tracker.setPendingBase(at.Group, capture.Index, true)
 			defer s.tracker.setPendingBase(at.Group, 0, false)
 		}
@@ -128,9 +135,12 @@ func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, restart boo
 	})
 }
 
-// saveOtherGroups starts snapshots of the groups that are not keyspaces. The coordinator saves the
-// catalog whenever a part that a restored cluster keeps has changed. Each other group is saved by
-// its leader, at the configured interval, if it has changed.
+// saveOtherGroups starts snapshots of the groups that are not keyspaces. The coordinator, which is
+// the node that maintains the whole backup, saves the catalog whenever it has changed in more than
+// the placement of replicas. Each other group is saved by its leader, at the configured interval,
+// if it has changed.
+//
+// A node that has no such duty records a nil error for that work, which clears an earlier failure.
 func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 	if !s.isCoordinator() {
 		s.workErrors.record(workCatalog, nil)
@@ -144,11 +154,13 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 			continue
 		}
 		r, _ := s.host.Replica(g.ID)
+		// A group is unverified until its log is known to agree with what the backup has of it.
 		if r.Leader != s.host.NodeID() || r.Err != nil || s.isUnverified(g.ID) {
 			continue
 		}
 		leads = true
 		at, known, _ := s.tracker.position(g.ID)
+		// The group was never saved, or an audit of the bucket has not found its snapshot.
 		missing := !known || s.audits.of(g.ID).Baseless
 		interval := time.Duration(t.settings.EverySeconds) * time.Second
 		if missing || r.Applied > at.Index && at.savedBefore(interval) {
@@ -163,7 +175,8 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 }
 
 // savedBefore reports whether the group's last snapshot is at least age old, or has no credible
-// time. BaseAt never decreases, so after a clock was ahead only Shipped is usable.
+// time. BaseAt and Shipped both hold the time of that snapshot. But BaseAt never decreases, so it
+// stays in the future after a clock was ahead, and Shipped is used then.
 func (p position) savedBefore(age time.Duration) bool {
 	last, now := p.BaseAt, time.Now().UnixMilli()
 	if isFuture(last, now) {
@@ -172,7 +185,8 @@ func (p position) savedBefore(age time.Duration) bool {
 	return isFuture(last, now) || now-last >= age.Milliseconds()
 }
 
-// saveCatalog starts a job that saves the catalog, unless the backup has an equivalent one.
+// saveCatalog starts a job that saves the catalog. It does nothing if this node has saved an
+// equivalent catalog, unless an audit of the bucket has found that one missing.
 func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 	j := &s.jobs
 	j.mu.Lock()
@@ -188,6 +202,7 @@ func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 
 	s.beginJob(wire.MetadataGroup, workCatalog, jobTimeout, func(ctx context.Context) error {
 		if !s.leads(wire.MetadataGroup) {
+			// If group 0 has no leader, save the newest reachable catalog rather than fail.
 			ctx = catalogsync.BestEffort(ctx)
 		}
 		err := s.saveGroup(ctx, t, wire.MetadataGroup)
@@ -231,6 +246,8 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 	e := extent{Kind: kindSnapshot, Group: id, To: r.Applied, First: now, Last: now}
 	after := position{Group: id, Shipped: now, BaseAt: now}
 	if id == wire.MetadataGroup {
+		// A catalog has no revision, so the field carries its count of deleted groups, which the
+		// retention needs.
 		e.Revision = deletions(s.host.View())
 	}
 

@@ -45,7 +45,8 @@ var codec = record.Codec{Limits: record.Limits{
 	"recipient":  4 << 10,
 }}
 
-// kind says what a section holds. The numbers never change.
+// kind says what a section holds. A section is one unit of data in an object of the backup (see
+// objectWriter). The numbers never change.
 type kind uint8
 
 const (
@@ -56,10 +57,11 @@ const (
 	kindSnapshot
 	// kindEnded holds nothing. It says that the group was found deleted.
 	kindEnded
-	// kindBegan holds nothing. It has the time and the revision of the group's first base, which
-	// the retention has removed.
+	// kindBegan holds nothing. Its extent keeps the time and the revision of the group's first
+	// base, after the retention has removed that base.
 	kindBegan
-	// kindInventory is a part of the inventory, and belongs to no group.
+	// kindInventory is a part of the inventory, the stored list of the objects that the newest
+	// states need. It belongs to no group.
 	kindInventory
 )
 
@@ -143,7 +145,9 @@ type objectWriter struct {
 	index      index
 }
 
-// add appends a section with the content that write writes.
+// add appends a section with the content that write writes. parent, unless zero, is stored before
+// the compressed content. It is a hash of the command that the section follows, by which a restore
+// checks that two sections belong to the same history.
 func (w *objectWriter) add(e extent, parent parentHash, write func(io.Writer) error) error {
 	return w.encodeSection(e, func(out io.Writer) error {
 		if _, err := io.Copy(out, bytes.NewReader(parent.frame())); err != nil {
@@ -272,6 +276,8 @@ func readIndex(
 	offset := int64(0)
 	for i, s := range x.Sections {
 		sections[i] = locatedSection{s, offset}
+		// The sections must fill the object exactly up to start, where the index begins. min keeps
+		// a wrong length from overflowing the offset.
 		offset += min(s.Length, size)
 		if s.Length == 0 || offset > start {
 			break
@@ -323,6 +329,7 @@ func decodeSection(s section, stored io.Reader, identities []age.Identity, use f
 	if errors.Is(err, context.Canceled) {
 		return err
 	}
+	// Read what use has left, so that the checksum covers the whole section.
 	_, _ = io.Copy(io.Discard, summed)
 	if source.err != nil {
 		return source.err

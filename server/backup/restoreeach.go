@@ -20,6 +20,16 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
+// A recovery of the cluster may have to restore many keyspaces from the backup. It names each by an
+// ops.BackupCopy, a "copy", which gives the keyspace's name, its group, and the log index that the
+// backup should reach. This file finds a chain (a base and the changes after it) for each copy, and
+// replays the chains side by side.
+//
+// There are up to two passes, which newestFirst runs. The first looks only for the newest states,
+// and uses the inventory, a stored list of the objects that those states need. If a copy fails
+// there, the second pass tries it again with a listing of the whole history. An error for each copy
+// records which ones are left to do.
+//
 // Restores that run side by side share restoresAtOnce slots. A keyspace takes one slot, and another
 // for each turnBytes that it has in the bucket. So a large keyspace has the scratch space
 // to itself.
@@ -34,8 +44,9 @@ type plannedRestore struct {
 	err       error
 }
 
-// planRestores returns a plan for each of the copies whose index is wanted. It lists the backup
-// once, or only their names if they are few and no inventory will do.
+// planRestores returns a plan for each copies[i] for which wanted(i) is true, and a zero plan for
+// the others. If it needs whole histories of only a few names, it lists the folder of each name.
+// Otherwise it reads about all keyspaces in one go.
 func (r *Reader) planRestores(
 	ctx context.Context,
 	copies []ops.BackupCopy,
@@ -49,6 +60,7 @@ func (r *Reader) planRestores(
 		}
 	}
 	if need == newestState || len(names) > fetchesAtOnce {
+		// The empty name stands for all keyspaces.
 		names = []string{""}
 	}
 
@@ -67,6 +79,7 @@ func (r *Reader) planRestores(
 			continue
 		}
 		planned := &plans[i]
+		// Ignore the groups that have got the name after the copy's group.
 		planned.histories = slices.DeleteFunc(slices.Clone(byName[k.Name]), func(history *keyspaceHistory) bool {
 			return history.pieces[0].Group > k.Group
 		})
@@ -76,6 +89,7 @@ func (r *Reader) planRestores(
 		case planned.chain.base.Group != k.Group:
 			planned.err = fmt.Errorf("%w: the objects of group %d were uploaded, but are missing", ErrNoMoment, k.Group)
 		default:
+			// Fail if the chain ends before the index that the copy should reach.
 			_, planned.err = watermarks{k.Group: {To: k.Index}}.completeUntil(planned.chain)
 		}
 	}
@@ -86,6 +100,7 @@ func (r *Reader) planRestores(
 // meet, or nil. It reads only a listing or the inventory, and one object. It is for `flotilla
 // cluster recover`.
 func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]error, error) {
+	// Each pass plans the copies that have an error, so all begin with one.
 	plans := slices.Repeat([]plannedRestore{{err: ErrNoMoment}}, len(copies))
 	var err error
 	_ = r.newestFirst(ctx, func(need scope) (unplanned error) { // The errors are in plans and err.
@@ -100,6 +115,8 @@ func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]er
 		return unplanned
 	})
 
+	// Read one base, to find out whether the backup is encrypted. That is a problem for all copies
+	// if no private key was given.
 	problems := make([]error, len(plans))
 	keyErr := error(nil)
 	tried := false
@@ -117,13 +134,17 @@ func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]er
 }
 
 // RestoreCopies rebuilds the copies of many keyspaces side by side, from one listing, and fetches
-// each pack once. It passes each state to use, with its RevisionBump, and closes it afterwards. It
-// returns the error of each copy, which may be that of use. It is for `flotilla cluster recover`.
+// each pack once. It passes each state to use, and closes it afterwards. bump is the state's
+// RevisionBump: how far its revision must be raised to exceed all that the name has had.
+// RestoreCopies returns the error of each copy, which may be that of use. It is for `flotilla
+// cluster recover`.
 func (r *Reader) RestoreCopies(
 	ctx context.Context,
 	copies []ops.BackupCopy,
 	use func(i int, s *State, bump int64) error,
 ) []error {
+	// ErrMissing counts as transient, and so marks a copy for restoreMissing. All copies begin with
+	// that mark. The second pass puts it back on those that have met damaged or missing data.
 	problems := slices.Repeat([]error{bucket.ErrMissing}, len(copies))
 	unsound := func(err error) bool { return IsUnsound(err) || isPieceError(err) }
 	_ = r.newestFirst(ctx, func(need scope) error { // The errors are in problems.
@@ -141,7 +162,8 @@ func (r *Reader) RestoreCopies(
 	return problems
 }
 
-// restoreMissing restores the copies whose problem is transient, and gives each its new problem.
+// restoreMissing restores each copy whose entry in problems is a transient error, and replaces that
+// entry by the result.
 func (r *Reader) restoreMissing(
 	ctx context.Context,
 	copies []ops.BackupCopy,
@@ -218,7 +240,8 @@ func (r *Reader) NewestCatalog(ctx context.Context) (*catalog.View, error) {
 }
 
 // GroupKey returns the key of the last snapshot of a group of kv, or nil if that is not encrypted.
-// Age gives each file a key of its own, so a node that gets this one can open nothing else.
+// The encryption (age) gives each file a key of its own, so a node that gets this key can open
+// nothing else. GroupKey learns the key by decrypting the snapshot through a keyRecorder.
 func (r *Reader) GroupKey(ctx context.Context, id wire.GroupID) (fileKey []byte, _ error) {
 	newest, err := r.newestSnapshots(ctx)
 	if _, found := newest[id]; err != nil || !found {
@@ -248,9 +271,10 @@ func (k keyRecorder) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 	return fileKey, err
 }
 
-// RestoreGroup replaces a group of kv that has lost its quorum by a new one that has its last
-// snapshot. It refuses if a survivor has as much. A node has no private key, so for an encrypted
-// backup it needs the result of Reader.GroupKey.
+// RestoreGroup replaces a group of kv that has lost its quorum by a new group, which starts from
+// the last snapshot in the backup. It refuses if a surviving replica is at least as up to date as
+// that snapshot. A node has no private key, so for an encrypted backup it needs the result of
+// Reader.GroupKey.
 func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor wire.GroupID, err error) {
 	id := q.Group
 	refusal := func(why any) error {
@@ -297,7 +321,7 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 	var restoreErr error
 	err = r.readPieces(ctx, []piece{newest[id]}, func(_ extent, content io.Reader) error {
 		successor, restoreErr = s.host.Admin().ForceRestoreGroup(ctx, id, content)
-		return context.Canceled // Stop here: the import has verified what it has read.
+		return context.Canceled // Skip the checksum: the import has verified its input.
 	})
 	if successor == 0 && restoreErr == nil {
 		return 0, refusal(err)

@@ -8,15 +8,17 @@ import (
 	"flotilla/catalog"
 )
 
-// Bound is the binding of one CA, in the form in which a cluster sends it to its standby. Home is
-// the keyspace that the CA's clients reach if they name none. See Binding.
+// Bound is the binding of one CA, in the form in which a cluster sends it to its standby. A binding
+// says which keyspace the CA's clients reach if they name none, and that keyspace is its Home. If a
+// certificate has several CAs, the binding with the lowest Rank wins. See Binding.
 type Bound struct {
 	CA   ID
 	Home string `max:"note"`
 	Rank uint64 `max:"number"`
 }
 
-// Bindings returns the bindings of all CAs, stored or inherited, in the order of their IDs.
+// Bindings returns the bindings of all CAs, in the order of their IDs. A CA has the binding that is
+// stored for it, or else inherits one from the keyspaces that trust it.
 func Bindings(v *catalog.View) (all []Bound) {
 	ids := map[catalog.Authority]ID{}
 	bindings := map[ID]Binding{}
@@ -29,7 +31,10 @@ func Bindings(v *catalog.View) (all []Bound) {
 		}
 	}
 
+	// The empty ID stands for certificates that cannot be parsed.
 	delete(bindings, "")
+	// Stored bindings replace the inherited ones. The name of such a record has the CA's ID after
+	// the prefix.
 	for _, r := range records(v, caPrefix) {
 		id := ID(r.Name[len(caPrefix):generationAt])
 		bindings[id], _ = Find(v, id)
@@ -48,11 +53,17 @@ func (b Bound) Compare(o Bound) int { return cmp.Compare(b.CA, o.CA) }
 func (b Bound) LeadsTo(keyspace string) bool { return Binding{home: b.Home}.LeadsTo(keyspace) }
 
 // Mirror is what a standby copies from the catalog of its source, besides the access of each
-// keyspace (ADR 0048).
+// keyspace (ADR 0048): revocations, bindings, and reserved names. Changes compares these with the
+// standby's own catalog.
+//
+// The catalog stores bindings and reserved names in its list of revocations, as "records" that
+// revoke nothing. The key of a binding's record begins with caPrefix. A reserved name is recorded
+// like the name of a deleted keyspace, under deletedPrefix.
 //
 // Two clusters may be each other's standby. So a copied revocation names its origin, the cluster
-// that made it. The origin does not copy the revocation back, and only the origin can end it. A
-// source that was rebuilt has a new identity, and so ends no earlier revocation.
+// that made it. In that cluster itself, Origin is 0. The origin does not copy the revocation back,
+// and only the origin can end it. A source that was rebuilt has a new identity, and so ends no
+// earlier revocation.
 type Mirror struct {
 	// Source and Self identify the two clusters, as in catalog.Revocation.Origin.
 	Source, Self uint64
@@ -84,9 +95,11 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 		switch r := c.Revocation; {
 		case !appliesHere(r):
 		case c.Effect == Restricts && r.Origin != m.Self && r.Validate() == nil:
+			// The source revokes more than this cluster, and has not got the revocation from here.
 			r.Origin = cmp.Or(r.Origin, m.Source)
 			toCopy[r.String()] = r
 		case c.Effect == Widens && r.Origin == m.Source:
+			// The source has dropped a revocation that it had made itself.
 			ended = append(ended, r)
 		}
 	}
@@ -98,8 +111,9 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 		changes = append(changes, catalog.Revoke{Revocation: r})
 	}
 
-	// Record the reserved names.
-	room := maxEager - len(records(v, deletedPrefix)) // revocations must still fit
+	// Record the reserved names. Records share their space with the real revocations, so at most
+	// maxEager names are recorded.
+	room := maxEager - len(records(v, deletedPrefix))
 	for _, name := range m.Reserved {
 		if _, revoked := local.Find(catalog.RevokedKeyspace, name); revoked || room <= 0 {
 			continue // a revocation reserves its name too
@@ -112,6 +126,7 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 		if b, found := find(v, deletedKey(name)); !found && !IsKeyspaceName(v, name) {
 			room--
 			b.home = shorten(name)
+			// The version makes a later record rank higher, as for the name of a deleted keyspace.
 			b.rank = inheritedRank + v.Topology.Version
 			changes = append(changes, store(v, deletedKey(name), b)...)
 		}

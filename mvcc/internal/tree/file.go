@@ -17,9 +17,15 @@ import (
 	"flotilla/internal/testutil/crashpoint"
 )
 
+// A file stores the nodes of a tree, and a node is never changed once it is written. A merge
+// applies changes to the tree by appending new nodes, and yields a Version with a new root. A
+// commit makes a Version durable by writing a header that refers to its root. A reference (type
+// ref) is the offset, size and checksum of a node.
+//
 // A file begins with two headers, which commits write alternately. Each has a page to itself, so
-// that a torn write leaves the other intact. A header is a checksum of the rest, magic, commit
-// number, root, live bytes, and the length and bytes of the caller's metadata.
+// that a torn write leaves the other intact. A header consists of a checksum of the rest (4 bytes),
+// the magic, the commit number, the root, Version.Live, and the length and bytes of the caller's
+// metadata.
 const (
 	magic       = "FLKT\x01" // the last byte is the format
 	magicNewer  = "FLKT\x02" // see CommitNewer
@@ -46,8 +52,8 @@ var ErrDamaged = errors.New("damaged file")
 // So Load finds the last commit that returned, or the one that was under way. Nodes after that are
 // garbage, which nothing refers to.
 type File struct {
-	// BeginRead, if not nil, is called before the file is opened or read, and end afterwards. It is
-	// set before the file is shared.
+	// BeginRead, if not nil, is called before the file is opened or read. The function that it
+	// returns is called afterwards. BeginRead is set before the file is shared.
 	BeginRead func() (end func())
 	// Advanced, if not nil, is called for each node that a merge has built. It is set before the
 	// file is shared.
@@ -61,7 +67,7 @@ type File struct {
 	commits  uint64
 	readOnly bool // Inspect has opened it, so nothing may write to it
 
-	refreshed atomic.Bool // see Refreshed
+	refreshed atomic.Bool // a check has repaired the disk from the page cache
 
 	mu      sync.Mutex
 	path    string
@@ -73,7 +79,7 @@ type File struct {
 // Version is the content of a file at one time. The zero Version is empty and has no file.
 type Version struct {
 	File *File
-	Live int64 // bytes of the nodes that belong to it
+	Live int64 // bytes of the nodes that belong to this Version
 	root ref
 }
 
@@ -163,7 +169,7 @@ func (v Version) commit(magic string, metadata []byte) error {
 		return err
 	}
 
-	f.kept = f.end // even if the rest fails, the header may reach the disk
+	f.kept = f.end // Revert must keep these nodes, since even a failed header may reach the disk
 	number := f.commits + 1
 	header := order.AppendUint64(append(make([]byte, 4, headerBytes), magic...), number)
 	header = v.root.append(header)
@@ -203,8 +209,8 @@ func (f *File) Revert() {
 	f.pool.forgetAll(&f.cache)
 }
 
-// next returns where a merge begins. After a commit that is a new page, so that a torn write cannot
-// damage the committed nodes.
+// next returns the offset at which a merge writes its first node. For the first merge after a
+// commit, that is the start of a new page, so that a torn write cannot damage the committed nodes.
 func (f *File) next() int64 {
 	if f.end > f.kept {
 		return f.end
@@ -292,8 +298,9 @@ func (f *File) closeIf(wanted func() bool) (closed bool) {
 	return f.fd == nil
 }
 
-// read returns a verified node, from the cache if it is there. Otherwise it reads the node into
-// buffer or, if buffer is nil, into new memory, which it then caches.
+// read returns a node whose checksum is right, from the cache if it is there. Otherwise it reads
+// the node into buffer, which reads ahead. If buffer is nil, it reads the node into new memory, and
+// caches it.
 func (f *File) read(r ref, buffer *window) (node, error) {
 	if n := f.cache.get(r); n != nil {
 		return n, nil
@@ -314,8 +321,9 @@ func (f *File) beginRead() (end func()) {
 
 var errChecksum = errors.New("the checksum differs")
 
-// fetch reads a node into buffer and verifies it. After a failure it reads the node once more, and
-// alone: the error may be transient, or may belong to the bytes that were read ahead.
+// fetch reads a node into buffer and verifies its checksum. After a failure it reads the node once
+// more, without reading ahead: the error may be transient, or may belong to the bytes after
+// the node.
 func (f *File) fetch(r ref, buffer *window) (n node, err error) {
 	defer f.beginRead()()
 	for range 2 {

@@ -49,6 +49,13 @@ import (
 var errClosed = errors.New("node closed")
 
 // Host is one running node. All methods are safe for concurrent use.
+//
+// Open builds a Host by running the list of steps in order, and Close undoes them in reverse. After
+// the last step, the node passes these stages:
+//  1. At a restart, it asks its peers whether it is still a member.
+//  2. It starts its replicas and its background work.
+//  3. It registers its data directory with group 0, and catches up. It is then Serving.
+//  4. Once the replicas that it has lost vote again, it is Ready.
 type Host struct {
 	cfg            Config
 	yieldToClients bool // no SnapshotRate was given, so transfers take what clients leave free
@@ -63,6 +70,8 @@ type Host struct {
 	keyspaces     hooks.Storage // what Config.EtcdFiles offers; never nil
 	catalog       *catalog.Catalog
 	catalogForLog atomic.Pointer[catalog.Catalog] // catalog, for the goroutines that log
+	// starts records the starts of this node and of its peers. Its Err is set if that record shows
+	// that this data directory was reverted to an older copy.
 	starts        *starts.File
 	meta          *metadata
 	fence         *epoch.Holder
@@ -233,7 +242,9 @@ func (h *Host) registerAndServe() {
 	starting, started := context.WithCancel(h.ctx)
 	defer started()
 	serve := sync.OnceFunc(func() { h.tasks.Go(h.watchReadiness) })
-	// If group 0 stays without a leader, go on without it.
+	// If group 0 stays without a leader, go on without it, in two degrees. The first goroutine
+	// waits for nothing else, and makes the node Provisional. The second also waits until the node
+	// reaches the leader of another group, and lets it serve.
 	h.tasks.Go(func() { h.answersAlone.Store(h.awaitLeaderless(starting, true)) })
 	h.tasks.Go(func() {
 		if h.awaitLeaderless(starting, false) {
@@ -250,6 +261,7 @@ func (h *Host) registerAndServe() {
 		}
 	})
 	// The normal path: register with group 0, wait until the engine has caught up, and serve.
+	// BeginAtTop first takes a new cluster to the highest upgrade level.
 	if h.steward.BeginAtTop(h.ctx) != nil {
 		return // the node closes
 	}
@@ -278,8 +290,9 @@ func (h *Host) registerAndServe() {
 	}
 }
 
-// awaitLeaderless is catalogsync.Syncer.AwaitLeaderless for a directory that the cluster knows. It
-// returns false if ctx ends.
+// awaitLeaderless waits until the starting node should go on without a leader of group 0, and the
+// catalog has this data directory as the node's. Unless alone is set, the node must also reach the
+// leader of another group. It returns false if ctx ends.
 func (h *Host) awaitLeaderless(ctx context.Context, alone bool) bool {
 	for h.catalogSync.AwaitLeaderless(ctx, alone) == nil {
 		if h.meta.generation(h.identity.NodeID) == h.identity.Generation {
@@ -380,6 +393,8 @@ func Open(ctx context.Context, cfg Config) (*Host, error) {
 	}
 	h, err := open(ctx, cfg)
 	if errors.Is(err, ErrSuperseded) && cfg.Conn == nil {
+		// The first attempt has marked the directory as superseded, so the second empties it and
+		// joins. That needs a new socket, since a given Conn has been closed.
 		return open(ctx, cfg)
 	}
 	return h, err
@@ -513,10 +528,11 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 		// A silent peer is disconnected when an election would be due, and dialled again well
 		// before the next.
 		Limits: quictransport.Limits{
-			Beacon:   h.cfg.Heartbeat,
-			Silence:  h.cfg.ElectionTimeout,
-			Dial:     h.cfg.ElectionTimeout * 7 / 10,
-			Forwards: 2 * peerrpc.PerPeer, // calls take half at most
+			Beacon:  h.cfg.Heartbeat,
+			Silence: h.cfg.ElectionTimeout,
+			Dial:    h.cfg.ElectionTimeout * 7 / 10,
+			// calls between nodes take at most half, so forwarded requests have room
+			Forwards: 2 * peerrpc.PerPeer,
 		},
 	})
 	if err == nil {
@@ -588,6 +604,9 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 	h.scrub = h.newScrubber()
 	for _, g := range h.store.Groups() {
 		c := h.groupConfig(h.catalogGroup(g.Group))
+		// A node that has never taken part fails to open if using a machine would lose data. The
+		// exception is a node that may be a member with a lost directory, which only its peers can
+		// tell it.
 		if risksDataLoss(c.Fault) && !errors.Is(c.Fault, errMayBeOwn) && h.neverParticipated() {
 			return errors.Join(c.Fault, h.engine.Close(ctx))
 		}

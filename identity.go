@@ -25,12 +25,17 @@ import (
 
 // checkFirstStart runs the checks of a first start before the directory is created, so that a
 // refusal leaves nothing behind.
+//
+// At its first start a node either joins a cluster, or bootstraps (founds) one, alone or together
+// with the "listed" nodes of Config.InitialCluster. From then on its catalog has its identity, and
+// View.Born is set. The identity includes a generation, which tells this data directory from any
+// other that the node has had. The node later registers that generation in group 0.
 func (h *Host) checkFirstStart(ctx context.Context) error {
 	if err := restore.Check(h.cfg.Dir); err != nil {
 		return err
 	}
 	if id, _ := birth.MarkedNode(h.cfg.Dir); id != wire.NoNode {
-		return nil // the directory is marked to rejoin
+		return nil // abandonDirectory has marked the directory to be emptied and to join again
 	}
 	if _, err := os.Lstat(h.catalogPath()); !errors.Is(err, fs.ErrNotExist) {
 		return nil // not a first start, or an error that the next steps report
@@ -75,8 +80,8 @@ func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 	return nil
 }
 
-// introduce tells the address cache where the nodes are, which decides what a name in Config.Listen
-// means if it leads to loopback.
+// introduce tells the address cache the addresses of this node and of the others. The cache needs
+// them to decide where to listen if a name in Config.Listen resolves to a loopback address.
 func (h *Host) introduce(view *catalog.View) {
 	registered, _ := view.Topology.Find(h.cfg.NodeID)
 	self := peeraddr.Self{
@@ -115,6 +120,7 @@ func (h *Host) bootstrapConfig() *birth.Given {
 func (h *Host) bootstrapOrJoin(ctx context.Context) error {
 	bootstrapConfig := h.bootstrapConfig()
 	ca := birth.AuthorityOf(h.tls.Current())
+	// This is a restart.
 	if h.identity.NodeID != wire.NoNode {
 		if err := birth.CheckLogs(h.store, h.identity.NodeID); err != nil {
 			return err
@@ -157,9 +163,10 @@ const bootstrapReminder = 5 * time.Second
 // which a cluster's id is derived.
 const correctFirstStart = "if one was wrong and the cluster has never served, correct it and empty that node's data directory"
 
-// HandleMessages drops Raft messages while a newly bootstrapped node waits for the listed nodes, or
-// while the node has yet to ask its peers after a pause. Messages that come while it asks them
-// after a start are passed on. They wait in the engine, which does not run yet.
+// HandleMessages passes Raft messages to the engine. It drops them while a newly bootstrapped node
+// waits for the listed nodes. It also drops them after a long pause of the process, until the node
+// has asked its peers whether it is still a member (isAway). The node asks at a restart too, but
+// then the messages are passed on, and wait in the engine, which does not run yet.
 func (in inbound) HandleMessages(from NodeID, msgs []wire.Message) {
 	if h := in.host; !h.bootstrapping.Load() && !(h.started.Load() && h.isAway()) {
 		in.Engine.HandleMessages(from, msgs)
@@ -227,7 +234,8 @@ func (h *Host) undoBootstrap(ctx context.Context) error {
 	if len(h.cfg.Join) == 0 || !h.catalog.View().Born || !h.neverParticipated() {
 		return nil
 	}
-	if !birth.Untouched(h.store) { // a group with a single voter needs no other initial member
+	// a group with a single voter may have committed without the others
+	if !birth.Untouched(h.store) {
 		h.log.Warn("join is ignored: this directory was started with an initial cluster and may hold writes",
 			"next", "to join, use an empty directory")
 		return nil
@@ -248,8 +256,10 @@ func (h *Host) undoBootstrap(ctx context.Context) error {
 }
 
 // abandonDirectory fails a node that cannot go on with its data directory. If the directory never
-// registered and the cluster knows another one, it is marked, and the next Open empties it and
-// joins. The steward is stopped because no update reaches the local catalog any more. It would
+// registered and the cluster knows another one for this node, the directory is marked as
+// superseded. The next Open then empties it and joins.
+//
+// The steward is stopped because no update reaches the local catalog any more. The steward would
 // never see a task done, and would repeat it without any backoff.
 func (h *Host) abandonDirectory(why error) {
 	h.abandonOnce.Do(func() {
@@ -319,8 +329,8 @@ func (h *Host) handleJoin(ctx context.Context, from quictransport.Joiner, reques
 	return h.steward.HandleJoin(ctx, from.Name.Node, request)
 }
 
-// joinerLogBase returns the position at which a joiner's log of group 0 begins, if its catalog
-// starts as view.
+// joinerLogBase returns the position at which a joining node's log of group 0 begins, given that
+// the node gets view as its first catalog.
 func (h *Host) joinerLogBase(view *catalog.View) (steward.Base, error) {
 	// Read the membership after view was taken. A change of members takes effect before the machine
 	// applies later entries, so this membership is at least as new as view.

@@ -15,6 +15,17 @@ import (
 )
 
 // acceptLanes accepts the peer's lanes, which are one-way streams, and starts a reader for each.
+//
+// A connection has one control lane, several lanes for Raft's appends, and one for forwarded
+// requests. Each lane begins with a preface, which identifies the sender, and then carries frames.
+// A frame begins with a stamp, which has the sender's epochs. A frame of the control lane may also
+// carry a notice, which is a message that belongs to no group.
+//
+// The connection comes into use in two steps:
+//  1. This side accepts the first preface that arrives. It answers with its own first frame, a
+//     beacon, and closes c.validated.
+//  2. The peer's first control frame shows that the peer has accepted this side too. c.ready is
+//     then closed, and the other lanes are read.
 func (c *conn) acceptLanes() {
 	for {
 		s, err := c.qc.AcceptUniStream(c.ctx)
@@ -28,7 +39,7 @@ func (c *conn) acceptLanes() {
 // readLane reads one lane until the connection ends. Any error on the lane closes this connection
 // with a matching Reason.
 func (c *conn) readLane(s *quic.ReceiveStream) {
-	// any other error means that the lane was closed or reset
+	// An error that failFor does not know means that the lane was closed or reset.
 	if err := c.serveLane(s); !c.failFor(err) {
 		c.fail(ReasonBadFrame, fmt.Sprintf("lane ended: %v", err))
 	}
@@ -154,8 +165,8 @@ func (c *conn) identify(p *framing.Preface) error {
 		}
 	}
 
-	// Check for a ban before the remaining refusals. After one of those, the peer would
-	// keep trying.
+	// Check for a ban before the remaining refusals. A peer that got one of those instead would
+	// keep trying to connect.
 	if ban := t.ban(c.peer); ban != nil {
 		return ban
 	}
@@ -173,6 +184,8 @@ func (c *conn) identify(p *framing.Preface) error {
 	if end := t.requirementsFor(p.Node).refuse(p); end != nil {
 		return end
 	}
+	// p.Seen is the latest point of this node's history that the peer has seen. If our data
+	// directory lacks that point, it was reverted to an older copy.
 	if t.cfg.Starts != nil {
 		if err := t.cfg.Starts.Check(c.peer, p.Seen); err != nil {
 			return &CloseError{Reason: ReasonReverted, Text: err.Error()}

@@ -204,7 +204,8 @@ func (s *Sim) operateRecovery() {
 	}
 }
 
-// asSent returns the state that an order names. Some orders come from version 0.5, and name none.
+// asSent returns the LogEnd that an order carries, which is the state of the log for which it was
+// planned. One order in five acts as if from version 0.5, which sends none.
 func (s *Sim) asSent(planned recovery.LogEnd) recovery.LogEnd {
 	if chance(s.rng, 200) {
 		return recovery.LogEnd{}

@@ -23,8 +23,13 @@ type Log interface {
 }
 
 // Survivor is one node's part in a recovery from the permanent loss of other nodes. It reports the
-// node's state, and carries out the steps that the directing node asks for: ShutOut, Lead and
-// LeadGroup. Its methods are safe for concurrent use.
+// node's state, and carries out the orders of the node that directs the recovery:
+//   - ShutOut makes this node refuse the connections of the lost nodes.
+//   - Lead has this node elected as the leader of group 0 by the survivors alone.
+//   - LeadGroup does the same for a data group.
+//
+// An order may be delayed in the network. It is "late" if the state for which it was planned has
+// passed, and it is then ignored. The methods are safe for concurrent use.
 type Survivor struct {
 	Engine *multiraft.Engine
 	Log    Log
@@ -36,8 +41,8 @@ type Survivor struct {
 	Connected func() []wire.NodeID
 	// Starting reports whether the node has not had the time to meet all peers that run.
 	Starting func() bool
-	// Gone are the lost nodes, whose connections are refused (shut out), sorted. Only the Survivor
-	// uses the field once it is set.
+	// Gone are the lost nodes, whose connections are refused (shut out), sorted. The caller sets
+	// the initial list, and must not use the field afterwards.
 	Gone []wire.NodeID
 	// Store durably replaces the list of lost nodes, and makes the transport refuse them.
 	Store func(gone []wire.NodeID) error
@@ -59,9 +64,9 @@ type Report struct {
 	Members  wire.Membership
 	LastTerm wire.Term
 	Last     wire.Index
-	// Applied, Epoch, Level, Recovery and the four lists are from its catalog. Expected are the
-	// nodes that should run, Announced those that have yet to join, and Voters those of group 0 as
-	// its leader has reported them.
+	// Applied, Epoch, Level, Recovery and the four lists are from the survivor's catalog. Expected
+	// are the nodes that should run, Announced those that have yet to join, and Voters the voters
+	// of group 0 as its leader has reported them.
 	Applied                              wire.Index
 	Epoch                                epoch.Epoch
 	Level                                catalog.Level
@@ -151,8 +156,8 @@ func (s *Survivor) shutOut() []wire.NodeID {
 	return s.Gone
 }
 
-// ShutOut has this node refuse some others forever, unless o is late. It fails if one of them is
-// connected.
+// ShutOut has this node permanently refuse the nodes of o, unless o is late. It fails if one of
+// them is connected, or is this node.
 func (s *Survivor) ShutOut(o NodesOrder) error {
 	v := s.View()
 	if o.isLate(v) {
@@ -228,7 +233,8 @@ func (s *Survivor) remove(ctx context.Context, o NodesOrder) error {
 	return nil
 }
 
-// listsGone reports whether a catalog at some level takes catalog.ShutOut.
+// listsGone reports whether a catalog at the given upgrade level accepts the command
+// catalog.ShutOut.
 func listsGone(at catalog.Level) bool {
 	needed, _ := catalog.LevelOf(catalog.ShutOut{})
 	return at >= needed

@@ -20,10 +20,15 @@ import (
 // stored size of the largest keyspace.
 const spoolReserve = 4
 
-// Saved returns the cluster as the backup has it at a time, group by group. It is the counterpart
-// of AssembleAt for flotilla's own restore, which compares the groups with other sources and needs
-// no archive. Saved reads the listings, the catalog and the groups that are not keyspaces. A
-// keyspace is read only when it is opened. Closing the result closes r.
+// Saved returns the cluster as the backup has it at a time, group by group. The zero time stands
+// for the latest state. It is the counterpart of AssembleAt for flotilla's own restore, which
+// compares the groups with other sources and needs no archive. Closing the result closes r.
+//
+// Saved first makes a plan, which chooses a snapshot for each group that is not a keyspace, and a
+// chain (a base state and the changes after it) for each keyspace. For that it reads the listings,
+// the catalog and the snapshots. It then describes each group as a saved.Group: Index is how far
+// its state reaches, Committed how far its log is known to have reached, and Lacks says in words
+// which writes may be missing. A keyspace is read only when it is opened.
 func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error) {
 	var p *plan
 	makePlan := func(need scope) error {
@@ -37,7 +42,8 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 		need = newestState
 	}
 	err := makePlan(need)
-	// Only a listing tells what a fault means.
+	// For the latest state, the plan may come from the inventory, a stored list of only the objects
+	// that the newest states need. If that plan has a fault, plan again from a full listing.
 	if err == nil && r.tookInventory && slices.ContainsFunc(p.remarks, func(x remark) bool { return x.fault != nil }) {
 		err = makePlan(wholeHistory)
 	}
@@ -60,6 +66,8 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 		}
 	}
 
+	// For the latest state, add the keyspaces that are newer than the saved catalog, unless they
+	// have been deleted again.
 	for _, history := range p.later {
 		e := history.pieces[0]
 		if at.IsZero() && len(history.ofKind(kindEnded)) == 0 {
@@ -125,7 +133,9 @@ func (p *plan) sortRemarks(c *saved.Cluster) {
 		case !ofGroup && remark.fault != nil:
 			c.Faults = append(c.Faults, remark.text)
 		case !ofGroup, remark.fault == nil && g.Open == nil && !p.moment.Time.IsZero():
-			// A group without a state may not have existed at that moment, so this is only a note.
+			// A warning about the cluster is a note. So is the warning about a group without a
+			// state (Open is nil) at an earlier moment, because the group may not have
+			// existed then.
 			c.Notes = append(c.Notes, remark.text)
 		case remark.fault != nil || g.Open == nil:
 			g.Fault = remark.text
@@ -139,6 +149,8 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 	c := p.keyspaces[id].chain
 	until, _ := p.watermarks.completeUntil(c) // The plan has a remark for the error.
 	g.Index = c.end.To
+	// The log has gone beyond the chain if the watermark (the record of how far the backup once
+	// reached) says so, or if a piece follows after a gap.
 	g.Committed = max(c.end.To, p.watermarks[id].To)
 	if c.afterGap != nil {
 		g.Committed = max(g.Committed, c.afterGap.To)
@@ -154,7 +166,8 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 	g.FindTerm = func(ctx context.Context) wire.Term {
 		source := p.keyspaces[id]
 		term := p.lastTerm(ctx, source.history, c.end.To)
-		// The last command may precede the base, where the inventory ends.
+		// The inventory has no changes from before the newest base, and the last command may be
+		// among those. So list the whole history.
 		if term == 0 && source.inventoried && len(source.history.ofKind(kindChanges)) > 0 {
 			_ = p.relist(ctx, source.history) // After an error the term stays unknown.
 			term = p.lastTerm(ctx, source.history, c.end.To)
@@ -183,7 +196,7 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 // lastTerm returns the term of the last command of the chain that ends at an index. It is 0 if only
 // a base has that command, or if it cannot be read.
 func (r *Reader) lastTerm(ctx context.Context, history *keyspaceHistory, end wire.Index) (term wire.Term) {
-	// These chains are the longest, so they include the changes before later bases.
+	// chains returns the longest chains, which include the changes before later bases.
 	chains := history.chains()
 	i := slices.IndexFunc(chains, func(c chain) bool { return c.end.To == end })
 	if i < 0 {

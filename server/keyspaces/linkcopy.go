@@ -19,11 +19,12 @@ import (
 	"flotilla/server/internal/dryrun"
 )
 
-// sealTimeout bounds the commit that seals a copy for its successor.
+// sealTimeout bounds the commit that seals a copy for its successor (see CopyAgain).
 const sealTimeout = 30 * time.Second
 
-// ImportLinked makes a keyspace that follows a source, from a snapshot of it. The link is part of
-// the keyspace's first state. Without a snapshot the keyspace is empty, and in the state
+// ImportLinked makes a keyspace that follows a source, from a snapshot of that source. Such a
+// keyspace is called a copy. Its link, which names the source and says how far following has come,
+// is part of its first state. Without a snapshot the keyspace is empty, and in the state
 // linkwire.Copying until CopyAgain replaces it.
 func (n *Node) ImportLinked(
 	ctx context.Context,
@@ -107,8 +108,8 @@ func (n *Node) CopyAgainIf(ctx context.Context, g flotilla.GroupID, snapshot io.
 // have reached the revision minRevision. edit adjusts the link of the new group. Without a snapshot
 // the new group is empty, and waits for its first copy.
 //
-// With a snapshot, g does not expire until it is retired, because it may have writes that the
-// source has lost.
+// With a snapshot, g may have writes that the source has lost. So CopyAnew does not retire g, which
+// would let it expire.
 func (n *Node) CopyAnew(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -119,8 +120,10 @@ func (n *Node) CopyAnew(
 	return n.replaceCopy(ctx, g, snapshot, minRevision, edit, nil, snapshot == nil)
 }
 
-// replaceCopy implements CopyAgainIf and CopyAnew. With expires it retires g, unless the source
-// seems to have been recovered or restored since.
+// replaceCopy implements CopyAgainIf and CopyAnew. If expires is set, it retires g after the
+// replacement, so that g is deleted after a while. It does not if check is given and the source's
+// revision has made a jump like that of a recovery or a restore, because g may then have writes
+// that the source has lost.
 func (n *Node) replaceCopy(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -150,7 +153,8 @@ func (n *Node) replaceCopy(
 			ClusterID: link.ClusterID,
 			Unlifted:  link.Unlifted,
 		}
-		// No operator has asked for this copy, so the cause stays.
+		// CauseInherited says that the keyspace came with a restored cluster. The successor keeps
+		// that cause, unless it replaces a diverged copy, which takes an operator's request.
 		if link.Cause == linkwire.CauseInherited && link.State != linkwire.Diverged {
 			next.Cause = link.Cause
 		}
@@ -205,6 +209,7 @@ func (n *Node) retireCopy(g flotilla.GroupID, was linkwire.State, expires bool) 
 	if expires || was == linkwire.Copying {
 		n.retire(notified, g)
 	}
+	// Wait until the connected nodes have the catalog with the successor.
 	catalogsync.Unconfirmed(notified, n.host, n.host.View())
 	if was != linkwire.Copying {
 		return
@@ -233,8 +238,9 @@ func (n *Node) unseal(ctx context.Context, g flotilla.GroupID) error {
 }
 
 // UsersOf returns the replay commands that give keyspace g the users and roles in a snapshot of its
-// source. revision is the Auth revision that the source had before the snapshot, or 0. It is used
-// if the snapshot has no users and no roles, and so no Auth revision of its own.
+// source. revision is the Auth revision (etcd's count of changes to users and roles) that the
+// source had before the snapshot, or 0. It is used if the snapshot has no users and no roles, and
+// so no Auth revision of its own.
 func (n *Node) UsersOf(
 	ctx context.Context,
 	g flotilla.GroupID,

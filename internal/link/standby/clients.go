@@ -62,6 +62,7 @@ func (c *comparison) requestLimits() (list []string) {
 
 // clientCertificates says which of the source's client certificates work at this cluster.
 func (c *comparison) clientCertificates() string {
+	// Issuers has a cluster's own CAs, each with the cluster's name.
 	unknownHere := func(i catalog.Issuer) bool { return !slices.Contains(c.here.Issuers, i) }
 	if !slices.ContainsFunc(c.there.Issuers, unknownHere) {
 		return "both clusters have the same name and CA, so every certificate of one works at the other, those of administrators too"
@@ -115,8 +116,8 @@ func (c *comparison) verifiedAlike() bool {
 	if c.signedBySource(theirs) {
 		return c.signedBySource(ours)
 	}
-	// The source shows an --etcd-cert, and may not know its root. So compare the issuers at the top
-	// of both chains.
+	// The source's server certificate is not from its own CA, but was given with --etcd-cert. Its
+	// root may be missing from the chain. So compare the issuers at the top of both chains.
 	a, b := ours[len(ours)-1], theirs[len(theirs)-1]
 	return bytes.Equal(a.RawIssuer, b.RawIssuer) && bytes.Equal(a.AuthorityKeyId, b.AuthorityKeyId)
 }

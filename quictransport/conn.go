@@ -43,7 +43,8 @@ type conn struct {
 	control controlLane
 	appends appendLaneSet
 	forward forwardLane
-	tail    tail
+	// tail is the state for sending empty frames after a burst, on a link that loses packets.
+	tail tail
 
 	// validated and ready are closed when the connection reaches the stage of that name.
 	validated, ready chan struct{}
@@ -115,8 +116,8 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 // everything it started is joined.
 func (c *conn) run() {
 	if c.t.ban(c.peer) != nil {
-		// Send a banned peer no preface. If this node's disk is newer than the ban, the peer would
-		// refuse our preface, and never learn that it is banned.
+		// Send a banned peer no preface. If the peer refused our preface, as it does when this node
+		// has got a new data directory since the ban, it would never learn that it is banned.
 		c.wg.Go(c.acceptLanes)
 	} else if err := c.open(); err != nil {
 		// Start no readers: they would answer the peer on streams that do not exist.
@@ -150,6 +151,7 @@ func (c *conn) run() {
 	c.endForwards()
 	c.endStreams()
 	c.wg.Wait()
+	// Cancel the peer's forwarded requests that are still pending, whatever their deadlines.
 	c.expireInbound(math.MaxInt64, context.Canceled)
 }
 

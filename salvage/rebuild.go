@@ -12,7 +12,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// replay hands the commands after the base to apply, in batches that are never empty.
+// replay hands the commands after the base to apply, in batches that are never empty. A history is
+// the recipe for a group's latest state: a base (a saved state), and ranges of log entries that
+// follow it.
 func (h *history) replay(ctx context.Context, apply func([]flotilla.Command) error) error {
 	return walk(ctx, h.ranges, func(entries []wire.Entry) (err error) {
 		var batch []flotilla.Command

@@ -170,7 +170,8 @@ func (j *job) addNote(format string, args ...any) {
 	j.report.Notes = append(j.report.Notes, fmt.Sprintf(format, args...))
 }
 
-// traceGroups rebuilds the catalog, then traces and classifies each group in it.
+// traceGroups finds ("traces") the longest history of group 0 that the directories support, and
+// rebuilds the catalog from it. It then traces each group in that catalog, and gives it a Verdict.
 func (j *job) traceGroups(ctx context.Context) error {
 	meta, err := j.trace(ctx, wire.MetadataGroup)
 	if err == nil {

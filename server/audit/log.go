@@ -29,8 +29,8 @@ const (
 	// second: some 200 and 4,000 lines.
 	accessBytes = 64 << 10
 	writeBytes  = 1 << 20
-	// handshakeBytes is the same for all refused handshakes together. Anybody can cause them, so
-	// they must not soon rotate other lines away.
+	// handshakeBytes is the same limit for all refused handshakes together. Anybody can cause them,
+	// so the limit is low, or they would soon push other lines out of the rotated files.
 	handshakeBytes = 1 << 10
 	// diskTimeout is how long Open and Close wait for the disk.
 	diskTimeout = 2 * time.Second
@@ -38,8 +38,8 @@ const (
 
 // Options of Open. The zero value is usable.
 type Options struct {
-	// FileBytes is the size at which a file is rotated. Files is how many are kept of each of the
-	// three, the current one included.
+	// FileBytes is the size at which a file is rotated. Files is how many files are kept of each of
+	// the three logs (admin, access and writes), the current one included.
 	FileBytes int64
 	Files     int
 }
@@ -79,6 +79,7 @@ func Open(dir string, o Options) (*Log, error) {
 	return open(func() error {
 		err := fileutil.MkdirAll(dir)
 		for i := 0; i < len(stores) && err == nil; i++ {
+			// Appending nothing creates the file.
 			err = stores[i](nil)
 		}
 		// A read-only file system is a configuration error only if the log was never written.

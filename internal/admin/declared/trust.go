@@ -18,6 +18,11 @@ import (
 // The first keyspace to trust a CA becomes its "home": it gets the CA's clients that name no
 // keyspace (ADR 0033). So if several keyspaces trust a CA, the file must decide which is first, and
 // not a race between concurrent steps.
+//
+// A plan runs in phases, and this file uses three of them. In their order:
+//   - protecting removes the CAs that must make room for new ones;
+//   - bindingCAs adds the CAs whose home must be decided, one at a time;
+//   - admitting adds and removes all other CAs.
 type issuer struct {
 	// first is the keyspace that the file declares as the home, in which case declared is set.
 	// Otherwise it is the first keyspace in the file that trusts the CA.
@@ -69,17 +74,19 @@ func nameOf(ca *x509.Certificate) string {
 	return fmt.Sprintf("%.60q (%.8x)", ca.Subject, sha256.Sum256(ca.Raw))
 }
 
-// addWarnings adds the cluster's warnings to the plan, with the file's word in place of the
-// command's flag. Released nodes send only the sentences.
+// addWarnings adds the cluster's warnings to the plan. A warning may advise the flag
+// --move-clients, which is replaced by its counterpart in a file. That takes an edit of the text,
+// because released nodes send nothing else.
 func (p *planner) addWarnings(warnings []string) {
 	for _, w := range warnings {
 		p.plan.Rights = append(p.plan.Rights, strings.ReplaceAll(w, "--move-clients", "`home: true`"))
 	}
 }
 
-// changeTrust plans the changes, which make want the keyspace's list of trusted CAs. It adds CAs
-// before it removes any, so that a rotation locks nobody out. A CA is removed first only where the
-// list would otherwise exceed catalog.MaxAuthorities.
+// changeTrust plans the steps that make want the keyspace's list of trusted CAs. changes is the
+// difference between the current list and want. It adds CAs before it removes any, so that a
+// rotation locks nobody out. A CA is removed first only where the list would otherwise exceed
+// catalog.MaxAuthorities.
 func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspace, changes certauth.Difference) {
 	if current.TrustRefusal != "" {
 		p.refuse(fieldRef{current.Name, "trust"}, "trust: %s", current.TrustRefusal)
@@ -103,12 +110,14 @@ func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspa
 		}
 	}
 
-	kept := len(want)
+	// Remove the CAs that are not wanted. The list is longest when it has both the wanted CAs and
+	// those that are removed afterwards.
+	peakLength := len(want)
 	for _, c := range changes.That(certauth.Restricts) {
 		cert := parsed(ops.TrustedCA{DER: []byte(c.CA)})
 		when := admitting
-		kept++
-		if kept > catalog.MaxAuthorities {
+		peakLength++
+		if peakLength > catalog.MaxAuthorities {
 			when = protecting
 		}
 

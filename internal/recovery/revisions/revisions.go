@@ -52,15 +52,16 @@ func Fresh(known int64, now time.Time) int64 {
 func FromClock(revision int64) bool { return revision >= 1e11 && !Long(revision) }
 
 // Bumped reports whether a keyspace can have gone from one revision to another by a bump in place.
-// That leads to the clock, or adds safetyMargin to a revision that is ahead of it. A restore by
-// version 0.3 leads to a long revision at any distance.
+// A bump leads either to the clock, or adds safetyMargin to a revision that is ahead of the clock.
+// So for a long revision, the distance must be a multiple of safetyMargin, apart from a few writes.
+// A restore by version 0.3 is not recognized, because it leads to a long revision at any distance.
 func Bumped(from, to int64) bool {
 	const writesBetween = safetyMargin / 100
 	return FromClock(to) || Long(from) && (to-from)%safetyMargin < writesBetween
 }
 
 // Skipped reports whether a keyspace that had the revision from, and is compacted at to, looks as
-// if a bump lay between. A shorter way is more likely to be one of writes.
+// if a bump lay between. A distance below minDistance is more likely to come from ordinary writes.
 func Skipped(from, to int64) bool {
 	const shortest = 500_000
 	return to-from >= shortest && Bumped(from, to)
@@ -87,7 +88,9 @@ type Seen struct {
 func BumpAbove(history []Seen, saved int64) (bump int64) {
 	for _, s := range slices.Backward(history) {
 		bump = max(bump, Floor(s.Revision, s.At)-saved)
-		if FromClock(s.Revision) { // Any earlier long revisions have been renumbered.
+		// This revision is short and from the clock, so any long revisions before it were given up
+		// when the keyspace was renumbered.
+		if FromClock(s.Revision) {
 			break
 		}
 	}

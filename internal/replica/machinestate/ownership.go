@@ -77,8 +77,8 @@ func (o Ownership) Release(id wire.GroupID) error {
 	return fileutil.SyncDir(o.dir)
 }
 
-// Copy stores a state durably. The file is named after its content, so no copy replaces another,
-// and all empty machines of a kind share one.
+// Copy durably stores a copy of a state whose origin is uncertain. The file is named after its
+// content, so no copy replaces a different one, and all empty machines of a kind share one file.
 func (o Ownership) Copy(id wire.GroupID, state io.WriterTo) (path string, size int64, err error) {
 	if err := o.create(); err != nil {
 		return "", 0, err

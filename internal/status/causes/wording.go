@@ -13,7 +13,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// maxErrorBytes fills about two lines of a terminal.
+// maxErrorBytes is the length to which a quoted error is shortened: about two lines of a terminal.
 const maxErrorBytes = 120
 
 // sentence has a format for one thing, and one for several.
@@ -27,6 +27,13 @@ func (s sentence) about(things string, count int) string {
 }
 
 // describe completes the texts of d, once it has all its nodes, groups and findings.
+//
+// A finding is one thing that status has found wrong, and a cause explains several findings. A
+// draft is a cause that is still being put together, and the folder assigns ("folds") the findings
+// to the drafts. d.fault is set if the cause is a fault of nodes. d.reports counts the findings
+// that report the cause itself, and d.groups has the groups that the cause has put into each state.
+//
+// The text has two parts: what is wrong, and its worst effect on groups.
 func (f *folder) describe(d *draft) {
 	slices.Sort(d.nodes)
 	if d.fault != nil && d.fault.says.one != "" && len(d.nodes) > 0 {
@@ -102,18 +109,21 @@ func (f *folder) hasAllKeyspaces(groups []*protocol.GroupStatus) bool {
 	return len(keyspaces) > 0 && int64(len(keyspaces)) >= all
 }
 
-// tenants names groups as the keyspaces that they are, and returns how many things that names.
-// Other groups are counted after them, unless every keyspace is among the groups, which
-// says enough. Beside keyspaces in use, a replaced one is such another group, as in the Overview.
+// tenants returns a phrase for groups, and how many things the phrase refers to. It names the
+// keyspaces, and then counts the other groups. It leaves that count out if every keyspace is among
+// the groups, which says enough.
+//
+// A keyspace that a restore has replaced counts as an other group, as in the Overview, unless no
+// keyspace in use is among the groups.
 func (f *folder) tenants(groups []*protocol.GroupStatus) (text string, count int) {
-	counts := f.isKeyspace
+	isTenant := f.isKeyspace
 	if slices.ContainsFunc(groups, f.isInUse) {
-		counts = f.isInUse
+		isTenant = f.isInUse
 	}
 
 	var names, others []string
 	for _, g := range groups {
-		if !counts(g) {
+		if !isTenant(g) {
 			others = append(others, g.ID.String())
 		} else {
 			count++

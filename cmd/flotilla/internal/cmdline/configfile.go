@@ -88,6 +88,8 @@ func unknownKeyHint(entries []yamlflags.Entry, known []string) string {
 	for _, e := range entries {
 		keys = append(keys, e.Key)
 	}
+	// A command that runs a node may have been given etcd's configuration. A client command may
+	// have been given a node's.
 	if slices.Contains(known, nodeFlag) {
 		hint := etcdServerFlags.answerAll(keys, known, func(flag string) string { return flag })
 		if hint != "" {
@@ -126,6 +128,7 @@ func invisible(r rune) bool { return unicode.In(r, unicode.Cc, unicode.Cf) }
 // took a YAML indicator such as ">" or "|" for the value. Without this check, its node would start
 // from an empty directory after an upgrade.
 func misreadDataDir(e yamlflags.Entry) string {
+	// Marked says that the value has such an indicator.
 	if e.Key != "data" || !e.Marked {
 		return ""
 	}

@@ -30,17 +30,18 @@ func callName(arg0 string) string {
 	return escape.Word(arg0)
 }
 
-// welcome prints commands to try. notFoundReason says why client commands will not find this dev
-// cluster through its file, or is empty. If they will not, or if the environment names a cluster,
-// the printed commands include the flags that reach this one.
+// welcome prints commands to try. Client commands normally find a dev cluster through a file that
+// dev writes. notFoundReason says why they will not find this one, or is empty. If they will not,
+// or if the environment names a cluster, the printed commands include the flags that reach
+// this one.
 func (d *devCluster) welcome(notFoundReason string) {
 	call := callName(os.Args[0])
 	flags := " --endpoints " + strings.Join(d.endpoints(), ",") + " --tls-dir " + escape.Word(d.tlsDir)
 	etcdFlags := " --etcd-endpoints http://" + strings.Join(d.etcdEndpoints(loopbackHost), ",http://")
-	where := notFoundReason
+	heading := notFoundReason
 	for _, flag := range []string{"endpoints", "etcd-endpoints", "tls-dir", "config"} {
-		if name := cmdline.EnvName(flag); where == "" && os.Getenv(name) != "" {
-			where = name + " may lead to another cluster; for this one:"
+		if name := cmdline.EnvName(flag); heading == "" && os.Getenv(name) != "" {
+			heading = name + " may lead to another cluster; for this one:"
 		}
 	}
 
@@ -48,16 +49,17 @@ func (d *devCluster) welcome(notFoundReason string) {
 		"as an etcd:       etcdctl --endpoints " +
 			strings.Join(d.etcdEndpoints(cmp.Or(d.etcd.host, loopbackHost)), ",") + " put greeting hello",
 	}
-	// With --etcd-unsafe-host dev runs in a container, whose loopback no browser reaches.
+	// d.etcd.host is set by --etcd-unsafe-host, which is for a container. No browser reaches the
+	// container's loopback address.
 	if d.etcd.host == "" {
 		more = append(more, "in the browser:   http://"+d.nodes[0].HTTPAddr+"/")
 	}
 	if notFoundReason == "" && d.size > 1 { // "dev kill" finds the cluster only through the file.
 		more = append(more, fmt.Sprintf("crash a node:     %[1]s dev kill 1, then %[1]s dev restart 1", call))
 	}
-	if where == "" {
+	if heading == "" {
 		more = append(more, "from elsewhere:   add"+flags, "                  or, for etcd commands,"+etcdFlags)
-		where = "in another terminal, in this directory:"
+		heading = "in another terminal, in this directory:"
 		flags = ""
 		etcdFlags = ""
 	}
@@ -91,7 +93,7 @@ func (d *devCluster) welcome(notFoundReason string) {
   %s
   stop with Ctrl-C
 
-`, title, phrase.Plural(d.size, "node"), escape.Line(d.dir), where,
+`, title, phrase.Plural(d.size, "node"), escape.Line(d.dir), heading,
 		call+" "+strings.Join(commands, "\n    "+call+" "), strings.Join(more, "\n  "))
 }
 
@@ -189,6 +191,7 @@ type liveScreen struct {
 // draw writes text over what was drawn before.
 func (s *liveScreen) draw(w io.Writer, text string) {
 	if s.lines > 0 {
+		// Move the cursor up by that many lines, and erase from there to the end of the screen.
 		fmt.Fprintf(w, "\x1b[%dA\x1b[J", s.lines)
 	}
 	fmt.Fprint(w, text)

@@ -115,6 +115,7 @@ func readEtcdOptions(s *cmdline.Settings) etcdOptions {
 
 	switch x := s.Find("etcd-advertise"); {
 	case o.advertise == "":
+		// There is nothing to check.
 	case addr == "":
 		s.Invalid(x, "nothing is served there without --etcd-listen")
 	case shell.DialableHost(o.advertise) == "":
@@ -143,6 +144,7 @@ func readEtcdSecurity(s *cmdline.Settings, addr string, o *etcdOptions) {
 	case c.UnsafePlain && (asksTLS || c.Passwords || o.certFile != ""):
 		s.Invalid(s.Find("etcd-unsafe-plaintext"), "--etcd-tls, --etcd-passwords and --etcd-cert ask for TLS; passwords need no flag in plain text")
 	case addr != "":
+		// The flags are valid. The remaining cases are for flags that lack --etcd-listen.
 	case c.UnsafePlain:
 		s.Invalid(s.Find("etcd-unsafe-plaintext"), "nothing is served without --etcd-listen")
 	case c.Passwords:

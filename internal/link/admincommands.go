@@ -14,13 +14,21 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// reportTimeout bounds the wait for the progress of a link. A suspended keyspace has no runner that
-// would answer.
+// reportTimeout bounds the wait for the progress of a link. The keyspace's leader reports that, and
+// does not answer while the keyspace is suspended.
 const reportTimeout = time.Second
 
 // Admin serves the administrative commands about links at one node, such as follow, compare, switch
 // and finish. It resolves the keyspace's name, calls the Manager, and converts the result to the
 // command's reply. It implements ops.Links and prometheus.Collector.
+//
+// A link makes a keyspace follow a source, which is another cluster. In a planned switch, the
+// keyspace fences the source, by raising an alarm there that refuses writes, and then takes the
+// writes itself. A promotion is a switch without the source (SourceLost). Finish ends the link.
+//
+// If a switch is aborted, the keyspace's leader lifts the fence again. No leader does that for a
+// keyspace that is deleted or suspended. So these operations first settle the link: they wait for a
+// switch that is under way, and lift the fences of aborted ones.
 type Admin struct {
 	Keyspaces *keyspaces.Node
 	// Manager returns nil while the node starts. The methods of ops.Links are not called then.
@@ -67,6 +75,7 @@ func (a Admin) linksAllowed() bool { return a.Keyspaces.Host().View().Level() >=
 func (a Admin) Follow(ctx context.Context, q ops.FollowRequest) (ops.Followed, error) {
 	host := a.Keyspaces.Host()
 	_, exists := host.View().Keyspace(q.Keyspace)
+	// If a deleted keyspace had this name, its clients may come back, and the reply warns of that.
 	reused := !exists && host.View().HadTenant(q.Keyspace)
 	options := Options{
 		Endpoints:   q.Source.Endpoints,
@@ -75,7 +84,8 @@ func (a Admin) Follow(ctx context.Context, q ops.FollowRequest) (ops.Followed, e
 		Quota:       q.Quota,
 		Anew:        q.Anew,
 	}
-	// Log this first. The password is sent even if the command then fails, and shows no notes.
+	// Log the warning before Follow. Follow sends the password even if it then fails, and a failed
+	// command shows no notes.
 	exposed := source.PasswordWarning(options.Endpoints, options.Credentials)
 	for _, warning := range exposed {
 		a.Manager().log.Warn("a source is dialled without TLS", "keyspace", q.Keyspace, "detail", warning)
@@ -145,6 +155,7 @@ func (a Admin) switchOver(ctx context.Context, q ops.SwitchRequest, o SwitchOpti
 	o.Failover = q.Failover
 	o.Rehearsed = q.Rehearsed
 	if q.IgnoreWriters {
+		// A negative value allows the switch although clients are writing at the source.
 		o.Quiet = -1
 	}
 
@@ -176,6 +187,8 @@ func (a Admin) Finish(ctx context.Context, q ops.FinishRequest) (ops.Finished, e
 	}
 	notes, err := a.Manager().Finish(ctx, id, FinishOptions{Force: q.Force})
 	if errors.Is(err, ErrNoLink) {
+		// A restore may have recorded the keyspace's link as missing. Finish says that no link is
+		// wanted, so remove that record.
 		err = a.Keyspaces.Host().Admin().SettleMissing(ctx, q.Keyspace, property.Link)
 		return ops.Finished{Notes: []string{"it had no link, so nothing was changed"}}, err
 	}
@@ -226,20 +239,22 @@ func (a Admin) BeforeDelete(ctx context.Context, name string) error {
 // BeforeSuspend implements ops.Links. It tries to lift the fences of aborted switches, and refuses
 // the suspension while a switch is under way.
 func (a Admin) BeforeSuspend(ctx context.Context, name string) error {
-	id, unsettled := a.settle(ctx, name)
-	if unsettled == nil || id == 0 {
-		return unsettled
+	id, settleErr := a.settle(ctx, name)
+	if settleErr == nil || id == 0 {
+		return settleErr
 	}
 	ctx, cancel := withHalfTheTime(ctx)
 	defer cancel()
+	// Settling has failed. Only a switch that is still under way prevents the suspension.
 	if l, _, _ := a.Keyspaces.ReadLink(ctx, id); l.State == linkwire.Switching {
 		return &flotilla.Error{Code: flotilla.CodeConflict, Detail: "a switch is under way: try again in a few seconds"}
 	}
 	return nil
 }
 
-// settle calls Manager.Settle for a keyspace's name. It ignores an unknown name, which the
-// operation that follows reports, and leaves that operation half of the time.
+// settle calls Manager.Settle for the keyspace with this name, and returns its group. For an
+// unknown name it returns 0 and no error, because the deletion or suspension that follows reports
+// that. It takes at most half of the time left in ctx, so that this operation has the rest.
 func (a Admin) settle(ctx context.Context, name string) (flotilla.GroupID, error) {
 	id, known := a.Keyspaces.Host().View().Keyspace(name)
 	if !known || !a.linksAllowed() {

@@ -2,15 +2,22 @@ package link
 
 import "go.etcd.io/etcd/api/v3/mvccpb"
 
-// lineage checks whether the keys of a source can descend from those of the copy, when the
-// revisions between them are compacted. Call present for each key of the source, missing for each
-// key that only the copy has, and then result.
+// lineage checks whether the keys of a source can descend from those of the copy, the keyspace that
+// follows it. It is used when the source has compacted the revisions that could be compared
+// directly. Call present for each key of the source, missing for each key that only the copy has,
+// and then result.
 //
-// A key's revisions and version tell part of its past. Up to the copy's revision, that past must
-// agree with the copy, or the histories certainly differ. But a key that a restore has lost looks
-// like one that was deleted, so there is a second rule. A restore that bumps the revision skips the
-// revisions in between. lineage therefore also refuses a source in which the compacted revisions
-// have left no trace, if they are very many or the copy's newest key is gone.
+// The first rule uses a key's revisions and version, which tell part of its past. Up to the copy's
+// revision, that past must agree with the copy, or the histories certainly differ.
+//
+// But a key that a restore has lost looks like one that was deleted, so there is a second rule. A
+// restore can bump the revision: it jumps ahead without any write, and compacts there. Call the
+// revisions after copied, up to compacted, the gap. Real writes in the gap normally leave a key
+// with such a revision, and a bump leaves none. So a source without such a key is refused in
+// two cases:
+//   - The gap has at least minBump revisions that no known put explains.
+//   - It has at least minLossyBump of them, and the source lacks a key that is newer than all which
+//     both sides share.
 //
 // When in doubt, it refuses. A wrong refusal costs an administrator a command, but a wrong approval
 // costs the only good copy.
@@ -24,16 +31,18 @@ type lineage struct {
 	newest *mvccpb.KeyValue
 	// shared is the last revision that both sides are known to have in common.
 	shared int64
-	// lost is the highest create revision of a key that the source lacks, unless the expiry of a
-	// lease may have deleted that key.
+	// lost is the highest create revision among the copy's keys that the source lacks. A key with a
+	// lease may have expired, so it counts only if exact is set.
 	lost int64
-	// hasGapWrite says that a key was written in the compacted revisions that the copy lacks.
+	// hasGapWrite says that a key of the source has a create or mod revision in the gap.
 	hasGapWrite bool
-	// puts counts the writes since the copy's revision that the versions show.
+	// puts counts the source's puts since the copy's revision, as far as the keys' versions
+	// show them.
 	puts int64
 	// lastPut is the highest mod revision among the copy's keys.
 	lastPut int64
-	// wentOn says that a key was written right after the copy's revision, and so before any bump.
+	// wentOn says that a key was written fewer than minBump revisions after the copy's revision,
+	// and so before any bump.
 	wentOn bool
 }
 
@@ -69,8 +78,12 @@ func (l *lineage) missing(ours *mvccpb.KeyValue) {
 }
 
 // hasLastWrite reports whether the keys of a source that was recovered or restored prove that it
-// has kept the copy's last put. Call it after the last key. A later write proves that only if it is
-// from before a bump. Otherwise it may have been made after the loss.
+// has kept the copy's last put. Call it after the last key.
+//
+// One proof is that the key of that put is unchanged at the source. The other is a write with a
+// later revision that comes before a bump: it was made before the recovery, so the surviving
+// history reaches beyond the copy's. Without a bump, a later write proves nothing, because it may
+// have been made after the loss.
 func (l *lineage) hasLastWrite() bool {
 	bumped := l.compacted-l.copied >= minBump
 	return l.newest.GetModRevision() == l.lastPut || bumped && l.wentOn

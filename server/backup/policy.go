@@ -15,18 +15,26 @@ import (
 
 // Terms is a keyspace's policy as a saved catalog has it: its access rules, and its settings
 // (Wishes).
+//
+// The policy is not part of a keyspace's data, but of the cluster's catalog, which the backup saves
+// whenever it changes. For a keyspace that still exists, the policy comes from the newest saved
+// catalog. For a deleted one, it comes from the last catalog that has the keyspace.
+//
+// A name can pass from one group to another. When a restore replaces a keyspace, the old group gets
+// a temporary name, and keeps the real one in its FormerName.
 type Terms struct {
 	Access catalog.Access
 	Wishes catalog.Wishes
 	// Saved is when that catalog was saved.
 	Saved time.Time
-	// Revoked are the last revocations of the whole cluster.
+	// Revoked are the revocations of the whole cluster, from the newest saved catalog.
 	Revoked []catalog.Revocation
 	// Shared are the trusted CAs that also had clients of other keyspaces.
 	Shared []catalog.Authority
-	// Routes has the records that a cluster needs before it trusts one of Shared for the first
-	// time. They keep the clients of the other keyspaces out of this one, and revoke nothing. A CA
-	// that hundreds of keyspaces shared has no entry.
+	// Routes has, for the CAs in Shared, the records that a cluster needs before it trusts that CA
+	// for the first time. They keep the clients of the other keyspaces out of this one. The records
+	// have the form of revocations, but revoke nothing. A CA that hundreds of keyspaces shared has
+	// no entry.
 	Routes map[catalog.Authority][]catalog.Revocation
 	// Tenant is the keyspace's tenant id, by which links know it.
 	Tenant uint64
@@ -54,7 +62,8 @@ func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (polic
 	return policy, err
 }
 
-// findPolicy does the work of Terms, given the saved catalogs and the histories of the name.
+// findPolicy does the work of Terms. catalogs are the saved catalogs, oldest first. histories has
+// the stored data of each group that has had the name, oldest first.
 func (r *Reader) findPolicy(
 	ctx context.Context,
 	catalogs []piece,
@@ -74,6 +83,7 @@ func (r *Reader) findPolicy(
 	if err != nil {
 		return policy, err
 	}
+	// If a later group has had the name, admit only the clients that it admits too.
 	if n := len(histories); n > 0 && histories[n-1].pieces[0].Group != id {
 		later, err := r.lastPolicy(ctx, catalogs, newest, name, histories[n-1].pieces[0].Group)
 		if err != nil {
@@ -95,13 +105,18 @@ func (r *Reader) lastPolicy(
 	name string,
 	id wire.GroupID,
 ) (_ Terms, err error) {
+	// The keyspace is gone if its group is deleted, or if the group was replaced and the name has
+	// become free since.
 	isGone := func(c savedCatalog) bool {
 		g, _ := c.FindGroup(id)
 		_, exists := c.Keyspace(name)
 		return isDeleted(c.View, id) || g.FormerName == name && !exists
 	}
 	if isGone(c) {
-		var readErr error // The error of the last catalog that the search has passed.
+		var readErr error // The error from reading c.
+		// The search leaves its result in c: the last catalog in which the keyspace is not gone. An
+		// unreadable catalog counts as such, so it causes an error only if it ends up as
+		// that result.
 		sort.Search(len(catalogs)-1, func(i int) bool {
 			older, err := r.readCatalog(ctx, catalogs[i])
 			if err == nil && isGone(older) {

@@ -15,7 +15,20 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// Plan is the difference between a File and a cluster.
+// Plan is the difference between a File, which declares keyspaces and settings, and a cluster. It
+// is made in three steps:
+//  1. The file is sent to a node, which describes the present state. The node also checks each
+//     declared setting that differs, and returns the result as a trial.
+//  2. A planner compares the file with that description. For each difference it adds a Change to
+//     show to the operator, and a step, which is the request that makes the change.
+//  3. The backup is searched for earlier data under the names of new keyspaces (CheckPast).
+//
+// The steps are grouped in phases, which run in this order: protecting, defaulting (the cluster's
+// settings), creating, bindingCAs, admitting and resizing. Because of that order, an interrupted
+// run leaves no keyspace with less protection than it has before or after the whole run.
+//
+// A single command, such as one that changes a quota, is planned as a File too, to get the same
+// warnings. File.origin tells the two apart.
 type Plan struct {
 	// State is what the plan was made from.
 	State *State
@@ -30,14 +43,15 @@ type Plan struct {
 	// Replaced lists the earlier keyspaces that had data, and whose names the plan gives to empty
 	// keyspaces.
 	Replaced []ops.PastKeyspace
-	// Unmet says what PrepareWhatFits has left out.
+	// Unmet describes the settings that PrepareWhatFits has left out.
 	Unmet []string
-	// Standby says what the cluster follows, and what keeps it from that. It is nil unless the file
-	// declares a standby.
+	// Standby says what the cluster would follow as a standby, and what prevents that. It is nil
+	// unless the file declares a standby.
 	Standby *ops.StandbyPlan
 
 	steps [phases][]step
-	// accepted is set by Review, for Spelling.
+	// accepted has the values of settings as the cluster has accepted them in Review. Spelling
+	// returns them.
 	accepted map[fieldRef]string
 }
 
@@ -74,8 +88,9 @@ func (c Change) String() string {
 	return fmt.Sprintf("~ %s: %s %s -> %s", subject(c.Keyspace), c.Field, c.From, c.To)
 }
 
-// ForPeople is String with a quota in the unit in which it was probably written: 2GB, where
-// programs compare 1953125KiB. A number of revisions gets its unit too.
+// ForPeople is like String, but shows a quota in the unit in which it was probably written. For
+// example, it shows 2GB where String has 1953125KiB. A compaction setting that counts revisions
+// gets its unit too.
 func (c Change) ForPeople() string {
 	for _, text := range []*string{&c.From, &c.To} {
 		if size, ok := textutil.ParseSize(*text); ok && c.Field == "quota" {
@@ -87,9 +102,9 @@ func (c Change) ForPeople() string {
 	return c.String()
 }
 
-// Prepare checks all of f, and returns what it would change. Like Read, it proposes nothing. It is
-// as cheap too, except that the backup is searched for each keyspace that is to be created. Its own
-// errors are ErrInvalid and *HadDataError.
+// Prepare checks all of f, and returns what it would change. Like Read, it writes nothing to the
+// cluster. It is as cheap as Read too, except that the backup is searched for each keyspace that is
+// to be created. Apart from the errors of its requests, it returns ErrInvalid and *HadDataError.
 func Prepare(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
 	plan, err := PrepareWithoutPast(ctx, c, f)
 	if err == nil {
@@ -138,7 +153,8 @@ func prepare(ctx context.Context, c ops.Sender, f *File) (*planner, error) {
 	return newPlan(f, &q, &d)
 }
 
-// planner builds a Plan.
+// planner builds a Plan. The embedded checker collects the mistakes in the file: refuse records
+// one, and planning goes on.
 type planner struct {
 	checker
 	plan      Plan
@@ -168,11 +184,15 @@ func newPlan(f *File, q *ops.Declaration, d *ops.Description) (*planner, error) 
 	p.findIssuers(q)
 	p.changeSettings("", f.Cluster.Settings, state.Settings, d.Trials)
 	for i := range d.Keyspaces {
+		// Skip a keyspace if a single command would create it although it exists, or change it
+		// although it does not. The cluster refuses such a command itself.
 		if !f.concerns(p.exists(f.Keyspaces[i].Name)) {
 			continue
 		}
 		before := len(p.plan.Changes)
 		p.keyspace(&f.Keyspaces[i], q.Keyspaces[i].Trust, &d.Keyspaces[i])
+		// Check whether these changes conflict with a Kubernetes resource that manages the
+		// keyspace.
 		p.leaveToResource(f.Keyspaces[i].Name, p.plan.Changes[before:])
 	}
 
@@ -189,6 +209,8 @@ func newPlan(f *File, q *ops.Declaration, d *ops.Description) (*planner, error) 
 	return p, nil
 }
 
+// exists reports whether a keyspace exists before the plan is applied. The empty name stands for
+// the cluster, which always exists.
 func (p *planner) exists(keyspace string) bool {
 	_, found := p.plan.State.Keyspaces[keyspace]
 	return found || keyspace == ""
@@ -256,6 +278,8 @@ func wantedAccess(want *Keyspace, trust []ops.TrustedCA, current *ops.DescribedK
 func (p *planner) changeSettings(keyspace string, written, current map[string]string, trials []ops.Trial) {
 	for _, t := range trials {
 		change := Change{Keyspace: keyspace, Field: t.Name, From: current[t.Name], To: t.Value}
+		// A keyspace's value is set after the cluster's settings, unless it does not depend on them
+		// (Early).
 		when := creating
 		if t.Early {
 			when = protecting
@@ -263,6 +287,8 @@ func (p *planner) changeSettings(keyspace string, written, current map[string]st
 
 		switch _, known := current[t.Name]; {
 		case !known:
+			// A problem is recorded in two forms, here and in the next case. Prepare uses the
+			// refusal, and PrepareWhatFits the sentence in unmet.
 			p.refuse(fieldRef{keyspace, t.Name}, "%s", unknown("setting", t.Name, slices.Sorted(maps.Keys(current))))
 			p.unmet.add(keyspace, fmt.Sprintf("the setting %.40s is not copied, because this version does not know it",
 				t.Name))
@@ -293,6 +319,8 @@ func (p *planner) changeSettings(keyspace string, written, current map[string]st
 	}
 }
 
+// changeQuota plans the change to the quota that want declares. current is the present quota, or 0
+// if no replica has reported it yet. size is the keyspace's present size.
 func (p *planner) changeQuota(when phase, want *Keyspace, current, size int64) {
 	// Check for an unchanged quota first, since a program may have set one that ParseQuota refuses.
 	if n, _ := textutil.ParseSize(want.Quota); want.Quota == "" || n == current && current > 0 {
@@ -339,8 +367,9 @@ func (p *planner) toggle(
 	if change.TakesAccessAway() {
 		when = protecting
 	}
-	// Warn of the effect, unless the change only restricts a new keyspace, or the commands suspend
-	// and resume make it, whose names say what they do.
+	// Warn of the effect, except in two cases. A restriction of a new keyspace takes nobody's
+	// access away. And the commands suspend and resume need no warning, because their names say
+	// what they do.
 	if (p.exists(name) || when == admitting) && (field != "suspended" || p.file.origin == fromFile) {
 		p.rights.add(name, toggleEffects[field+" "+change.To])
 	}

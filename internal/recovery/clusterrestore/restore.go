@@ -25,7 +25,8 @@ var (
 	// ErrBackup asks for access to the backup that a source's catalog names, or for
 	// Request.WithoutBackup. It wraps the cause too.
 	ErrBackup = errors.New("the cluster's backup may have later writes, but cannot be read")
-	// ErrLives asks for the life of the backup.
+	// ErrLives says that the backup has a later life (history of the cluster) than the other
+	// sources belong to. It asks the caller to choose a life in Request.Backup.
 	ErrLives = errors.New("the backup has a later history of this cluster")
 	// ErrMismatch asks for fewer sources.
 	ErrMismatch = errors.New("the sources do not belong together")
@@ -34,16 +35,17 @@ var (
 // Request describes one restore.
 type Request struct {
 	// From has the sources: data directories of stopped nodes, archives, and at most one directory
-	// or S3 URL of a backup. Without the latter, the backup that the others' catalog names is
-	// read too.
+	// or S3 URL of a backup. If From has no backup, the backup that is named in the catalog of the
+	// other sources is read too.
 	From []string
-	// Backup has the life, the private keys and the access to S3. Its URL is ignored.
+	// Backup says which life of the backup to read, and has the private keys and the access to S3.
+	// Its URL is ignored.
 	Backup backup.Source
 	// At, if not zero, is the moment to go back to. Only a backup has earlier moments, so it must
 	// be the only source.
 	At time.Time
-	// Node is the node to make. Its Nodes must have only itself. Archive and the bumps are ignored,
-	// and a dry run uses only Dir.
+	// Node describes the node to make. Node.Nodes must list only that node. Its fields Archive,
+	// BumpRevision and BumpTime are ignored, and a dry run uses only Dir.
 	Node restore.Config
 	// DryRun returns the plan and writes nothing. It reads no keyspace from a backup, so it finds
 	// missing objects, but not damaged ones.
@@ -83,8 +85,8 @@ type Result struct {
 	BackupSettings catalog.Backup
 	// Groups is sorted by id, and begins with group 0, the catalog.
 	Groups []Group
-	// Losses are the known ones that belong to no single group. Notes are what else an operator
-	// should know.
+	// Losses describes the known losses that belong to no single group. Notes are what else an
+	// operator should know.
 	Losses, Notes []string
 	// Restored describes the new directory. It is zero if none was made.
 	Restored restore.Restored
@@ -104,12 +106,15 @@ func (r *Result) HasLoss() bool {
 // crash it can be run again. Each run makes a cluster with an id of its own. Errors are the
 // refusals, *birth.ConfigError, and those of packages backup, salvage and restore.
 func Run(ctx context.Context, q Request) (Result, error) {
+	// Archive only names the sources in error messages here.
 	q.Node.Archive = strings.Join(q.From, ", ")
 	if err := q.check(); err != nil {
 		return Result{}, err
 	}
 
 	if q.DryRun {
+		// A dry run reads no keyspace, so it needs a full listing of the backup to find missing
+		// objects.
 		ctx = saved.Thorough(ctx)
 	}
 	s, err := openSources(ctx, &q)
@@ -127,6 +132,7 @@ func Run(ctx context.Context, q Request) (Result, error) {
 	}
 
 	r := p.result()
+	// Tell the operator what the new cluster does not carry over from the lost one.
 	r.Notes = append(r.Notes, carry.ClusterNotes(property.WholeCluster, p.view)...)
 	if r.HasLoss() && !q.AcceptLoss {
 		return r, ErrLoss
@@ -134,6 +140,7 @@ func Run(ctx context.Context, q Request) (Result, error) {
 		return r, nil
 	}
 
+	// Raise each keyspace's revision by the clock, and not by a fixed amount.
 	q.Node.BumpRevision, q.Node.BumpTime = 0, time.Now()
 	restored, err := restore.RunFrom(q.Node, newStream(ctx, p, &q))
 	r = p.result()
@@ -141,6 +148,7 @@ func Run(ctx context.Context, q Request) (Result, error) {
 
 	r.Restored = restored
 	if revisions.Long(restored.Revision) {
+		// The revisions have more than 14 digits, which clients written in Lua round.
 		r.Notes = append(r.Notes, revisions.Warning)
 	}
 	return r, err

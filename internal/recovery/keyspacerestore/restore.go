@@ -70,15 +70,25 @@ type Result struct {
 	// Applied lists the saved trust, settings and revocations that the restore has applied.
 	// Withheld lists the others, each with the reason.
 	Applied, Withheld []string
-	// Notes has both as sentences, and what the trust does to the clients of other keyspaces.
+	// Notes has Applied and Withheld as sentences. It also says what the restored trust does to the
+	// clients of other keyspaces.
 	Notes []string
 }
 
 // Keyspace restores a keyspace. The result is valid after an error too, because revocations may
-// have been applied by then.
+// have been applied by then. An applier handles the saved policy, in these steps:
+//  1. prepare gets the confirmations, and repeats the saved revocations.
+//  2. announce records in the catalog that the rest of the policy is missing, so that status
+//     reports it if the restore is interrupted.
+//  3. The data is sent, and finish applies the rest of the policy.
+//
+// If the cluster refuses the data, withdraw removes the records of step 2. They stay if the outcome
+// is unknown, since the keyspace may exist then.
 func Keyspace(ctx context.Context, c Cluster, q Request) (r Result, err error) {
 	a := &applier{cluster: c, name: q.Name, timeout: q.Timeout}
 	if q.Options.Replace && !q.Options.Renumber && q.Source.bump != nil {
+		// The bump is added to the restored revision, to lift it above all that the name has had. A
+		// restore with Renumber lowers the revisions on purpose, and gets none.
 		bump, err := q.Source.bump(ctx, a.liveRevision(ctx))
 		if err != nil {
 			return r, err
@@ -115,12 +125,16 @@ func (a *applier) liveRevision(ctx context.Context) int64 {
 	return 0
 }
 
-// prepare gets the confirmations. If the restore brings back a keyspace whose name is free, it also
-// loads the saved policy and applies its revocations.
+// prepare gets the confirmations, and decides what happens to the saved policy:
+//   - Without Options.Replace, the result is a copy, which does not get the policy.
+//   - With Replace and a live keyspace of that name, the live policy stays.
+//   - With Replace and a free name, the keyspace is brought back. Unless DataOnly is set, prepare
+//     loads the saved policy and applies its revocations.
 func (a *applier) prepare(ctx context.Context, q *Request) error {
 	if !q.Options.Replace {
 		return a.prepareCopy(ctx, q)
 	}
+	// Read the settings only to learn whether a keyspace has the name.
 	err := a.call(ctx, func(ctx context.Context) error {
 		_, err := a.cluster.KeyspaceSettings(ctx, a.name)
 		return err
@@ -138,7 +152,7 @@ func (a *applier) prepare(ctx context.Context, q *Request) error {
 		return err
 	}
 	policy, err := q.Source.policy(ctx)
-	if backup.IsUnsound(err) { // The data is useful without the policy.
+	if backup.IsUnsound(err) { // The policy is damaged or missing. Restore the data anyway.
 		a.unreadable = true
 		a.withheld = append(a.withheld, fmt.Sprintf("any trust, settings and revocations: %v", err))
 		return nil

@@ -61,7 +61,8 @@ func ReadClusterSources(s *cmdline.Settings) clusterrestore.Request {
 		WithoutBackup: s.On("without-backup"),
 	}
 	shell.ReadRequired(s, "from")
-	if len(q.From) == 1 && bucket.IsS3(q.From[0]) { // Paths splits only lists of local paths.
+	// s.Paths leaves a value that begins with an S3 URL unsplit.
+	if len(q.From) == 1 && bucket.IsS3(q.From[0]) {
 		q.From = strings.Split(q.From[0], ",")
 	}
 	return q
@@ -203,6 +204,8 @@ func classifyClusterRestoreError(err error) error {
 		return err
 	}
 
+	// Use the general classification if it recognizes the error. Unknown errors and network errors
+	// are classified as errors of the backup.
 	if e := exit.Classify(exit.ClassifyFileError(err)); e.Code != exit.Internal && e.Name != "network" {
 		return e
 	}

@@ -31,6 +31,12 @@ func groupRecoverCommand(sh *shell.Shell) *cli.Command {
 
 // groupRecover recovers groups of the plain store (kv) whose majority was removed from the cluster.
 // It asks for a plan for each group, has the user confirm the losses, and carries the plans out.
+//
+// One type, ops.GroupRecovery, is both the plan and the result. Done says that the group has a
+// quorum. Source is the node with the most up-to-date surviving replica, from which the group is
+// recovered. A group without a quorum and without a Source has no replica left, and can only be
+// replaced by an empty group, its Successor. Backup.Ahead says that the backup has more of the
+// group than the survivors.
 func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	var named []wire.GroupID
 	if len(s.Args) > 0 {
@@ -75,6 +81,7 @@ func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 
 		switch {
 		case dryRun, len(loss.Costs) == 0:
+			// Only print the plans. If there is no cost, no group needs a recovery.
 		case len(empty) > 0 && !acceptEmpty:
 			return exit.New(
 				exit.Refused,
@@ -130,6 +137,7 @@ func groupRecoveryText(groups []ops.GroupRecovery) string {
 			lines = append(lines, g.Backup.Describe())
 		}
 		if g.NewIncarnation {
+			// The recovery has made the backup begin a new life (a separate history).
 			lines = append(lines, newLifeText)
 		}
 	}

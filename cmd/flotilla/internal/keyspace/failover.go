@@ -21,6 +21,14 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// This file has the commands "keyspace switch --all" and "keyspace finish --all", which act on a
+// whole site. A site is a source cluster together with the keyspaces here that follow it. Package
+// failover does the work, and calls each of those keyspaces a tenant.
+//
+// In a planned switch, the source is made to refuse writes, and each keyspace then takes them
+// itself. With --source-lost, the keyspaces take over without the source, which is called a
+// promotion. In both cases, finish later ends the links to the source.
+//
 // minLeaderWait is how long a command for a site waits for a group that has no leader, unless
 // --timeout is longer. It allows for several elections.
 const minLeaderWait = 10 * time.Second
@@ -50,9 +58,8 @@ func readNameOrAll(s *cmdline.Settings, withAll ...string) string {
 	return shell.ReadKeyspaceNames(s, 1)[0]
 }
 
-// withSite connects, finds the site that the flags choose, and runs fn with its progress shown on
-// stderr. A site is the source cluster together with the keyspaces here that follow it. Package
-// failover calls each of those keyspaces a tenant.
+// withSite connects, finds the site that the flags choose, and runs fn with its progress shown
+// on stderr.
 func withSite(
 	ctx context.Context,
 	sh *shell.Shell,
@@ -63,6 +70,7 @@ func withSite(
 	x := s.Find("following")
 	if s.Given("following") {
 		var err error
+		// true makes https the default scheme.
 		choice.Following, err = source.ParseEndpoints(s.Items(x), true)
 		if err != nil {
 			s.Invalid(x, "%v", err)
@@ -124,6 +132,8 @@ func switchAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, q ops.
 			}
 
 			pending := site.Filter((*failover.Tenant).Pending)
+			// After a refusal because of failed checks, those checks are printed too. Any other
+			// error is returned as it is.
 			refusal := site.Switch(c.BaseCtx, o)
 			switch {
 			case errors.Is(refusal, failover.ErrNotLost):
@@ -214,8 +224,8 @@ func printFailover(
 	message := failoverText(site, o, pending, shown)
 	show := func() error {
 		defer sh.PrintNotes(site.Notes)
-		// Print the keyspaces' notes only for a promotion. Those of a planned switch are about
-		// etcd's probes and jobs.
+		// Print the keyspaces' notes only for a promotion. The notes of a planned switch are advice
+		// on etcd's own probes and jobs.
 		if refusal == nil && o.Request.SourceLost {
 			defer sh.PrintNotes(foldedNotes(slices.DeleteFunc(slices.Clone(pending), (*failover.Tenant).Failed)))
 		}
@@ -229,6 +239,8 @@ func printFailover(
 	}
 
 	_ = show() // The failure matters more than a failed print.
+	// The exit code for a refusal promises that nothing has changed. So it is not used if a
+	// keyspace has switched in this run, or may have.
 	changed := func(t *failover.Tenant) bool {
 		return t.Switched || errors.Is(t.Err, client.ErrOutcomeUnknown)
 	}
@@ -270,13 +282,15 @@ func failoverText(site *failover.Site, o failover.Options, pending []*failover.T
 		text += fmt.Sprintf("; %d had switched before", earlier)
 	}
 	if longestPause > 0 {
+		// meanTime with a count of 1 only formats the microseconds.
 		text += "; the longest pause of writes was " + meanTime(longestPause, 1)
 	}
 	return text
 }
 
 // finishAll is "keyspace finish --all". It ends the links of the keyspaces that have switched. A
-// refusal for one keyspace does not stop the others.
+// refusal for one keyspace does not stop the others. It sets Choice.SourceLost only so that finding
+// the site does not wait for the source.
 func finishAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	force, yes := s.On("force"), s.On("yes")
 	return withSite(

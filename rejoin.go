@@ -115,7 +115,8 @@ func (h *Host) handleRefusal(e quictransport.Event) {
 	if h.detectSplitBrain(e) {
 		return
 	}
-	switch self := h.identity.NodeID; { // one peer's report is not enough: it may lie
+	// one peer may lie, so the local catalog must agree about the generation
+	switch self := h.identity.NodeID; {
 	case e.Said() == quictransport.ReasonGeneration && h.meta.generation(self) != h.identity.Generation:
 		h.abandonDirectory(birth.RefusedGeneration(self))
 	case e.Said() == quictransport.ReasonShutOut, e.Said() == quictransport.ReasonRemoved:

@@ -21,7 +21,8 @@ const quickTries = 2
 
 // backoff is the growing delay between the tries of one request.
 type backoff struct {
-	next  time.Duration
+	next time.Duration
+	// quick is how many of the quickTries are left.
 	quick int
 	// refusal is why a node could not serve the last try, or nil. It explains the failure if the
 	// caller's deadline cuts off the next try.
@@ -57,9 +58,9 @@ func endedBy(ctx context.Context, err error) bool {
 	return ctx.Err() != nil && errors.Is(err, context.Cause(ctx))
 }
 
-// asRefusal returns err if it is a node's answer of the class "unavailable", and nil otherwise.
-// Only such an answer may be reported in place of a later timeout, which has the same class,
-// because callers act on the class.
+// asRefusal returns err if it is a node's answer of the class "unavailable", and nil otherwise. A
+// refusal is reported in place of a later timeout, which has that class too. Callers act on the
+// class, so an answer of another class must not take the timeout's place.
 func asRefusal(err error) error {
 	if protocol.ClassOf(wire.CodeOf(err)) != protocol.ClassUnavailable {
 		return nil
@@ -98,8 +99,8 @@ func (c *Client) try(
 	switch op := requestop.Of(q); {
 	case op == nil:
 	case !op.AllowedIn(uint16(cn.version)):
-		// Answer as a newer node would that lacks the command, so that the caller tries
-		// other nodes.
+		// The node's protocol version lacks the operation. For a command, answer as a newer node
+		// would that does not know it, so that the caller tries other nodes.
 		if q.Kind == protocol.KindCommand {
 			return protocol.Reply{Kind: protocol.ReplyCommand, Outcome: protocol.OutcomeInvalid}, false, nil
 		}

@@ -58,7 +58,7 @@ type fileSystem interface {
 	// power cut.
 	syncDir(dir string) error
 	list(dir string) ([]string, error)
-	// syncData makes a journal durable, and commit a transaction.
+	// syncData makes a journal durable. commit commits a transaction of bbolt.
 	syncData(f *os.File) error
 	commit(tx *bolt.Tx) error
 }

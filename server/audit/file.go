@@ -15,13 +15,14 @@ type file struct {
 	path  string
 	limit int64
 	kept  int
-	// synced makes each write durable. The busy files do without, because they may share their disk
-	// with the Raft log.
+	// synced makes each write durable. The busy files, of accesses and writes, are not synced,
+	// because they may share their disk with the Raft log.
 	synced bool
 }
 
 // append adds whole lines, or none.
 func (f file) append(lines []byte) (err error) {
+	// Rotate first if the lines would take a file that is not empty beyond its limit.
 	if info, err := os.Stat(f.path); err == nil &&
 		len(lines) > 0 &&
 		info.Size() > 0 &&

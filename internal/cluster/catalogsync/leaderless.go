@@ -77,8 +77,9 @@ func BestEffort(ctx context.Context) context.Context {
 	return context.WithValue(ctx, bestEffortKey{}, effort{})
 }
 
-// EvenAlone is BestEffort for the way back from a disaster. A node that reaches no peer then relies
-// on its own catalog. For other work it refuses, so that the client asks another node.
+// EvenAlone is BestEffort for the work of recovering from a disaster. A node that reaches no peer
+// then relies on its own catalog. Under plain BestEffort such a node refuses, so that the client
+// asks another node.
 func EvenAlone(ctx context.Context) context.Context {
 	return context.WithValue(ctx, bestEffortKey{}, effort{evenAlone: true})
 }

@@ -1,5 +1,6 @@
-// Package peeraddr keeps a node's dnscache.Cache and Aliases over a restart, and fills the cache
-// from the node's peers.
+// Package peeraddr remembers the IP addresses of host names for a node. It keeps the node's
+// dnscache.Cache and Aliases in a file, so that they survive a restart, and fills the cache from
+// the node's peers.
 //
 // With the file, a cluster starts while its name servers are dead. With the peers' help, two nodes
 // that have both moved find each other while their names are out of date, if each reaches a third.
@@ -42,14 +43,15 @@ var (
 	fileFormat = level.Numbered.Format(File)
 
 	codec = record.Codec{Limits: record.Limits{"addr": 1024}}
-	// service returns the entries of the peers that a node is connected to.
+	// service returns a node's cache entries for the peers that it is connected to.
 	service = peerrpc.NewService("flotilla.resolved", peerrpc.Empty, peerrpc.Record[entries](&codec))
 )
 
 // entries is the content of File, and the answer of service.
 type entries struct {
 	Format uint64
-	Of     []dnscache.Entry
+	// Of has entries of Keeper.Book.
+	Of []dnscache.Entry
 	// Bucket and Aliases are only in the file.
 	Bucket  []dnscache.Entry `record:",optional"`
 	Aliases []string         `record:",optional"`
@@ -69,7 +71,8 @@ type Keeper struct {
 	own      []string
 	storeNow chan struct{}
 	self     Self
-	// widened has, by network, the name in whose place a socket listens on all addresses.
+	// widened has, for "udp" and "tcp", the host name that a socket was to listen on, if it listens
+	// on all addresses instead (see ownname.go).
 	widened map[string]string
 }
 

@@ -61,7 +61,7 @@ func Bumped(from, to int64) bool {
 }
 
 // Skipped reports whether a keyspace that had the revision from, and is compacted at to, looks as
-// if a bump lay between. A distance below minDistance is more likely to come from ordinary writes.
+// if a bump lay between. A distance below shortest is more likely to come from ordinary writes.
 func Skipped(from, to int64) bool {
 	const shortest = 500_000
 	return to-from >= shortest && Bumped(from, to)

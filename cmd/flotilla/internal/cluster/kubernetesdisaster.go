@@ -132,8 +132,8 @@ func kubernetesRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 	})
 }
 
-// releasedRecoverCommand matches the command in the advice of the releases up to 0.5, which send
-// no facts beside it.
+// releasedRecoverCommand matches the command in the advice of the releases up to 0.5. Those send
+// the advice only as text, without the structured Finding.Facts.
 var releasedRecoverCommand = regexp.MustCompile("`flotilla cluster recover --gone [^`]+`")
 
 // adviseChart rewrites the advice for a lost quorum if the command runs in a pod of the Helm chart.

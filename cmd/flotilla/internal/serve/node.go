@@ -84,8 +84,9 @@ func startNode(ctx context.Context, o options, log *slog.Logger) (_ *node.Node, 
 	return startInPod(names.WithAddresses(ctx), cfg, release)
 }
 
-// self describes the node to the Keeper that opens its TCP ports. Only the etcd port can have a
-// name and no authentication: refuseExposedHTTP takes any name but localhost for a public address.
+// self describes the node to the peeraddr.Keeper that opens its TCP ports. Unguarded is the address
+// of a port without authentication. Only the etcd port can be one and still have a host name: for
+// the HTTP port, refuseExposedHTTP treats any name but localhost as a public address.
 func (o options) self(log *slog.Logger) peeraddr.Self {
 	c := &o.node
 	self := peeraddr.Self{

@@ -32,8 +32,9 @@ func Command(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// A peer notices a dead node within an election timeout, and dials it within redialBackoff.
-// maxBootstrapWait bounds the wait for that.
+// A node that bootstraps a cluster first waits for the members of an earlier cluster to dial it.
+// Such a peer notices a dead node within an election timeout, and dials it within redialBackoff.
+// maxBootstrapWait bounds that wait.
 const (
 	redialBackoff    = 1500 * time.Millisecond
 	maxBootstrapWait = 10 * time.Second

@@ -15,12 +15,16 @@ import (
 )
 
 const (
-	// bannedLabel precedes the list of nodes in the text of a ban. QUIC closes a connection with
-	// only a code and a text, and released nodes look for this label, so it never changes. Release
-	// 0.4 sends no list, and shows it as any other text.
+	// A node is banned if it was removed from the cluster, or shut out by a recovery of group 0.
+	// Its connections are closed with a text that also lists the other nodes banned for the same
+	// reason, and Event.Banned reads that list.
+	//
+	// bannedLabel precedes the list in the text. QUIC closes a connection with only a code and a
+	// text, and released nodes look for this label, so it never changes. Release 0.4 sends no list,
+	// and shows a list that it receives as ordinary text.
 	bannedLabel = "; refused are nodes "
-	// maxBannedNamed bounds that list, because the text must fit into one packet. The highest ids
-	// are named.
+	// maxBannedNamed bounds that list, because the text must fit into one packet. A longer list is
+	// cut down to the highest ids.
 	maxBannedNamed = 32
 )
 
@@ -41,8 +45,8 @@ func (t *Transport) RemovePeer(id wire.NodeID) {
 	t.forgetIfUnusedLocked(p)
 }
 
-// ShutOut bans nodes: it adds to those whose current and future connections are closed with
-// ReasonShutOut. Nothing undoes it.
+// ShutOut bans more nodes. Their current and future connections are closed with ReasonShutOut.
+// Nothing undoes it.
 func (t *Transport) ShutOut(ids []wire.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -83,7 +87,7 @@ func certificateOf(qc *quic.Conn) *x509.Certificate {
 }
 
 // refuseRevoked returns the refusal of a node whose certificate is revoked, and nil for any other.
-// Unlike a ban, it ends when the node shows another certificate.
+// Unlike a ban, this refusal ends when the node shows another certificate.
 func (t *Transport) refuseRevoked(node wire.NodeID, certificate *x509.Certificate) *CloseError {
 	if certificate == nil || t.cfg.Revoked == nil {
 		return nil
@@ -111,8 +115,9 @@ func bannedText(sorted []wire.NodeID) string {
 	return bannedLabel + strings.Join(words, ",")
 }
 
-// Banned returns the nodes that the peer refuses for the same reason as this one, if that is
-// ReasonShutOut or ReasonRemoved. The list may lack some.
+// Banned applies to an event in which the peer has closed the connection with ReasonShutOut or
+// ReasonRemoved. It returns the nodes that the peer refuses for that reason. The list may lack
+// some. For any other event, Banned returns nil.
 func (e Event) Banned() (ids []wire.NodeID) {
 	closed, ok := errors.AsType[*CloseError](e.Err)
 	if !ok || e.Said() != ReasonShutOut && e.Said() != ReasonRemoved {

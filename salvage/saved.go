@@ -11,8 +11,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Open is Save for flotilla's own restore, which compares the groups with other sources and needs
-// no archive. Of cfg it uses Dirs, NewMachine and Kept.
+// Open examines the data directories of a lost cluster as Save does, but writes no archive. It is
+// for flotilla's own restore, which compares the groups with other sources. Of cfg it uses Dirs,
+// NewMachine and Kept.
+//
+// A job does the work in three steps. It opens the directories, finds those that are outdated
+// copies (reverted), and traces a history for each group. A history is a saved state and the log
+// entries to apply to it, which may come from different directories. Each group also gets a
+// verdict, which says whether its history has all acknowledged writes. This file converts those
+// results to the types of package saved.
 func Open(ctx context.Context, cfg Config) (*saved.Cluster, error) {
 	j := &job{cfg: cfg, terse: true}
 	for _, step := range []func(context.Context) error{j.open, j.findReverted, j.traceGroups} {
@@ -61,6 +68,7 @@ func (j *job) describe(h *history, found *Group) *saved.Group {
 	case found.Verdict == Complete:
 		g.Committed = g.Index // a new leader would commit the end of the log
 	case len(found.Absent) > 0:
+		// The logs of these voters were not given or are not intact, and may have had later writes.
 		absent := strings.Trim(fmt.Sprint(found.Absent), "[]") // as in "2 3"
 		g.Lacks = "writes that reached only node " + strings.ReplaceAll(absent, " ", " or ")
 	default:
@@ -75,8 +83,8 @@ func (j *job) describe(h *history, found *Group) *saved.Group {
 	return g
 }
 
-// opener returns the saved.Group.Open of the state at the end of h. For a group without a usable
-// replica, that is the state of a new machine.
+// opener returns the function for saved.Group.Open, which yields the state at the end of h. For a
+// group without a usable replica, that is the state of a new machine.
 func (j *job) opener(h *history, at saved.Position) func(context.Context) (saved.State, error) {
 	return func(ctx context.Context) (saved.State, error) {
 		entry, _ := j.catalog.FindGroup(h.group)

@@ -15,9 +15,9 @@ import (
 )
 
 // export streams the group's snapshot as fast as the client reads, so that each side holds only a
-// few chunks. A connection may run one export at a time, and a node up to limits.exports. The last
-// chunk is returned instead of sent, so that both slots are free by the time the client gets it and
-// asks for the next snapshot.
+// few chunks. An export takes two slots: the only one of its connection, and one of the node's
+// limits.exports. The last chunk is returned instead of sent, so that both slots are free by the
+// time the client gets it and asks for the next snapshot.
 func (t *task) export() (protocol.Reply, *wire.Error) {
 	c := t.conn
 	if !c.exporting.CompareAndSwap(false, true) {
@@ -41,6 +41,8 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 	defer stop()
 	ctx := out.ctx
 	if t.group == ops.NewestReachableCatalog {
+		// This id is no real group. It asks for group 0 even if that has no leader: the newest
+		// catalog that the node can reach will do, or its own if it reaches no peer.
 		ctx = catalogsync.EvenAlone(ctx)
 		t.group = wire.MetadataGroup
 	}
@@ -55,8 +57,8 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 	return protocol.Reply{Kind: protocol.ReplyExport, Value: out.buf}, nil
 }
 
-// startChunks returns the writer of t's chunks. It sends keep-alives until stop, which also ends
-// its context.
+// startChunks returns the writer of t's chunks. The writer sends keep-alives until stop is called,
+// which also cancels the writer's context.
 func (t *task) startChunks() (out *chunkWriter, stop func()) {
 	ctx, cancel := context.WithCancel(t.conn.ctx)
 	out = &chunkWriter{ctx: ctx, c: t.conn, id: t.id}
@@ -71,7 +73,7 @@ func (t *task) startChunks() (out *chunkWriter, stop func()) {
 // chunkWriter is an io.Writer whose bytes reach the client as replies. One goroutine writes;
 // keepAlive runs beside it.
 type chunkWriter struct {
-	ctx context.Context // of the one export
+	ctx context.Context // ends with the export
 	c   *clientConn
 	id  uint64
 	buf []byte

@@ -62,7 +62,7 @@ func (f osFile) Size() (int64, error) {
 const readAheadBytes = 1 << 20
 
 // fromDisk returns a reader of the snapshot file with header h. It reads one byte beyond the
-// expected size, so that trailing bytes are noticed. A real file is read past the page cache,
+// expected size, so that trailing bytes are noticed. For a real file it bypasses the page cache,
 // because a caller that has read a whole snapshot without an error relies on the copy on the disk.
 func fromDisk(file io.ReaderAt, h *Header) io.Reader {
 	size := h.FileSize() + 1
@@ -88,8 +88,9 @@ func (osFiles) Create(path string) (File, error) {
 func (osFiles) Open(path string) (File, error) { return opened(os.OpenFile(path, os.O_RDWR, 0)) }
 func (osFiles) Remove(path string) error       { return os.Remove(path) }
 
-// Rename renames a file, or copies it if snap/ and recv/ lie on different volumes. The copy is
-// durable under its name before the original is removed.
+// Rename renames a file, or copies it if the two paths lie on different volumes. That can happen
+// when a received snapshot moves from recv/ to snap/. The copy is durable under its name before the
+// original is removed.
 func (osFiles) Rename(from, to string) error {
 	if err := os.Rename(from, to); !errors.Is(err, syscall.EXDEV) {
 		return err
@@ -100,7 +101,7 @@ func (osFiles) Rename(from, to string) error {
 	}
 	defer original.Close()
 
-	temp := to + tmpSuffix // a start removes it
+	temp := to + tmpSuffix // after a crash, the next start removes it
 	copied, err := fileutil.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err

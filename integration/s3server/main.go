@@ -50,6 +50,7 @@ func run(age s3age.Age, args []string) error {
 	}
 	fmt.Println(l.Addr())
 	s3 := gofakes3.New(backend).Server()
+	// If any flag is set, imitate a bucket that is slow or has a long history.
 	if young := s3; age != (s3age.Age{}) {
 		s3 = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { age.Serve(w, r, young) })
 	}

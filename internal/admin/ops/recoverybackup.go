@@ -35,7 +35,7 @@ type StillListing struct {
 	Objects uint64
 }
 
-// Error is for a client that does not ask again.
+// Error describes the situation as a timeout, for a client that does not send the request again.
 func (e *StillListing) Error() string {
 	return fmt.Sprintf("node %d cannot read %s in time, and has listed %d objects", e.Node, e.Place, e.Objects)
 }
@@ -96,7 +96,12 @@ func (c BackupCopy) Describe() string {
 		c.Name, c.Life, c.Revision, until)
 }
 
-// The commands with which a recovery uses the backup.
+// The commands with which a recovery uses the backup. inPart says that they are carried out by the
+// backup, which is an optional part of a node.
+//
+// A life is one history of the cluster in the bucket. A recovery that loses changes can leave them
+// behind in an earlier life. ReviewBackup finds such changes, and SettleBackup marks them as
+// dealt with.
 var (
 	// ReviewBackup says what the backup has of one keyspace that has no quorum or does not exist.
 	// Without a name it lists what recoveries of group 0 have lost. It needs no leader of group 0.
@@ -109,8 +114,8 @@ var (
 		Audit:  Quiet,
 		Traits: LongTimeout,
 	}).inPart(partRow[KeyspaceRequest, BackupReview]{part: backupPart, withoutPart: reviewWithoutBackup})
-	// SettleBackup records that the changes in some lives which recoveries had lost are restored,
-	// or were reported to the operator.
+	// SettleBackup records that some lives need no more attention. The changes in them that a
+	// recovery had lost are restored, or were reported to the operator.
 	SettleBackup = NewCommand[Lives, None](Op{
 		Name:   "backup settle",
 		Action: "close an earlier history of the backup",
@@ -146,7 +151,8 @@ func reviewWithoutBackup(p Parts) BackupReview {
 	return BackupReview{}
 }
 
-// admitRestoreGroup refuses at a drained node, because the group's first replica is made there.
+// admitRestoreGroup refuses if the node has no backup. It also refuses at a drained node, because
+// the group's first replica is made at the node that gets the request.
 func admitRestoreGroup(at Node, _ SavedGroup) error {
 	if at.Backup == nil && !at.Starting {
 		return ErrNoBackup
@@ -154,9 +160,9 @@ func admitRestoreGroup(at Node, _ SavedGroup) error {
 	return at.CheckTakesReplicas()
 }
 
-// BackupRecovery is a node's part of the backup, as recoveries and ShowPast use it. A
-// *backup.Shipper is one. It is the type of a field of server.Config, so its methods are fixed: the
-// handler of a new command takes a *backup.Shipper.
+// BackupRecovery is a node's part of the backup, as recoveries and ShowPast use it. *backup.Shipper
+// implements it. Its methods are fixed, because it is the type of an exported field of
+// server.Config. The handler of a new command must therefore take a *backup.Shipper instead.
 type BackupRecovery interface {
 	Compare(context.Context, []Remains) (BackupComparison, error)
 	Review(ctx context.Context, keyspace string) (BackupReview, error)
@@ -183,7 +189,8 @@ type BackupReview struct {
 	LaterCatalogs []string
 	// Error says why the backup cannot be read.
 	Error string `cut:"text"`
-	// Listed, unless 0, says that Error is a StillListing, and has its Objects.
+	// Listed, unless 0, says that Error is the text of a StillListing. It is then the number of
+	// objects that the node has listed.
 	Listed uint64 `record:",optional"`
 }
 

@@ -29,7 +29,8 @@ type Position struct {
 	// Term is that of the state's last command or of a later entry, or 0 if it is not known.
 	Term wire.Term
 	// Committed is the last entry that the source knows to be committed. It is above Index if the
-	// source has lost entries, and below if the state includes the end of a log.
+	// source has lost entries. It is below Index if the state includes entries from the end of a
+	// log that are not known to be committed.
 	Committed wire.Index
 }
 
@@ -39,6 +40,8 @@ type Position struct {
 func (p Position) Newer(o Position) bool {
 	switch {
 	case p.Term == 0 || o.Term == 0:
+		// p must be longer, and one of two things must hold: p is committed at least up to the end
+		// of o, or all of p is committed and reaches beyond what o knows to be committed.
 		return p.Index > o.Index && p.Committed >= o.Index || o.Committed < p.Index && p.Index <= p.Committed
 	case p.Term != o.Term:
 		return p.Term > o.Term
@@ -61,8 +64,8 @@ type Group struct {
 	Fault string
 	// Damaged says that the state lacks keys from before its Index.
 	Damaged bool
-	// NewName is the name of a keyspace that may be missing from the catalog that is restored,
-	// because it is newer.
+	// NewName, unless empty, is the name of a keyspace that may be newer than the catalog that is
+	// restored, and so may be missing from it.
 	NewName string
 	// Open makes the state ready to be written, and is nil if the source has none. Groups are
 	// opened one at a time, by rising ids.
@@ -74,14 +77,14 @@ type State struct {
 	Position
 	// Fault says why the state ends before the Position of its Group, if it does.
 	Fault string
-	// Notes name damage that has cost nothing.
+	// Notes describe damage that was worked around without a loss.
 	Notes []string
 	// Write writes the body of a snapshot. It is called at most once, unless Repeatable says that
 	// it writes the same bytes each time.
 	Write      func(io.Writer) error
 	Repeatable bool
-	// Encoded, if not nil, passes the state to use as a whole snapshot. WriteArchive then copies
-	// that, and needs neither Write nor the Position.
+	// Encoded, if not nil, calls use with the state as a whole snapshot. WriteArchive then copies
+	// that snapshot, and needs neither Write nor the Position.
 	Encoded func(use func(snapshot io.Reader) error) error
 	// Close frees the scratch space. It may be nil.
 	Close func() error
@@ -130,7 +133,8 @@ type Stream interface {
 	// Each passes the snapshot of each data group to write. scratch is an empty directory on the
 	// node's disk.
 	Each(scratch string, write func(Snapshot) error) error
-	// Sum tells streams apart, and Bytes is how much was read. Both are valid after Each.
+	// Sum is a hash that tells streams apart, and Bytes is how much was read. Both are valid
+	// after Each.
 	Sum() [32]byte
 	Bytes() uint64
 }

@@ -23,8 +23,8 @@ func WriteAtomicMode(path string, data []byte, mode os.FileMode) error {
 	return writeThrough(CreateTemp, path, data, mode)
 }
 
-// WriteOwn is WriteAtomicMode with mode 0600, for a file that must stay this user's even in the
-// directory of another.
+// WriteOwn is like WriteAtomicMode with mode 0600, but the file always belongs to this process's
+// user. The other functions may give a new file to the owner of its directory (see OpenFile).
 func WriteOwn(path string, data []byte) error {
 	return writeThrough(os.CreateTemp, path, data, 0o600)
 }

@@ -61,7 +61,7 @@ func ReadDevFile() (DevFile, bool, error) {
 	return d, true, nil
 }
 
-// running reports whether the process that wrote d is there.
+// running reports whether the process that wrote d exists. Without a process id, it assumes so.
 func (d DevFile) running() bool {
 	return d.PID <= 0 || !errors.Is(syscall.Kill(d.PID, 0), syscall.ESRCH)
 }

@@ -239,8 +239,8 @@ func printFailover(
 	}
 
 	_ = show() // The failure matters more than a failed print.
-	// The exit code for a refusal promises that nothing has changed. So it is not used if a
-	// keyspace has switched in this run, or may have.
+	// If a keyspace has switched in this run, or may have, the failure is reported as an incomplete
+	// switch and not as a refusal.
 	changed := func(t *failover.Tenant) bool {
 		return t.Switched || errors.Is(t.Err, client.ErrOutcomeUnknown)
 	}

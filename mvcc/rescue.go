@@ -18,6 +18,11 @@ import (
 
 // Loss describes the data that File.Rescue could not find in any file. It is zero if the rescued
 // state is complete.
+//
+// Rescue rebuilds a keyspace's state from damaged files, and its caller then applies the rest of
+// the Raft log to that state. If a key's value is lost, leaving the key out would change what later
+// commands do, and so their revisions. Rescue therefore writes a placeholder, a record with a
+// made-up value, and provides a command that deletes it in the end.
 type Loss struct {
 	// Keys lists, in order, the keys that existed and whose values are lost. The rescued state has
 	// a placeholder for each, with the original revisions, version and lease. So the later commands
@@ -30,16 +35,18 @@ type Loss struct {
 	// Finish holds commands that the caller must apply after the rest of the log. They delete the
 	// placeholders that no later command has overwritten.
 	Finish [][]byte
-	// Unread is the error of a read that the disk failed, if there was one. Another attempt may
-	// then recover more.
+	// Unread is the error of a read that failed with an I/O error, if there was one. The data may
+	// be intact in that case, so another attempt may recover more.
 	Unread error
 }
 
 // lostValue is the value of a placeholder.
 const lostValue = "flotilla: this value was lost"
 
-// lostKey is a key whose latest version is known from the index, but whose record, which holds the
-// value, is intact in no file.
+// lostKey is a key whose latest version is known from the index, but whose record is intact in no
+// file. A record is one change of a key, and holds the value. It is stored at a position, which is
+// a revision and a number within that revision (sub). The index gives each key's latest position,
+// with its revisions, version and lease.
 type lostKey struct {
 	key []byte
 	version
@@ -87,9 +94,11 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 	files := openSalvageSet(fileOwner{f.cluster, f.Group}, os.O_RDONLY, paths...)
 	defer files.close()
 
-	// A file has two headers, and so up to two commits. Patch the newer commit of every file in
-	// memory, each with the help of all other commits. A patched file is a better donor too.
-	var own *repairer // the repairer of f itself
+	// A file has two headers, and so up to two commits. Patch the newer commit of every file:
+	// replace its damaged tree nodes, in memory only, with the help of all other commits. The
+	// donors are patched too, because they can then serve more. A repairer does this for one
+	// commit, its base.
+	var own *repairer // the repairer whose base is the newer commit of f itself
 	for _, commit := range files.all {
 		if !commit.newest {
 			continue
@@ -110,6 +119,7 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 	if own == nil {
 		return Loss{}, cmp.Or(offlineError(files.err), os.ErrNotExist)
 	}
+	// Refuse to go on if the file is at another Raft index than when f was made.
 	if err := f.checkIndex(own.base.applied); err != nil {
 		return Loss{}, err
 	}
@@ -138,8 +148,9 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 // writePartial writes a state of which parts are lost, with placeholders for the lost values. It
 // makes two passes: the first finds out what is missing, and the second writes.
 func (r *repairer) writePartial(to io.Writer) (Loss, error) {
-	// Ignore fragments from newer replicas. They omit keys that were deleted since, and we could
-	// not report those keys as lost.
+	// A donor serves fragments, which are the entries in a range of keys. Ignore the fragments that
+	// come from a later state than the base's (Ahead). They omit keys that were deleted since, and
+	// we could not report those keys as lost.
 	for i, ask := range r.donors {
 		r.donors[i] = func(q fragmentQuery) []fragment {
 			return slices.DeleteFunc(ask(q), func(f fragment) bool { return f.Ahead > 0 })
@@ -149,7 +160,8 @@ func (r *repairer) writePartial(to io.Writer) (Loss, error) {
 		return Loss{}, err
 	}
 
-	// The dry run above has found the gaps. Describe them, and then write the state in earnest.
+	// The dry run above has found the gaps, the ranges that no file has. Describe them, and then
+	// write the state in earnest. The second pass must miss as many bytes as the first.
 	missing := r.missing()
 	loss, lost, err := r.describeLoss()
 	if err != nil {
@@ -174,6 +186,8 @@ func (r *repairer) describeLoss() (loss Loss, lost []lostKey, err error) {
 	}
 	loss.Share = float64(r.missing()) / float64(max(r.base.size(), 1))
 	addNote("%d of %d bytes are intact in no file", r.missing(), r.base.size())
+	// r.base has the counts that the file's header promises, and r has those that writeState
+	// has found.
 	if n := r.base.leases - r.leases; n > 0 {
 		addNote("%d leases are gone, and their keys no longer expire", n)
 	}
@@ -184,14 +198,17 @@ func (r *repairer) describeLoss() (loss Loss, lost []lostKey, err error) {
 		addNote("some users or roles are gone")
 	}
 
-	// Keep the gaps in the table of records. r.gaps starts afresh, for the scan of the index below.
+	// Take the gaps in the table of records out of r.gaps, and empty that list. The scan of the
+	// index below then fills it with the gaps of the index.
 	gaps := slices.DeleteFunc(r.gaps, func(gap span) bool { return gap.key[0] != tableRecords })
 	r.gaps = nil
 	if len(gaps) == 0 {
 		return loss, nil, nil
 	}
 
-	// A gap is a range of keys of the file. A record's key has its revision after the table's byte.
+	// A gap is a range of the file's own keys. Their first byte names the table, and in a record's
+	// key the revision follows. So the end of the last gap gives the last revision that may be
+	// missing.
 	last := min(readOrdered(gaps[len(gaps)-1].end[1:]), r.base.Revision)
 	addNote("changes up to revision %d are missing from the history: compact it before anybody reads or watches it",
 		last)

@@ -14,8 +14,20 @@ import (
 // beginFaults schedules each kind of fault that recurs. An interval of 0 in the plan turns a
 // fault off.
 //
-// In this file, chance(rng, n) is true n times in a thousand, and between draws a duration from
-// a range.
+// A run consists of rounds. In each round, faults are injected at random times until the healing
+// begins (s.heal.begun), in which the cluster must recover. Each fault schedules the next one of
+// its kind.
+//
+// This file uses these parts of the simulation:
+//
+//   - chance(rng, n) is true n times in a thousand, between draws a duration from a range, and pick
+//     draws one of its arguments.
+//   - s.after schedules a task in simulated time. h.after does so for the current incarnation of
+//     host h, and h.afterInEngine for a task that calls that host's engine.
+//   - Groups have the ids from 0 to s.plan.groups()-1. Group 0 is the catalog, so a data group is
+//     drawn from 1 on. h.watchers[g] is nil if h has no replica of group g.
+//   - s.plan.Election is the election timeout.
+//   - s.traceAndHash writes a line of the trace, and adds it to the hash of the run.
 func (s *Sim) beginFaults() {
 	p := &s.plan
 	// anywhere turns a fault of one host into a fault of a random host.
@@ -27,6 +39,8 @@ func (s *Sim) beginFaults() {
 	s.repeat(p.CutInterval, s.cut)
 	s.repeat(p.DiskInterval, anywhere(s.injectDiskFault))
 	s.repeat(p.TransferInterval, anywhere(s.transfer))
+	// In a managed run, stewards change the memberships, and the fault is an operator who moves a
+	// group. Otherwise the members are changed directly.
 	if p.Managed {
 		s.repeat(p.ChangeInterval, s.placeRandomly)
 	} else {
@@ -53,8 +67,8 @@ func (s *Sim) repeat(mean time.Duration, inject func()) {
 	}
 }
 
-// injectAfter injects a fault after d, and repeats it from then on. It does nothing if the round of
-// faults has ended by then.
+// injectAfter injects a fault after d, and then repeats it at intervals with the given mean. It
+// does nothing if the round's healing has begun by then, or if the round is over.
 func (s *Sim) injectAfter(d, mean time.Duration, inject func()) {
 	round := s.round
 	s.after(d, func() {
@@ -66,7 +80,8 @@ func (s *Sim) injectAfter(d, mean time.Duration, inject func()) {
 	})
 }
 
-// boostLoad makes the clients busy after about every third fault. Without load, its effects would
+// boostLoad makes the clients busy for three election timeouts, and schedules a few reads in that
+// time. It does so for about every third fault. Without load, the effects of a fault would
 // go unseen.
 func (s *Sim) boostLoad() {
 	if s.heal.begun || chance(s.rng, 650) {
@@ -90,7 +105,8 @@ func (s *Sim) probeRead(h *host) {
 			g = led + 1
 		}
 	}
-	// Skip a host that has no replica of g, or whose replica a recovery has left behind.
+	// Skip a host that has no replica of g. Also skip one that was given up in a recovery from a
+	// lost quorum, and whose history differs from the survivors' (forked).
 	if h.watchers[g] == nil || h.forked(g) {
 		return
 	}
@@ -179,7 +195,7 @@ func (s *Sim) cut() {
 	case 2: // one node can send but not receive, or the other way round
 		out := chance(s.rng, 500)
 		s.sever([]*host{one}, rest, out, !out)
-	case 3: // two sides with one node in both
+	case 3: // two sides that are cut from each other, and one node that reaches both
 		s.sever(rest[:len(rest)/2], rest[len(rest)/2:], true, true)
 	case 4: // any links
 		for _, l := range s.links {
@@ -187,7 +203,7 @@ func (s *Sim) cut() {
 				s.sever([]*host{l.a}, []*host{l.b}, chance(s.rng, 700), chance(s.rng, 700))
 			}
 		}
-	case 5: // one node flaps
+	case 5: // one node is cut off briefly, and more cuts follow soon
 		s.sever([]*host{one}, rest, true, true)
 		length = between(s.rng, 10*time.Millisecond, s.plan.Election/2)
 		for range s.rng.IntN(8) {
@@ -204,7 +220,7 @@ func (s *Sim) isCut() bool {
 }
 
 // sever cuts the links between two sets of hosts. forward cuts the direction from the first set to
-// the second, and back the opposite one.
+// the second, and back the opposite one. s.review lets the hosts notice the change after a delay.
 func (s *Sim) sever(first, second []*host, forward, back bool) {
 	for _, a := range first {
 		for _, b := range second {
@@ -243,7 +259,7 @@ func (s *Sim) injectDiskFault(h *host) {
 	}
 	s.stats.DiskFaults++
 	switch s.rng.IntN(5) {
-	case 0: // the log's next commit fails
+	case 0: // the log's next commit reports an error, and its data is either lost or kept
 		fate := logstoretest.Lost
 		if chance(s.rng, 500) {
 			fate = logstoretest.Kept
@@ -251,7 +267,7 @@ func (s *Sim) injectDiskFault(h *host) {
 		s.traceAndHash("node %d: the next commit fails, outcome %d", h.id, fate)
 		h.disk.failing = true
 		h.disk.FailNext(errIO, fate)
-	case 1: // the disk is full for a while
+	case 1: // the disk is full for a while; with noReserve, even group 0 cannot write
 		h.disk.full, h.disk.noReserve = true, chance(s.rng, 300)
 		d := between(s.rng, time.Millisecond, 30*time.Second)
 		s.traceAndHash("node %d: the disk is full for %v, tight %t", h.id, d, h.disk.noReserve)
@@ -294,8 +310,8 @@ func (s *Sim) transfer(h *host) {
 	})
 }
 
-// expect records a request at h that does not come from a client. Unless the process dies, answered
-// must be called exactly once.
+// expect records a request at h that does not come from a client, so that the checker expects an
+// answer to it. Unless the process dies, answered must be called exactly once.
 func (s *Sim) expect(h *host, what string) (answered func()) {
 	caller := s.checks.callers.Requested(func() string {
 		return fmt.Sprintf("%s on node %d", what, h.id)

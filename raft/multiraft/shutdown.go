@@ -27,10 +27,20 @@ func (e *Engine) Kill() {
 	_ = e.stop(context.Background())
 }
 
+// stop ends the engine, in two phases. Only the first call does the work, and the others wait
+// for it.
+//
+//  1. drain is the graceful phase. The workers keep running while they hand over their leaderships
+//     and finish the requests that they hold. It has a time limit, and Kill cuts it short.
+//  2. shutDown closes all queues, waits for the goroutines, and fails the requests that are left.
+//
+// The goroutines are of two kinds. The workers and the ticker (e.looping) always end promptly. The
+// log writer, the appliers and the savers (e.running) call the disk or a state machine, and may
+// hang there. So the wait for them is limited.
 func (e *Engine) stop(ctx context.Context) error {
 	e.closing.Store(true)
 	e.once.stop.Do(func() {
-		e.once.start.Do(func() {}) // from now on Start does nothing
+		e.once.start.Do(func() {}) // use up the Once, so that a later Start does nothing
 		if e.started.Load() {
 			e.drain(ctx)
 		}
@@ -39,7 +49,8 @@ func (e *Engine) stop(ctx context.Context) error {
 	return e.stopErr
 }
 
-// drain asks the workers to finish and waits for them.
+// drain asks the workers to finish their work, and waits until they have. It gives up when ctx
+// ends, after two election timeouts, or when the engine is killed or fails.
 func (e *Engine) drain(ctx context.Context) {
 	select {
 	case <-e.killed:
@@ -65,8 +76,8 @@ func (e *Engine) drain(ctx context.Context) {
 	}
 }
 
-// beginDrain has the workers hand over their leaderships. Each closes its channel drained when it
-// has nothing left to wait for.
+// beginDrain has the workers hand over their leaderships. Each worker closes w.drained when it has
+// nothing left to wait for.
 func (e *Engine) beginDrain() {
 	for _, w := range e.workers {
 		w.inbox.enqueueTask(func(w *worker) {
@@ -76,17 +87,20 @@ func (e *Engine) beginDrain() {
 	}
 }
 
-// checkDrained closes w.drained if no leadership is left to hand over and no entry is left to
-// wait for.
+// checkDrained closes w.drained if no leadership is left to hand over and no entry is left to wait
+// for. It looks only at the groups that are awake (w.ticking).
 func (w *worker) checkDrained() {
 	for _, g := range w.ticking {
+		// Nothing can finish at a replica that is out of service (it has no core), or after the log
+		// has failed permanently.
 		if g.core == nil || w.halted {
 			continue
 		}
 		v := g.view.Load()
 		// The only voter of a group has nobody to hand over to.
 		leads := v.role == raft.Leader && len(v.members.AllVoters()) > 1
-		// Also wait for proposals that are not committed, and for entries that are not applied.
+		// Also wait for proposals that are not in the log yet (incoming) or not committed
+		// (pending), and for entries that were handed to the appliers and are not applied yet.
 		if leads || len(g.incoming)+g.pending.len() > 0 || g.handedOut > wire.Index(g.applied.Load()) {
 			return
 		}
@@ -96,7 +110,7 @@ func (w *worker) checkDrained() {
 }
 
 // shutDown closes the queues, joins the goroutines and fails the waiting requests. A closed queue
-// accepts nothing, so none is missed.
+// accepts nothing, so no request can slip in afterwards and stay unanswered.
 func (e *Engine) shutDown(ctx context.Context) error {
 	e.cancel(errStopped)
 	remaining := make([]inboxItems, len(e.workers))
@@ -152,7 +166,9 @@ func (e *Engine) join(ctx context.Context) error {
 	}
 }
 
-// abandon fails the requests that wait for this worker. Its goroutine must have returned.
+// abandon fails the requests that wait for this worker. remaining is what its inbox held when it
+// was closed. The worker's goroutine must have returned, because abandon uses the worker's state,
+// and runs the remaining tasks in its place.
 func (w *worker) abandon(remaining *inboxItems) {
 	for _, p := range remaining.proposals {
 		p.finish(Result{}, p.g.stoppedError())

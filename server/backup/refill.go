@@ -14,30 +14,40 @@ import (
 	"flotilla/internal/cluster/peerrpc"
 )
 
-// takeOverService asks a follower to ship a keyspace from a position on, because the leader's log
-// no longer has those commands. The call fails if the follower lacks them too.
+// takeOverService asks a follower to ship a keyspace in place of the leader, whose log no longer
+// has the commands after the keyspace's position. The call fails if the follower lacks them too.
 var takeOverService = peerrpc.NewService("backup.standin", peerrpc.Record[gossip](&codec), peerrpc.Empty)
 
-// audits holds what a node knows from audits, in which the coordinator looks for objects that the
-// bucket has lost (see audit.go). A result that shows something missing is also a piece of work:
-// the group's leader ships the missing part again, in refill.
+// audits holds what a node knows from audits.
+//
+// To ship is to upload to the backup's bucket. A keyspace's backup consists of bases, which are
+// full copies, and of the commands after them. A piece is one stored part of it. The keyspace's
+// position says up to which log index it is shipped.
+//
+// A bucket may lose or damage objects. So the leader of group 0 audits it (see audit.go), and gives
+// each group an auditResult. A group is complete if nothing is missing. Otherwise the result lists
+// runs of missing commands (Holes), or says that a new base is needed (Baseless). Such a result is
+// also the list of work for the group's leader. That node ships the missing parts again, in refill,
+// and removes them from its copy of the result.
 type audits struct {
-	// wanted asks the leader of group 0 for an audit. losses counts how often an audit has found a
-	// group incomplete that was complete before.
+	// wanted is set to ask for an audit, and is acted on while this node leads group 0. losses
+	// counts how often an audit has found a group incomplete that was complete before.
 	wanted atomic.Bool
 	losses atomic.Int64
-	// damaged has the pieceID of each piece that sorting or the retention has found damaged.
+	// damaged has the pieceID of each piece that was found damaged by the bucket's maintenance,
+	// which sorts pieces into their keyspaces' folders and applies the retention.
 	damaged sync.Map
 
 	mu      sync.Mutex
 	results map[flotilla.GroupID]auditResult
-	// failed says when each group was found incomplete. The entry stays until an audit finds the
-	// group complete, whereas the group's result counts as complete as soon as the work is done.
+	// failed says when an audit found each group incomplete. The entry stays until another audit
+	// finds the group complete. The entry in results cannot tell that, because refill removes the
+	// missing parts from it as soon as it has shipped them.
 	failed map[flotilla.GroupID]time.Time
 	// incomplete names the groups that this node's last audit has found incomplete, sorted.
 	incomplete []string
-	// mixed names the keyspaces for which that audit has found two different histories in the
-	// backup (ErrMixed). Unlike a gap, that is not repaired by shipping again.
+	// mixed names the keyspaces for which this node's last audit has found two different histories
+	// in the backup (ErrMixed). Unlike a hole, that is not repaired by shipping again.
 	mixed []string
 }
 
@@ -59,6 +69,8 @@ func (a *audits) isDamaged(p piece) bool {
 	return found || p.object.Size <= int64(trailerBytes)
 }
 
+// setResult replaces the result of a group. It keeps the later of the two times at which the group
+// was last found complete (Seen).
 func (a *audits) setResult(r auditResult) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -80,14 +92,16 @@ func (a *audits) record(r auditResult) {
 	}
 }
 
-// hasFailed reports whether the last audit has found a group incomplete. Another audit follows
-// within sortInterval, so an older failure is ignored: this node has missed the newer result.
+// hasFailed reports whether the last audit has found a group incomplete. Audits are at most
+// sortInterval apart. So if the failure is older than that, this node has missed a newer result,
+// and the failure is ignored.
 func (a *audits) hasFailed(g flotilla.GroupID) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return time.Since(a.failed[g]) < sortInterval
 }
 
+// of returns a copy of a group's result, which is zero if there is none.
 func (a *audits) of(g flotilla.GroupID) *auditResult {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -147,8 +161,8 @@ func abbreviateNames(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// refill adds to the pack what an audit has found missing of a keyspace: the commands if the log
-// still has them, and otherwise a base.
+// refill adds to the pack, the next object that this node uploads, what an audit has found missing
+// of a keyspace. It adds the missing commands if the log still has them, and otherwise a base.
 func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 	result := s.audits.of(due.group.ID)
 	at, known, _ := s.tracker.position(due.group.ID)
@@ -168,14 +182,18 @@ func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 
 		h := &result.Holes[0]
 		commands, last, err := s.host.Group(at.Group).Commands(h.From, h.To, p.bytesLeft-floor)
-		// The log cannot fill this hole. If the newest state needs it, ship a base instead.
+		// The log cannot fill this hole if it lacks the commands, or if they lack the times that a
+		// restore goes by. Drop the hole. If no base follows it (Needed), the newest state cannot
+		// be restored, so ship a base instead.
 		if err != nil || last == h.From || !allTimed(commands) {
 			result.Baseless = result.Baseless || h.Needed
 			result.Holes = result.Holes[1:]
 			continue
 		}
 
-		// h.Before and h.After are the revisions at the two ends of the hole.
+		// The extent describes what the new piece covers. h.Before and h.After are the revisions at
+		// the two ends of the hole. The revision in between is not known, so a piece that fills
+		// only a part of the hole gets h.Before.
 		e := extent{
 			Kind:     kindChanges,
 			Group:    at.Group,
@@ -202,21 +220,23 @@ func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 	// No base is needed if one was shipped after the audit.
 	result.Baseless = result.Baseless && at.BaseAt <= result.BaseAt
 	if result.Baseless {
+		// false leaves the position where it is, so the commands after it are still shipped.
 		return s.addBase(p, t, due, at, false)
 	}
 	return nil
 }
 
 // findTakeOver reports whether another replica has the commands after a position, and will ship
-// them. A leader that was just rebuilt from a snapshot lacks those commands, and starting from a
-// new base would leave a gap.
+// them. A leader that was just rebuilt from a snapshot lacks those commands. It could start again
+// from a new base, but that would leave a gap in the backup's history.
 func (s *Shipper) findTakeOver(t *target, due dueKeyspace, at position) bool {
 	ctx, cancel := context.WithTimeout(s.ctx, gossipTimeout)
 	defer cancel()
 	request := gossip{Series: t.settings.Series, Positions: []position{at}}
 	for a := range takeOverService.Each(ctx, s.host, s.reachedMembers(&due.group), request) {
 		if a.Err == nil {
-			// The local position may be outdated too.
+			// A peer also agrees if it knows that those commands are shipped already. This node's
+			// position is then outdated, so fetch the peers' positions.
 			s.fetchPositions(ctx, t, []flotilla.GroupID{at.Group})
 			return true
 		}
@@ -224,6 +244,8 @@ func (s *Shipper) findTakeOver(t *target, due dueKeyspace, at position) bool {
 	return false
 }
 
+// serveTakeOver answers findTakeOver. g has the leader's position of one keyspace. A position is
+// valid only within its series, so the request is refused unless both nodes ship to the same one.
 func (s *Shipper) serveTakeOver(_ context.Context, _ flotilla.NodeID, g gossip) (none peerrpc.None, _ error) {
 	refusal := &flotilla.Error{Code: flotilla.CodeConflict, Detail: "the replica here lacks those commands too"}
 	if g.Series != s.followSeries() || len(g.Positions) != 1 {

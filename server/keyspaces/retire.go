@@ -19,11 +19,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A restore moves a keyspace's name to a new group. That is committed in group 0, but the old group
-// commits writes without group 0. So a node that is cut off from group 0 would keep acknowledging
-// writes that the restored keyspace lacks. To end that, the old group is retired through its own
-// log. It then takes writes only from nodes that know it under the new name by which it is kept
-// (ADR 0026).
+// A restore in place creates a new group and gives it the keyspace's name. The old group is then
+// "replaced". It is kept for a while under a temporary name, and its catalog entry has the time of
+// its deletion in Until. Until is 0 for a keyspace with an ordinary name.
+//
+// The change of names is committed in group 0, but the old group commits writes without group 0. So
+// a node that is cut off from group 0 would keep acknowledging writes that the restored keyspace
+// lacks. To prevent that, the old group is "retired" by a command in its own log. From then on it
+// refuses the writes of clients with ErrRetired.
+//
+// An operator may "resume" the replaced keyspace, so that it serves clients under its temporary
+// name. A node that sees this in its catalog knows of the restore. It marks its writes with
+// DespiteRetirement, and the retired group accepts them (ADR 0026).
 
 // askRetiredInterval is how often a node asks a replaced keyspace that has not yet confirmed its
 // retirement.
@@ -40,6 +47,8 @@ func (n *Node) retire(ctx context.Context, id flotilla.GroupID) bool {
 	return false
 }
 
+// serveRetire proposes the retirement of group id for a peer. Retiring twice does no harm, so it
+// proposes again as long as the outcome is unknown and ctx has not ended.
 func (n *Node) serveRetire(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (peerrpc.None, error) {
 	for {
 		result, err := n.host.Group(id).ProposeWait(ctx, mvccwire.Retire(true))
@@ -59,7 +68,8 @@ func (n *Node) serveRetire(ctx context.Context, _ flotilla.NodeID, id flotilla.G
 func (n *Node) Retired(ctx context.Context, id flotilla.GroupID) bool {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	// OpMayRenew is the only query that a retired keyspace refuses.
+	// The query itself is of no interest. OpMayRenew is used because it is the only query that a
+	// retired keyspace refuses.
 	answer, err := n.host.Group(id).Query(ctx, mvccwire.Request(mvccwire.OpMayRenew, nil))
 	if err == nil {
 		_, err = mvccwire.ReadAnswer(answer)
@@ -73,12 +83,14 @@ func (n *Node) Retired(ctx context.Context, id flotilla.GroupID) bool {
 func (n *Node) watchReplaced() {
 	for ticks.Sleep(n.ctx, askRetiredInterval) == nil {
 		for id := range n.retired.Range {
+			// A keyspace without a name has been deleted.
 			if n.nameOf(id.(flotilla.GroupID)) == "" {
 				n.retired.Delete(id)
 			}
 		}
 		for g := range n.host.View().Live() {
-			// Until is when a keyspace that is set aside will be deleted, and 0 for all others.
+			// Skip the keyspaces that are not replaced, and those on which this node must do no
+			// work at all (LeftClosed).
 			if g.Until == 0 || !catalog.IsReplaced(g.Name, g.ID) || n.guard.LeftClosed(g.ID) {
 				continue
 			}
@@ -109,8 +121,9 @@ func (n *Node) replacedFindings() []protocol.Finding {
 			"in the copy; it does not expire, so remove it with `flotilla keyspace delete` when you no longer need it"))}
 }
 
-// proposeUnlessReplaced is Group.Propose, but a retired keyspace takes the command only if it was
-// resumed under its new name.
+// proposeUnlessReplaced is Group.Propose for a keyspace that may be retired. A retired keyspace
+// takes the command only if it was resumed. Otherwise the result holds the refusal ErrRetired, and
+// the error is nil.
 func (n *Node) proposeUnlessReplaced(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
 	if n.isResumed(g.ID()) {
 		return g.Propose(ctx, mvccwire.DespiteRetirement(command))
@@ -123,21 +136,23 @@ func (n *Node) proposeUnlessReplaced(ctx context.Context, g *flotilla.Group, com
 	if !errors.Is(refusal, mvccwire.ErrRetired) || !n.hasItsName(ctx, g.ID()) {
 		return result, nil
 	}
-	// The keyspace is retired, but has its name. That happens if the cluster was made from a
-	// catalog from before a restore and a state from after it. Undo the retirement.
+	// The keyspace is retired, although the catalog says that no restore has replaced it. That
+	// happens if the cluster was made from a catalog from before a restore and a state from after
+	// it. Undo the retirement, and propose the command again.
 	if _, err := g.Propose(ctx, mvccwire.Retire(false)); err != nil {
 		return result, nil
 	}
 	return g.Propose(ctx, command)
 }
 
-// isResumed reports whether a keyspace that a restore has replaced serves under its new name.
+// isResumed reports whether a keyspace serves clients under a temporary name.
 func (n *Node) isResumed(id flotilla.GroupID) bool {
 	entry, _ := peek.Group(n.host.View(), id)
 	return entry.Until != 0 && !entry.Access.Suspended
 }
 
-// hasItsName reports whether group 0 confirms that no restore has replaced a keyspace.
+// hasItsName reports whether group 0 confirms that a keyspace still has its ordinary name, so that
+// no restore has replaced it.
 func (n *Node) hasItsName(ctx context.Context, id flotilla.GroupID) bool {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()

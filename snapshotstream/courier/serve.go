@@ -14,9 +14,20 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Serve receives one transfer from a node and closes the stream. ctx is the stream's context. A
-// transfer has a greeting, in which this node picks one of the snapshots on offer, and then a
-// session, which moves that snapshot.
+// Serve receives one transfer from a node and closes the stream. ctx is the stream's context.
+//
+// A transfer has three steps:
+//
+//  1. The greeting. The sender names the snapshots that it can send (the offers), and includes the
+//     Raft message that announces a snapshot (request.m). This node asks its Raft engine whether it
+//     wants a snapshot, and picks one of the offers.
+//  2. The session. The sender sends the snapshot's header, its body in chunks, and its trailer. The
+//     chunks come in windows. After each window this node makes them durable (a checkpoint), so
+//     that a broken transfer can resume there.
+//  3. The install. This node hands the stored snapshot to the engine, in the background.
+//
+// Both sides stamp their frames with their epochs. The fence (cfg.Fence) refuses a sender whose
+// epoch is outdated.
 func (c *Courier) Serve(ctx context.Context, from wire.NodeID, stream Stream) {
 	defer c.finish(stream)
 	if !c.begin() {
@@ -54,7 +65,8 @@ func (c *Courier) respondToGreeting(
 		resp := greetingReply{index: want.index, refusal: refusal(request.m.Group, err)}
 		if err != nil {
 			c.stats.refused.Add(1)
-			// The connection has failed, so no reply can be sent.
+			// An error without a refusal means that the connection has failed, so no reply can
+			// be sent.
 			if resp.refusal == nil {
 				return err
 			}
@@ -128,8 +140,8 @@ func (c *Courier) choose(ctx context.Context, request *greetingRequest) offer {
 	return newest
 }
 
-// retarget rewrites the announcement m to name snapshot s. That is safe because every snapshot ends
-// at a committed entry.
+// retarget rewrites the announcement m to name snapshot s instead. The sender could have announced
+// s just as well, because every snapshot ends at a committed entry.
 func retarget(m wire.Message, s snapshotstream.State) wire.Message {
 	m.Index, m.LogTerm = s.Index, s.Term
 	return m
@@ -150,6 +162,8 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 		Admit:   c.cfg.Fence.AdmitAuthority,
 		Wants: func(h snapshotstream.Header) error {
 			agreed := h.Group == g && h.Index == want.index && h.ID == want.id
+			// The announcement gives the term of one snapshot only, so the term of another offer
+			// cannot be checked.
 			wrongTerm := h.Index == request.m.Index && h.Term != request.m.LogTerm
 			if !agreed || wrongTerm {
 				return fmt.Errorf("snapshot %d of group %d was agreed on, not %d of group %d",
@@ -164,14 +178,15 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 	})
 	switch {
 	case err == nil || errors.Is(err, snapshotstream.ErrHeld):
+		// ErrHeld says that the store has this snapshot already, which is as good as receiving it.
 		transfer.end(nil)
 	case errors.Is(err, snapshotstream.ErrOvertaken):
 		// The store has a newer snapshot, which arrived earlier and was not installed. Install that
 		// one instead.
 		transfer.end(err)
 		newest, ok := c.cfg.Store.Newest(g)
-		// Announce it to the engine first. After a restart, the engine has not seen its
-		// announcement.
+		// Announce the newer snapshot to the engine first. If this node has restarted since that
+		// snapshot arrived, the engine has not seen its announcement.
 		if !ok || c.askEngine(ctx, retarget(request.m, newest.State)) != nil {
 			return
 		}
@@ -232,7 +247,8 @@ func receiveSnapshot(
 	h, err := s.receive(store)
 	if err == nil || errors.Is(err, snapshotstream.ErrHeld) {
 		if writeErr := s.sendResponse(response{outcome: outcomeStored}); writeErr != nil {
-			// The error wraps ErrHeld, because the snapshot is stored and can still be installed.
+			// The sender was not told, but the snapshot is stored. Wrap ErrHeld, so that the caller
+			// still installs it.
 			err = fmt.Errorf("tell the sender of %s: %w: %w", h.ID, snapshotstream.ErrHeld, writeErr)
 		}
 		return h, err
@@ -266,8 +282,9 @@ func (s *session) receive(store *snapshotstream.Store) (h snapshotstream.Header,
 		return h, err
 	}
 
-	// If the whole body is here already, the previous sender timed out while this node verified it,
-	// as a sender of an older release soon does. Verify without pauses this time.
+	// If the whole body is here already, an earlier session has ended during the verification of
+	// the body, because its sender timed out. Senders of older releases wait only briefly. So drop
+	// the Duty, whose pauses slow the verification down.
 	if r.Offset() == h.BodyLength {
 		s.cfg.Duty = nil
 	}
@@ -325,9 +342,10 @@ func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 			return err
 		}
 
-		// A checkpoint takes two syncs. On a network disk, they would take most of the time of a
-		// narrow window. So widen the window if its checkpoint was slow, and took longer than
-		// its chunks.
+		// If this chunk ended a window, r.Chunk has made a checkpoint, which takes two syncs. On a
+		// network disk, those would take most of the time of a narrow window. So widen the window
+		// if the checkpoint took longer than both slowCheckpoint and the window's chunks. This
+		// applies only to sessions that a Duty paces.
 		if s.cfg.Duty != nil && r.Durable() == r.Offset() {
 			chunksTook := arrived.Sub(windowBegan)
 			if time.Since(arrived) > max(slowCheckpoint, chunksTook) {

@@ -2,6 +2,12 @@
 // at the client, and uses the commands for a single keyspace. It keeps no state at the cluster, so
 // a second run goes on with the keyspaces that have not switched.
 //
+// Each standby keyspace, a Tenant here, follows a source at the other site. A planned switch stops
+// the writes at the source, catches up, and then lets the keyspace take writes. Clients can write
+// to neither side during that pause. A promotion is a switch without the source, for a site that is
+// lost (SourceLost). Both have a dry run, also called a rehearsal, which only makes the checks. A
+// site is "split" while some of its keyspaces have switched and others have not.
+//
 //	site, err := failover.Find(ctx, cluster, failover.Choice{SourceLost: true})
 //	...
 //	err = site.Switch(ctx, failover.Options{Request: ops.SwitchRequest{SourceLost: true}})
@@ -25,21 +31,23 @@ import (
 
 const (
 	// maxSwitches bounds the planned switches under way. Each has a connection of its own, and is
-	// aborted if its pause grows long. The limit does not make the keyspaces wait for their quiet
-	// periods in turn, because each leader watches its source's writers before it is asked
-	// to switch.
+	// aborted if its pause grows long.
+	//
+	// A switch may require a quiet period, in which no client has written to the source. Those
+	// periods do not add up under this limit, because each keyspace's leader watches for such
+	// writes before it is asked to switch.
 	maxSwitches = 16
-	// maxPromotions bounds the promotions under way. A promotion mostly waits for its source, so
-	// they run side by side.
+	// maxPromotions bounds the promotions under way. It is high because a promotion spends most of
+	// its time waiting for an answer from the lost source.
 	maxPromotions = 1024
 	// maxFinishes bounds the links that are ended at once. Each takes one of a node's 512
 	// connections, and waits if the source is gone.
 	maxFinishes = 128
-	// rehearsalTimeout is how long the check of one keyspace may hold up the promotion of the
-	// others. It is twice the time for which a lost source is asked.
+	// rehearsalTimeout is how long the dry run of one keyspace may hold up the promotion of the
+	// others. It is twice the time for which a dry run waits for a lost source.
 	rehearsalTimeout = 12 * time.Second
-	// switchRounds is how often a planned switch is tried. Once the first keyspace has switched,
-	// the site is split until the last has.
+	// switchRounds is how often a planned switch is tried. A failed switch is tried again because
+	// the site stays split until the last keyspace has switched.
 	switchRounds = 3
 )
 
@@ -69,7 +77,8 @@ type Options struct {
 // the checks.
 func (s *Site) Switch(ctx context.Context, o Options) error {
 	pending, q := s.Filter((*Tenant).Pending), o.Request
-	// Unless the operator asks for a quiet period, clients may stay at the source until the switch.
+	// q.Failover lets a switch go ahead although clients still write to the source. Set it unless
+	// the operator asks for a quiet period.
 	q.Failover = q.QuietMS == 0
 	switch {
 	case !q.SourceLost:
@@ -97,6 +106,7 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 		return nil
 	}
 
+	// The dry runs have just compared each keyspace with its source, so the switches need not.
 	q.Rehearsed = true
 	for range switchRounds {
 		s.call(ctx, step{done: "switched", op: ops.Switch, limit: maxSwitches}, q, ready)
@@ -105,6 +115,8 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 			break
 		}
 	}
+	// If the cluster's declaration has chosen the keyspaces, report those that were created at the
+	// source since Find. They would otherwise stay behind unnoticed.
 	if s.declared && ctx.Err() == nil {
 		s.addLatecomers(ctx)
 	}
@@ -120,8 +132,9 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 func (o Options) decide(checked []*Tenant) (ready []*Tenant, _ error) {
 	lost := o.Request.SourceLost
 	sourceNotLost := func(c ops.Check) bool { return c.Name == "source" && c.Verdict == "failed" }
-	// answered counts the keyspaces whose dry run has given a result. served counts those whose
-	// check "source" has failed, which in a promotion means that the source seems to be alive.
+	// answered counts the keyspaces whose dry run has given a result. That excludes those of which
+	// the cluster has no copy (absent). served counts those whose check "source" has failed, which
+	// in a promotion means that the source seems to be alive.
 	answered, served := 0, 0
 	for _, t := range checked {
 		if t.Err == nil && !t.absent {
@@ -130,8 +143,9 @@ func (o Options) decide(checked []*Tenant) (ready []*Tenant, _ error) {
 		if slices.ContainsFunc(t.Checks, sourceNotLost) {
 			served++
 		}
-		// A promotion makes its own checks, so a keyspace that was too slow for the dry run gets
-		// another chance.
+		// A keyspace is ready if its dry run has passed. For a promotion, it is also ready if the
+		// dry run has ended with an error, such as a timeout, because the promotion makes its
+		// own checks.
 		if !t.Failed() || lost && t.Err != nil {
 			ready = append(ready, t)
 		}

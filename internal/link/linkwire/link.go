@@ -17,8 +17,8 @@ const (
 	maxReason   = 400
 )
 
-// The causes of divergence that are found without asking the source. A link that follows may have
-// CauseInherited too.
+// The values of Link.Cause that are found without asking the source. They go with the state
+// Diverged, but CauseInherited also occurs in the states Copying and Following.
 const (
 	CauseReplay    = "replay"    // an event of the source does not fit the copy
 	CauseInherited = "inherited" // the keyspace came with a restored cluster; see Link.Inherit
@@ -50,36 +50,50 @@ func (s State) String() string {
 // Source is what an administrator has said about the cluster that a keyspace follows.
 type Source struct {
 	Endpoints   []string
-	Credentials string // a directory at the nodes
-	Forward     bool
-	Options     []byte // opaque to the keyspace
+	Credentials string // a directory on each node, with the credentials for the source
+	// Forward has the keyspace pass its clients' writes to the source, until the switch.
+	Forward bool
+	Options []byte // opaque to the keyspace
 }
 
-// Link ties a keyspace to its source. The zero Link stands for none. Its slices are replaced, never
-// changed in place.
+// Link ties a keyspace to its source, the etcd cluster or keyspace that it copies. The zero Link
+// stands for none. Its slices are replaced, never changed in place.
+//
+// The keyspace first takes a copy of the source, and then follows it by replaying its changes. A
+// switch moves the writes from the source to the keyspace:
+//
+//  1. The keyspace commits an attempt, which is a number that identifies this try.
+//  2. It fences the source: it raises an etcd alarm there, which makes the source refuse writes. An
+//     alarm names a member id, and the attempt serves as that id.
+//  3. It replays the remaining changes, and then takes writes.
+//
+// If a switch is aborted, its alarm must be lifted, that is, disarmed at the source. A promotion is
+// a switch that goes ahead without the source, because the source is lost.
 type Link struct {
 	Source
-	State     State
+	State State
+	// ClusterID is the source's cluster id.
 	ClusterID uint64
-	// AuthRevision is the source's Auth revision that the users and roles stem from. The keyspace's
-	// own may be higher.
+	// AuthRevision is the source's Auth revision at which the users and roles were copied. The
+	// keyspace's own Auth revision may be higher.
 	AuthRevision uint64
-	// Attempt is the member id of the alarm that fences the source, in Switching and Switched. If
-	// it is 0, there must be no fence.
+	// Attempt is the attempt whose alarm fences the source, in Switching and Switched. If it is 0,
+	// the keyspace asks for no fence.
 	Attempt uint64
-	// Unlifted has the aborted attempts whose alarms may still stand, or arrive late.
+	// Unlifted has the aborted attempts whose alarms may still be raised at the source, or may
+	// arrive there late.
 	Unlifted []uint64
 	// Final is the last revision that a switched keyspace has taken from the source.
 	Final int64
-	// Promoted says that the switch was made without the source, and Fenced that the alarm of
-	// Attempt has been seen there.
+	// Promoted says that the switch was made without the source. Fenced says that the alarm of
+	// Attempt has been seen at the source.
 	Promoted, Fenced bool
 	// Since is the time of the last change of State, in Unix milliseconds.
 	Since int64
 	// Cause is a code for what is wrong in Diverged or Switched, and Reason a sentence.
 	Cause, Reason string
-	// Compared and ComparedAt are the revision and time of the last comparison that found no
-	// difference.
+	// Compared and ComparedAt are the revision and time of the last comparison with the source that
+	// found no difference.
 	Compared, ComparedAt int64
 	// Successor is the group of a newer copy that may take the keyspace's name at any moment. No
 	// switch can begin meanwhile.
@@ -87,10 +101,11 @@ type Link struct {
 	Staged    Staged
 }
 
-// Staged describes the parts that a keyspace holds of a message which is too large for one command.
+// Staged describes a message from the source that is too large for one command, and so arrives in
+// parts. It counts the parts that the keyspace holds while it waits for the rest.
 type Staged struct {
 	Parts, Bytes int64
-	Sum          uint64 // that of the last part
+	Sum          uint64 // the checksum that came with the latest part; see SumAfter
 }
 
 // Follows reports whether the keyspace is linked and takes no writes of its own.
@@ -99,9 +114,10 @@ func (l Link) Follows() bool { return l.State != None && l.State != Switched }
 // Replays reports whether the keyspace takes the changes of its source.
 func (l Link) Replays() bool { return l.State == Following || l.State == Switching }
 
-// Inherit returns what becomes of l in a cluster that is restored from a snapshot. The original may
-// still run, or may have switched since. So the result has no attempt with which to fence or
-// unfence the source, forwards nothing to it, and takes no writes unless l did.
+// Inherit returns what becomes of l in a cluster that is restored from a snapshot. The cluster from
+// which the snapshot was taken may still run, or may have switched since, so the restored one must
+// not interfere with the source. The result therefore has no attempt with which to fence or unfence
+// the source, and forwards nothing to it. The keyspace takes writes only if it did so under l.
 func (l Link) Inherit() Link {
 	if !l.Follows() {
 		return Link{}
@@ -131,9 +147,12 @@ func (l Link) Recovered() Link {
 	return l.InPlace(l.Since)
 }
 
-// InPlace returns what becomes of l when its group is recovered from the loss of its quorum, at the
-// Unix time millis. The lost replicas may have completed a switch that was under way, and then
-// taken writes. So such a switch is neither completed nor aborted, and the source stays fenced.
+// InPlace returns what becomes of l when its group is recovered from the loss of its quorum. millis
+// is the time of the recovery, in Unix milliseconds.
+//
+// Only a link in Switching changes. The lost replicas may have completed that switch, and then
+// taken writes. So the switch is neither completed nor aborted, and the link becomes Diverged. The
+// attempt is dropped without being added to Unlifted, so the source stays fenced.
 func (l Link) InPlace(millis int64) Link {
 	if l.State == Switching {
 		l.State = Diverged

@@ -16,14 +16,15 @@ import (
 
 const (
 	day = 24 * time.Hour
-	// maxAge is the limit of the nodes' flag too.
+	// maxAge is the largest Policy.Age. The flag --etcd-auto-compaction-retention has the
+	// same limit.
 	maxAge = 3650 * day
 	// maxRevisions is more than any quota can hold.
 	maxRevisions = 1_000_000_000_000
 )
 
 // Policy is the history that a keyspace keeps. The zero value keeps all of it. Only a program that
-// embeds a node can set both fields, which keeps what either asks for.
+// embeds a node can set both fields. A revision is then kept if either field asks for it.
 type Policy struct {
 	// Age keeps every revision that was the current one within this time.
 	Age time.Duration
@@ -38,12 +39,13 @@ type Source string
 const (
 	FromKeyspace Source = "keyspace"
 	FromCluster  Source = "cluster"
-	// FromFlags stands for --etcd-auto-compaction-retention of the node that leads the keyspace,
-	// also if that is not given.
+	// FromFlags stands for the flag --etcd-auto-compaction-retention of the node that leads the
+	// keyspace. It is the source even if the node was started without that flag.
 	FromFlags Source = "flags"
 )
 
-// Of returns the policy of keyspace id at a node with these flags.
+// Of returns the policy of keyspace id, and its source. flags is the policy that the node's own
+// flags give.
 func Of(v *catalog.View, id wire.GroupID, flags Policy) (Policy, Source) {
 	g, _ := v.FindGroup(id)
 	if p, set := Stored(g.Wishes); set {
@@ -77,9 +79,9 @@ func (p Policy) Store(w *catalog.Wishes) {
 // Inherits reports whether a value of the setting leaves the choice to the next Source.
 func Inherits(value string) bool { return value == "default" || value == "unset" }
 
-// Parse reads off, a duration such as 90m or 7d, or a number of revisions, with or without that
-// word. It refuses 0, which keeps everything in etcd and would keep nothing as a number of
-// revisions.
+// Parse reads "off", a duration such as "90m" or "7d", or a number of revisions such as "100" or
+// "100 revisions". It refuses "0" as misleading: etcd takes 0 to keep all history, while 0
+// revisions would keep none.
 func Parse(value string) (Policy, error) {
 	if value == "off" {
 		return Policy{}, nil
@@ -111,8 +113,9 @@ func WithUnit(value string) string {
 	return value + " revisions"
 }
 
-// Ambiguity returns a sentence with both spellings if value is a number without a unit, and
-// otherwise "". The setting counts revisions, while etcd's flag and the nodes' own count hours.
+// Ambiguity returns a warning if value is a number without a unit that could be meant as hours, and
+// otherwise "". The setting takes such a number as revisions, while etcd's flag and the nodes' flag
+// take it as hours. The warning shows how to write either meaning.
 func Ambiguity(value string) string {
 	n, err := strconv.ParseInt(value, 10, 64)
 	if err != nil || n < 1 || n > int64(maxAge/time.Hour) {
@@ -154,8 +157,9 @@ func (p Policy) Kept() string {
 	return fmt.Sprintf("%d earlier revisions", p.Revisions)
 }
 
-// KeepsLess reports whether p may discard history that earlier keeps. Ages and revisions cannot be
-// compared, so a change from one to the other always may.
+// KeepsLess reports whether p may discard history that the policy earlier keeps. An age cannot be
+// compared with a number of revisions, so the result is true for a change from one kind to
+// the other.
 func (p Policy) KeepsLess(earlier Policy) bool {
 	return !p.IsOff() && (earlier.IsOff() || p.Age < earlier.Age || p.Revisions < earlier.Revisions)
 }

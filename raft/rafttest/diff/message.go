@@ -16,6 +16,16 @@ import (
 // message is a message of our core ("ours") or of the reference, etcd's raft ("theirs"), in a
 // common form that can be compared. This file translates to and from that form. Fields that a
 // message type does not use are zero.
+//
+// Most fields are those of wire.Message. The two sides differ in these ways:
+//
+//   - Both confirm reads with heartbeats, but number them differently. Our heartbeats carry a
+//     round, and the reference's carry a position. A pair of cores records which belong together.
+//   - Our core reuses fields. Context is 1 in a vote request that a leader ordered, and is the
+//     round in a heartbeat. Reject in a MsgReadIndex says that the sender counts towards the
+//     quorum. The common form has a field for each meaning.
+//   - Our election messages carry the sender's commit index, and the reference's do not. This is
+//     one of the deliberate differences that departures.go lists, "commit-advice".
 type message struct {
 	typ         wire.MessageType
 	from, to    wire.NodeID
@@ -28,12 +38,11 @@ type message struct {
 	reject      bool
 	forTransfer bool   // MsgVote: the leader ordered the election
 	counts      bool   // MsgReadIndex: the sender counts towards the quorum
-	read        uint64 // MsgReadIndex and its reply: the read's number in the schedule
-	round       uint64 // heartbeats and replies: our number of the read round
-	position    uint64 // heartbeats and replies: the reference's number of it
+	read        uint64 // MsgReadIndex and its reply: identifies the read in the run
+	round       uint64 // heartbeats and replies: our number for the confirmation of reads
+	position    uint64 // heartbeats and replies: the reference's number for the same
 	entries     []wire.Entry
-	// commitHint and commitHintTerm are the commit index and its term in our election messages
-	// (departure commit-advice).
+	// commitHint and commitHintTerm are the commit index and its term in our election messages.
 	commitHint     wire.Index
 	commitHintTerm wire.Term
 	// snap goes with a MsgSnapshot.
@@ -43,7 +52,8 @@ type message struct {
 // transferContext is how the reference marks a vote request that a leader ordered.
 const transferContext = "CampaignTransfer"
 
-// same reports whether a and b are equal. The caller compares their read rounds.
+// same reports whether a and b are equal in what both sides have in common. The caller compares
+// round and position.
 func (a *message) same(b *message) bool {
 	if a.typ != b.typ || a.from != b.from || a.to != b.to || a.index != b.index || a.logTerm != b.logTerm ||
 		a.commit != b.commit || a.hint != b.hint || a.hintTerm != b.hintTerm || a.reject != b.reject ||
@@ -300,6 +310,7 @@ func (a *message) toTheirs() *pb.Message {
 	return m
 }
 
+// readContext encodes a number for a field of bytes in the reference's messages.
 func readContext(n uint64) []byte { return binary.LittleEndian.AppendUint64(nil, n) }
 
 func entriesFromTheirs(list []*pb.Entry) []wire.Entry {
@@ -351,8 +362,10 @@ var theirChanges = [...]pb.ConfChangeType{
 	wire.ChangeRemove: pb.ConfChangeRemoveNode, wire.ChangeDemote: pb.ConfChangeAddLearnerNode,
 }
 
-// changeToTheirs translates the data of one of our membership change entries. The original data
-// travels along as the context, because the reference's format has no base index and no demotion.
+// changeToTheirs translates the data of one of our membership change entries. The reference's
+// format can express neither a demotion nor ChangeSet.Base, the membership for which the change is
+// meant. So the original data travels along as the context, from which entriesFromTheirs
+// recovers it.
 func changeToTheirs(data []byte) *pb.ConfChangeV2 {
 	set := wire.ReadChangeSet(wire.NewReader(data))
 	cc := &pb.ConfChangeV2{}

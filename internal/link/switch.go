@@ -13,11 +13,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// DefaultQuiet is how long a source must have had no writer of its own before a switch.
+// DefaultQuiet is how long no client may have written at the source before a switch is allowed.
 const DefaultQuiet = time.Minute
 
-// outcomeTimeout is how long a node waits for an attempt that it does not drive to end. It allows
-// for an election.
+// outcomeTimeout is how long a node that has lost the leader's answer to a switch waits for the
+// attempt to end. It allows for an election.
 const outcomeTimeout = 15 * time.Second
 
 // SwitchOptions are the choices of Manager.Switch.
@@ -27,16 +27,18 @@ type SwitchOptions struct {
 	// SourceLost promotes the keyspace without its source. Writes that it has not received
 	// are lost.
 	SourceLost bool
-	// Quiet replaces DefaultQuiet, unless it is 0. If it is negative, the source's own writers do
-	// not prevent the switch. With SourceLost, neither does a source that may be running unseen.
+	// Quiet replaces DefaultQuiet, unless it is 0. If it is negative, clients that write at the
+	// source do not prevent the switch. With SourceLost, a negative value also allows the switch
+	// when the source may still be running where this cluster cannot see it.
 	Quiet time.Duration
 	// Bump is the minimum amount by which SourceLost raises the revision.
 	Bump int64
-	// Failover says that the clients move only after the switch. They may then still be writing at
-	// the source, provided that its fence stops lease renewals too.
+	// Failover says that the clients move to the keyspace only after the switch. Clients that still
+	// write at the source then do not prevent the switch, provided that the source also refuses to
+	// renew leases once it is fenced.
 	Failover bool `record:",optional"`
-	// Rehearsed reuses the comparison of an earlier dry run, so that the keyspaces of a site switch
-	// in quick succession.
+	// Rehearsed skips the comparison of keyspace and source if a recent one, as in a dry run, has
+	// found them equal. Many keyspaces can then switch in quick succession.
 	Rehearsed bool `record:",optional"`
 }
 
@@ -47,7 +49,8 @@ type SwitchResult struct {
 	Switched bool
 	// Final is the last revision taken from the source, and Revision is the keyspace's.
 	Final, Revision int64
-	// Fence is the member id of the alarm at the source.
+	// Fence identifies the alarm that stops the source's writes. It is the member id under which
+	// the alarm was raised, which is the id of the attempt.
 	Fence uint64
 	// Pause is how long neither side took writes. It is 0 if this call has not measured it.
 	Pause  time.Duration
@@ -77,13 +80,22 @@ func (s *SwitchResult) setSwitched(l linkwire.Link, revision int64) {
 	s.Fence = l.Attempt
 }
 
-// switchRequest is SwitchOptions without a negative Quiet, which a record cannot hold. A Quiet of 0
-// stands for no check.
+// switchRequest is SwitchOptions as they are sent to the leader. The encoding (package record)
+// cannot hold a negative Quiet, so here a Quiet of 0 means that the source's writers are not
+// checked.
 type switchRequest SwitchOptions
 
 var switchService = newLeaderService[switchRequest, SwitchResult]("link.switch")
 
 // Switch makes a keyspace take over from its source. It may be called at any node, and repeated.
+//
+// The call goes to the runner, which drives the link at the keyspace's leader. The runner first
+// runs the checks. If none fails, it makes one attempt:
+//  1. It commits the state Switching.
+//  2. It fences the source: it raises etcd's alarm CORRUPT there, so that the source
+//     refuses writes.
+//  3. It replays the source's remaining revisions.
+//  4. It commits the state Switched, from which on the keyspace takes writes.
 //
 // A failed check is not an error: see SwitchResult.Refusal. An error says which side takes writes,
 // if that is known.
@@ -105,10 +117,11 @@ func (m *Manager) Switch(ctx context.Context, id flotilla.GroupID, o SwitchOptio
 		return result, err
 	}
 
-	// The leader has failed or was deposed. Its successor ends the attempt.
-	l, revision, unknown := m.awaitOutcome(ctx, id)
+	// The outcome is unknown, because the leader has failed or was deposed. The next leader ends an
+	// attempt that it finds unfinished. Wait for that, and read the outcome from the link.
+	l, revision, waitErr := m.awaitOutcome(ctx, id)
 	switch {
-	case unknown != nil:
+	case waitErr != nil:
 		return result, &wire.Error{
 			Code:  wire.CodeUnknownOutcome,
 			Group: id,
@@ -144,6 +157,7 @@ func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result Switc
 	l, revision, err := r.m.node.ReadLink(ctx, r.id)
 	switch {
 	case r.ctx.Err() != nil:
+		// The runner has stopped, as when this node has lost the leadership.
 		return result, errInterrupted
 	case err != nil:
 		return result, err
@@ -187,9 +201,12 @@ func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result Switc
 	return result, nil
 }
 
-// repeatSwitch answers a switch of a keyspace that has switched before, by checking the fence. If
-// the fence was lifted and raised again, it tells the operator. Unless this is a dry run, it then
-// clears that warning from the status.
+// repeatSwitch answers a request to switch a keyspace that has switched before. Its only check is
+// that the source is still fenced.
+//
+// If the runner has recently found the fence lifted and has raised it again, that is a warning in
+// the status, and the check repeats it. The operator has then seen the warning, so repeatSwitch
+// clears it, unless this is a dry run.
 func (r *runner) repeatSwitch(
 	ctx context.Context,
 	l linkwire.Link,
@@ -205,6 +222,8 @@ func (r *runner) repeatSwitch(
 		check = warned("%s", lifted.Detail)
 	}
 	result.Checks = []Check{check.named("fence")}
+	// r.fencing guards raisedAgain. With a zero raisedAgain, reportRaisedAgain withdraws the
+	// warning.
 	if !o.DryRun && r.fencing.Acquire(ctx, 1) == nil {
 		defer r.fencing.Release(1)
 		r.raisedAgain = time.Time{}

@@ -8,17 +8,29 @@ import (
 )
 
 // Shape is the part of a group's state that is needed to validate a wire.LogUpdate. Every LogStore
-// checks a batch with it before writing. Replay uses it too: a stored record that breaks the rules
-// is damaged.
+// checks a batch of updates with it before writing. A store also checks the updates that it reads
+// back when it opens: a stored record that breaks the rules is damaged.
+//
+// An update either drops the group, or has any of these parts. They take effect in this order, so
+// each is checked against the result of those before it:
+//  1. Create adds the group, with an empty log.
+//  2. The hard state sets the term, the vote and the commit index.
+//  3. A reset empties the log, which then begins after the index ResetTo.
+//  4. The entries are appended. They replace the log from the index of their first entry on.
+//  5. A compaction removes the entries up to the index CompactTo.
+//
+// "The limit" in a violation is the highest valid number: wire.MaxNumber for indexes, terms and
+// groups, and wire.MaxNodeID for nodes.
 type Shape struct {
-	// Held says that the store has the group.
+	// Held says that the store has the group. If it is false, the other fields are zero.
 	Held bool
-	// First, Last and Hard are those of a held group.
+	// First and Last are the indexes of the log's first and last entry. In an empty log, First is
+	// Last+1. Hard is the stored term, vote and commit index.
 	First, Last wire.Index
 	Hard        wire.HardState
 }
 
-// ShapeOf returns the shape of a held group.
+// ShapeOf returns the shape of a group that a store holds.
 func ShapeOf(s wire.GroupState) Shape {
 	return Shape{Held: true, First: s.First, Last: s.Last, Hard: s.HardState}
 }
@@ -57,6 +69,8 @@ func (s *Shape) apply(u *wire.LogUpdate) string {
 		return "membership is not well formed"
 	}
 
+	// Note what is committed or compacted before hardState raises the commit index. A reset must go
+	// beyond that.
 	settled := max(s.Hard.Commit, s.First-1)
 	if violation := s.hardState(u); violation != "" {
 		return violation
@@ -106,6 +120,7 @@ func (s *Shape) hardState(u *wire.LogUpdate) string {
 	case uint64(h.Term) > wire.MaxNumber || uint64(h.Commit) > wire.MaxNumber || h.Vote > wire.MaxNodeID:
 		return "hard state over the limit"
 	}
+	// A lower commit index is no violation, but the stored one never falls.
 	h.Commit = max(h.Commit, s.Hard.Commit)
 	s.Hard = h
 	return ""
@@ -121,6 +136,8 @@ func (s *Shape) reset(u *wire.LogUpdate, settled wire.Index) string {
 	case uint64(u.ResetTo) >= wire.MaxNumber:
 		return "index over the limit"
 	case !u.SetHardState || !u.Create && !u.SetMembership:
+		// A reset needs a hard state and a membership. Create brings a membership too, so either
+		// flag will do.
 		return "reset without hard state or membership"
 	case u.ResetTo <= settled:
 		return fmt.Sprintf("reset to %d, and %d is committed", u.ResetTo, settled)
@@ -135,7 +152,8 @@ func (s *Shape) reset(u *wire.LogUpdate, settled wire.Index) string {
 	return ""
 }
 
-// entries checks continuity and that each entry can be read back.
+// entries checks that u's entries leave no gap in the log, that their terms neither fall nor exceed
+// the current term, and that the kind and size of each are valid, so that it can be read back.
 func (s *Shape) entries(u *wire.LogUpdate) string {
 	if len(u.Entries) == 0 {
 		return ""

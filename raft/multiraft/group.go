@@ -46,8 +46,8 @@ type group struct {
 	readers       chan struct{}
 	progress      *atomic.Uint64 // nil unless machine is a Progressor
 	maxCommand    int32          // in bytes
-	quickValidate bool           // GroupConfig.QuickVet
-	usesStamp     bool           // GroupConfig.Stamped
+	quickValidate bool           // validate never blocks
+	usesStamp     bool           // commands pass through Config.Stamp
 
 	// Owned by the worker: the core, and the group's place in the worker's lists.
 	active        bool       // it is in worker.active
@@ -57,22 +57,22 @@ type group struct {
 	sleep         sleepState
 
 	// Owned by the worker: the requests that it holds. failAll fails them all.
-	incoming []*proposal     // not in the log yet; they outlast a turn only during a hand-over
+	incoming []*proposal     // not in the log yet; held past a turn only while leadership moves
 	pending  pendingQueue    // in the log, and not committed yet
-	reads    readTracker     // linearizable reads without a read index
+	reads    readTracker     // linearizable reads that wait for their read index
 	transfer []*transferWait // callers that wait for the leadership to move
 	// deposedTicks counts the ticks since the leadership was lost with proposals pending.
 	deposedTicks int32
 
 	// Owned by the worker: what it does automatically about elections and members.
-	campaignTicks int32 // ticks left of GroupConfig.Campaign
+	campaignTicks int32 // ticks left in which it seeks election (GroupConfig.Campaign)
 	// bumpedTerm is the last term in which this node proposed the command of Config.EpochBump.
 	bumpedTerm wire.Term
 	learner    wire.NodeID // a learner that has caught up in this turn, or NoNode
-	// promote is the index of the promotion in progress, 0 for none.
+	// promote is the log index of the entry that is making a learner a voter, or 0 for none.
 	promote wire.Index
-	// refused holds the peers that do not serve the group, until they do. It has MaxMembers
-	// at most.
+	// refused holds the peers that have answered that they do not serve the group, each with its
+	// reason. A peer is removed once it serves the group. The map has at most MaxMembers keys.
 	refused map[wire.NodeID]wire.RefuseCode
 
 	// Owned by the worker: how far the machine is, as the worker knows it.
@@ -80,8 +80,8 @@ type group struct {
 	appliedTerm wire.Term  // of the last entry that the machine has reported as applied
 	// lastProgress is the applied index plus the machine's progress counter, as of the last tick.
 	lastProgress uint64
-	required     requiredTracker // how far the machine should be (behind.go)
-	snaps        snapshots       // anyone may read snaps.machine, which never changes
+	required     requiredTracker // the index that a member must have, or be behind (behind.go)
+	snaps        snapshots       // the state of snapshots; anyone may read snaps.machine
 
 	// fault says why the replica is out of service, closed or removed, and is nil while it serves.
 	// Any goroutine may set it. Every request reads it, so it must not share a cache line with
@@ -92,9 +92,11 @@ type group struct {
 	// of the core.
 	view      atomic.Pointer[view]           // replaced through publish
 	unhealthy atomic.Pointer[unhealthyPeers] // nil before the first peer was unhealthy
-	// commit is the last entry given to the apply pool. An install raises it from the applier.
+	// commit is the index of the last entry given to the apply pool. The applier writes it too,
+	// when it installs a snapshot.
 	commit atomic.Uint64
-	// replayTo is the index that the replica must apply before it stops being Replaying.
+	// replayTo is the index that the replica must apply after a start before it serves. Until then
+	// its Condition is Replaying.
 	replayTo    atomic.Uint64
 	snapshot    atomic.Uint64 // the index of the newest snapshot here
 	leaderSince atomic.Int64  // Engine.ticks when the leader last changed
@@ -117,11 +119,12 @@ type group struct {
 	// Written by any goroutine.
 	//
 	// lastHeartbeatTick holds the low bits of Engine.ticks at the last heartbeat that came while
-	// the replica was out of service, or 0 for none.
+	// the replica was out of service, or 0 for none. Status uses it to tell whether the group goes
+	// on without this replica.
 	lastHeartbeatTick atomic.Uint32
 	work              atomic.Uint32 // requests since the last TakeWork
 	bytes             atomic.Int64  // reserved by waiting requests, within Config.GroupBytes
-	nextAbort         atomic.Int64  // the tick from which RequestPanicked is emitted again
+	nextAbort         atomic.Int64  // no RequestPanicked event is emitted before this tick
 
 	// Owned by the applier that runs the group, except for the queue, which the pool's lock guards.
 	apply applyState
@@ -133,8 +136,9 @@ type view struct {
 	term    wire.Term
 	leader  wire.NodeID
 	members wire.Membership
-	// tenure bounds how long proposals wait for this leader after it was replaced. publish sets it.
-	// It is nil before the first leader.
+	// tenure stands for the leadership of this term. Proposals wait for the leader within it, and
+	// it ends a while after the leader was replaced, which fails them. publish sets it. It is nil
+	// before the first leader.
 	tenure *tenure
 }
 
@@ -163,7 +167,7 @@ func (g *group) publish(v *view) {
 type unhealthyPeers struct {
 	refusing []wire.NodeID // the keys of group.refused
 	unfit    []wire.NodeID // the followers that decline the leadership
-	behind   []wire.NodeID // the members that lack the required index, which may include this one
+	behind   []wire.NodeID // the members that lack group.required, perhaps this replica too
 }
 
 func (g *group) unhealthyPeers() unhealthyPeers {
@@ -183,8 +187,8 @@ func (g *group) publishUnhealthy(p unhealthyPeers) {
 type logReader struct {
 	store LogStore
 	id    wire.GroupID
-	// onReadError is added to the error of a read that the disk has failed. It decides what becomes
-	// of the replica.
+	// onReadError is added to the error of a read that the disk has failed. It is ErrReopen if the
+	// replica can then be restarted with a new machine, and ErrLogUnread if it cannot.
 	onReadError error
 }
 
@@ -200,7 +204,14 @@ func (l logReader) Entries(dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([
 	return entries, err
 }
 
-// newGroup restores a group from what the store holds of it.
+// newGroup restores a group from what the log store holds of it.
+//
+// It first makes the machine, the snapshots and the log agree (restore). It then starts the Raft
+// core at the index that the machine has applied, and works out how far the replica must replay its
+// log before it serves.
+//
+// It returns an error only if the store does not hold the group. After any other failure it returns
+// a group that is quarantined: the replica exists and reports its fault, but is out of service.
 func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	state, ok := e.cfg.Log.State(cfg.ID)
 	if !ok {
@@ -234,18 +245,21 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	}
 
 	seed := mix(e.cfg.Seed, uint64(cfg.ID), uint64(e.cfg.Self)) + cfg.salt
-	// Read rounds are numbered from a random start, so that an answer to an earlier replica's read
-	// matches none of them.
+	// Read rounds are numbered from a random start. After RestartGroup, cfg.salt makes that start
+	// differ from the one of the replaced group, so a late answer to one of its reads matches no
+	// new round.
 	g.reads.next = seed
 	if cfg.Campaign {
 		g.campaignTicks = int32(e.cfg.electionTicks())
 	}
 
 	g.leaderSince.Store(e.ticks.Load())
-	// Reconcile the machine with the snapshots and the log, unless the replica is known to be
-	// damaged. An error from here on skips the later steps and quarantines the replica at the end.
-	// If there are two errors, cfg.Fault is the one reported, because without a machine a damaged
-	// replica could not be rebuilt either.
+	// Reconcile the machine with the snapshots and the log, unless either is known to be unusable:
+	// cfg.Fault says that there is no working machine, and state.Err that the log is damaged. If
+	// both are set, cfg.Fault is reported, because rebuilding a damaged replica needs a
+	// machine too.
+	//
+	// An error from here on skips the later steps, and quarantines the replica at the end.
 	err := cmp.Or(cfg.Fault, state.Err)
 	if err == nil {
 		var r restored
@@ -286,13 +300,17 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	if err == nil {
 		g.snaps.begin(e, g, cfg.Applied)
 		committed := max(cfg.Applied, state.HardState.Commit)
-		// Clients may have seen commands beyond the stored commit index. The replica must apply
-		// them again before it serves.
+		// The stored commit index lags, so clients may have seen commands beyond it. The replica
+		// must apply all commands in its log again before it serves. If there are commands beyond
+		// that index, commitUnstored has the replica store its commit index when it next
+		// falls asleep.
 		g.replayTo.Store(uint64(e.lastCommand(cfg.ID, committed, state.Last)))
 		g.sleep.commitUnstored = g.replayTo.Load() > uint64(committed)
 		// Take the membership from the core, because the machine may have applied changes that the
 		// store has not recorded.
 		g.view.Store(&view{term: state.HardState.Term, members: g.core.Status().Membership})
+		// Ask for a snapshot if the replica needs a snapshot file from which to rebuild its
+		// machine, and has none.
 		g.snaps.wanted = g.lacksOwnCopy(&g.view.Load().members)
 		if m, ok := cfg.Machine.(FileMachine); ok {
 			// A panic in Attach ends up in err.

@@ -10,6 +10,14 @@ import (
 )
 
 // String renders the event as one line of a trace, without its time.
+//
+// The line begins with the id of the node at which the event happened, unless it is about a
+// message. The functions of this file share this notation:
+//   - 7@2 is the log entry with index 7 and term 2.
+//   - 1->3 is a message from node 1 to node 3.
+//   - #5 is the write with token 5. The token connects the line in which a core hands out the write
+//     with the line in which the write is on disk.
+//   - "since 7" says that the entry with index 7 has made a membership.
 func (e *Event) String() string {
 	switch e.Kind {
 	case EventStart:
@@ -92,10 +100,13 @@ func MessageNamed(name string) wire.MessageType {
 	return wire.MessageType(max(slices.Index(messageNames[:], name), 0))
 }
 
-// FormatMessage renders the fields that the message's type uses; a stray one is shown too.
+// FormatMessage renders the fields that the message's type uses. It shows Reject and Context
+// whenever they are set, even if the type does not use them.
 func FormatMessage(m *wire.Message) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s->%s %s term %d", m.From, m.To, messageName(m.Type), m.Term)
+	// In a MsgReadIndex, the flag Reject has another meaning: the sender may be counted towards the
+	// quorum that confirms the read.
 	if m.Type == wire.MsgReadIndex && m.SenderCounts() {
 		b.WriteString(" counts")
 	} else if m.Reject {
@@ -124,7 +135,8 @@ func FormatMessage(m *wire.Message) string {
 	return b.String()
 }
 
-// FormatEntries renders entries, the middle of many left out.
+// FormatEntries renders a list of entries. Of more than five, it shows the first three, the number
+// of the others, and the index and term of the last.
 func FormatEntries(entries []wire.Entry) string {
 	var b strings.Builder
 	for i := range entries {
@@ -180,6 +192,8 @@ func formatChange(data []byte) string {
 		parts[i] = fmt.Sprintf("%s %s", changeNames[ch.Kind], ch.Node)
 	}
 
+	// A set without changes ends a joint membership. A set with SetBase applies only if the current
+	// membership was made by the entry at index Base.
 	s := strings.Join(parts, " + ")
 	if len(parts) == 0 {
 		s = "leave joint"
@@ -218,7 +232,8 @@ func FormatSnapshot(s *wire.Snapshot) string {
 	return fmt.Sprintf("%d@%d, %s", s.Index, s.Term, FormatMembership(&s.Membership))
 }
 
-// FormatMembership renders voters of both halves, learners and since when.
+// FormatMembership renders the voters, the learners, and the index of the entry that has made the
+// membership. During a joint change it also renders the outgoing voters.
 func FormatMembership(m *wire.Membership) string {
 	s := fmt.Sprintf("voters %v", m.Voters)
 	if m.Joint() {

@@ -18,18 +18,32 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// credentialKind is what a connection has presented. The zero value opens nothing.
+// credentialKind is what a connection has presented. The zero value grants no rights.
+//
+// A connection gets its credential during the TLS handshake, in two steps:
+//  1. identify runs inside the handshake, and decides the kind. A certificate with a flotilla name,
+//     which states a cluster, a role and rights, is our own if it can be verified. Other
+//     certificates are foreign.
+//  2. authorize runs after the handshake, and decides whether the client may connect. A foreign
+//     certificate needs a keyspace that trusts its CA.
+//
+// A client that may not connect normally still completes the handshake, with conn.refusal set, so
+// that it can be told the reason.
+//
+// An issuer of a keyspace is the CA of another cluster, from which the keyspace was copied. The
+// keyspace accepts the certificates that this CA has made for it, so that its clients can
+// move here.
 type credentialKind uint8
 
 const (
 	// noCertificate is a caller without a certificate, anywhere but on a plain loopback port. It
 	// has no rights.
 	noCertificate credentialKind = iota
-	// foreignCertificate is a certificate of a CA that a keyspace trusts. It has no rights; see
-	// conn.trustedBy.
+	// foreignCertificate is a certificate of another CA, which keyspaces may trust. It carries no
+	// rights. conn.trustedBy lists the keyspaces that accept it.
 	foreignCertificate
-	// ownCertificate is a certificate of this cluster, or one that an issuer of a keyspace has made
-	// for it. conn.rights are those that it names.
+	// ownCertificate is a certificate of this cluster's CA, or one that a keyspace's issuer has
+	// made for that keyspace. conn.rights are the rights that the certificate names.
 	ownCertificate
 	// plainLoopback is a caller on a plain loopback port. It has all rights.
 	plainLoopback
@@ -70,6 +84,8 @@ func (l *listener) handshake(ctx context.Context, c *conn) error {
 		},
 	})
 	if err := secure.Handshake(); err != nil {
+		// If the client has sent plain HTTP in place of a TLS record, answer in HTTP. If identify
+		// has failed the handshake, linger so that the client gets the TLS alert.
 		e, ok := errors.AsType[tls.RecordHeaderError](err)
 		if ok && e.Conn != nil && httpStart.Match(e.RecordHeader[:]) {
 			refusePlainHTTP(c.raw)
@@ -85,12 +101,15 @@ func (l *listener) handshake(ctx context.Context, c *conn) error {
 	return nil
 }
 
-// authorize decides whether a client that identify has seen may connect, and until when.
+// authorize decides after the handshake whether the client may connect, and until when. It sets
+// c.refusal and c.expires. chain is what the client has presented, and is empty without a
+// certificate.
 func (l *listener) authorize(ctx context.Context, c *conn, chain []*x509.Certificate) {
 	switch {
 	// identify has refused the client already.
 	case c.refusal != nil:
 	case len(chain) == 0 && !l.cfg.Passwords:
+		// Without a certificate, a client may connect only if it can log in with a password.
 		c.refusal = errNoCertificate
 	case c.credential.kind == foreignCertificate:
 		c.expires, c.refusal = l.awaitTrust(ctx, c)
@@ -118,6 +137,8 @@ func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, 
 	conf.ClientCAs = nil
 	node := conf.Certificates[0].Leaf
 	verifyOwn := conf.VerifyConnection
+	// Choose the server certificate by the name that the client asks for. keyspace is "" unless
+	// that is the certificate of a single keyspace.
 	shown, keyspace := l.keyspaceCerts.choose(
 		hostOf(hello.ServerName), l.cfg.certificateFor(hello.ServerName, &conf.Certificates[0]),
 	)
@@ -176,6 +197,8 @@ func (c *conn) identify(
 		commonName: chain[0].Subject.CommonName,
 		chain:      chain,
 	}
+	// name is zero unless the certificate has a flotilla name. A certificate that some keyspace
+	// trusts is accepted as foreign, whatever it names.
 	if self, _ := pki.NameOf(node); name.Cluster == self.Cluster && len(c.trustedBy(c.listener.view())) == 0 {
 		// The certificate names this cluster, but its CA is unknown here. While the cluster's CA is
 		// rotated, other nodes may accept it. Fail the handshake, because only then do clients try

@@ -36,8 +36,20 @@ const (
 	http2Start = "PRI "
 )
 
-// listener authenticates and counts the connections of a socket. It queues those of gRPC's clients
-// for gRPC's server, and the rest for the HTTP server.
+// listener accepts the connections of a socket, and hands each to the server that can serve it. A
+// new connection takes these steps (route):
+//  1. It is authenticated. The TLS handshake gives it a credential, and its first bytes tell
+//     whether it speaks HTTP/2.
+//  2. It is counted in the limits on connections (admit, in admission.go).
+//  3. It is queued for gRPC's server if it speaks only gRPC, and otherwise for the HTTP server.
+//
+// A client that completes the handshake but may not come in has a refusal. Its connection is queued
+// for a third server, which only tells it the reason.
+//
+// A connection is anonymous if it has no certificate, or has a refusal. Anyone can open such
+// connections, so they have their own pool, in which a new one evicts another when the pool is
+// full. An anonymous connection leaves the pool once a keyspace lets it in, as after a login. All
+// other connections are called admitted, and are never evicted.
 type listener struct {
 	ctx           context.Context
 	socket        net.Listener
@@ -49,7 +61,7 @@ type listener struct {
 	maxAnonymous  int
 	// refused queues the rejected connections for the server that tells them why (reject.go).
 	refused *connQueue
-	// keyspaceCerts are those of Config.CertificateDir.
+	// keyspaceCerts are the server certificates of single keyspaces, from Config.CertificateDir.
 	keyspaceCerts keyspaceCertificates
 	// memory returns the account in which the connections of a keyspace count. It may be nil.
 	memory func(flotilla.GroupID) *budget.Account
@@ -60,25 +72,33 @@ type listener struct {
 	view     func() *catalog.View
 	catchUp  func(context.Context)
 	catchUps *rate.Limiter
-	trust    trust
-	// certificates remembers the client certificates of closed connections, if they expire soon.
+	// trust finds the keyspaces that accept a certificate from another CA than the cluster's. Such
+	// a certificate is called foreign.
+	trust trust
+	// certificates remembers the client certificates of closed connections if they expire soon, so
+	// that a diagnosis can warn of them.
 	certificates diagnose.Certificates
 
-	// mu guards where all connections count. Each is in handshaking, admitted or anonymous, and in
-	// only one of them.
+	// mu guards the fields below. Each connection is in exactly one of handshaking, admitted and
+	// anonymous.
 	mu sync.Mutex
 	// handshaking has the connections that are not yet admitted, oldest first.
 	handshaking []net.Conn
-	admitted    map[*conn]limitScope
-	// restricted counts the admitted connections that share a limit, by their keyspace.
+	// admitted says for each admitted connection in which limits it counts.
+	admitted map[*conn]limitScope
+	// restricted counts, by keyspace, the admitted connections that fall under
+	// Limits.KeyspaceConnections. Connections with all rights do not.
 	restricted map[string]int
 	// anonymous has the anonymous connections, which are not among admitted. The oldest is first.
 	anonymous []anonymousConn
-	// nextEviction is when the latest connection that evictionDelay has delayed proceeds.
+	// While the anonymous pool is full, new gRPC connections wait in line before they evict another
+	// (evictionDelay). nextEviction is when the last one in that line goes on.
 	nextEviction time.Time
 }
 
 func newListener(ctx context.Context, socket net.Listener, cfg *Config, source *pki.Source) *listener {
+	// files is how many files the process may open. Anyone can start a handshake or stay anonymous,
+	// so those connections get only a small fraction of that number.
 	addr, files := socket.Addr(), runtimeutil.OpenFiles()
 	return &listener{
 		ctx:           ctx,
@@ -147,8 +167,11 @@ func (l *listener) route(raw net.Conn) {
 	}
 	c.ctx, c.disconnect = context.WithCancel(context.Background())
 	err := l.authenticateConn(c)
+	// gRPC's clients reconnect immediately when they are evicted. If the anonymous pool is full,
+	// wait before evicting one, or the clients would keep cutting each other off.
 	if err == nil && c.isAnonymous() && c.onlyGRPC() {
-		_ = syncutil.Sleep(l.ctx, l.evictionDelay(originOf(raw))) // admit checks l.ctx
+		// admit notices if l.ctx has ended
+		_ = syncutil.Sleep(l.ctx, l.evictionDelay(originOf(raw)))
 	}
 
 	l.mu.Lock()
@@ -163,7 +186,9 @@ func (l *listener) route(raw net.Conn) {
 	if c.refusal != nil {
 		c.auditRefusal(c.refusal)
 	} else if err == nil {
-		c.disconnectIfRevoked() // followAccess misses a revocation between the handshake and admit
+		// After a revocation, followAccess checks only the connections that are counted already. So
+		// check here for a revocation between the handshake and admit.
+		c.disconnectIfRevoked()
 	}
 
 	switch {
@@ -174,6 +199,9 @@ func (l *listener) route(raw net.Conn) {
 	case c.refusal != nil:
 		l.refused.put(c)
 	case c.onlyGRPC():
+		// linkPings saves system calls by delaying the answers to a quiet client's pings.
+		// scheduleRecheck has the client reconnect before its certificate is due for a warning
+		// of expiry.
 		c.Conn = &linkPings{Conn: c.Conn}
 		c.scheduleRecheck()
 		l.grpc.put(c)
@@ -190,9 +218,10 @@ func (l *listener) authenticateConn(c *conn) error {
 	stop := context.AfterFunc(ctx, func() { _ = c.raw.Close() })
 	defer stop()
 	switch {
-	// The caller stays anonymous.
+	// Any caller may reach this plain port, so it gets no credential and stays anonymous.
 	case l.cfg.UnsafePlain:
 	case l.cfg.Plain:
+		// This plain port is on the loopback interface, and its callers have all rights.
 		c.credential.kind, c.rights = plainLoopback, pki.AllRights()
 	default:
 		if err := l.handshake(ctx, c); err != nil {
@@ -230,7 +259,8 @@ type conn struct {
 	leaf *x509.Certificate
 	// rights allow nothing unless the credential is ownCertificate or plainLoopback.
 	rights pki.Rights
-	// refusal is why the client is rejected. Only the rejection server sees such a connection.
+	// refusal is why the client is rejected, or nil. A connection that has one goes to
+	// listener.refused.
 	refusal    error
 	serverName string
 	// certifiedFor is the keyspace whose own server certificate the client was shown, or "".
@@ -239,7 +269,7 @@ type conn struct {
 	offersHTTP1 bool
 	// expires is when the client's certificate ends, and the connection with it.
 	expires time.Time
-	// certificate describes leaf if that was accepted, and is nil otherwise.
+	// certificate describes leaf for diagnoses. It is nil unless leaf was accepted.
 	certificate *diagnose.Use
 
 	// These cache what the latest request has looked up. A request uses a cached value only if it
@@ -252,14 +282,16 @@ type conn struct {
 	// What all calls of the connection count together.
 
 	usage usage
-	// unassigned counts the calls in progress that count for no keyspace.
+	// unassigned counts the calls in progress that have no keyspace yet, and so fall under no
+	// keyspace's limits.
 	unassigned atomic.Int32
 	// unreadReplies counts the replies that wait in limitUnread, and longLived the streams and
 	// locks in serveGRPCOverHTTP.
 	unreadReplies, longLived atomic.Int32
 	// callsBegun and callsEnded count the calls that would fail if the connection were closed.
 	callsBegun, callsEnded atomic.Uint32
-	// wrote says that a write was answered on this connection.
+	// wrote says that a write was answered on this connection. Its serializable reads then do not
+	// fall back on a replica that is cut off from the leader.
 	wrote atomic.Bool
 	// peer is the identity under which the connection's calls are recorded. The first call sets it.
 	peer atomic.Pointer[diagnose.Peer]
@@ -268,8 +300,8 @@ type conn struct {
 
 	// Changed under listener.mu, together with the connection's count in the limits.
 
-	// account is where the connection's memory counts. assigned says that it has moved to its
-	// keyspace.
+	// account is where the connection's memory counts. assigned says that assignToKeyspace has
+	// moved the connection into the limits of a keyspace that let it in.
 	account  atomic.Pointer[budget.Account]
 	assigned atomic.Bool
 
@@ -303,7 +335,7 @@ func (c *conn) Close() error {
 	return c.Conn.Close()
 }
 
-// LocalAddr returns a connAddr.
+// LocalAddr returns the local address as a connAddr, through which a handler finds c.
 func (c *conn) LocalAddr() net.Addr { return connAddr{c.raw.LocalAddr(), c} }
 
 // connAddr leads from a request to its connection: both gRPC and net/http tell a handler the local

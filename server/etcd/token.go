@@ -31,22 +31,27 @@ const (
 	// tokenTTL is how long a node accepts a token after it was issued, or last used at any node. It
 	// is etcd's default.
 	tokenTTL = 5 * time.Minute
-	// tokenRecheck is how often the keyspace is asked whether a token in use still counts.
+	// tokenRecheck is how often a node asks the keyspace whether the login behind a token in use is
+	// still valid.
 	tokenRecheck = time.Minute
-	// maxTokensInUse bounds the tokens that a node remembers for one keyspace, and maxNodeTokens
-	// for all. Tokens that it has only learned of have a second limit of the same size.
+	// maxTokensInUse bounds the verified tokens that a node remembers for one keyspace, and
+	// maxNodeTokens those for all keyspaces. Tokens that it has not verified, but that other nodes
+	// have reported, have a second pair of limits of the same size.
 	maxTokensInUse, maxNodeTokens = 1 << 14, 1 << 17
 	// maxTokenChain bounds the certificates in a token.
 	maxTokenChain = 5
 )
 
-// token is what a login gets. Nothing in it may be trusted before verify has accepted it.
+// token is what a client gets for a login, and sends with its later requests. Nothing in it may be
+// trusted before verify has accepted it.
 //
-// The node that checked the password signs it with its TLS key and adds its certificate. So every
-// node can check it against the cluster's CA, and there is no shared secret that an export or a
-// backup could reveal.
+// Its text is tokenPrefix, the claims, a dot and the proof. The claims are all fields but proof.
 //
-// A login whose password was not checked gets a token without a proof. That only says which
+// The node that checked the password signs the claims with its TLS key and adds its certificate. So
+// every node can check the token against the cluster's CA, and there is no shared secret that an
+// export or a backup could reveal.
+//
+// A login whose password was not checked gets a token without a proof. Such a token only says which
 // keyspace the client wants.
 type token struct {
 	keyspace string
@@ -54,7 +59,8 @@ type token struct {
 	// from an earlier or later one of the same name.
 	clusterID uint64
 	user      string
-	// login is the Auth revision at which the password was checked.
+	// login is the Auth revision at which the password was checked. That revision counts the
+	// changes to the keyspace's users and roles.
 	login  uint64
 	issued time.Time
 	// proof is the signature and the signer's certificates, in base64.
@@ -97,6 +103,7 @@ func parseToken(text string) (_ token, ok bool) {
 
 	text, proof, _ := strings.Cut(text, ".")
 	claims, err := base64.RawURLEncoding.DecodeString(text)
+	// Decode stores each field in ints or blobs, at the index of its field number.
 	var ints [tokenIssued + 1]int64
 	var blobs [tokenUser + 1][]byte
 	if err != nil || mvccwire.Decode(claims, ints[:], blobs[:]) != nil || len(blobs[tokenKeyspace]) == 0 {
@@ -130,6 +137,7 @@ func (t *token) sign(node *pki.Credentials, cluster wire.ClusterID, group flotil
 		return fmt.Errorf("a key of type %T cannot sign a token", node.Certificate.PrivateKey)
 	}
 
+	// The default is for an ECDSA key. verify chooses the matching algorithm for each type of key.
 	var options crypto.SignerOpts = crypto.SHA256
 	switch key.Public().(type) {
 	case ed25519.PublicKey:
@@ -173,9 +181,9 @@ func (t token) verify(own *pki.Credentials, view *catalog.View, group flotilla.G
 	return chain[0].CheckSignature(algorithm, t.signed(view.Identity.ClusterID, group), fields[proofSignature]) == nil
 }
 
-// isNodeOf reports whether chain is that of a node of the same cluster as own. A removed node keeps
-// a valid certificate, but does not count. A certificate that has expired since the token was
-// issued still does.
+// isNodeOf reports whether chain belongs to a node of the same cluster as own. It reports false for
+// a node that was removed, although its certificate is still valid. It accepts a certificate that
+// has expired, if that was valid at the time issued.
 func isNodeOf(own *pki.Credentials, view *catalog.View, chain []*x509.Certificate, issued time.Time) bool {
 	name, err := pki.NameOf(chain[0])
 	if err != nil || name.Role != pki.RoleNode || name.Cluster != own.Name.Cluster {
@@ -205,7 +213,7 @@ func isNodeOf(own *pki.Credentials, view *catalog.View, chain []*x509.Certificat
 	return err == nil
 }
 
-// tokenDigest stands for a token in memory.
+// tokenDigest is the hash of a token's text. Nodes remember and report tokens by their digests.
 type tokenDigest [sha256.Size]byte
 
 func digestOf(text string) tokenDigest { return sha256.Sum256([]byte(text)) }
@@ -221,7 +229,8 @@ type presentedToken struct {
 
 var noToken presentedToken
 
-// readToken parses a header, unless the connection has sent the same one last.
+// readToken parses the value of the header that carries a token. It reuses the last result if the
+// connection's previous header was the same.
 func (c *conn) readToken(header string) *presentedToken {
 	if header == "" {
 		return &noToken

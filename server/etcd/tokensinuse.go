@@ -23,15 +23,20 @@ type issuedTokens struct {
 	of map[string]token
 }
 
-// find returns a token that was just issued to the user at this Auth revision.
+// find returns the token that was issued to the user within reissueFor. login is the keyspace's
+// current Auth revision, which counts the changes to users and roles. A token from another revision
+// is not reused.
 func (i *issuedTokens) find(user string, login uint64) (_ token, found bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	t, found := i.of[user]
-	// Round(0) selects the wall clock, against which other nodes check the token.
+	// Round(0) drops the monotonic reading, so that the age is measured by the wall clock, as other
+	// nodes measure it. Abs covers a clock that was set back.
 	return t, found && t.login == login && time.Since(t.issued.Round(0)).Abs() < reissueFor
 }
 
+// keep stores t for reuse, if there is room. The whole map is dropped reissueFor after its
+// first token.
 func (i *issuedTokens) keep(t token) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -48,16 +53,21 @@ func (i *issuedTokens) keep(t token) {
 	}
 }
 
-// tokensInUse has the tokens of one keyspace that any node has seen within tokenTTL. A token is
-// either verified, if this node has issued it or checked its signature, or learned, if only other
-// nodes have reported it.
+// tokensInUse has the tokens of one keyspace that any node has seen within tokenTTL.
 //
-// A verified token needs no second check, and lasts for as long as it is used. No token evicts
-// another. If there is no capacity for a new token, it is checked with each request, and expires
-// tokenTTL after it was issued.
+// A token expires tokenTTL after its last use, and a client may use it at any node. So each node
+// announces the uses that it sees to the other nodes (takeAnnouncements), and records theirs
+// (learn).
+//
+// A token is verified if this node has issued it or checked its signature. It is learned, or
+// unverified, if only other nodes have reported it. The signature of a verified token is not
+// checked again.
+//
+// No token evicts another. If there is no capacity for a new token, its signature is checked with
+// each request, and it expires tokenTTL after it was issued.
 type tokensInUse struct {
-	// verifiedQuota counts the verified tokens and learnedQuota the others, so neither kind can
-	// crowd out the other. Each is a part of the node's.
+	// verifiedQuota limits the verified tokens and learnedQuota the learned ones, so neither kind
+	// can crowd out the other. Each also counts towards a limit for the whole node.
 	verifiedQuota, learnedQuota gauge
 
 	mu    sync.Mutex
@@ -67,15 +77,16 @@ type tokensInUse struct {
 	unannounced map[tokenDigest]struct{}
 }
 
-// tokenTimes says when a token was last used at any node, last checked here, and last announced by
-// this node.
+// tokenTimes says when a token was last used at any node, when this node last checked that its
+// login is valid, and when this node last announced it.
 type tokenTimes struct {
 	used, checked, announced time.Time
 	// unverified says that only other nodes have seen the token.
 	unverified bool
 }
 
-// use reports whether a token is verified and in use, and then gives it its full time again.
+// use reports whether a token is verified and has not expired. If so, it records a use, so that the
+// token lasts for another tokenTTL.
 func (u *tokensInUse) use(d tokenDigest, now time.Time) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -95,7 +106,8 @@ func (u *tokensInUse) isLive(d tokenDigest) bool {
 	return time.Since(u.times[d].used) <= tokenTTL
 }
 
-// dueForRecheck reports true for a token once in each tokenRecheck.
+// dueForRecheck reports whether the caller should ask the keyspace if the token's login is still
+// valid. It reports true at most once per tokenRecheck for a token.
 func (u *tokensInUse) dueForRecheck(d tokenDigest, now time.Time) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -123,8 +135,8 @@ func (u *tokensInUse) add(d tokenDigest, now time.Time) {
 	}
 }
 
-// learn records a use at another node. That prolongs the token, but this node still checks
-// its proof.
+// learn records a use at another node. That prolongs the token. It does not verify the token, so
+// this node still checks the signature when it first gets the token from a client.
 func (u *tokensInUse) learn(use tokenUse) {
 	if len(use.Digest) != len(tokenDigest{}) {
 		return
@@ -183,7 +195,9 @@ func (u *tokensInUse) remove(d tokenDigest) {
 	}
 }
 
-// takeAnnouncements returns the uses that are now to be announced. id is that of the keyspace.
+// takeAnnouncements returns the uses that are due to be announced, and marks them as announced. A
+// token that was announced within reannounceAfter waits for a later call. id is the
+// keyspace's group.
 func (u *tokensInUse) takeAnnouncements(id flotilla.GroupID) (uses []tokenUse) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

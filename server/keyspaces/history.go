@@ -12,17 +12,19 @@ import (
 )
 
 const (
-	// historyBytes bounds the events of a batch. A revision with more is read in slices.
+	// historyBytes bounds the events of a batch, which is the result of one read of history. A
+	// revision with more is read in several parts, called slices.
 	historyBytes = 1 << 20
 	// A read that begins more than liveLag revisions ago is a catch-up, which is limited to the
 	// keyspace's share of the processors.
 	liveLag = 1024
-	// historyWait is how long a call from another node waits here for a revision.
+	// historyWait is how long a request from another node waits here for its first revision to be
+	// applied.
 	historyWait = 2 * time.Second
 )
 
-// servingMachine returns the machine of the local replica, and whether that knows a leader.
-// It returns nil unless the replica applies what its group commits.
+// servingMachine returns the machine of the local replica, and whether the replica knows a leader.
+// It returns nil unless the replica is in service, and so applies what its group commits.
 func (n *Node) servingMachine(g flotilla.GroupID) (m *mvcc.Machine, hasLeader bool) {
 	if !n.Host().Group(g).Condition().Serves() {
 		return nil, false
@@ -50,7 +52,7 @@ func (n *Node) readHistory(ctx context.Context, q historyRequest) (history, erro
 }
 
 // staleMachine returns the machine of the local replica if its state is correct, though perhaps
-// stale. It is for when no member serves.
+// stale, and otherwise nil. It is the last resort when no member of the group is in service.
 func (n *Node) staleMachine(g flotilla.GroupID) *mvcc.Machine {
 	if !n.Host().Group(g).Condition().HasState() {
 		return nil
@@ -59,6 +61,16 @@ func (n *Node) staleMachine(g flotilla.GroupID) *mvcc.Machine {
 }
 
 // readMachine answers q from the machine m. The result is empty if m has not reached q.from.
+//
+// Watches get their events this way. q asks for the events from the revision q.from on, and the
+// result has as many whole revisions as fit in q.maxBytes. If not even the first revision fits, the
+// result is large (history.large), in one of two ways:
+//   - It has a slice of that revision, and rest is the number of the revision's changes covered so
+//     far. The next request passes that number as q.skip.
+//   - It is empty, because the first event alone is too big. need is then the size of that event.
+//
+// Each event comes with the previous value of its key, unless q.noPrev is set. If q.ranges is set,
+// the result may leave out the events of other keys, and leapt then says so.
 func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyRequest) (history, error) {
 	summary := m.Summary()
 	result := history{
@@ -78,8 +90,9 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 	result.NoPrev = q.noPrev
 	changes, err := n.readOrAbandon(ctx, q.group, m, q.maxBytes, func() (mvcc.Slice, error) {
 		// Two kinds of reads wait for the keyspace's share of the processors: a catch-up, and a
-		// read that continues within a large revision (q.skip > 0) and wants previous values.
-		// Without previous values such a read does not wait, because all live watches depend on it.
+		// later slice of a large revision (q.skip > 0) with previous values. A later slice without
+		// previous values does not wait, because every watch that is up to date needs it in order
+		// to go on.
 		if q.skip > 0 && !q.noPrev || q.from < summary.Revision-liveLag {
 			slot := n.Tenant(q.group).Share.Slot()
 			if err := slot.Yield(ctx); err != nil {
@@ -96,11 +109,10 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 			Ranges:   ranges,
 		})
 	})
-	// These say whether the first revision was too large for q.maxBytes (rest, need), and whether
-	// the events are only those of q.ranges (leapt).
 	result.rest = changes.Rest
 	result.need = changes.Need
 	result.leapt = changes.Leapt
+	// A nonzero changes.Compacted says that q.from has been compacted away.
 	if err != nil || changes.Compacted != 0 {
 		result.Compacted = changes.Compacted
 		return result, err
@@ -139,12 +151,15 @@ func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, q historyReq
 	return h.encode(), nil
 }
 
-// readForPeer is readHistory with a memory reservation for the events and their encoding. Unless
-// memory is free, it begins with the smallest batch and grows it as needed, so that a read that
-// finds little does not wait for memory.
+// readForPeer is readHistory with a memory reservation for the events and their encoding, which the
+// caller must close. It reserves batchCopies times the size of the batch, since the events are in
+// memory that many times.
 //
-// A node of version 0.2 names no size and needs its revision whole. It gets that if there is
-// enough memory.
+// If the memory for a full batch is not free, it begins with a batch of minBatch bytes, and grows
+// it only if the first revision does not fit. So a read that finds little does not wait for memory.
+//
+// A node of version 0.2 sends a q.maxBytes of 0, and cannot take a revision in slices. For such a
+// node the batch may grow up to maxResponse.
 func (n *Node) readForPeer(
 	ctx context.Context,
 	q historyRequest,
@@ -167,13 +182,15 @@ func (n *Node) readForPeer(
 		if err != nil || !h.large() || q.maxBytes == maxBytes {
 			return h, reservation, err
 		}
-		// The first revision does not fit. Grow the batch by batchGrowth up to the usual limit, and
-		// beyond that double it, but never past maxBytes.
+		// The first revision does not fit. Multiply the size of the batch by batchGrowth until it
+		// has reached historyBytes, and from there on double it, but never past maxBytes.
 		if q.maxBytes < historyBytes {
 			q.maxBytes = min(q.maxBytes*batchGrowth, maxBytes)
 		} else {
 			q.maxBytes += min(q.maxBytes, maxBytes-q.maxBytes)
 		}
+		// Exchange the reservation for a larger one. Idle streams may hold the keyspace's whole
+		// share of memory, so this one may overdraw it.
 		reservation.Shrink(0)
 		if err := reservation.TakeOrOverdraw(waitCtx, batchCopies*int64(q.maxBytes)); err != nil {
 			return history{}, reservation, err

@@ -15,20 +15,29 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// restorePlan has what is decided before a restore reads its data: the options, the path, and what
-// is known of the live keyspace that it replaces.
+// restorePlan has what is decided before a restore reads its data.
+//
+// A restore makes a keyspace from a saved state. If it replaces a keyspace of the same name, that
+// one is called the live keyspace. Both have a head, which is what a keyspace stores besides its
+// data: its revision, quota, alarms, and its link to a source that it follows.
+//
+// The head of the result is combined from the two heads. For example, a live keyspace may have a
+// fence, which is an alarm that stops its writes because another keyspace has taken over. A restore
+// must not lift that fence. planRestore finds out what it can about the live keyspace, and
+// carryHead later combines the heads.
 type restorePlan struct {
 	flotilla.RestoreOptions
 	name string
 	// path is the kind of restore. It determines which properties of the keyspace come from the
 	// saved state, and which from the live keyspace.
 	path property.Path
-	// live is the head of the live keyspace: its revision, quota, alarms and link. It is nil if
-	// there is no such keyspace, or if no replica has reported its head. liveRevision is 0 if it is
-	// unknown.
+	// live is the head of the live keyspace. It is nil if there is no such keyspace, if no replica
+	// has reported its head, and in a recovery. liveRevision is the revision of the live keyspace,
+	// or 0 if it is unknown.
 	live         *state.Head
 	liveRevision int64
-	// notedLink says that the restore has recorded the link as missing.
+	// notedLink says that carryHead has recorded in the catalog that the keyspace loses its link.
+	// If the restore fails, that record must be withdrawn.
 	notedLink bool
 }
 
@@ -36,10 +45,12 @@ type restorePlan struct {
 // state. It refuses to replace a keyspace that follows a source, since the keyspace and the source
 // would then both take writes.
 func (n *Node) planRestore(ctx context.Context, name string, o flotilla.RestoreOptions) (*restorePlan, error) {
+	// Without Recover or Replace, the restore makes a copy beside the original.
 	plan := &restorePlan{RestoreOptions: o, name: name, path: property.Copy}
 	id, exists := n.host.View().Keyspace(name)
 	switch {
 	case o.Recover:
+		// The keyspace has lost its quorum or is missing, and the saved state is its latest.
 		plan.path = property.FromBackup
 	case o.Replace && exists:
 		plan.path = property.OverLive
@@ -52,6 +63,7 @@ func (n *Node) planRestore(ctx context.Context, name string, o flotilla.RestoreO
 
 	progress, head := n.askReplicas(ctx, id)
 	plan.liveRevision = progress.Revision
+	// The input is a snapshot of etcd, which has no quota. Default to that of the live keyspace.
 	if !o.State {
 		plan.Quota = cmp.Or(o.Quota, progress.Quota)
 	}
@@ -63,7 +75,8 @@ func (n *Node) planRestore(ctx context.Context, name string, o flotilla.RestoreO
 
 	plan.live = head
 	follows, err := n.followsAsKnown(ctx, id, head)
-	// Some replica has data, but it is unknown whether the keyspace follows a source.
+	// Refuse if some replica has data, but it is unknown whether the keyspace follows a source. If
+	// no replica reports any data, the restore goes ahead.
 	if err != nil && progress.Index > 0 {
 		return nil, &flotilla.Error{
 			Code:  flotilla.CodeConflict,
@@ -123,13 +136,15 @@ func (n *Node) askReplicas(ctx context.Context, id flotilla.GroupID) (best repli
 	return best, head
 }
 
-// followsAsKnown reports whether the keyspace with that head follows a source. Without a head it
-// asks any replica, because those of version 0.4 tell their link but not their head.
+// followsAsKnown reports whether a keyspace follows a source, according to its head. If head is
+// nil, it asks any replica for the link, because replicas of version 0.4 tell their link but not
+// their head.
 func (n *Node) followsAsKnown(ctx context.Context, id flotilla.GroupID, head *state.Head) (bool, error) {
 	if head != nil {
 		l, err := linkwire.Read([]byte(head.Link))
 		return l.Follows(), err
 	}
+	// A cluster below the level of version 0.4 has no links.
 	if n.host.View().Level() < level.Numbered {
 		return false, nil
 	}
@@ -139,9 +154,12 @@ func (n *Node) followsAsKnown(ctx context.Context, id flotilla.GroupID, head *st
 	return l.Follows(), err
 }
 
-// carryHead edits the saved head h as the restore's path demands, and returns notes for the
-// operator. raise sets the new revision. If the keyspace loses its link in the restore, carryHead
-// records that in the catalog, so that status reports it before the keyspace can take a write.
+// carryHead edits the saved head h into the head of the restored keyspace, as plan.path demands,
+// and returns notes for the operator. raise is called to set the new revision in h.
+//
+// If the saved keyspace followed a source and the restored one does not, carryHead records the lost
+// link in the catalog, so that status reports it before the keyspace can take a write. The catalog
+// takes such records from the level of version 0.5 on.
 func (n *Node) carryHead(
 	ctx context.Context,
 	plan *restorePlan,

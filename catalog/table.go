@@ -12,10 +12,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// tableBucket is the bbolt bucket with one record for each group. The record keyGroups in the main
-// bucket is its seal: it holds the number of groups and the sum of their checksums. The seal
-// exposes a missing or outdated record, and a change can update it without reading the
-// other groups.
+// tableBucket is the bbolt bucket of the group table, which has one record for each group.
+//
+// The catalog's file has three buckets. The main bucket has one record for each other part of the
+// catalog. The group table is separate, so that a change of one group writes only that group.
+// pagesBucket does the same for the list of revocations, which is cut into pieces called pages.
+//
+// Every record has a checksum, but that cannot expose a record that is missing or outdated. So the
+// table has a seal, which is the record keyGroups in the main bucket. The seal holds the number of
+// groups and the sum of their checksums, and load compares it with the table. A change subtracts
+// the group's old checksum and adds the new one, so it need not read the other groups.
+//
+// A deleted group stays in the table for a while as a tombstone. The group is called swept once
+// that tombstone has been garbage-collected.
 var tableBucket = []byte("groups")
 
 func groupKey(id wire.GroupID) string { return fmt.Sprintf("group %016x", uint64(id)) }
@@ -28,6 +37,7 @@ func tableSeal(count int, sum uint64) []byte {
 
 // stored describes what the file holds.
 type stored struct {
+	// records has the bodies of the records in the main bucket, by key.
 	records records
 	sum     uint64 // the sum of the checksums in tableBucket
 	pageSum uint64 // the sum of the checksums in pagesBucket
@@ -50,7 +60,8 @@ func (s stored) updateTo(was, now *View) update {
 	if was.Format < currentFormat {
 		was, u.sum, u.replaceAll = &View{}, 0, true
 	}
-	// The watermark Spent moves when tombstones are garbage-collected ("swept").
+	// Spent is the watermark below which a missing group counts as deleted. It moves whenever
+	// tombstones are swept.
 	if was.Spent != now.Spent {
 		u.removeSwept(was, now)
 	}
@@ -71,8 +82,8 @@ func (s stored) updateTo(was, now *View) update {
 		u.sum += uint64(checksum(key, u.groups[key]))
 	}
 
-	// The count is off if now comes from a snapshot that lacks a group of was. Rewrite the whole
-	// table then.
+	// The count is wrong if the new view comes from a snapshot and lacks a group of the old view
+	// that was not swept. Start again from an empty view then, which rewrites the whole table.
 	if count != len(now.Groups) {
 		return s.updateTo(&View{}, now)
 	}
@@ -93,7 +104,8 @@ func (u *update) removeSwept(was, now *View) {
 }
 
 // size returns how many bytes of the file u may rewrite. Each changed record may lie on a bbolt
-// page of its own, so a page is added for each, up to reserveBytes in total.
+// page of its own, so pageSize is added for each. That addition is limited to reserveBytes, the
+// free disk space that the catalog requires for any change.
 func (u *update) size(pageSize int) (n int64) {
 	for _, body := range u.records {
 		n += int64(len(body))

@@ -15,7 +15,9 @@ import (
 // own stays far below the highest that a state can hold.
 const maxSourceAuthRevision = 1 << 60
 
-// sourceUsers is the decoded message of linkwire.Users.
+// sourceUsers is a decoded linkwire.Users message, which has all users and roles of the source that
+// the keyspace follows. revision is the source's Auth revision, enabled says whether Auth is on
+// there, and size is the sum of the sizes of the users and roles.
 type sourceUsers struct {
 	revision uint64
 	enabled  bool
@@ -58,8 +60,17 @@ func (s *sourceUsers) add(f mvccwire.Fields) error {
 }
 
 // replaceUsers replaces the users and roles of a keyspace with those of the source that it follows.
-// Logins and caches depend on the Auth revision, so every change here raises that revision, even if
-// it then passes the source's.
+// It works on d, the working copy of the keyspace's state. It compares the source's complete list
+// with the stored entries, removes those that are gone or differ, and stores those that are new
+// or differ.
+//
+// The Auth revision counts the changes of users and roles. Three of them are involved:
+//
+//   - source.revision is the source's, as the message gives it.
+//   - d.link.AuthRevision is the highest of the source's that has been applied here. It exposes an
+//     outdated message.
+//   - d.Auth.Revision is the keyspace's own. Logins and caches depend on it, so every change here
+//     raises it, even if it then passes the source's.
 func (d *draft) replaceUsers(fields fieldSource) error {
 	source := sourceUsers{users: map[string]state.User{}, roles: map[string]state.Role{}}
 	switch err := fields(source.add); {
@@ -71,8 +82,9 @@ func (d *draft) replaceUsers(fields fieldSource) error {
 		return nil // the keyspace has newer users already
 	}
 
-	// next is the Auth revision after a change. A login from before a user's Since is invalid, so
-	// Since moves to next only if the user is new or its password has changed.
+	// next is the keyspace's Auth revision if this call changes anything. A user's Since is the
+	// Auth revision at which it got its password, and earlier logins are invalid. So Since moves to
+	// next only if the user is new or its password has changed.
 	next := max(d.Auth.Revision+1, source.revision)
 	for name, u := range source.users {
 		u.Since = next
@@ -90,13 +102,14 @@ func (d *draft) replaceUsers(fields fieldSource) error {
 	if err := cmp.Or(storeAll(d, source.users, d.setUser), storeAll(d, source.roles, d.setRole)); err != nil {
 		return err
 	}
-	// Raise the Auth revision if anything has changed, or if the source's is ahead. As in etcd,
-	// enabling Auth alone does not raise it.
+	// Raise the Auth revision if a user or role has changed, if Auth is being disabled, or if the
+	// source's revision is ahead. As in etcd, enabling Auth alone does not raise it.
 	changed := removed+len(source.users)+len(source.roles) > 0
 	disables := d.Auth.Enabled && !source.enabled
 	if changed || disables || source.revision > d.authRevision() {
 		d.Auth.Revision = next
 	}
+	// Logins from before EnabledAt are invalid.
 	if source.enabled && !d.Auth.Enabled {
 		d.Auth.EnabledAt = d.Auth.Revision
 	}
@@ -134,6 +147,8 @@ func removeOutdated[T interface{ Append([]byte) []byte }](
 }
 
 // storeAll stores entries with set, in the order of their names, so that all replicas do the same.
+// The entries may be large: stage asks for the memory of each, and spillIfFull moves the changes so
+// far out of memory if they have become too many.
 func storeAll[T interface{ Size() int64 }](d *draft, entries map[string]T, set func(string, *T) error) error {
 	for _, name := range slices.Sorted(maps.Keys(entries)) {
 		d.stage(int(entries[name].Size()))

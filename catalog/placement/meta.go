@@ -7,9 +7,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// planMeta places group 0, which has every node as a member. Its voters are chosen like those of a
-// data group. It gets no preferred leader: one group's load is negligible, and each change of its
-// leader raises the epoch.
+// planMeta places group 0 (the meta group), which has every node as a member. It decides how many
+// voters the group should have, chooses them as for a data group, and makes the other nodes
+// learners. The group gets no preferred leader: one group's load is negligible, and each change of
+// its leader raises the epoch.
+//
+// g.voters and g.learners are the wanted members, and g.want is the wanted number of voters. The
+// group is moving while its real members differ from the wanted ones. These words describe a node:
+//
+//   - It is eligible if it may be given replicas, and registered if it has run at least once.
+//   - It is down if it cannot be reached.
+//   - It is absent if it has been down for longer than a restart takes.
+//   - It is dead if it has been down for so long that its voters are replaced in all groups.
 func (p *planner) planMeta() {
 	g := &p.meta
 	if g.Group == nil {
@@ -18,9 +27,9 @@ func (p *planner) planMeta() {
 
 	voters := filter(g.voters, p.nodeTable.eligible)
 	g.want = p.metaSize(voters)
-	// While group 0 is moving, its wanted voters stay as they are, unless one of them is no longer
-	// eligible, should be replaced, or is surplus and absent (down for longer than a
-	// restart takes).
+	// Choose the voters again if the group is not moving. While it is moving, its wanted voters
+	// stay as they are, except in three cases: one of them is no longer eligible, one of them
+	// should be replaced, or there are too many and one of them is absent (shrinks).
 	shrinks := len(voters) > g.want &&
 		slices.ContainsFunc(voters, func(n wire.NodeID) bool { return p.nodeTable.find(n).absent })
 	_, replacement := p.findReplacement(g, voters)
@@ -28,9 +37,10 @@ func (p *planner) planMeta() {
 		voters = p.chooseVoters(g)
 	}
 
-	// All other nodes are learners. A joining node becomes one immediately, because it has no
-	// catalog until then. A leaving node stays a learner while other groups still use it. Once
-	// dropped, it is not added again, because its old replica of group 0 was never destroyed.
+	// All other nodes are learners. That includes a joining node, because it gets the catalog only
+	// as a member of group 0. A leaving node stays a learner while other groups still use it. Once
+	// a leaving node has been dropped from the wanted members, it is not added again, because its
+	// old replica of group 0 was never destroyed.
 	var learners []wire.NodeID
 	for i := range p.nodeTable {
 		node := &p.nodeTable[i]
@@ -53,22 +63,26 @@ func (p *planner) planMeta() {
 	p.change(g)
 }
 
-// metaSize returns how many voters group 0 should have, given the eligible voters that it wants
-// now. That is metaVoters, or the number of living nodes if that is lower, because a dead voter
-// only raises the quorum. But dead nodes never take the size below three, because two voters of two
-// survive no more failures than two of three.
+// metaSize returns how many voters group 0 should have. voters are its wanted voters that are still
+// eligible.
+//
+// The size is metaVoters (five), or the number of living nodes if that is lower, because a voter
+// that is gone only raises the quorum. But lost nodes never take the size below three, because two
+// voters of two survive no more failures than two of three.
 //
 // Four or five voters may put a majority into one zone where three would not. The size is then
 // three, unless the cluster's replication asks for more.
 func (p *planner) metaSize(voters []wire.NodeID) int {
 	const few = 3
-	// A node that is down may keep its vote, but does not get a new one. A leader that has just
-	// started does not know for how long the node has been down.
+	// living has the eligible nodes that are up, and the voters that are down but not yet absent. A
+	// node that is down and has no vote is left out even if it is not absent. It may have been down
+	// for long, which a leader that has just started cannot know.
 	living := slices.DeleteFunc(slices.Clone(p.nodeTable), func(node nodeLoad) bool {
 		return !node.eligible || node.absent || node.down && !slices.Contains(voters, node.id)
 	})
-	// More than metaVoters voters can only have been placed by an operator. Their number is stored
-	// nowhere else and would never grow back, so lower it only for dead nodes.
+	// In a cluster without zones, more than metaVoters voters can only have been placed by an
+	// operator. The number that the operator chose is stored nowhere else, so once lowered it would
+	// never grow back. Therefore lower it only for dead nodes.
 	if !p.zoned && len(voters) > metaVoters {
 		staying := filter(voters, func(n wire.NodeID) bool { return !p.nodeTable.find(n).dead })
 		return min(max(len(living), len(staying), few), len(voters))

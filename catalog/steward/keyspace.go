@@ -18,15 +18,16 @@ var (
 	ErrKeyspaceExists = wire.NewVerdict("the keyspace exists")
 )
 
-// errNeedsKeyspaces refuses a joiner that has not said that it hosts keyspaces. Its detail never
-// changes: see isNeedsKeyspaces.
+// errNeedsKeyspaces refuses a joining node that has not said that its program hosts keyspaces. The
+// text of its Detail must never change, because isNeedsKeyspaces recognizes the error by it.
 var errNeedsKeyspaces = &wire.Error{
 	Code:   wire.CodeConflict,
 	Detail: "the cluster uses keyspaces: join with a program that has them",
 }
 
-// isNeedsKeyspaces reports whether err is a member's errNeedsKeyspaces. Released members send
-// nothing but the detail to tell it from other conflicts.
+// isNeedsKeyspaces reports whether err is an errNeedsKeyspaces that a member of the cluster has
+// sent. It compares the text, because released versions send nothing else that tells this error
+// from other conflicts.
 func isNeedsKeyspaces(err error) bool {
 	refused, ok := errors.AsType[*wire.Error](err)
 	return ok && refused.Detail == errNeedsKeyspaces.Detail
@@ -39,7 +40,8 @@ type KeyspaceHost interface {
 	// AwaitLeader returns when a group takes commands through this node, or when that has taken
 	// longer than an election.
 	AwaitLeader(ctx context.Context, id wire.GroupID)
-	// StageState is Importer.Stage for a machine's bare state.
+	// StageState is like Importer.Stage, which stores the state for a new group on this node. But
+	// it reads only the stream that the machine's Restore takes, with nothing around it.
 	StageState(ctx context.Context, state io.Reader) (Staged, error)
 	// SetQuota has the machine of a keyspace apply a quota.
 	SetQuota(ctx context.Context, id wire.GroupID, bytes int64) error
@@ -55,7 +57,9 @@ func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, 
 	if err := a.admitName(ctx, name); err != nil {
 		return 0, err
 	}
-	// Concurrent calls share one chooser of nodes, so that their groups are spread.
+	// newGroup chooses the nodes from the catalog, which does not show the groups that other calls
+	// are still creating. So concurrent calls share one chooser, which remembers its choices and
+	// spreads their groups.
 	leaveChooser := a.s.chooser.enter()
 	defer leaveChooser()
 
@@ -66,6 +70,7 @@ func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, 
 
 	c.Name = name
 	c.Leader = a.s.firstUp(append([]wire.NodeID{c.Leader}, c.Voters...))
+	// r.Value is the id of the new group, or after RefusedName that of the group that has the name.
 	r, err := a.s.propose(ctx, c)
 	switch {
 	case err != nil:
@@ -147,12 +152,12 @@ func (a *Admin) SetKeyspaceQuota(ctx context.Context, name string, bytes int64) 
 	return a.s.cfg.Keyspaces.SetQuota(ctx, id, bytes)
 }
 
-// find catches up with group 0, and then looks up the keyspace's name with in. It returns
-// ErrNoKeyspace if the name is unknown.
+// find catches up with group 0, and then calls lookup to find the keyspace's name in the catalog.
+// It returns ErrNoKeyspace if the name is unknown.
 func (a *Admin) find(
 	ctx context.Context,
 	name string,
-	in func(*catalog.View, string) (wire.GroupID, bool),
+	lookup func(*catalog.View, string) (wire.GroupID, bool),
 ) (wire.GroupID, error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return 0, &wire.Error{
@@ -164,7 +169,7 @@ func (a *Admin) find(
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return 0, err
 	}
-	id, found := in(a.s.cfg.Meta.View(), name)
+	id, found := lookup(a.s.cfg.Meta.View(), name)
 	if !found {
 		return 0, &wire.Error{Code: wire.CodeUnknownGroup, Detail: name, Cause: ErrNoKeyspace}
 	}
@@ -190,8 +195,9 @@ func (a *Admin) admitName(ctx context.Context, name string) error {
 	if err := a.administersKeyspaces(); err != nil {
 		return err
 	}
-	// Nothing is proposed here. decideCurrent is used because it confirms a refusal against an
-	// up-to-date catalog, and the command only tells it that there is no refusal.
+	// Check the name and the nodes against this node's catalog. That catalog may be stale, so
+	// decideCurrent catches up and checks again if the function returns an error or no command. The
+	// CreateGroup is returned only to avoid that second check, and is never proposed.
 	_, err := a.decideCurrent(ctx, func(v *catalog.View) (catalog.Change, error) {
 		if id, taken := v.NameHolder(name); taken {
 			return nil, nameTaken(name, id)
@@ -213,9 +219,12 @@ func nameTaken(name string, holder wire.GroupID) error {
 	}
 }
 
-// allHostKeyspaces returns an error that names the nodes whose program may not have keyspaces. Such
-// a node cannot read a command with a keyspace's name, which would stop group 0 there. Once the
-// cluster uses keyspaces, no such node can join it.
+// allHostKeyspaces checks that every node runs a program with keyspaces, and otherwise returns an
+// error that names the nodes for which that is not known. A node without keyspaces cannot read a
+// command with a keyspace's name, so its replica of group 0 would stop.
+//
+// The check is needed only before the first keyspace. From then on no such node can join the
+// cluster.
 func (s *Steward) allHostKeyspaces(v *catalog.View) error {
 	if v.UsesKeyspaces {
 		return nil
@@ -233,8 +242,9 @@ func (s *Steward) allHostKeyspaces(v *catalog.View) error {
 	}
 }
 
-// validateName repeats allHostKeyspaces at the leader of group 0, because a node may have joined
-// while the command was on its way.
+// validateName repeats allHostKeyspaces when a command that creates a group reaches the leader of
+// group 0, because a node may have joined while the command was on its way. name is empty if the
+// group is not a keyspace.
 func (s *Steward) validateName(name string) error {
 	if name == "" {
 		return nil

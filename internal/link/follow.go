@@ -22,14 +22,25 @@ const (
 // errNeedsSnapshot says that only a snapshot can bring the copy up to date.
 var errNeedsSnapshot = errors.New("the source has compacted revisions that the copy lacks")
 
-// wantsCopy reports whether a snapshot should replace the keyspace: it awaits its first copy, or it
-// has diverged and an administrator has asked for a new one.
+// wantsCopy reports whether a snapshot of the source should replace the keyspace. That is so if the
+// keyspace still awaits its first contents. It is also so if the keyspace has diverged from the
+// source and an administrator has agreed to discard it. That consent is stored in the link as
+// Discard, which names the group that may be replaced.
 func (r *runner) wantsCopy(l linkwire.Link) bool {
 	return l.State == linkwire.Copying || l.State == linkwire.Diverged && leaderStateOf(l).Discard == r.id
 }
 
-// follower is the loop that keeps a copy up to date. Its fields belong to the goroutine of
-// runner.follow.
+// follower is the loop that keeps a copy up to date. The copy is the keyspace here, and the source
+// is the etcd or the other keyspace that it follows. Each step of the loop does this:
+//
+//  1. It runs a session, which watches one member of the source and replays its revisions into the
+//     copy, until something fails.
+//  2. If a watch cannot bring the copy up to date, it uses a snapshot of the source. It skips the
+//     session if the link asks for a snapshot from the start.
+//  3. It reports the error as a problem of the link, and waits before the next step.
+//
+// The embedded runner does all the work of this link on the keyspace's leader. The other fields
+// belong to the goroutine of runner.follow.
 type follower struct {
 	*runner
 	// reconnect and recopy are the last backoffs after a failed connection and after a failed copy.
@@ -76,8 +87,9 @@ func (f *follower) step(ctx context.Context) {
 		err = f.runSession(ctx, f.timeout)
 		f.lag.disconnect()
 	}
-	// err is nil only if no session was run, because the link wants a copy. The three errors say
-	// that a watch cannot catch up, or only at too high a cost. All four cases call for a snapshot.
+	// runSession never returns nil, so a nil err means that the session was skipped because the
+	// link wants a snapshot. The three errors say that a watch cannot catch up, or only at too high
+	// a cost. All four cases call for a snapshot.
 	if err == nil ||
 		errors.Is(err, errNeedsSnapshot) ||
 		errors.Is(err, errLongBacklog) ||
@@ -88,19 +100,23 @@ func (f *follower) step(ctx context.Context) {
 		return
 	}
 
-	// Back off exponentially, but start over if this try has lasted long.
+	// Back off exponentially, but return to the shortest wait if this step has run for a long time
+	// before it failed.
 	if time.Since(began) > unreachableAfter {
 		f.reconnect = 0
 	}
 	f.reconnect = min(max(2*f.reconnect, minReconnect), maxReconnect)
 	switch problem := problemFromError(err); {
 	case source.KindOf(err) == source.Compacted:
-		// This is no problem yet. The next session finds out whether the copy needs a snapshot.
+		// The source has compacted a revision that the session asked for. That is not reported as a
+		// problem, because the next session finds out whether the copy needs a snapshot.
 	case errors.Is(err, errSilentWatch):
 		// The watch may only be slow, so give the next one more time.
 		f.setProblem(replaying, err)
 		f.timeout = min(2*f.timeout, maxWatchIdleTimeout)
 	case problem.Kind == Restored:
+		// The source's history contradicts the copy. Store that in the link for later leaders, and
+		// then check the source again only at long intervals.
 		f.setProblem(connecting, err)
 		if f.recordRestored(ctx, problem.Detail) == nil {
 			f.reconnect = recheckRestored
@@ -117,8 +133,12 @@ func (f *follower) step(ctx context.Context) {
 	_ = syncutil.Sleep(ctx, f.reconnect)
 }
 
-// awaitSpace waits until the quota here has changed or the source has compacted, but no longer than
-// limit. It keeps no watch open, because one that is not read burdens the source.
+// awaitSpace waits, for at most limit, until it is worth trying again to replay into a keyspace
+// whose quota is full. It ends when the quota has changed, or the keyspace has shrunk or is no
+// longer full. It also ends when the source has compacted further than the copy, since the copy can
+// then compact too and free space, and when a call to the source fails.
+//
+// It polls the source and keeps no watch open, because a watch that is not read burdens the source.
 func (r *runner) awaitSpace(ctx context.Context, limit time.Duration) {
 	before := r.machine.Summary()
 	end := time.Now().Add(limit)

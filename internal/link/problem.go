@@ -14,7 +14,13 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Kind names a problem. It is the code of its finding.
+// Kind names a problem of a link. Its value is the code of the finding that reports the problem in
+// the cluster's status.
+//
+// Problems are collected as follows. A runner, which does the work of one link on the keyspace's
+// leader, has several activities, such as connecting and replaying. Each activity passes its latest
+// error, or nil, to setProblem, which classifies the error and keeps one problem for each activity.
+// currentProblems merges those into the list that an operator sees.
 type Kind string
 
 // The problems of following.
@@ -28,8 +34,9 @@ var (
 	Stalled     = Kind(findings.LinkStalled.Code) // for any other reason
 )
 
-// bySeverity orders the kinds, the most severe first. Kinds that are not listed concern the fence
-// or a difference, and sort before all of these.
+// bySeverity orders the kinds, the most severe first. Other files declare further kinds, such as
+// the problems of the fence, which is the alarm that stops writes at the source. A kind that is not
+// listed here sorts before all of these.
 var bySeverity = []Kind{Restored, Replaced, Moved, Suspended, Credentials, QuotaFull, Unreachable, Stalled}
 
 // Problem is something wrong with a link that an operator should know.
@@ -101,8 +108,9 @@ func (ps *problemSet) any() bool {
 	return false
 }
 
-// setProblem records the outcome of an activity, and logs it if it is of another kind than the
-// last. nil ends the problem.
+// setProblem records err as the problem of the activity named work. A nil err ends that activity's
+// problem. It logs only a change of the problem's kind. A new problem also makes the runner check
+// its access to the source immediately (suspectAccess).
 func (r *runner) setProblem(work string, err error) {
 	var p Problem
 	if err != nil {
@@ -122,13 +130,18 @@ func (r *runner) setProblem(work string, err error) {
 // currentProblems returns one problem of each kind, the most severe first.
 func (r *runner) currentProblems() (list []Problem) {
 	l, all := r.link(), r.problemSet.all()
+	// A leader that finds the source restored from a backup stores the reason in the link, so that
+	// later leaders report it too. It matters only while the keyspace still follows the source.
 	if reason := leaderStateOf(l).Restored; reason != "" && l.Follows() {
 		list = append(list, Problem{Restored, reason})
 	}
 
-	// The source is reported as unreachable only after a silence of unreachableAfter. Before that,
-	// hide a failed connection, since one failure is too little. After that, report the source even
-	// if no call has failed yet, since hung calls fail too late.
+	// The source is reported as unreachable only after it has been silent for unreachableAfter.
+	// During a shorter silence, hide a failed connection, because a single failure proves little.
+	//
+	// After a longer silence, report the source even if no call has failed yet, because a call that
+	// hangs fails too late. That applies only while the keyspace replays the source's changes and
+	// is not busy with copying a snapshot.
 	switch silence := r.lag.sinceContact(time.Now()); {
 	case silence < unreachableAfter && all[connecting].Kind == Unreachable:
 		delete(all, connecting)
@@ -162,7 +175,8 @@ func (r *runner) checkSourceUnchanged() error {
 	return nil
 }
 
-// withProblem adds the most severe problem to the error of a wait.
+// withProblem adds the link's most severe problem, if it has any, to err. A caller that has waited
+// for the link in vain uses it to show the likely cause.
 func (r *runner) withProblem(err error) error {
 	if list := r.currentProblems(); len(list) > 0 {
 		return fmt.Errorf("%w (%w)", &list[0], err)

@@ -16,23 +16,33 @@ import (
 	"flotilla/internal/status/diagnose"
 )
 
-// This file feeds package diagnose, which keeps the busiest clients and the slow requests of each
-// keyspace.
+// This file feeds package diagnose, which keeps records of the busiest clients and of the slow
+// requests of each keyspace. An operator uses them to find out who causes a load.
+//
+// Every call to a keyspace passes through a countingTransport (traffic.go), whose methods here add
+// the call to keyspace.clients, the table of those records. An ordinary call is counted once, by
+// recordEnd, which also decides whether it was slow. A call that blocks by design, such as a watch,
+// is counted piece by piece, by recordMessage and recordProgress.
+//
+// A diagnose.Timing splits the duration of a call into phases, such as the wait for the quorum, the
+// execution, and the sending of the response.
 
 const (
-	// recordsGroup is the id under which the memory of those records is counted. No group has it.
+	// recordsGroup is a made-up group id, under which the memory budget counts the records of all
+	// keyspaces. No real group has this id.
 	recordsGroup = anonymousGroup - 1
 	// The records may take the memory that one keyspace may hold, divided by recordsMemoryDivisor.
-	// A keyspace may hold about half of the budget.
+	// A keyspace may hold about half of the node's memory budget, so that is about a sixteenth.
 	recordsMemoryDivisor = 8
 	// streamBatch is how many bytes a stream sends before they are added to its client's record. So
 	// most watch events do not take the lock of the records.
 	streamBatch = 4 << 10
-	// hashGrace is added to the threshold of a request with a password, because bcrypt is slow
-	// by design.
+	// hashGrace is added to the duration from which a request counts as slow, if the request may
+	// have a password (method.secret). Hashing a password with bcrypt is slow by design.
 	hashGrace = time.Second
-	// deadlineSlack allows for a client whose deadline passes a moment before the server's copy of
-	// it, so that it cancels the call.
+	// deadlineSlack is how long before its deadline a failed call already counts as timed out. The
+	// client's deadline passes a moment before the server's copy of it, so the server may see only
+	// that the client has canceled the call.
 	deadlineSlack = 5 * time.Millisecond
 )
 
@@ -82,7 +92,8 @@ func (c *conn) remote() (host string, port uint16) {
 	return addr.Addr().Unmap().String(), addr.Port()
 }
 
-// peerOf describes the client of a connection. The User-Agent of its first request stands for all.
+// peerOf returns the description of the client of a connection. It is made by the first call for
+// that connection, so the agent (the User-Agent) of later calls is ignored.
 func (s *Server) peerOf(c *conn, agent string) *diagnose.Peer {
 	if c.peer.Load() == nil {
 		host, port := c.remote()
@@ -98,8 +109,8 @@ func (s *Server) peerOf(c *conn, agent string) *diagnose.Peer {
 // describe fills in who has made the call.
 func (t *countingTransport) describe(r *diagnose.Request) {
 	c := t.call
-	// peerOf keeps the agent of its first call for a connection. The gRPC and HTTP transports have
-	// already called it, so this name is used only for the status page.
+	// The gRPC and HTTP transports have already called peerOf with the client's real agent, and the
+	// first agent stays. So the name given here takes effect only for calls from the status page.
 	r.Peer = c.server.peerOf(c.conn, "flotilla status page")
 	r.Login = t.login
 }
@@ -114,7 +125,8 @@ func (t *countingTransport) recordMessage(size int) {
 	t.recordProgress(counts)
 }
 
-// recordProgress counts a part of such a call, with the bytes that it has sent since the last part.
+// recordProgress adds counts to the client's record during a call that blocks by design. It also
+// adds the bytes that the call has sent since they were last recorded.
 func (t *countingTransport) recordProgress(counts diagnose.Counts) {
 	counts.SentBytes = t.sent.Swap(0)
 	if counts != (diagnose.Counts{}) {
@@ -162,8 +174,10 @@ func (t *countingTransport) threshold() time.Duration {
 	return t.call.server.cfg.SlowRequest
 }
 
-// recordAfter decides whether a request was slow once its client has taken the response.
+// recordAfter waits in the background until the download d has ended, and then records the request
+// if it was slow. The download counts as time for sending.
 func (s *Server) recordAfter(d *download, k *keyspace, r diagnose.Request, timing diagnose.Timing) {
+	// r refers to the request's buffer, and is needed after the call has ended.
 	r.Detach()
 	d.then(func() {
 		defer s.guard.Recover(k.id, panicLabelRequest, nil)
@@ -176,8 +190,9 @@ func (s *Server) recordAfter(d *download, k *keyspace, r diagnose.Request, timin
 	})
 }
 
-// recordSlow records a slow request. If this node has no replica with state, the wait for the
-// quorum counts as time for forwarding.
+// recordSlow records a slow request. If this node has no replica with the keyspace's state, it has
+// forwarded the request to another node. The time that was measured as the wait for the quorum is
+// then shown as time for forwarding.
 func (s *Server) recordSlow(k *keyspace, r *diagnose.Request, timing *diagnose.Timing, failure string) {
 	if replica, _ := s.host.Replica(k.id); !replica.Condition.HasState() {
 		timing[diagnose.Quorum], timing[diagnose.Forwarded] = 0, timing[diagnose.Quorum]

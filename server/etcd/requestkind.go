@@ -8,8 +8,10 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// requestKind says where the requests of a method have their keys. Only those fields are read, so
-// no value or password is recorded.
+// requestKind is the type of a method's request message, as far as the statistics about clients
+// (package diagnose) need it. Those statistics show which keys a request has touched, and whether
+// it was a get, a list or a write. The kind says in which protobuf fields the keys are. Only those
+// fields of the encoded message are read, so no value or password is recorded.
 type requestKind uint8
 
 const (
@@ -21,7 +23,9 @@ const (
 	watchKind
 )
 
-// kindOfMethod is by gRPC's name, and kindOfOperation by the field of a RequestOp.
+// kindOfMethod gives the kind for gRPC's full name of a method. kindOfOperation gives the kind of
+// one operation of a transaction (a RequestOp), by the number of the protobuf field that is set
+// in it.
 var (
 	kindOfMethod = map[string]requestKind{
 		pb.KV_Range_FullMethodName:       rangeKind,
@@ -37,7 +41,9 @@ var (
 	}
 )
 
-// classify sets the range of r, and counts it as one request of its kind. message may be malformed.
+// classify fills in r, the record of a request, from the encoded request in message. It sets the
+// range of keys, and sets one of the counters Other, Writes, Lists and Gets to 1. message may be
+// malformed.
 func (k requestKind) classify(message []byte, r *diagnose.Request) {
 	var f footprint
 	f.add(k, message, 0)
@@ -54,13 +60,16 @@ func (k requestKind) classify(message []byte, r *diagnose.Request) {
 	}
 }
 
-// footprint is what a request touches. For a transaction it has the first range of several keys, or
-// else the first key.
+// footprint is the key or the range of keys that a request touches, and whether it writes. end is
+// empty for a single key. A transaction can touch many, and its footprint is the first range among
+// them, or the first key if it has no range.
 type footprint struct {
 	key, end []byte
 	writes   bool
 }
 
+// add adds a request of kind k to the footprint. depth is the number of transactions in which the
+// request is nested.
 func (f *footprint) add(k requestKind, message []byte, depth int) {
 	const noField = 0
 	f.writes = f.writes || k == putKind || k == deleteKind
@@ -100,9 +109,9 @@ func (f *footprint) addRange(message []byte, keyField, endField int) {
 	}
 }
 
-// keysIn returns the number of keys that the response to a read has returned. Without any, it is
-// the number that it has counted. The count of a page is not used, because it includes all
-// later pages.
+// keysIn returns the number of keys in the encoded response to a Range or a Txn. If a Range has
+// returned no keys, as with count_only, its field Count is used. Otherwise Count is ignored,
+// because for a paginated read it includes the keys of all later pages.
 func keysIn(op mvccwire.Op, response []byte) (keys int64) {
 	var counted int64
 	for f := (mvccwire.Fields{Rest: response}); f.Next(); {

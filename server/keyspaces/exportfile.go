@@ -19,8 +19,8 @@ import (
 
 const (
 	chunkBytes = 512 << 10
-	// maxExports bounds the files that a node holds, and maxExportsEach those of one keyspace, so
-	// that its slow clients leave space for others.
+	// maxExports bounds the export files that a node holds. maxExportsEach bounds those of one
+	// keyspace, so that the slow clients of one keyspace cannot take all the places.
 	maxExports     = 8
 	maxExportsEach = 2
 	// exportIdleTimeout is how long a file is held without a read.
@@ -29,7 +29,9 @@ const (
 	catchUpTimeout = 10 * time.Second
 )
 
-// exportHandle says which node holds an export, and under which id (the ticket).
+// exportHandle identifies an export, which is a temporary file with a keyspace's state in the
+// format of etcd's database. One node with a replica makes the file and holds it, and the node that
+// serves the client fetches it in chunks. Ticket is the file's id at the holder.
 type exportHandle struct {
 	Holder         flotilla.NodeID
 	Ticket         uint64
@@ -180,10 +182,14 @@ func writeApplied(_ context.Context, _ flotilla.GroupID, m *mvcc.Machine, w io.W
 	return m.WriteState(w)
 }
 
+// serveExport makes an export that has every write that was acknowledged before the call. That
+// needs a quorum.
 func (n *Node) serveExport(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (exportHandle, error) {
 	return n.makeExport(ctx, id, n.caughtUp, writeApplied)
 }
 
+// serveStaleExport makes an export without a quorum. It takes this node's replica, however far
+// behind that is, together with the entries of the local log that are not applied yet.
 func (n *Node) serveStaleExport(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (exportHandle, error) {
 	return n.makeExport(ctx, id, n.localMachine, n.writeWithTail)
 }
@@ -205,8 +211,8 @@ func (n *Node) makeExport(
 		db, err = n.makeFile(ctx, id, find, write)
 		return err
 	})
-	// The export has panicked. CodeStorage makes the caller ask the other replicas, without
-	// retrying here.
+	// guard.Do has caught a panic of the export. CodeStorage makes the caller ask the other
+	// replicas, without retrying here.
 	if guard.Aborted(err) {
 		err = &wire.Error{Code: wire.CodeStorage, Group: id, Detail: err.Error()}
 	}
@@ -221,8 +227,9 @@ func (n *Node) makeExport(
 // caughtUp returns this node's machine once it has applied every write that was acknowledged before
 // the call. It fails with CodeUnknownGroup if the caller should try another member.
 //
-// It commits an entry and waits for it. A query would prove nothing, because the leader answers a
-// query on behalf of a replica that is stuck.
+// It commits an entry and waits until the local replica has applied it. A successful linearizable
+// query would prove nothing about this replica, because the leader answers a query on behalf of a
+// replica that is stuck.
 func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine, error) {
 	absent := &wire.Error{
 		Code:   wire.CodeUnknownGroup,
@@ -241,7 +248,7 @@ func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine
 	}
 
 	group := n.Host().Group(id)
-	// A renewal of no lease serves as an entry without effect.
+	// A command that renews an empty list of leases serves as an entry without effect.
 	barrier, err := group.Propose(ctx, mvccwire.Request(mvccwire.OpLeaseRenew, nil))
 	if flotilla.CodeOf(err) == wire.CodeNoLeader {
 		return nil, err

@@ -15,32 +15,37 @@ type compactedAt int64
 
 func (c compactedAt) Error() string { return fmt.Sprint("the history is compacted at ", int64(c)) }
 
-// sliceWalk reads, for some watches, a revision that is too large for one batch. It reads one slice
-// of the revision's changes in each step.
+// sliceWalk reads, for some watches, a revision that is too large for one batch of history. The
+// changes of a revision are its puts and deletions, in order, and a watch gets each of them as an
+// event. A slice is a run of consecutive changes that fits into a batch. The walk reads one slice
+// in each step.
 //
-// There are two kinds of slices. A bare slice has every event without its previous record. A full
-// slice has the previous records too.
+// An event can carry the previous record of its key (etcd's prev_kv). So there are two kinds of
+// slices. A bare slice has every event without its previous record. A full slice has the previous
+// records too.
 //
-// Streams share what they read, so no slice depends on what a watch wants, and all walks read the
-// same bare slices. Previous records can be gigabytes, so a walk reads a full slice only when it
-// reaches an event whose previous record it wants. Walks that want the same previous records share
-// those slices too.
+// The watch streams of a keyspace share what they read through the feed's cache (Feed.readShared).
+// That works only if they ask for the same slices. So no slice depends on what a watch wants, and
+// all walks read the same bare slices. Previous records can be gigabytes, so a walk reads a full
+// slice only when it reaches an event whose previous record it wants. Walks that want the same
+// previous records share those slices too.
 //
 // Between two steps a walk keeps only its position. So a stream whose client is slow keeps no slice
 // in memory.
 type sliceWalk struct {
 	feed     *Feed
 	revision int64
-	// wants is like watch.Selection.Wants. If it is nil, the walk yields the bare slices
-	// themselves.
+	// wants reports whether some watch wants the event for a change of key, and whether some watch
+	// wants its previous record too. If wants is nil, the walk yields the bare slices themselves.
 	wants func(key []byte, deleted bool) (event, prev bool)
 	// reserved says that the caller has reserved memory for all steps.
 	reserved bool
 	// sliceBytes is the size of the largest slice that a step may read. It grows if one event
 	// is larger.
 	sliceBytes int
-	// at is the number of changes that the walk has passed. bare is the number of changes before
-	// the bare slice that contains the next change.
+	// at is the number of changes that the walk has passed. bare is the offset from which the next
+	// bare slice is read, also in changes. For example, if bare slices hold 100 changes and the
+	// walk has passed 130, then at is 130 and bare is 100.
 	at, bare int64
 	done     bool
 }
@@ -54,7 +59,8 @@ func (f *Feed) walk(selection *watch.Selection) *sliceWalk {
 	}
 }
 
-// stepBytes returns the memory that a step needs.
+// stepBytes returns the memory that a step needs. A slice is in memory batchCopies times: as it was
+// read, as a list of events, and as those are passed on.
 func (w *sliceWalk) stepBytes() int64 { return batchCopies * int64(w.sliceBytes) }
 
 // each yields the events that the watches want, slice by slice. With them it passes a reservation
@@ -63,7 +69,8 @@ func (w *sliceWalk) each(
 	ctx context.Context,
 	yield func(events []watch.Event, more bool, reservation *budget.Reservation) error,
 ) (err error) {
-	// step has two kinds of errors. It returns failed to be retried, and sets err to end the walk.
+	// step has two kinds of errors. If it returns an error as failed, Feed.retry backs off and
+	// calls it again. If it sets err, the walk ends.
 	step := func() (again bool, failed error) {
 		var reservation *budget.Reservation
 		if !w.reserved {
@@ -103,14 +110,17 @@ func (w *sliceWalk) next(
 	reservation *budget.Reservation,
 ) (events []watch.Event, ok bool, err error) {
 	bare, ok, err := w.read(ctx, w.bare, true, reservation)
-	// A compaction at this very revision may remove some of its changes. Then the offset of an
-	// event cannot be found by counting the events before it.
+	// countable says that the nth event of the slice is its nth change, so that an offset can be
+	// found by counting events. That holds only if the replica's compact revision (Compacted) is
+	// below the walk's revision (From). A compaction at this very revision may have removed the
+	// events of some changes.
 	countable := bare.Compacted < bare.From
 	switch {
 	case !ok:
 		return nil, false, err
 	case w.at > w.bare && !countable:
-		// Read a bare slice that begins exactly at the next change.
+		// The walk is in the middle of this slice, but cannot count how many of its events it has
+		// passed. Try again with a bare slice that begins exactly at the next change.
 		w.bare = w.at
 		return nil, false, nil
 	case bare.rest > 0 && bare.rest <= w.at:
@@ -134,8 +144,8 @@ func (w *sliceWalk) next(
 		return events[:n], true, nil
 	}
 
-	// The next event needs its previous record, or the event that does cannot be found by counting.
-	// Read a full slice from here.
+	// Either the very next event needs its previous record, or a later event does and the walk
+	// cannot stop before it, because the slice is not countable. Read a full slice from here.
 	full, ok, err := w.read(ctx, w.at, false, reservation)
 	if ok {
 		w.at, w.done = full.rest, full.rest == 0
@@ -143,8 +153,9 @@ func (w *sliceWalk) next(
 	return full.Events, ok, err
 }
 
-// read returns the slice after skip changes, without the events of later revisions. If ok is false,
-// the step must begin again.
+// read returns the slice that begins after skip changes, without the events of later revisions. It
+// is a bare slice if noPrev is true, and a full slice otherwise. If ok is false, the step must
+// begin again.
 func (w *sliceWalk) read(
 	ctx context.Context,
 	skip int64,
@@ -162,14 +173,16 @@ func (w *sliceWalk) read(
 
 	switch {
 	case err != nil || h.Empty():
+		// An empty response means that the replica has not reached the revision yet.
 		return h, false, err
 	case h.need > 0:
 		// Begin the step again with enough memory for that event.
 		w.sliceBytes = max(w.sliceBytes, h.need)
 		return h, false, nil
 	case h.rest == 0 && h.Through < q.from:
-		// The response neither completes the revision nor ends within it, so the revision is
-		// compacted.
+		// The response does not end within the revision (rest is 0), and its last complete revision
+		// (Through) is an earlier one. The replica is not behind either, so it has compacted the
+		// revision.
 		return h, false, compactedAt(h.Compacted)
 	}
 	h.Events = h.firstRevision()

@@ -17,9 +17,10 @@ const defaultPort = "2379"
 
 var hostName = regexp.MustCompile(`^[a-z0-9_][a-z0-9_.-]{0,252}$`)
 
-// ParseEndpoints returns the URLs in typed as SCHEME://HOST:PORT, without duplicates. Commas,
-// semicolons, spaces and quotes separate them. The port defaults to 2379. A missing scheme is that
-// of the other URLs, or else https if withTLS is set. A URL may end in KeyspacePath and a name.
+// ParseEndpoints returns the URLs in typed, which is a user's input, as SCHEME://HOST:PORT and
+// without duplicates. Commas, semicolons, spaces and quotes separate the URLs. The port defaults to
+// 2379. A URL without a scheme gets the scheme of the other URLs. If none has a scheme, it is https
+// if withTLS is set, and http otherwise. A URL may end in KeyspacePath and a keyspace's name.
 func ParseEndpoints(typed []string, withTLS bool) ([]string, error) {
 	all := strings.Join(typed, ",")
 	// Check this before splitting, because a password may contain separators.
@@ -73,6 +74,10 @@ func separatesURLs(r rune) bool {
 	return unicode.IsSpace(r) || strings.ContainsRune(",;\"'“”‘’\ufeff", r)
 }
 
+// parseEndpoint returns one URL in its normal form. scheme is the scheme that all URLs must have.
+//
+// The text of an error is a function of a wording. That holds the phrases, such as "the source",
+// that depend on whether the URL is for a link or for a command that connects to an etcd itself.
 func parseEndpoint(word, scheme string) (string, error) {
 	refuseWith := func(why func(wording) string) (string, error) {
 		return "", refuseInput(func(w wording) string {

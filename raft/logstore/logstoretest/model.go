@@ -19,7 +19,8 @@ import (
 type Model struct {
 	rng    *rand.Rand
 	groups map[wire.GroupID]*modelGroup
-	// term only rises, over all groups: so an index and a term name one entry, as Raft guarantees.
+	// term is the latest term, which all groups share. It only rises, and it rises whenever entries
+	// are replaced. So an index and a term identify one entry, as Raft guarantees.
 	term wire.Term
 }
 
@@ -112,7 +113,9 @@ func (m *Model) update(id wire.GroupID) wire.LogUpdate {
 		return u
 	}
 
-	// Work on a copy, in which reset and entries track the log's bounds.
+	// Work on a copy of the group, because the model must not change yet. m.reset and m.entries
+	// update the copy's first and last index, so that the later parts of the update fit the
+	// earlier ones.
 	g = &modelGroup{hard: g.hard, first: g.first, last: g.last}
 	if m.rng.IntN(60) == 0 {
 		m.reset(&u, g)

@@ -22,8 +22,9 @@ type oldCertificate struct {
 	rights pki.Rights
 }
 
-// readReplaced returns the certificate in --out that --force replaces, or nil if there is none. It
-// fails if there was one, but its rights cannot be read.
+// readReplaced returns the certificate in the directory --out that --force replaces. It returns nil
+// without --force, or if neither the certificate nor its key exists. It fails if one of those files
+// exists but the certificate's rights cannot be read.
 func readReplaced(s *cmdline.Settings, certFile, keyFile string) (*oldCertificate, error) {
 	missing := func(file string) bool {
 		_, err := os.Lstat(filepath.Join(s.Text("out"), file))
@@ -33,7 +34,7 @@ func readReplaced(s *cmdline.Settings, certFile, keyFile string) (*oldCertificat
 		return nil, nil
 	}
 	path := filepath.Join(s.Text("out"), certFile)
-	infos, _ := pki.Inspect(path) // Ignore the error, because the remedy is the same for all.
+	infos, _ := pki.Inspect(path) // Every error of Inspect leads to the one message below.
 	for _, info := range infos {
 		if name, rights, err := pki.ParseRights(info.Name); err == nil {
 			return &oldCertificate{Info: info, name: name, rights: rights}, nil
@@ -46,16 +47,21 @@ func readReplaced(s *cmdline.Settings, certFile, keyFile string) (*oldCertificat
 // certificate that is replaced, and changes only what a flag mentions. An empty flag is an error,
 // so that a script's unset variable cannot widen the rights.
 //
-// Rights are a scope, a keyspace and a read-only bit. The roles all, metrics and standby fix all
-// three. The roles keyspace and proxy limit the certificate to one keyspace, and can be combined
-// with read-only.
+// pki.Rights has three parts: a scope, a keyspace and a read-only bit. A role is a value of --role,
+// and sets some of them:
+//
+//   - all, metrics and standby fix all three parts.
+//   - keyspace and proxy set the scope, which limits the certificate to the keyspace in --keyspace.
+//   - read-only sets the bit, as --read-only does. The bit can be combined with a keyspace.
 func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 	role, rights := "", was
 	if s.Given("role") {
 		role = s.OneOf("role", "all", "read-only", "metrics", "keyspace", "proxy", "standby")
 	}
 
-	// Handle the roles all, metrics and standby, and changes away from the last two.
+	// Handle the roles that fix all three parts. Also handle an old certificate with the role
+	// metrics or standby. Flags that look like restrictions could widen its rights, so some are
+	// refused unless --role names a new role.
 	restricts := s.Given("keyspace") || s.On("read-only")
 	switch {
 	case (role == "all" || role == "metrics" || role == "standby") && restricts:
@@ -102,8 +108,9 @@ func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 // differs from the one that it replaces.
 func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string) {
 	old, err := readReplaced(s, pki.ClientFile, pki.ClientKeyFile)
-	// If the old rights cannot be read, the user must name the new ones. Only a flag counts for
-	// that, because an environment variable may have been set for another command.
+	// If the old rights cannot be read, the user must name the new ones with --role or --keyspace.
+	// They must be given on the command line, because an environment variable may have been set for
+	// another command.
 	if err != nil && s.Find("role").Origin != cmdline.FromFlag && s.Find("keyspace").Origin != cmdline.FromFlag {
 		s.Refuse("%v, so its rights cannot be kept: name them with --role or --keyspace", err)
 	}
@@ -116,7 +123,7 @@ func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string)
 		change := fmt.Sprintf("the certificate's role changes from '%s' to '%s'", old.rights, rights)
 		changes = append(changes, change+"; the old certificate works until it ends or is revoked")
 		for _, flag := range []string{"role", "keyspace", "read-only"} {
-			if s.FromEnvOrFile(flag) { // The variable may have been set for another command.
+			if s.FromEnvOrFile(flag) { // The variable may be meant for another command.
 				s.Invalid(s.Find(flag), "%s: unset the variable, and give --%s if you mean it", change, flag)
 			}
 		}
@@ -131,7 +138,8 @@ func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string)
 	return rights, changes
 }
 
-// lostHosts says which hosts of a node's old certificate the new one does not cover.
+// lostHosts returns a warning that names the hosts that a node's old certificate covers and the new
+// one in b does not, or nil if there are none.
 func lostHosts(old *oldCertificate, b *pki.Bundle) []string {
 	if old == nil || old.name != b.Name { // Another node's certificate is never replaced.
 		return nil
@@ -181,8 +189,9 @@ func (summary certSummary) String() string {
 		summary.Role, summary.keyspaceText(), summary.NotAfter.Format(time.RFC3339))
 }
 
-// summaryInFile describes the holder's certificate in a file. It reports false if path is no such
-// file, as for a serial.
+// summaryInFile describes the certificate of the node or client in the file at path, and skips
+// those of authorities. The role is "foreign" if flotilla has not issued it. It reports false if
+// path is not such a file, for example because the user has given a serial number in its place.
 func summaryInFile(path string) (certSummary, bool) {
 	// Skip pipes, which cannot be read a second time.
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {

@@ -7,10 +7,19 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
+// This file serves etcd's RangeStream, which returns a range of keys in several responses, called
+// chunks. It has two sides. StreamRange runs at the node that serves the client, and sends one
+// query for each chunk. Each query begins after the last key of the chunk before. rangeChunk
+// answers such a query at a replica, from a draft, which is a working copy of the keyspace's state.
+//
+// A pair is an encoded key and value. A hit is a key that the range has matched, with what the
+// index knows about it (its version).
+
 // chunkBytes is the size at which a chunk of a range ends.
 const chunkBytes = 1 << 20
 
-// rangeChunk answers with the first pairs of a range, and does not count the others.
+// rangeChunk answers with the first pairs of a range, up to chunkBytes or the request's limit.
+// Unlike a Range, it reports as its count only the pairs that it returns.
 func (d *draft) rangeChunk(r *rangeRequest) error {
 	revision, err := d.readAt(r.revision)
 	if err != nil {
@@ -19,12 +28,16 @@ func (d *draft) rangeChunk(r *rangeRequest) error {
 
 	hits, size, more := d.hits[:0], int64(0), false
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
+		// Record whether the response depends on a key that has a lease.
 		d.noteLease(v, r.revision)
 		if r.keysOnly {
 			size += int64(len(key)) + recordOverhead
 		} else {
 			size += v.size + pairFraming
 		}
+		// Stop before this key if the chunk is full. The first key is always taken, however large,
+		// so that the stream advances. For the same reason a limit of 0, which means none, never
+		// matches.
 		more = len(hits) > 0 && (size > chunkBytes || int64(len(hits)) == r.limit)
 		if !more {
 			hits = appendHit(hits, hit{key, v})
@@ -39,8 +52,10 @@ func (d *draft) rangeChunk(r *rangeRequest) error {
 
 // StreamRange serves etcd's RangeStream for a RangeRequest. It calls query once for each chunk, so
 // it works on any node, and a slow client holds no resources. All chunks are read at one revision,
-// and a compaction past it ends the stream with ErrCompacted. Only the last chunk has more and
-// count, and should get a header.
+// and a compaction past it ends the stream with ErrCompacted. Only the last chunk has the fields
+// More and Count, and send should add a response header only to that chunk.
+//
+// A request is refused if it names a sort order other than ascending keys, or filters by revisions.
 func StreamRange(
 	message []byte,
 	query func(query []byte) ([]byte, error),
@@ -55,8 +70,9 @@ func StreamRange(
 	case r.filtered():
 		return mvccwire.ErrStreamFiltered
 	case r.sorts():
-		// A sort target without an order means ascending. A chunk can only continue after a key, so
-		// this answer is not split.
+		// The request names no sort order, but a sort target other than the key, so it is sorted by
+		// that target. A later chunk can only continue after a key, which works only in the order
+		// of the keys. So send the whole answer as one chunk.
 		c, err := queryChunk(&r, query)
 		if err != nil {
 			return err
@@ -106,8 +122,8 @@ func StreamRange(
 type chunk struct {
 	revision, count int64
 	more            bool
-	pairs           []byte // the encoded fields
-	next            []byte // the smallest key after them
+	pairs           []byte // the encoded pairs, with their protobuf framing
+	next            []byte // the smallest possible key after those of pairs
 }
 
 // queryChunk asks for the next chunk of r. A count or a sorted range cannot be split, so it asks

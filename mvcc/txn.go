@@ -9,15 +9,24 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// A short transaction can read the whole keyspace thousands of times, on every replica and again
-// after each start. So its work is counted in steps, one for each key that it passes. The count
-// decides what a command does, so it is part of the format.
+// This file carries out etcd's Txn: a list of comparisons, and two branches of operations, for
+// success and for failure. An operation may be another Txn. The methods work on a draft, which is a
+// private working copy of the keyspace's state, and append the encoded response to d.out. A version
+// describes one change of a key: its revisions, its lease and the size of its pair, but not
+// its value.
+//
+// A transaction of a few bytes can read the whole keyspace thousands of times, on every replica and
+// again after each start. So its work is counted in d.work, in steps: one for each key that it
+// visits, and more for the things below. A transaction that takes too many steps fails. All
+// replicas must agree on that, so the way of counting must never change.
 const (
-	maxTxnSteps = 1 << 24 // beyond it, no further operation or comparison begins
-	lookupSteps = 16      // for sorting a key, or finding its earlier version or its value
-	stepBytes   = 64      // of a value that is compared
+	maxTxnSteps = 1 << 24 // beyond this many steps, no further operation or comparison begins
+	// the steps for sorting a key, or finding its earlier version or its value
+	lookupSteps = 16
+	stepBytes   = 64 // comparing a value takes one more step for each stepBytes of it
 )
 
+// valueSteps returns the steps that it takes to read and compare the value of v.
 func (v version) valueSteps() int64 { return lookupSteps + v.size/stepBytes }
 
 func (d *draft) exhausted() bool { return d.work > maxTxnSteps }
@@ -32,11 +41,13 @@ func (d *draft) txn(t *txnRequest) error {
 	return d.execute(t)
 }
 
-// chosen returns the operations of the branch that chooseBranches has picked.
+// chosen returns the operations of the branch that chooseBranches has picked. Branch 0 is for
+// success, and branch 1 for failure.
 func (t *txnRequest) chosen() []any { return t.branches[boolToInt(!t.succeeded)] }
 
-// chooseBranches chooses the branches and checks their operations. All of that sees the state
-// before the transaction, at any depth.
+// chooseBranches evaluates the comparisons of t, and checks the operations of the branch that they
+// choose. It does the same for nested transactions. Nothing has been executed yet, so even their
+// comparisons see the state before the outermost transaction.
 func (d *draft) chooseBranches(t *txnRequest) (err error) {
 	t.succeeded = true
 	for i := 0; i < len(t.compares) && t.succeeded; i++ {
@@ -49,8 +60,9 @@ func (d *draft) chooseBranches(t *txnRequest) (err error) {
 	for _, op := range t.chosen() {
 		switch op := op.(type) {
 		case *rangeRequest:
-			// As in etcd, a Range in a transaction may be refused for a negative revision, unlike a
-			// Range on its own.
+			// Revision 0 means the present, and needs no check. A Range on its own treats a
+			// negative revision like 0. In a transaction, as in etcd, a negative revision is
+			// checked and may be refused.
 			if op.revision != 0 {
 				err = d.checkRevision(op.revision)
 			}
@@ -72,6 +84,8 @@ func (d *draft) holds(c *compare) bool {
 	// This is the result for a range without keys. The first key overwrites it.
 	holds := c.target != targetValue && d.satisfies(c, version{})
 	d.eachKey(c.span, d.Revision, func(_ []byte, v version) bool {
+		// Record whether the response depends on a key that has a lease. The 0 stands for the
+		// present revision.
 		d.noteLease(v, 0)
 		holds = d.satisfies(c, v)
 		return holds
@@ -79,6 +93,8 @@ func (d *draft) holds(c *compare) bool {
 	return holds
 }
 
+// satisfies reports whether a key with version v satisfies c. A comparison with an unknown operator
+// is satisfied.
 func (d *draft) satisfies(c *compare, v version) bool {
 	sign := 0
 	switch c.target {
@@ -115,7 +131,9 @@ func (d *draft) execute(t *txnRequest) (err error) {
 		if d.exhausted() {
 			return mvccwire.ErrTooMuchWork
 		}
-		// d.length() also counts the bytes that were left out of d.out for lack of memory.
+		// start is where the operation's response begins in d.out. Its size is measured with
+		// d.length(), which also counts the bytes that were left out of d.out for lack of memory.
+		// field becomes the protobuf field of ResponseOp for this kind of response.
 		start, lengthBefore, field := len(d.out), d.length(), 0
 		switch op := op.(type) {
 		case *rangeRequest:

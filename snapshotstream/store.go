@@ -26,8 +26,9 @@ type Config struct {
 	// Free says how many bytes are free in a directory; nil asks the operating system.
 	Free func(dir string) (int64, error)
 	// ReserveBytes is the free space that snapshots must leave; 0 means 128 MiB. A small snapshot
-	// needs to leave only three eighths of that, plus its own size, because it may allow a long log
-	// or a large state to be removed.
+	// may use part of this reserve, because taking it may allow a long log or a large state to be
+	// removed. It must leave three eighths of the reserve plus its own size: with the default, a
+	// snapshot of 1 MiB must leave 49 MiB.
 	ReserveBytes int64
 	// Admit may refuse to receive a snapshot, with a *fileutil.LowSpaceError. It is not asked when
 	// a transfer resumes. May be nil.
@@ -37,8 +38,16 @@ type Config struct {
 }
 
 // Store keeps the newest two snapshots of each of a node's groups in a directory. It is safe for
-// concurrent use. Calls for one group wait for each other's disk I/O; calls for different groups do
-// not. Of its methods, only OpenReferences returns the snapshots that have no file (Shelf.Refer).
+// concurrent use. Calls for one group wait for each other's disk I/O; calls for different groups
+// do not.
+//
+// A snapshot is first written under a temporary name: by a Writer if it is taken at this node, or
+// by a Receiver if it comes from a peer. A partly received snapshot is called staged, and survives
+// a restart. A complete file is published, which means renamed to its final name. The group's older
+// files are then pruned. A file that turns out to be damaged is set aside under another name.
+//
+// A reference is a snapshot without a file, which refers to a state that the machine keeps on disk
+// itself (Shelf.Refer). Of the Store's methods, only OpenReferences returns references.
 type Store struct {
 	cfg       Config
 	files     Files
@@ -62,14 +71,15 @@ type group struct {
 
 	mu     sync.Mutex        // guards everything below and the group's files
 	stored []*storedSnapshot // newest first
+	// staged is the group's partly received snapshot, or nil.
 	staged *staging
 	// creating is the file of the group's one Writer, or nil. Drop clears it, which invalidates
 	// that Writer.
 	creating    *draft
-	corruptions []corruptionRecord // oldest first
+	corruptions []corruptionRecord // the snapshots whose transfers were corrupt, oldest first
 }
 
-// storedSnapshot is a complete snapshot.
+// storedSnapshot is a complete snapshot. readers counts how often its file is open.
 type storedSnapshot struct {
 	header  Header
 	readers int
@@ -142,6 +152,8 @@ func (s *Store) recover() error {
 	for _, f := range after.snaps {
 		s.addSnapshot(s.group(f.Group), f.Header)
 	}
+	// Partly received snapshots can be resumed. recheck has their last chunks read again first,
+	// because an earlier process wrote them.
 	for _, f := range after.staged {
 		s.group(f.header.Group).staged = &staging{
 			header:     f.header,
@@ -249,8 +261,9 @@ func (s *Store) drop(g *group) error {
 }
 
 // Forget frees the in-memory records of groups that were dropped and are permanently deleted. Drop
-// itself cannot free a record, because its lock also orders the calls for the group's next replica.
-// deleted must not call the Store.
+// itself cannot free a record: the group may get a new replica here, and the calls for the old and
+// the new replica must wait for the same lock, which is in the record. deleted must not call
+// the Store.
 func (s *Store) Forget(deleted func(wire.GroupID) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -356,10 +369,10 @@ func (s *Store) Trim(id wire.GroupID, minIndex wire.Index) {
 	}
 }
 
-// prune removes a group's snapshot files except for the newest keep. It also removes every file
-// that is older than the group's newest reference. An open file stays, so that a broken transfer
-// can find it again. A removal that fails is retried by the next call. The caller holds the
-// group's lock.
+// prune removes a group's snapshot files except for the newest ones, of which it leaves as many as
+// keep says. It also removes every file that is older than the group's newest reference. A file
+// that is open stays, so that a broken transfer can find it again. A removal that fails is retried
+// by the next call. The caller holds the group's lock.
 func (s *Store) prune(g *group, keep int) {
 	var referenceIndex wire.Index
 	// A reference whose state the machine has discarded does not count, because the machine may
@@ -392,8 +405,9 @@ func makeDir(files Files, dir string) error {
 	return files.SyncDir(filepath.Dir(dir))
 }
 
-// checkSpace checks that need bytes are free in addition to the reserve for a body of length bytes.
-// Errors: *fileutil.LowSpaceError.
+// checkSpace checks that the disk has room for need more bytes, and still keeps its reserve. length
+// is the size of the snapshot's whole body, on which the reserve depends. Errors:
+// *fileutil.LowSpaceError.
 func (s *Store) checkSpace(need int64, length uint64) error {
 	// A small snapshot may use part of the reserve, because it may allow a long log to be removed.
 	// It must leave three eighths of the reserve plus its own length.
@@ -406,19 +420,19 @@ func (s *Store) checkSpace(need int64, length uint64) error {
 // rename is durable. If the process is killed meanwhile, the next one sees the marker and syncs the
 // directory before it relies on the snapshot.
 func publish(files Files, from, to string) error {
-	naming := strings.TrimSuffix(to, snapSuffix) + namingSuffix
-	if f, err := files.Create(naming); err == nil {
+	marker := strings.TrimSuffix(to, snapSuffix) + namingSuffix
+	if f, err := files.Create(marker); err == nil {
 		_ = f.Close() // nothing is in it
 	} else if !errors.Is(err, fs.ErrExist) {
 		return err
 	}
 	if err := files.Rename(from, to); err != nil {
-		return errors.Join(err, removeIfExists(files, naming))
+		return errors.Join(err, removeIfExists(files, marker))
 	}
 	if err := syncNames(files, from, to); err != nil {
 		return err
 	}
-	_ = removeIfExists(files, naming) // if this fails, the next start removes it
+	_ = removeIfExists(files, marker) // if this fails, the next start removes it
 	return nil
 }
 

@@ -11,11 +11,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A binding records the keyspace in which the clients of a trusted CA land if they name no
-// keyspace. This file keeps bindings up to date when trust changes, so that such clients never land
-// in another tenant's keyspace. Package certauth decides on the changes. Bindings are stored among
-// the catalog's revocations, and share their limit.
+// A keyspace can trust a tenant's CA, and then admits the clients that have certificates from that
+// CA. Such a certificate names no keyspace, and several keyspaces may trust the same CA. So the
+// catalog has a binding for each CA: the keyspace in which its clients land (are served) if they
+// name no keyspace in another way.
 //
+// This file keeps the bindings up to date when a keyspace trusts a CA, withdraws its trust or is
+// deleted, so that clients never land in another tenant's keyspace. In each case a function of
+// package certauth plans the changes from a view of the catalog, and bind proposes them.
+//
+// Bindings are stored as special entries in the catalog's list of revocations. So they count
+// against the limit of that list, and a change of type catalog.Revoke may be either a real
+// revocation or a binding.
+
 // makeRoom is the advice on how to shorten the list of revocations.
 const makeRoom = "`flotilla cert unrevoke` those whose certificates have expired, or finalize an upgrade that is pending"
 
@@ -50,9 +58,10 @@ func (a *Admin) MoveClients(ctx context.Context, name string, cas ...*x509.Certi
 	return nil
 }
 
-// ForgetKeyspaceName ends the refusal of clients that dial the host name of a deleted keyspace.
-// They then land where they would if it had never existed, which may be in another keyspace.
-// Revocations stay. The call is safe to repeat.
+// ForgetKeyspaceName makes the cluster forget that a deleted keyspace had this name. Until then,
+// clients that dial that keyspace's host name are refused. Afterwards they land where they would if
+// the keyspace had never existed, which may be in another keyspace. Revocations stay. The call is
+// safe to repeat.
 func (a *Admin) ForgetKeyspaceName(ctx context.Context, name string) error {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return badRequest("%v", err)
@@ -70,8 +79,8 @@ func (a *Admin) ForgetKeyspaceName(ctx context.Context, name string) error {
 }
 
 // bind proposes, in order, the changes that plan returns for the current catalog. Consecutive
-// revocations are proposed as one batch, because a new standby copies the revocations of all past
-// tenants.
+// revocations are proposed as one batch, because there can be very many: a new standby cluster
+// copies those of all tenants that its source has ever had.
 func (a *Admin) bind(ctx context.Context, plan func(*catalog.View) []catalog.Change) error {
 	if err := a.s.cfg.Administrable(); err != nil {
 		return err
@@ -132,9 +141,9 @@ func (a *Admin) pinClients(ctx context.Context, id wire.GroupID) error {
 	return a.bind(ctx, plan)
 }
 
-// beforeDelete is pinClients, and also records whether a Keyspace resource of Kubernetes still uses
-// the keyspace. If the list of revocations has no room for that record, the deletion goes ahead
-// without it.
+// beforeDelete prepares the deletion of keyspace id. It calls pinClients. If a Keyspace resource of
+// Kubernetes still uses the keyspace, it also records that fact, as another special entry in the
+// list of revocations. If the list is full, the deletion goes ahead without this record.
 func (a *Admin) beforeDelete(ctx context.Context, id wire.GroupID) error {
 	if err := a.pinClients(ctx, id); err != nil {
 		return err
@@ -158,8 +167,9 @@ func (a *Admin) beforeDelete(ctx context.Context, id wire.GroupID) error {
 func (a *Admin) hostOfKeyspace(name string) string {
 	hosts := a.s.cfg.TLS.Current().Certificate.Leaf.DNSNames
 	for _, host := range hosts {
-		// A host selects the keyspace that its first label names. That does not hold for localhost,
-		// or for a host under which the certificate has a wildcard.
+		// A host selects the keyspace that its first label names: shop.example.com selects shop.
+		// There are two exceptions, which select no keyspace. One is localhost. The other is a host
+		// such as etcd.example.com, if the certificate also lists *.etcd.example.com.
 		label, _, _ := strings.Cut(host, ".")
 		if strings.EqualFold(label, name) && host != "localhost" && !slices.Contains(hosts, "*."+host) {
 			return host

@@ -16,18 +16,26 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// The checks in this file run before a switch, and after a first copy. They look for things that
-// work at the source and would not work at the keyspace: larger requests, a larger quota, and
+// A keyspace that follows a source, usually an etcd, begins with a first copy of the source's data.
+// Later it takes over the source's clients, in a switch. The checks in this file look for things
+// that work at the source and would not work at the keyspace: larger requests, a larger quota, and
 // etcd's API v2. They only warn, because only the operator knows whether a client relies on these.
+//
+// The checks run twice: after the first copy (advise), and among the checks before a switch (type
+// preflight). Both times they run in the link's runner, at the keyspace's leader. preflight.oldEtcd
+// says that the source has a member of etcd 3.4 or 3.5. The fence is what makes the source refuse
+// writes during a switch.
 
-// adviceTimeout bounds those checks after a first copy. It allows for reading a few gigabytes here.
+// adviceTimeout bounds the checks after a first copy. It is long enough for describeUse to read a
+// copy of a few gigabytes.
 const adviceTimeout = time.Minute
 
 var adviceService = newLeaderService[peerrpc.None, []string]("link.advice")
 
-// advise runs the checks of this file after a first copy, and returns their warnings. The operator
-// should hear them this early, because a promotion skips the checks. advise ignores errors, which
-// are no reason to fail the copy.
+// advise has the keyspace's leader run the checks of this file after a first copy, and returns
+// their warnings. The operator should hear them this early, because they may not run again: a
+// promotion, which is a switch without the source, skips them. advise ignores errors, which are no
+// reason to fail the copy.
 func (m *Manager) advise(ctx context.Context, id flotilla.GroupID) []string {
 	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
 	defer cancel()
@@ -35,12 +43,14 @@ func (m *Manager) advise(ctx context.Context, id flotilla.GroupID) []string {
 	return notes
 }
 
+// serveAdvice is the leader's side of advise.
 func (r *runner) serveAdvice(ctx context.Context, _ peerrpc.None) (notes []string, _ error) {
 	p := preflight{runner: r}
 	p.oldEtcd, _ = r.hasOldEtcd(ctx) // if the source does not answer, the checks say so
 	checks := []Check{p.checkLimits(ctx), p.checkQuota(ctx), p.checkV2(ctx)}
-	// Only a flotilla source needs this check. At etcd, taking the snapshot has already needed the
-	// role root, which can fence.
+	// Check that the link's user may raise the fence, but only if the source is a flotilla cluster.
+	// At an etcd, the first copy has taken a snapshot. That needs the role root, which may raise
+	// the fence too.
 	if leaderStateOf(r.link()).Flotilla {
 		checks = append(checks, r.checkMayFence(ctx))
 	}
@@ -83,7 +93,7 @@ func (p *preflight) checkLimits(ctx context.Context) Check {
 	if found == nil {
 		return passed("the source takes no larger requests or transactions than this cluster")
 	}
-	if !p.rehearsed { // after a rehearsal, its dry run has reported this already
+	if !p.rehearsed { // otherwise a dry run of this switch has reported it
 		found = append(found, p.describeUse(ctx, ours))
 	}
 	return warned("%s", strings.Join(found, "; "))
@@ -102,8 +112,8 @@ func (r *runner) describeUse(ctx context.Context, limits keyspaces.RequestLimits
 		largest.PairBytes, largest.RevisionPuts, largest.RevisionBytes)
 }
 
-// sourceLimits returns the source's limit on the bytes of a request, and its limit on the
-// operations of a transaction if that exceeds floor.
+// sourceLimits returns the source's limit on the bytes of a request. It also returns the limit on
+// the operations of a transaction, which is exact only if it exceeds floor.
 func (p *preflight) sourceLimits(ctx context.Context, floor int64) (bytes, ops int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()

@@ -7,9 +7,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Condition says whether a replica can serve and whether it can lead. It is the only judgement of
-// that: reads, watches, hand-overs, health checks and status all follow it. It is about the replica
-// alone, so a Fit one may still know no leader.
+// Condition says whether a replica can serve and whether it can lead. Reads, watches, hand-overs of
+// the leadership, health checks and status all use it, so they cannot disagree. It is about the
+// replica alone, so a Fit replica may still know no leader.
+//
+// The conditions are ordered from worst to best, and each of HasState, Serves and CanLead is a
+// threshold in that order.
+//
+// Replaying needs the most care. After a start, the machine may hold an older state than clients
+// have already seen at this node. So the replica notes the last command that it may have applied
+// before the start (group.replayTo), and shows no state until it has applied that command again.
 type Condition uint8
 
 // The conditions. If several apply, the replica is in the first.
@@ -84,14 +91,17 @@ func (g *group) localCondition() Condition {
 	return Fit
 }
 
-// maxIdleTail bounds the entries that lastCommand reads. Each election leaves one.
+// maxIdleTail bounds how many entries without commands lastCommand skips at the end of the log.
+// Each election leaves one such entry.
 const maxIdleTail = 16
 
 // lastCommand returns how far a replica must replay before it may serve again: the highest index at
-// which it may have applied a command before this start. known is an index that the replica will
-// reach without a leader, and last is the end of its log. The stored commit index lags, so every
-// command in the log counts. Entries without commands at the end of the log do not, because they
-// change nothing that a client sees.
+// which it may have applied a command before this start. known is an index that is known to be
+// committed, and last is the end of the log.
+//
+// The stored commit index lags behind the real one, so any command after known may have been
+// applied too. Entries without commands at the end of the log need no replay, because they change
+// nothing that a client sees.
 func (e *Engine) lastCommand(id wire.GroupID, known, last wire.Index) wire.Index {
 	var entries []wire.Entry
 	// Walk back from the end of the log, one entry at a time, until an entry has commands.
@@ -105,9 +115,10 @@ func (e *Engine) lastCommand(id wire.GroupID, known, last wire.Index) wire.Index
 	return last
 }
 
-// trackWritten inspects entries on their way to the log. If they replace entries that the replica
-// was to replay, replayTo falls: those were never committed, so no client has seen them. It also
-// records for storeCommit whether there is a command among them.
+// trackWritten inspects entries on their way to the log, for two purposes. If there is a command
+// among them, it notes that the commit index should be stored before the replica sleeps
+// (storeCommit). And if they overwrite entries that the replica was to replay, it lowers replayTo.
+// The overwritten entries were never committed, so no client has seen them.
 func (g *group) trackWritten(entries []wire.Entry) {
 	isCommand := func(e wire.Entry) bool { return e.Kind == wire.EntryData }
 	g.sleep.commitUnstored = g.sleep.commitUnstored || slices.ContainsFunc(entries, isCommand)
@@ -116,11 +127,12 @@ func (g *group) trackWritten(entries []wire.Entry) {
 	}
 }
 
-// unfit reports whether g should avoid the leadership: the node is shutting down, or the replica is
-// behind its group, or its condition is not Fit.
+// unfit reports whether g should avoid the leadership. That is so if the node is shutting down
+// (draining), if the replica lags far behind its group, or if its condition is not Fit.
 //
-// Replaying counts only while the machine has not applied all entries that it was handed. A replica
-// that has applied them all is waiting for a leader to commit the rest, so it may as well become
+// Replaying counts only while the machine is still at work: the index that it has reported as
+// applied (snaps.applied) is below the last one that it was given (handedOut). A replica that has
+// applied all it was given is waiting for a leader to commit the rest, so it may as well become
 // that leader.
 func (w *worker) unfit(g *group) bool {
 	return w.draining ||
@@ -133,7 +145,8 @@ func (w *worker) unfit(g *group) bool {
 // command, they have not had the time to say so yet.
 func (g *group) newlyStuck() bool {
 	cfg := &g.e.cfg
-	// A call counts as stuck after stuckElections. Add the time that a follower may take to answer.
+	// A call counts as stuck after stuckElections election timeouts. Add the time that a follower
+	// may take to answer.
 	limit := stuckElections*cfg.ElectionTimeout + (responsiveTicks+1)*cfg.Heartbeat
 	return g.localCondition() == Stuck && g.e.calls.stuckNow()[g.id].For <= limit
 }
@@ -145,29 +158,34 @@ func (w *worker) handleCondition(g *group) {
 		g.lastCondition = now
 		g.changed()
 	}
+	// Publish which followers decline the leadership, if that has changed.
 	if now, published := g.core.UnfitFollowers(), g.unhealthyPeers(); !slices.Equal(now, published.unfit) {
 		published.unfit = now
 		g.publishUnhealthy(published)
 	}
 
+	// Tell the core whether this replica is unfit. The answer is also kept in g.sleep, because an
+	// unfit replica must go on being ticked.
 	g.sleep.unfit = w.unfit(g)
 	g.core.SetUnfit(g.sleep.unfit)
 	if !g.sleep.unfit || g.view.Load().role != raft.Leader {
 		return
 	}
 
-	// A new leader has yet to learn which followers are fit, and may have a moment's replay left.
+	// Do not hand over in the first election timeout of a leadership. A new leader has yet to learn
+	// which followers are fit, and its own replay may be about to end.
 	if w.e.ticks.Load()-g.leaderSince.Load() < int64(w.e.cfg.electionTicks()) {
 		return
 	}
 
-	// If a command is slow on every replica, the followers are stuck a moment later. A hand-over
-	// would only lose its result.
+	// If a command is slow on every replica, the followers will be stuck a moment later too. A
+	// hand-over would not help then, and the command's proposer would lose its result.
 	if g.newlyStuck() {
 		return
 	}
 
-	// Proposals wait during a transfer, so none is tried with a follower that does not keep up.
+	// Hand over only to a follower that is fit and has all committed entries. Proposals wait during
+	// a transfer, so it must be quick.
 	to := bestFollower(g.core)
 	if to.Node != wire.NoNode && !to.Unfit && uint64(to.Match) >= g.commit.Load() {
 		_ = g.core.TransferTo(to.Node) // it is tried again with the next tick

@@ -12,16 +12,26 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// ErrReopen, among the causes of a quarantine, says that a new machine may work where this one
+// A replica whose machine or log fails is quarantined: it is taken out of service, and the error is
+// kept as its fault. Some faults are transient. This file tells those from the others (Passing),
+// and replaces such a replica without a restart of the node. RestartGroup takes these steps:
+//
+//  1. It waits until the old replica has stopped using its machine and its log (quiesce).
+//  2. It asks the caller for a configuration, with the old machine or a new one.
+//  3. It builds a new replica from that machine, the snapshots and the log.
+//  4. It has the group's worker put the new replica in the place of the old one (replace).
+
+// ErrReopen, if a replica's fault wraps it, says that a new machine may work where this one
 // has failed.
 var ErrReopen = errors.New("the state machine is to be opened again")
 
-// ErrNoState, among the causes of a quarantine, says that the log is intact, but that neither the
-// machine nor a snapshot here reaches its beginning. RestartGroup succeeds once the store has such
-// a snapshot from any peer. Only a GroupConfig.Referable group has it.
+// ErrNoState, if a replica's fault wraps it, says that the log is intact but cannot be applied:
+// both the machine's state and the local snapshots end before the log begins. RestartGroup succeeds
+// once a snapshot that closes this gap has been fetched from any peer. The error occurs only in
+// groups with GroupConfig.Referable.
 var ErrNoState = errors.New("the replica waits for the state of a peer")
 
-// ErrLogUnread, among the causes of a quarantine, says that the disk failed a read of the log, and
+// ErrLogUnread, if a replica's fault wraps it, says that the disk failed a read of the log, and
 // that the replica cannot simply start again with a new machine.
 var ErrLogUnread = errors.New("the disk failed a read of the log")
 
@@ -43,16 +53,17 @@ func afterFailedRead(m StateMachine) error {
 // startError is why a replica could not be brought up from its machine, snapshots and log.
 type startError struct {
 	cause error
-	// cfg describes the machine as the attempt has left it, so that the next one can use it.
+	// cfg describes the machine as the failed start has left it, so that the next start can use
+	// that machine.
 	cfg GroupConfig
 }
 
 func (e *startError) Error() string { return e.cause.Error() }
 func (e *startError) Unwrap() error { return e.cause }
 
-// Passing reports whether err is a transient fault, so that RestartGroup may bring back the replica
-// that it took out of service. Either the machine has asked for that by ErrReopen, or the replica's
-// start has met an obstacle that left the machine intact.
+// Passing reports whether err, the fault of a replica, is transient, so that RestartGroup may bring
+// the replica back. That is so for ErrReopen and ErrNoState. It is also so if the replica's start
+// has failed for a transient reason, and has left the machine intact.
 func Passing(err error) bool {
 	if errors.Is(err, ErrReopen) || errors.Is(err, ErrNoState) {
 		return true
@@ -62,7 +73,8 @@ func Passing(err error) bool {
 	if !machineIntact {
 		return false
 	}
-	// ErrNotHeld means that a newer snapshot has replaced the one that was to be loaded.
+	// errLogNotReset means that the log has yet to be moved to a restored snapshot, which a restart
+	// does. ErrNotHeld means that a newer snapshot has replaced the one that was to be loaded.
 	return Obstacle(err) || errors.Is(err, errLogNotReset) || errors.Is(err, snapshotstream.ErrNotHeld)
 }
 
@@ -76,9 +88,9 @@ func Obstacle(err error) bool {
 
 // Restart says how RestartGroup makes the new replica.
 type Restart struct {
-	// Config returns its configuration. It is called once nothing uses the earlier machine, which
-	// is not closed. If that machine can serve again, intact is the configuration with it.
-	// Otherwise intact is nil.
+	// Config returns the new replica's configuration. It is called once nothing uses the earlier
+	// machine. RestartGroup does not close that machine. If the machine can serve again, intact is
+	// a configuration that contains it. Otherwise intact is nil.
 	Config func(intact *GroupConfig) GroupConfig
 	// Pace is called with the size of each chunk that is read from a snapshot. It may wait, and its
 	// error ends the attempt.
@@ -87,8 +99,9 @@ type Restart struct {
 
 // RestartGroup does for one replica that is out of service what a restart of the node would do. The
 // replica keeps its log and so its votes, and needs no peer. It stays out of service until the new
-// one is restored, which takes as long as a snapshot takes to load. nil means that the new replica
-// has taken over; its status says whether it serves. The engine must be started.
+// one is restored, which takes as long as a snapshot takes to load. A nil error means that the new
+// replica has taken the old one's place; its status says whether it serves. The engine must be
+// started.
 func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) error {
 	done, ok := e.lockGroup(id, func(error) {})
 	if !ok {
@@ -116,12 +129,15 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 	}
 
 	cfg := r.Config(intact)
+	// The configuration must be for this group. It may lack a machine only if Fault says why.
 	if cfg.ID != id || cfg.Machine == nil && cfg.Fault == nil {
 		return fmt.Errorf("restart group %d: state machine is missing", id)
 	}
 
-	// The new replica needs another seed. reads.next derives from the earlier seed, so no two salts
-	// are equal.
+	// A replica numbers its rounds of reads from a start that depends on its seed. The salt changes
+	// that seed, so that a late answer to a read of the old replica cannot confirm a read of the
+	// new one. The salt includes the old replica's next round number, so it differs with each
+	// restart.
 	cfg.salt = mix(old.reads.next, uint64(e.ticks.Load()))
 	cfg.pace = r.Pace
 	// In a running engine, the start of the replica must write to the log through the group's
@@ -138,7 +154,8 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 		return fmt.Errorf("restart group %d: %w", id, err)
 	}
 
-	// The new replica exists, so wait for the exchange even if the caller gives up.
+	// The new replica exists, so wait until it has replaced the old one, even if the caller
+	// gives up.
 	return e.await(context.WithoutCancel(ctx), id, func(onDone func(error)) {
 		e.enqueueTask(id, onDone, func(w *worker) {
 			w.replace(old, g)
@@ -180,8 +197,9 @@ func (w *worker) replace(old, g *group) {
 	w.e.stats.quarantined.Add(^uint64(0)) // Subtract one, because old is gone.
 	w.e.groups.Store(g.id, g)
 	w.e.awake.Store(g, nil)
-	// Damage that was found while g was restored has been reported to old, which keeps its first
-	// fault. Later reports reach g.
+	// If the log was found damaged while g was being restored, the report went to old. It was lost
+	// there, because a replica keeps only its first fault. So ask the log again. Later reports
+	// reach g.
 	if state, _ := w.e.cfg.Log.State(g.id); state.Err != nil {
 		g.quarantine(state.Err)
 		w.evict(g)

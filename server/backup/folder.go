@@ -17,8 +17,21 @@ import (
 	"flotilla/raft/wire"
 )
 
-// newLifeAdvice is the advice for a cluster that needs a new folder, but whose upgrade is
-// not finalized. It may still get older nodes, which would not ship to that folder.
+// This file decides which folder of the bucket a backup goes to. After a restore or a recovery, a
+// cluster can have the same id as before and yet another history. Two histories must never mix, so
+// each of them, called a life, has a folder of its own:
+//
+//   - The folder of a cluster's first life is named after the cluster's id. For that life, the
+//     field Life of the backup's settings is empty.
+//   - A later life gets a new id of the same type, which Life then holds. In either case,
+//     target.cluster is the id that names the folder.
+//   - A series is a run of the backup with one location and one set of keys. Each node remembers
+//     the series in which it has taken part (Followed).
+//   - Readers find a life by two small objects. Its marker says that the life exists. A series
+//     entry says that a series is shipped to this life, and since when.
+
+// newLifeAdvice is the advice for a cluster that needs a new folder, but whose upgrade is not
+// finalized. Nodes of an older version may still join it, and they would not ship to that folder.
 const newLifeAdvice = "configure another directory or prefix, or run `flotilla cluster upgrade --finalize`, after which the cluster gets a folder of its own"
 
 // backupLocation identifies the folder that a backup goes to. Each life (one history of a cluster)
@@ -34,6 +47,8 @@ func backupLocationOf(b catalog.Backup) backupLocation {
 // one set of keys.
 func newSeries() uint64 { return mathrand.Uint64()>>1 | 1 }
 
+// mayBeginLife reports whether the cluster's upgrade level ensures that all its nodes know about
+// later lives.
 func (s *Shipper) mayBeginLife() bool { return s.host.View().Level() >= level.Numbered }
 
 // chooseFolder chooses the folder for a backup that starts, or moves to another location. In order
@@ -48,8 +63,9 @@ func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 	}
 
 	peers := historyService.Gather(ctx, s.host, s.host.Reached(), historyState{})
-	// idInUse says that this cluster id has had a life in another folder than its own. own is the
-	// newest life with a series that some node remembers following.
+	// idInUse says that this cluster id has had a life in a folder that is not named after the id.
+	// own becomes the newest life that has a series which some node remembers. Its start time,
+	// began, stays 0 if there is no such life.
 	idInUse := false
 	var own foundLife
 	for id, life := range lives {
@@ -70,6 +86,8 @@ func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 	has, err := hasHistory(ctx, t.bucket, s.cluster())
 	switch {
 	case err != nil || !has && !idInUse:
+		// Unless the listing has failed, no life has used the cluster's id. t keeps pointing at the
+		// folder of that id.
 		return err
 	case !s.mayBeginLife():
 		return fmt.Errorf("%s has a backup under this cluster's id, which may be from before a restore or a recovery: %s",
@@ -103,16 +121,16 @@ func nextLifeID(earlier wire.ClusterID) wire.ClusterID {
 	return id
 }
 
-// earlierLives returns the lives in found from which the life of descends through recoveries,
+// earlierLives returns those lives in found that have led to descendant through recoveries,
 // newest first.
-func earlierLives(found map[wire.ClusterID]foundLife, of wire.ClusterID) (ids []wire.ClusterID) {
-	// distance is the number of recoveries from id to of. The int8 keeps it right when the
-	// counter wraps.
+func earlierLives(found map[wire.ClusterID]foundLife, descendant wire.ClusterID) (ids []wire.ClusterID) {
+	// distance is the number of recoveries between the life id and descendant. The int8 keeps it
+	// right when the counter wraps.
 	distance := func(id wire.ClusterID) int8 {
-		return int8(of[generationByte] - id[generationByte])
+		return int8(descendant[generationByte] - id[generationByte])
 	}
 	for id := range found {
-		if bytes.Equal(id[generationByte+1:], of[generationByte+1:]) && distance(id) > 0 {
+		if bytes.Equal(id[generationByte+1:], descendant[generationByte+1:]) && distance(id) > 0 {
 			ids = append(ids, id)
 		}
 	}
@@ -150,9 +168,10 @@ func (s *Shipper) register(ctx context.Context, t *target) (missing bool, _ erro
 	return len(keys) > 0, err
 }
 
-// registerFirst registers a later life before anything is shipped to it, because the bucket may
-// have been down when the life began. Without its entry, readers would take the previous life for
-// the latest. If the entry is lost afterwards, the audit notices.
+// registerFirst registers a life other than the cluster's first, before anything is shipped to it.
+// beginLife tries that too, but the bucket may have been down then. Without the life's series
+// entry, readers would take the previous life for the latest. If the entry is lost afterwards, the
+// periodic audit of the bucket notices.
 func (s *Shipper) registerFirst(ctx context.Context, t *target) (err error) {
 	if t.registered || t.settings.Life == "" {
 		return nil
@@ -167,8 +186,8 @@ func (s *Shipper) registerFirst(ctx context.Context, t *target) (err error) {
 	return err
 }
 
-// beginLife continues the backup in the new life next. The folder of t is left to the other history
-// that was found in it.
+// beginLife continues the backup in a new life, whose id is next. It is for a cluster whose present
+// folder, that of t, has turned out to hold another history. That history keeps the folder.
 func (s *Shipper) beginLife(ctx context.Context, t target, next wire.ClusterID) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -187,8 +206,8 @@ func (s *Shipper) beginLife(ctx context.Context, t target, next wire.ClusterID) 
 
 	s.log.Warn("the backup starts a new history, and keeps the earlier one", "life", t.settings.Life)
 	_, err := s.register(ctx, &t) // If this fails, registerFirst does it later.
-	// If group 0 was ever recovered, leave a marker in the old folder. It says that the cluster has
-	// left that folder in this epoch of recovery (see reconcile.go).
+	// If group 0 was ever recovered, put a note into the old folder. It says that the cluster has
+	// left that folder, and names the epoch of the last recovery (see reconcile.go).
 	if r := s.host.View().Recovery(); err == nil && r.Epoch != 0 {
 		err = t.bucket.Put(
 			ctx,

@@ -15,16 +15,30 @@ import (
 // memberList serves etcd's MemberList. It lists the nodes that serve etcd's API. None is marked as
 // a learner, because every node takes every request. A node without an etcd port is left out,
 // because clients expect a client URL for every started member.
+//
+// Clients replace their endpoints with the URLs in this list. Many keyspaces share each node, so
+// each URL must lead this client to the same keyspace again (clientURLs). That depends on how the
+// client has selected its keyspace:
+//
+//   - c.hostKeyspace is set if the dialled host name has selected it, as shop.etcd.example.com
+//     selects shop.
+//   - c.pathKeyspace is set if the gRPC path names it, which works at any host.
+//   - c.conn.certifiedFor is set if the dialled host name is in the keyspace's own server
+//     certificate.
+//   - Otherwise the client's certificate or its login has selected it, or it is the default
+//     keyspace.
 func (c *call) memberList(message []byte) (encoded, error) {
 	var request pb.MemberListRequest
 	if err := decode(message, &request); err != nil {
 		return nil, err
 	}
+	// The call has no keyspace if its caller has yet to log in.
 	if c.keyspace.group == nil {
 		return c.membersBeforeLogin(&request)
 	}
-	// The summary itself is not needed. Reading it checks for a quorum or a leader, and brings the
-	// header's term up to date.
+	// The keyspace's summary is read only for the effects of a read: it checks for a quorum or a
+	// leader, and brings the header's term up to date. The read may be stale unless the request is
+	// linearizable.
 	if request.Linearizable || c.needsLeader {
 		if _, err := c.summary(!request.Linearizable); err != nil {
 			return nil, err
@@ -42,7 +56,8 @@ func (c *call) membersBeforeLogin(request *pb.MemberListRequest) (encoded, error
 		return nil, c.loginNeeded()
 	}
 	var err error
-	// Look at the host name again: with a token, choose keeps it only if its keyspace exists.
+	// Find the keyspace that the host name suggests, whether or not it exists. For a caller with a
+	// token, the earlier selection (choose) has set hostKeyspace only if that keyspace exists.
 	c.hostKeyspace, err = c.namedByHost()
 	if err != nil {
 		return nil, err
@@ -81,14 +96,15 @@ func (c *call) members() (members []*pb.Member) {
 func (c *call) clientURLs(node flotilla.NodeID) []string {
 	s := c.server
 	u, dialled := s.advertised(node), c.dialled()
-	// Leave out a node whose port differs from this one in TLS. Without TLS, the client's
-	// certificate would not select its keyspace.
+	// Leave out a node that advertises no URL. Also leave out a node that uses TLS while this one
+	// does not, or the reverse. Without TLS, the client's certificate would not select its
+	// keyspace.
 	if u.Host == "" || (u.Scheme == "http") != s.cfg.Plain {
 		return nil
 	}
 
-	// u is the URL that the node advertises, and own that of this node. dialled and port are what
-	// the client has asked for.
+	// u is the URL that the listed node advertises, and own is that of this node. dialled and port
+	// are the host and the port that the client has asked for.
 	own := s.advertised(s.host.NodeID())
 	switch port := (&url.URL{Host: firstAddress(c.hostHeader)}).Port(); {
 	case c.conn.certifiedFor != "":
@@ -97,9 +113,14 @@ func (c *call) clientURLs(node flotilla.NodeID) []string {
 	case c.hostKeyspace == "" ||
 		c.pathKeyspace != "" ||
 		c.hostKeyspace == DefaultKeyspace && c.conn.credential.kind != foreignCertificate:
-		// The client does not rely on the host name, so the advertised URL will do.
+		// The client does not rely on the host name, so u stays as advertised. Either the host has
+		// selected no keyspace, or the path selects it, or it is the default keyspace, which a bare
+		// address leads to as well. The last does not hold for a client with a certificate of a
+		// tenant's CA (foreignCertificate), whom a bare address leads to the keyspace of that CA.
 	case dialled == c.hostKeyspace+"."+hostOf(own.Host) && !isAddress(u.Hostname()):
-		// Each node has its own wildcard name, so put the keyspace before that node's host.
+		// The client has dialled KEYSPACE.HOST, where HOST is what this node advertises. So each
+		// node has its own wildcard name. Put the keyspace before the listed node's host, which is
+		// a name and no IP address.
 		u.Host = c.hostKeyspace + "." + u.Host
 	case port == "" || port == own.Port():
 		// The client has dialled this node's own port. Keep its host name, with the other

@@ -16,12 +16,14 @@ import (
 	"flotilla/server/survey"
 )
 
-// keyspaceCertificates are the server certificates of Config.CertificateDir. They let a tenant keep
-// the host name and the CA of the etcd that it has left.
+// keyspaceCertificates are the server certificates of Config.CertificateDir, which has the files
+// NAME.crt and NAME.key for a keyspace NAME. They let a tenant that has moved here from its own
+// etcd keep that etcd's host name and CA.
 //
-// A host name in such a certificate leads to its keyspace. But the certificates were made for
-// separate etcds, so they often list the same names, and a guess would lead a client to another
-// tenant. So a name that several keyspaces list belongs to none of them.
+// A client that dials a host name from such a certificate is shown that certificate, and is served
+// by its keyspace. But the certificates were made for separate etcds, so they often list the same
+// names, and a guess would lead a client to another tenant. So a name that several keyspaces list
+// belongs to none of them.
 type keyspaceCertificates struct {
 	reloading sync.Mutex
 	current   atomic.Pointer[certificateSet] // nil without a directory
@@ -30,19 +32,19 @@ type keyspaceCertificates struct {
 // certificateSet is one reading of the directory. Only ambiguousHost changes afterwards.
 type certificateSet struct {
 	byKeyspace map[string]*tls.Certificate
-	// keyspacesByHost has the keyspaces that list a host name or a wildcard, which is in
-	// lower case.
+	// keyspacesByHost maps a host name or a wildcard, in lower case, to the keyspaces whose
+	// certificates list it.
 	keyspacesByHost map[string][]string
 	// loadErrors has an error for each pair of files that was refused.
 	loadErrors []error
-	// ambiguousHost is the last key of keyspacesByHost that a client has dialled although several
-	// keyspaces have it.
+	// ambiguousHost is the host name or wildcard that a client has last dialled although several
+	// keyspaces list it, or nil. It is kept only to be reported.
 	ambiguousHost atomic.Pointer[string]
 }
 
 // ReloadCertificateDir reads Config.CertificateDir again, for new connections. It fails only if the
-// directory cannot be read. One tenant's bad files must not affect the others, so that keyspace
-// keeps the certificate that it had, and Findings names the files.
+// directory cannot be read, because one tenant's bad files must not affect the others. A keyspace
+// with bad files keeps the certificate that it had, and Findings names the files.
 func (s *Server) ReloadCertificateDir() error {
 	return s.listener.keyspaceCerts.reload(s.cfg.CertificateDir)
 }
@@ -82,6 +84,7 @@ func (k *keyspaceCertificates) reload(dir string) error {
 		set.byKeyspace[keyspace] = cert
 		for _, name := range cert.Leaf.DNSNames {
 			name = strings.ToLower(name)
+			// Compact keeps a certificate that lists a name twice from counting as two keyspaces.
 			set.keyspacesByHost[name] = slices.Compact(append(set.keyspacesByHost[name], keyspace))
 		}
 	}
@@ -108,8 +111,9 @@ func readKeyspaceCertificate(dir, keyspace string) (*tls.Certificate, error) {
 // If no keyspace has a certificate for host, it returns shared, the certificate of the whole node,
 // and "".
 //
-// If shared covers host too, other clients may be using that name. Then only the keyspace that host
-// selects anyway, by its first label, may show its own certificate.
+// If shared is valid for host too, other tenants' clients may be using that name, and a keyspace
+// must not capture them by listing it. Such a host selects a keyspace by its first label, as
+// shop.etcd.example.com selects shop. Only that keyspace may then show its own certificate.
 func (k *keyspaceCertificates) choose(host string, shared *tls.Certificate) (_ *tls.Certificate, keyspace string) {
 	set := k.current.Load()
 	if set == nil || host == "" || host == "localhost" {

@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	// sharedBatchTTL is how long a batch stays for other streams. Clients that resume together ask
-	// for the same batches, and all streams meet a large revision at the same moment.
+	// sharedBatchTTL is how long a batch stays in the cache for other streams. A short time is
+	// enough, because streams need the same batch at about the same moment: when their clients
+	// resume together, or when a revision is so large that every stream must read it in slices.
 	sharedBatchTTL = time.Second
 	// The cache may take a keyspace's memory limit divided by sharedMemoryDivisor.
 	sharedMemoryDivisor = 4
@@ -25,8 +26,17 @@ const (
 	maxSearched = 512
 )
 
-// sharedBatches is a short-lived cache of history. It has the batches that the watch streams of a
-// keyspace are reading or have just read, so that streams which need the same batch read it once.
+// sharedBatches is a short-lived cache of a keyspace's history. A watch stream that is behind reads
+// the events that it lacks in batches. A batch (type history) has the events of the revisions From
+// to Through. Many streams often need the same batch, and the cache lets them share one read:
+//
+//  1. The first stream that asks for a batch enters it in byKey, and reads it (fill).
+//  2. Other streams with the same request wait for that read.
+//  3. If there is memory for it, the batch is then kept for sharedBatchTTL.
+//
+// A request may name the ranges of keys that the stream watches. The replica then tries a leap: it
+// searches its index for the events of only those ranges. It gives up a search that costs too much,
+// and answers with the events of all keys.
 //
 // No stream waits for another stream's client: a batch is dropped when its time is up or newer
 // batches need its memory, and a stream that comes later reads it again. Nor does a stream wait for
@@ -59,9 +69,10 @@ type sharedBatch struct {
 	expiry      *time.Timer
 }
 
-// readShared is historySource.read through the cache. The events must not be changed. The caller
-// has reserved memory for them. If it passes that reservation, a batch that is kept for other
-// streams takes its memory from there.
+// readShared returns the batch that q asks for, from the cache or else from a replica. The events
+// must not be changed. The caller has reserved memory for them, and may pass that reservation or
+// nil. If the batch is kept for other streams, its memory is taken from the reservation that
+// was passed.
 func (f *Feed) readShared(ctx context.Context, q historyRequest, reservation *budget.Reservation) (history, error) {
 	cache, key := &f.shared, batchKey{q, f.LocalPosition().Compacted}
 	cache.mu.Lock()
@@ -91,12 +102,14 @@ func (f *Feed) fill(ctx context.Context, b *sharedBatch, reservation *budget.Res
 	defer func() { f.keepBatch(b, kept) }()
 	defer f.node.guard.Recover(f.group, "reading the history", &b.err)
 
+	// The semaphore catchUps bounds how many reads of the keyspace's history run at a time.
 	b.err = f.catchUps.Acquire(ctx, 1)
 	if b.err == nil {
 		defer f.catchUps.Release(1)
 		b.history = f.shared.tailFor(b.key)
-		// A kept batch has the events. This is checked after the wait for catchUps, during which
-		// other reads may have ended.
+		// If tailFor has found the events in a kept batch, nothing needs to be read or kept. The
+		// search comes after the wait for catchUps, because other reads may have added batches
+		// during that wait.
 		if !b.Empty() {
 			return
 		}
@@ -110,7 +123,9 @@ func (f *Feed) fill(ctx context.Context, b *sharedBatch, reservation *budget.Res
 			return
 		}
 		b.history, b.err = f.read(ctx, q)
-		// The request had ranges but got all events, and a compaction is not the reason.
+		// The leap has failed if the request had ranges, and the response is not limited to them
+		// (leapt). A response that begins below the compact revision does not count, because the
+		// compaction explains it.
 		b.leapFailed = q.ranges != "" && !b.leapt && b.From >= b.Compacted
 	}
 	kept = f.reserveToKeep(b, reservation)
@@ -142,9 +157,10 @@ func (cache *sharedBatches) tailFor(key batchKey) history {
 	return h
 }
 
-// leapHasFailed reports whether a replica has just given up its search for the ranges of key.
-// Otherwise each stream with those ranges would pay for such a search again. A stream that is more
-// than twice as far behind gets its own search, because a longer history is worth a longer search.
+// leapHasFailed reports whether a kept batch shows that a leap for the ranges of key has just
+// failed. The caller then skips the leap, so that not every stream with those ranges pays for a
+// failed search. A stream that is more than twice as far behind as the one that failed may still
+// try, because a longer history is worth a longer search.
 func (cache *sharedBatches) leapHasFailed(key batchKey) bool {
 	if key.ranges == "" {
 		return false
@@ -175,14 +191,15 @@ func (cache *sharedBatches) like(key batchKey) iter.Seq[*sharedBatch] {
 }
 
 // reserveToKeep returns a reservation for keeping b in the cache, or nil if b is not to be kept.
-// readers is the reservation of the stream that has read b, or nil.
-func (f *Feed) reserveToKeep(b *sharedBatch, readers *budget.Reservation) *budget.Reservation {
+// streamMemory is the reservation of the stream that has read b, or nil. Nothing is kept while
+// another keyspace, which holds less memory than this one, waits for memory (StarvesOthers).
+func (f *Feed) reserveToKeep(b *sharedBatch, streamMemory *budget.Reservation) *budget.Reservation {
 	size := int64(batchOverhead + len(b.key.ranges) + memoryOf(b.Events))
 	if b.err != nil || b.Empty() || f.memory.StarvesOthers() {
 		return nil
 	}
-	if readers != nil {
-		return readers.Split(size)
+	if streamMemory != nil {
+		return streamMemory.Split(size)
 	}
 	if reservation := f.memory.Reservation(); reservation.TryTakeOptional(size) {
 		return reservation

@@ -22,7 +22,13 @@ var ErrCut = errors.New("power is cut")
 
 const sector = 512
 
-// Disk is a file system in memory. It may be used from several goroutines.
+// Disk is a file system in memory, for testing what a crash leaves behind. It may be used from
+// several goroutines.
+//
+// Each file and directory has two contents: the current one, and the one as of its last sync. Every
+// operation that changes the disk, including a sync, is a step. A test uses CutAfter to cut the
+// power at a chosen step, after which all operations fail. It then calls Restart for a new Disk,
+// which has everything that was synced, and those unsynced changes that a Survival lets through.
 type Disk struct {
 	mu       sync.Mutex
 	root     *node
@@ -32,8 +38,9 @@ type Disk struct {
 	capacity int64 // bytes that fit in all
 }
 
-// node is a file or a directory. data and names are its current content. durable and synced are the
-// content as of the last sync.
+// node is a file or a directory. A file's current content is data, and its content as of the last
+// sync is durable. For a directory, the same two are names and synced. failSync is the error of the
+// file's next Sync, or nil.
 type node struct {
 	dir           bool
 	data, durable []byte
@@ -100,7 +107,7 @@ func (d *Disk) FailSync(file string, err error) {
 	}
 }
 
-// Flip flips a bit of a file, on the disk and for readers.
+// Flip flips a bit of a file, both in its current and in its synced content.
 func (d *Disk) Flip(file string, bit int) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -116,7 +123,7 @@ func (d *Disk) Flip(file string, bit int) error {
 	return nil
 }
 
-// Truncate cuts a file, on the disk and for readers.
+// Truncate shortens a file, both in its current and in its synced content.
 func (d *Disk) Truncate(file string, size int) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -213,8 +220,9 @@ func (n *node) copy(copies map[*node]*node) *node {
 }
 
 // survivorTree builds the tree that a restart finds. It decides once per node whether the unsynced
-// changes of its name survive. A rename therefore takes effect for both names or neither, as in a
-// journalling file system.
+// changes of its name survive, and records that in moved. A rename therefore takes effect for both
+// names or neither, as in a journalling file system. copies maps each node that was visited to its
+// counterpart in the new tree.
 type survivorTree struct {
 	survives Survival
 	copies   map[*node]*node
@@ -236,14 +244,15 @@ func (t *survivorTree) of(n *node) *node {
 
 	survivor.names, survivor.synced = map[string]*node{}, map[string]*node{}
 	for _, name := range allNames(n) {
-		// then is the node that had this name at the last sync, and now the one that has it at
-		// present. Either may be nil. If the change survives, the name leads to the present node.
-		then, now := n.synced[name], n.names[name]
-		if then != now && t.happened(cmp.Or(now, then)) {
-			then = now
+		// entry begins as the node that had this name at the last sync, and now is the one that has
+		// it at present. Either may be nil. If they differ and the change survives, the restart
+		// finds the present node.
+		entry, now := n.synced[name], n.names[name]
+		if entry != now && t.happened(cmp.Or(now, entry)) {
+			entry = now
 		}
-		if then != nil {
-			survivor.names[name] = t.of(then)
+		if entry != nil {
+			survivor.names[name] = t.of(entry)
 			survivor.synced[name] = survivor.names[name]
 		}
 	}

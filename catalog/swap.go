@@ -9,15 +9,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// PrepareSwap is the first step of replacing a keyspace, as a restore does. The successor is
-// imported under a temporary name, and then the names are swapped (Swap). PrepareSwap copies the
-// settings of the keyspace called Name, if there is one, to the successor ID, which EndImport has
-// created.
+// PrepareSwap is a step in replacing a keyspace, as a restore does. The keyspace that takes the
+// place of the old one is called the successor. The steps are:
+//  1. The successor is imported under a temporary name (EndImport).
+//  2. PrepareSwap copies the settings of the keyspace called Name, if there is one, to the
+//     successor, whose group is ID.
+//  3. Swap gives the real name to the successor, and a temporary name to the old keyspace.
 //
 // Whichever of the two keyspaces does not have the real name is "set aside". It has Group.Until
-// set, so that it is eventually deleted even if the node that did the work has died. It is also
-// suspended. Otherwise its users' passwords would open it, and its leases would expire and delete
-// their keys.
+// set, which is the time at which it is deleted, so it goes away even if the node that did the work
+// has died. It is also suspended. Otherwise its users' passwords would open it, and its leases
+// would expire and delete their keys.
 type PrepareSwap struct {
 	ID   wire.GroupID
 	Name string `max:"name"`
@@ -50,12 +52,14 @@ func (c PrepareSwap) Append(dst []byte) []byte { return appendChange(dst, kindPr
 // Append implements Change.
 func (c Swap) Append(dst []byte) []byte { return appendChange(dst, kindSwap, &c) }
 
+// apply refuses the command unless ID is a keyspace, which is a group with a name, and is
+// set aside.
 func (c PrepareSwap) apply(s *pendingView, _ wire.Term) Result {
 	g, _ := s.FindGroup(c.ID)
 	switch {
 	case g.Name == "":
 		return Result{RefusedUnknown, uint64(c.ID)}
-	case g.Name == c.Name: // a late repetition
+	case g.Name == c.Name: // a late repetition, after the Swap
 		return Result{Unchanged, s.Topology.Version}
 	case g.Until == 0:
 		return Result{RefusedInvalid, uint64(c.ID)}
@@ -63,8 +67,9 @@ func (c PrepareSwap) apply(s *pendingView, _ wire.Term) Result {
 
 	id, found := s.Keyspace(c.Name)
 	old, _ := s.FindGroup(id)
-	// Work out on a copy what the successor would inherit from the live keyspace. Carry copies a
-	// tenant's properties from its last argument to its second.
+	// Work out on a copy what the successor would inherit from the old keyspace. Carry copies from
+	// old into successor those properties that survive a restore over an existing keyspace
+	// (OverLive). Wishes, the keyspace's settings, are among them.
 	successor := g
 	property.Tenant.Carry(property.OverLive, &successor, nil, &old)
 	if !found || g.Wishes.Equal(successor.Wishes) {
@@ -105,9 +110,10 @@ func (c Swap) apply(s *pendingView, _ wire.Term) Result {
 	case holder != c.Old:
 		return Result{RefusedVersion, s.Topology.Version}
 	case oldNameTaken || holder != 0 && old.Name == "":
-		// Either the temporary name is taken, or an import holds the real name. An import has no
-		// row, so old.Name is empty.
+		// Either the temporary name is taken, or an unfinished import holds the real name. Such an
+		// import is not among the groups yet, so old.Name is empty.
 		return Result{RefusedName, uint64(holder)}
+	// Either the successor is not set aside, or the command's own fields are invalid.
 	case g.Until == 0 ||
 		c.Until <= 0 ||
 		CheckKeyspaceName(c.Name) != nil ||

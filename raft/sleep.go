@@ -121,8 +121,8 @@ func (c *Core) SleepAmong(presence func(n wire.NodeID, quiet int) Presence) bool
 		}
 		m := newMessage(f.Node(), wire.MsgSleep)
 		m.Commit = c.commit
-		// Tell the follower whether we think that it declines the leadership, so that it can
-		// correct us before we sleep.
+		// f.Unfit says that the follower has told us that it does not want to lead. Send that back,
+		// so that the follower can correct us before we sleep if it has changed its mind.
 		m.SetReceiverDeclined(f.Unfit)
 		c.send(m)
 	}
@@ -138,8 +138,9 @@ func (c *Core) Asleep() bool { return c.asleep }
 // leader or is about to ask it something. Any other follower needs Rouse, or it would get no
 // heartbeats and then campaign.
 //
-// The core's clock goes on from here: a leader's followers, and a follower's leader, are regarded
-// as heard just now, except followers that are absent or lost.
+// The time asleep does not count as silence. A follower regards its leader as heard just now. A
+// leader regards its followers so too, except those that had been silent for an election timeout
+// before the sleep, or that PeerLost has reported since.
 func (c *Core) Wake() {
 	if !c.asleep {
 		return
@@ -206,8 +207,8 @@ func (c *Core) wakeFor(m *wire.Message) {
 }
 
 // wakingReply returns the message with which a follower wakes its leader: a heartbeat reply with
-// our commit index. Hint 1 tells it from a late answer to a real heartbeat, which the host
-// may drop.
+// our commit index, and with Hint set to 1. The host may drop a late answer to a real heartbeat,
+// and the Hint tells it that this message is not one.
 func (c *Core) wakingReply() wire.Message {
 	m := newMessage(c.leader, wire.MsgHeartbeatReply)
 	m.Index, m.Hint = c.commit, 1
@@ -221,8 +222,9 @@ func (c *Core) wakingReply() wire.Message {
 // next tick.
 func (c *Core) PeerLost(n wire.NodeID) {
 	if c.expedite(n) {
-		// The leader has been silent for a whole timeout already. If the immediate election fails,
-		// the next one should follow soon.
+		// expedite reports true if n was our leader and the election timer has been restarted. The
+		// leader has been silent for a whole timeout already, so halve the timer: if the immediate
+		// election fails, the next one should follow soon.
 		c.electionTimeout /= 2
 	}
 	if f := c.lead.follower(n); f != nil && c.asleep && c.err == nil {
@@ -233,8 +235,9 @@ func (c *Core) PeerLost(n wire.NodeID) {
 	}
 }
 
-// handleSleep falls asleep if we have the leader's commit index and nothing pending, and the leader
-// does not wrongly consider us unfit. Otherwise it wakes the leader.
+// handleSleep handles the leader's MsgSleep. This follower falls asleep if it has the leader's
+// commit index and nothing pending. Otherwise it wakes the leader. It also wakes a leader that
+// wrongly believes that this follower declines the leadership (c.unfit).
 func (c *Core) handleSleep(m wire.Message) error {
 	if err := c.recordLeader(&m); err != nil {
 		return err

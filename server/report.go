@@ -29,18 +29,26 @@ const (
 	// lowDiskBytes is the free space below which a node warns. It is well above the reserves of log
 	// and snapshots.
 	lowDiskBytes = 1 << 30
-	// maxReasons bounds the replicas for which a report gives a reason. One broken disk can affect
-	// thousands. ReasonBorrowing (fetching a peer's state) and ReasonLeftClosed are always given,
-	// because the advice of a survey depends on them.
+	// maxReasons bounds the replicas for which a report says why they are unhealthy. One broken
+	// disk can affect thousands. Two reasons are always given, because a survey chooses its advice
+	// by them: ReasonBorrowing (the replica is fetching a peer's state) and ReasonLeftClosed (the
+	// operator has asked not to open it).
 	maxReasons = 16
 )
 
 // report implements reporter. It returns this node's status with its findings, the problems that an
-// operator should see. A survey merges the reports of all nodes. It reads published state only, so
-// it wakes no group.
+// operator should see. It reads published state only, so it wakes no group.
+//
+// A report is what one node knows. A survey collects the reports of all nodes and merges them into
+// the status of the cluster. It lists equal findings only once, so a finding about the whole
+// cluster must not name the node that reports it.
+//
+// The report is built in three steps: the findings, the entries of the nodes, and the entries of
+// the groups with their unhealthy replicas.
 func (n node) report() *protocol.Status {
 	hostStatus := n.host.Status()
 	view := n.host.View()
+	// reached are the nodes that this node can reach.
 	reached := n.host.Reached()
 	health := n.host.Health()
 	disk := n.host.DiskUsage()
@@ -53,7 +61,9 @@ func (n node) report() *protocol.Status {
 		flappingFindings(health.Flapping),
 		n.added.findings(reached, time.Now(), keyspaceNamesIn(view)),
 	)
-	// A new cluster gets its level only once all its initial nodes have started.
+	// Awaited are the initial nodes that a first start still waits for. A new cluster gets its
+	// upgrade level only once they have all started, so until then a low level is no pending
+	// upgrade.
 	if len(health.Awaited) == 0 {
 		s.Findings = append(s.Findings, upgradeFindings(view.Level())...)
 	}
@@ -79,6 +89,8 @@ func (n node) report() *protocol.Status {
 	// Add the state of each group and of its replicas. s.Groups and hostStatus.Groups have the
 	// same order.
 	slices.Sort(health.Leaderless)
+	// votersDue says how many voters a group should have. reasons counts the unhealthy replicas
+	// so far.
 	votersDue, reasons := view.VotersDue(), 0
 	for i := range s.Groups {
 		to := &s.Groups[i]
@@ -167,7 +179,9 @@ func keyspaceNamesIn(v *catalog.View) func(wire.GroupID) string {
 	}
 }
 
-// findingsOf returns what is wrong with the node itself.
+// findingsOf returns what is wrong with the node self, according to its health, the free bytes on
+// its disk and the expiry of its certificate. It also reports the peers that the node has found
+// unable to take part.
 func findingsOf(
 	self wire.NodeID,
 	h flotilla.Health,
@@ -184,12 +198,15 @@ func findingsOf(
 			phrase.Next("start_founders", "start every node of the initial cluster with the same list"))
 	}
 
+	// At the address of a Foreign member, a node of another cluster answers. The data directory of
+	// a Reverted member has gone back in time.
 	for _, id := range h.Foreign {
 		list = append(list, survey.Foreign(id))
 	}
 	for _, id := range h.Reverted {
 		list = append(list, survey.Reverted(id))
 	}
+	// Alive is an error, and is nil while the node works.
 	if h.Alive != nil {
 		report(findings.NodeFailed, phrase.Of("node %d does not work: %v", self, phrase.Detail(h.Alive)),
 			phrase.Next("see_log", "see its log"))
@@ -261,6 +278,7 @@ func findingsOf(
 
 	renew := phrase.Next("renew_certificate",
 		fmt.Sprintf("issue a new one with `flotilla cert node`, copy it to node %d, and send SIGHUP there", self))
+	// It is the CA's certificate that expires first, and not the node's own.
 	if expiry.Authority {
 		renew = phrase.Next("renew_ca", expiry.Next())
 	}
@@ -313,8 +331,9 @@ func httpAddress(listener, peer string) string {
 	return listener
 }
 
-// fetchReports implements reporter. The node acts as a client with its own certificate, because
-// nodes of every version answer that, in any epoch.
+// fetchReports implements reporter. It asks the nodes at addrs for their reports. It dials them as
+// a client, with this node's certificate, and does not use the protocol between peers. Nodes of
+// every version answer a client, even if their epoch differs from this node's.
 func (n node) fetchReports(ctx context.Context, addrs []string) ([]client.Report, error) {
 	cfg, err := n.asClient(addrs)
 	if err != nil {

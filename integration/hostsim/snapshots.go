@@ -12,8 +12,16 @@ import (
 	"flotilla/snapshotstream/snapshottest"
 )
 
-// Snapshots is the part of a plan about snapshots. If SnapshotBytes is 0, no snapshots are made and
+// Snapshots is the part of a plan about snapshots. A plan holds the settings and fault rates of one
+// simulated run, and is drawn from the run's seed. If SnapshotBytes is 0, no snapshots are made and
 // logs are never compacted.
+//
+// A rate, here and in calls of chance, is per thousand: 300 means 30 %. An interval of 0 means
+// never. In drawSnapshots, pick chooses one of its arguments, span draws a duration between two
+// bounds, and fault draws an interval that is 0 in many runs.
+//
+// Each simulated host has two disks, which fail separately: h.disk holds the Raft logs, and
+// h.snapDisk the snapshot store.
 type Snapshots struct {
 	// These are the engine's settings SnapshotBytes, TailBytes and SnapshotSends.
 	SnapshotBytes, TailBytes int64
@@ -22,7 +30,8 @@ type Snapshots struct {
 	Padding int
 	// Durable makes the machines of data groups persist their own state after some batches.
 	Durable bool
-	// ChunkMax is how long a sender takes for a chunk, WriteMax how long a snapshot is written.
+	// ChunkMax is the longest that sending a chunk takes, and WriteMax the longest that writing a
+	// snapshot takes.
 	ChunkMax, WriteMax time.Duration
 	// Slow is the rate of applies that are delayed by up to SlowMax, as when a machine restores a
 	// large state.
@@ -43,9 +52,10 @@ type Snapshots struct {
 // changing it does not change the rest of a seed's plan.
 func (p *Plan) drawSnapshots() {
 	r := rand.New(rand.NewPCG(p.Seed, 0xe7037ed1a0b428db))
-	// One run in ten has no snapshots, unless disks are lost. A joiner's log of group 0 begins
-	// where it joined, so once all bootstrap nodes have lost their disks, only a snapshot can bring
-	// a lagging member up to date. The product always has snapshots of group 0.
+	// One run in ten has no snapshots, unless the plan loses disks (LossInterval). A node that
+	// joins has the log of group 0 only from the point of its join on. So once all bootstrap nodes
+	// have lost their disks, nobody has the earlier entries, and only a snapshot can bring a
+	// lagging member up to date. The product always has snapshots of group 0.
 	if chance(r, 100) && p.LossInterval == 0 {
 		return
 	}
@@ -87,7 +97,8 @@ func (s *Sim) openSnapDisk(h *host) bool {
 	}
 
 	s.stats.RecoveredAtStart += h.snapDisk.Recovered()
-	// Check each new snapshot against the commands that are known to precede its index.
+	// Check that each new snapshot holds as many commands as are known to precede its index. Skip a
+	// host whose history has forked from that of the survivors of a disaster.
 	h.snapDisk.Written = func(g wire.GroupID, snap wire.Snapshot, state []byte) {
 		sum := check.Sum(state)
 		s.trace.words(uint64(h.id)<<32|uint64(g), uint64(snap.Index), sum)
@@ -114,6 +125,7 @@ func (s *Sim) configure(h *host, cfg *multiraft.Config, p *port) {
 // crashSnapDisk crashes the snapshot store. After kill -9 all writes survive; after a power cut
 // unsynced ones may not.
 func (s *Sim) crashSnapDisk(h *host) {
+	// survives decides which unsynced writes are kept: all, a random part (Torn), or none.
 	survives := snapshottest.All
 	switch {
 	case h.snapDisk.PowerIsCut() || chance(s.rng, 300):
@@ -148,6 +160,8 @@ func (s *Sim) corruptSnapshot(h *host) {
 	if len(indexes) > 1 {
 		fallback = indexes[1]
 	}
+	// The catalog stores the state of group 0 itself, so the replica can also start from there. But
+	// if the catalog is ahead of the log, the replica needs the snapshot to finish an install.
 	if g == wire.MetadataGroup {
 		fallback = max(fallback, min(h.catalog.Applied, st.Last))
 		if h.catalog.Applied > st.Last {
@@ -155,8 +169,9 @@ func (s *Sim) corruptSnapshot(h *host) {
 		}
 	}
 
-	// Give up if the log does not reach back to the fallback. A machine that is ahead of its log
-	// also needs the snapshot, to finish the install.
+	// Give up if the log does not reach back to the fallback. Give up too if the state that the
+	// machine has persisted is ahead of the log. The replica is then in the middle of an install,
+	// and needs the snapshot to finish it.
 	if fallback+1 < st.First || h.persisted[g].at > st.Last {
 		return
 	}
@@ -172,6 +187,8 @@ func (s *Sim) breakReplica(h *host) bool {
 		return false
 	}
 	for _, st := range h.disk.Groups() {
+		// Skip group 0, an import, a group whose log is complete from index 1, and one without
+		// snapshots.
 		if st.Group == wire.MetadataGroup ||
 			s.groupStates[st.Group] == groupImported ||
 			st.First == 1 ||
@@ -246,6 +263,7 @@ func (s *Sim) snapshotEvent(h *host, e multiraft.Event) {
 	case multiraft.SnapshotInstalled:
 		s.stats.Installed++
 		if h.starting {
+			// The host has finished at its start an install that a crash had interrupted.
 			s.stats.Finished++
 		}
 		s.traceAndHash("node %d has installed a snapshot of group %d at %d, at its start %t",
@@ -271,7 +289,8 @@ func (s *Sim) appliedTerm(h *host) wire.Term {
 	return term
 }
 
-// checkLogSizes checks the sizes of the logs of a healed cluster.
+// checkLogSizes checks that no log exceeds maxLog, once the faults have ended and the cluster
+// has healed.
 func (s *Sim) checkLogSizes() {
 	if s.plan.SnapshotBytes == 0 {
 		return
@@ -294,9 +313,13 @@ func (s *Sim) logBytes(h *host, g wire.GroupID) (sum int64) {
 	return sum
 }
 
-// maxLog returns the allowed size of a log in bytes. It is the tail that compaction keeps, some
-// slack, and twice the bytes between two snapshots. Twice, because a restart resets the engine's
-// count of those bytes. The bytes between snapshots double until they reach the size of the state.
+// maxLog returns the allowed size of a log in bytes. It is the sum of three parts:
+//   - Twice the bytes that are logged between two snapshots. It is twice because a restart resets
+//     the engine's count of those bytes. That interval starts at SnapshotBytes, and doubles until
+//     it reaches the size of the state.
+//   - What a compaction keeps at most for a lagging follower: the size of the state or four times
+//     TailBytes, whichever is more.
+//   - Some slack.
 func (s *Sim) maxLog(h *host, g wire.GroupID) int64 {
 	const slack = 16 << 10
 	_, stateBytes, _ := h.snapDisk.Newest(g)

@@ -18,11 +18,11 @@ import (
 
 const (
 	// A survey is one round of asking all nodes for their disk space. A node that has little space
-	// runs one every shortageInterval. Status trusts its result until it is shortageAge old.
+	// runs one every shortageInterval. Status trusts a survey until it is shortageAge old.
 	shortageInterval = time.Second
 	shortageAge      = 3 * shortageInterval
-	// A shortage has ended when nothing was refused for shortageEndsAfter. Free space fluctuates
-	// near the threshold, and the log should not flap.
+	// A shortage has ended when every keyspace has been allowed to grow for shortageEndsAfter. Free
+	// space fluctuates near the threshold, and the log should not flap.
 	shortageEndsAfter = 10 * time.Second
 	// namedLargest is how many of the largest keyspaces a finding names.
 	namedLargest = 3
@@ -41,8 +41,15 @@ func (n *Node) Findings() []protocol.Finding {
 }
 
 // refusedGrowth returns the names of the keyspaces that may not grow for lack of disk space, and
-// the reports of those voters that lack it. It judges by the last survey of the nodes' disks
-// (diskspace.go). The caller must not change the results.
+// the reports of those of their voters that lack space. The caller must not change the results.
+//
+// It judges by the last survey (diskspace.go), in which each node has reported its headroom: the
+// disk space that keyspaces may still use. A large keyspace may use less of that than a small one
+// (headroomFor). A keyspace may not grow if some voter has no headroom for it, and no majority of
+// its voters is known to have some. Its puts and lease grants are then refused. A shortage is a
+// time in which that holds for any keyspace.
+//
+// This file only reports a shortage, in the status and in the log. It refuses no write itself.
 func (n *Node) refusedGrowth() (refused map[flotilla.GroupID]string, short map[flotilla.NodeID]diskReport) {
 	disk := &n.leases.diskSpace
 	disk.mu.Lock()
@@ -67,10 +74,10 @@ func (n *Node) refusedGrowth() (refused map[flotilla.GroupID]string, short map[f
 		if quorumHasSpace(reports, k.Group, entry.Members.Voters, func(headroom int64) bool { return headroom > 0 }) {
 			continue
 		}
-		// Report a shortage only if most voters have answered. A node that is cut off, or whose
-		// disk is too full for it to join a new epoch, knows only its own space, and leaves the
-		// report to the others. The rule does not apply while the cluster may have nodes of version
-		// 0.2, which never answer.
+		// Report a shortage only if a majority of the voters has answered the survey. A node gets
+		// no answers if it is cut off, or if its disk is too full to store the cluster's new epoch.
+		// It then knows only its own space, and leaves the report to the others. The rule does not
+		// apply while the cluster may have nodes of version 0.2, which never answer.
 		if upgraded && !majorityAnswered(reports, entry.Members.Voters) {
 			continue
 		}
@@ -85,8 +92,8 @@ func (n *Node) refusedGrowth() (refused map[flotilla.GroupID]string, short map[f
 	return refused, short
 }
 
-// shortage is the result of refusedGrowth for one catalog and one survey. A report needs it twice,
-// for its figures and for its findings.
+// shortage is the result of refusedGrowth for one catalog and one survey. It is cached, because a
+// status report needs it twice: for its figures and for its findings.
 type shortage struct {
 	view       *catalog.View
 	surveyedAt time.Time
@@ -139,8 +146,9 @@ func majorityAnswered(reports map[flotilla.NodeID]diskReport, ids []flotilla.Nod
 	}).HasQuorum()
 }
 
-// watchShortage returns the work that is due every shortageInterval. It keeps the survey fresh for
-// Findings when no write asks for one, and logs the beginning and the end of a shortage.
+// watchShortage returns a function that is to be called every shortageInterval. The function logs
+// the beginning and the end of a shortage. It also starts surveys, so that Findings has a recent
+// one even when no write asks for disk space.
 func (disk *diskSpace) watchShortage() func() {
 	var lastRefused time.Time // when growth was last found refused; zero outside a shortage
 	return func() {

@@ -19,21 +19,32 @@ import (
 )
 
 const (
-	// agesFile keeps the timelines, which say how old each keyspace's revisions are, over a
-	// restart. Without it, nodes that restart more often than the retention would never compact.
+	// agesFile keeps the timelines over a restart.
+	//
+	// Automatic compaction discards the history that is older than a keyspace's retention.
+	// Revisions carry no time, so the node's compactor keeps a timeline for each keyspace: samples
+	// that say which revision was current at which time. A node that has no samples must wait a
+	// whole retention before it compacts. If it restarts more often than that, it would never
+	// compact.
+	//
+	// So a timeline gets older samples from two places: from this file (load and save), and from
+	// the other voters (inheritAges). Both hold ages in place of times, as in "revision 500 is 20
+	// minutes old". An age that is too low only delays a compaction, but one that is too high
+	// discards history early.
 	agesFile = "history-ages"
 	// saveAgesInterval is the longest time between two saves, unless the file is large. A crash
 	// makes the revisions seem younger by up to this much.
 	saveAgesInterval = time.Minute
 	// agesBytesPerSecond bounds the mean rate at which the file is written.
 	agesBytesPerSecond = 64 << 10
-	// maxInheriting is the number of keyspaces whose ages one round asks for.
+	// maxInheriting bounds the keyspaces whose ages one call of inheritAges asks for.
 	maxInheriting = 512
 	// peerTimeout bounds a request to the other nodes.
 	peerTimeout = time.Second
 )
 
-// agesCodec refuses an age above a century, which could overflow a time.Duration.
+// agesCodec encodes the file and the messages between nodes. It refuses an age above a century,
+// which could overflow a time.Duration.
 var agesCodec = record.Codec{Limits: record.Limits{"millis": 100 * 365 * 24 * 3600 * 1000, "groups": maxInheriting}}
 
 type agesRequest struct {
@@ -54,7 +65,8 @@ type storedAges struct {
 	CRC     uint32
 }
 
-// timelineFile is agesFile, and what is known of its last writing.
+// timelineFile is agesFile in dir. savedAt, bytes and failing are the time, the size and the
+// outcome of the last try to write it.
 type timelineFile struct {
 	dir     string
 	cluster wire.ClusterID
@@ -64,14 +76,15 @@ type timelineFile struct {
 }
 
 // isDue reports whether it is time to save again. step is the shortest time between two
-// compactions.
+// compactions. A large file is saved less often, to stay within agesBytesPerSecond.
 func (f *timelineFile) isDue(step time.Duration) bool {
 	interval := min(step, saveAgesInterval)
 	rateLimit := time.Duration(f.bytes/agesBytesPerSecond) * time.Second
 	return time.Since(f.savedAt) >= max(interval, rateLimit)
 }
 
-// read returns nothing if the file is missing or of another cluster.
+// read returns the ages in the file. It returns none, and no error, if the file is missing or
+// belongs to another cluster.
 func (f *timelineFile) read() (all []keyspaceAges, err error) {
 	b, err := os.ReadFile(filepath.Join(f.dir, agesFile))
 	var file storedAges
@@ -114,16 +127,18 @@ func (c *compactor) load() {
 	}
 }
 
-// save stores the timelines, unless the file already has all that matters. An outdated file may
-// stay, because it only understates ages.
+// save stores the timelines, unless writing the file again would gain nothing. An outdated file
+// does no harm, because it only understates ages.
 func (c *compactor) save() {
-	// A save is needed if some timeline's newest sample had not yet reached the retention age at
-	// the last save.
-	waiting := false
+	// If every sample was already as old as its retention (policy.Age) at the last save, the file
+	// allows every compaction that a newer file would. So save only if some timeline's newest
+	// sample was younger than that.
+	needed := false
 	for _, timeline := range c.timelines {
-		waiting = waiting || timeline.policy.Age > 0 && c.file.savedAt.Sub(timeline.newest().at) < timeline.policy.Age
+		needed = needed || timeline.policy.Age > 0 && c.file.savedAt.Sub(timeline.newest().at) < timeline.policy.Age
 	}
-	if !waiting || c.node.host.View().Level() < level.Numbered {
+	// The file is written only once the cluster has the upgrade level of version 0.4.
+	if !needed || c.node.host.View().Level() < level.Numbered {
 		return
 	}
 	err := c.file.write(c.agesOf(slices.Sorted(maps.Keys(c.timelines))))
@@ -149,8 +164,9 @@ func (c *compactor) serveAges(_ context.Context, _ flotilla.NodeID, q agesReques
 	return c.agesOf(q.Groups), nil
 }
 
-// inheritAges asks the other voters once about each new timeline. They know older samples if the
-// replica has just moved here, or if this node was down.
+// inheritAges asks the other voters for their samples, once for each new timeline whose keyspace
+// has a retention. They know older samples if the replica has just moved here, or if this node
+// was down.
 func (c *compactor) inheritAges() {
 	n, peers := c.node, map[flotilla.NodeID]bool{}
 	var q agesRequest

@@ -15,9 +15,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// copyService asks a replica to make sure that it has a "copy": a snapshot with the whole state,
-// not just a reference to the keyspace's file. With a copy, the replica can rebuild that file
-// without a peer.
+// copyService asks a replica to make sure that it has a "copy": a snapshot with the whole state.
+//
+// A snapshot of a large keyspace is normally only a reference to the keyspace's file. If that file
+// is damaged, the replica fetches the state from a peer. A keyspace's only voter cannot count on a
+// peer, so it needs a copy from which to rebuild the file. It must have that copy before the other
+// voters leave:
+//  1. The leader is about to propose a change that leaves one voter, and calls copyService at that
+//     voter (PrepareLastVoter).
+//  2. The voter runs a check (checkCopy). That writes a copy, or reads the existing one to
+//     verify it.
+//  3. A check can take longer than a call. So it runs in the background, and the steward repeats
+//     the call until it gets the result (serveCopy).
 var copyService = peerrpc.NewService("flotilla.copy", peerrpc.GroupID, peerrpc.Empty)
 
 const (
@@ -28,10 +37,10 @@ const (
 	copyCheckChunk = 32 << 10
 )
 
-// PrepareLastVoter is called before the membership change set is proposed. If the change leaves a
-// keyspace with one voter, PrepareLastVoter first has that voter write or read a copy of its state.
-// The voter's file or copy may have damage that no read has met yet, and the damage must be found
-// while peers can still repair it.
+// PrepareLastVoter is called before the membership change in set is proposed for group id. If the
+// change leaves a keyspace with one voter, PrepareLastVoter first has that voter write a copy of
+// its state, or verify the copy that it has. The voter's file or copy may have damage that no read
+// has met yet, and the damage must be found while peers can still repair it.
 func (r *Repairer) PrepareLastVoter(ctx context.Context, id wire.GroupID, set wire.ChangeSet) error {
 	s, _ := r.cfg.Replicas.GroupStatus(id)
 	// Work out the voters after the change.
@@ -42,12 +51,15 @@ func (r *Repairer) PrepareLastVoter(ctx context.Context, id wire.GroupID, set wi
 			voters = append(voters, c.Node)
 		}
 	}
+	// Only a keyspace that goes from several voters to one needs the check.
 	if len(voters) != 1 || len(s.Members.Voters) == 1 || !r.cfg.Catalog.IsKeyspace(id) {
 		return nil
 	}
 
 	view := r.cfg.Catalog.View()
-	// A node of version 0.2 always writes copies, so there is no need to ask it.
+	// A node of version 0.2 always writes copies, so there is no need to ask it. The voter is such
+	// a node if the catalog has its data directory on record (Generation), and marks neither the
+	// node nor the whole cluster as Upgraded.
 	if last, _ := view.Topology.Find(voters[0]); last.Generation != 0 && !last.Upgraded && !view.Upgraded {
 		return nil
 	}
@@ -71,9 +83,10 @@ func (r *Repairer) serveCopy(ctx context.Context, _ wire.NodeID, id wire.GroupID
 		return none, &wire.Error{Code: wire.CodeTimeout, Group: id, Cause: context.Cause(ctx)}
 	}
 
-	// The newest copy may have changed since the check. A later copy is as good, because it has
-	// only just been written or received. An earlier copy has not been checked.
-	if at, ok := r.ownCopy(id); check.err == nil && (!ok || at < check.index) {
+	// The check may be up to copyCheckTTL old, so look at the newest copy again. The log must still
+	// continue from it. If it is later than the checked copy, it is as good, because it has only
+	// just been written or received. If it is earlier, it has not been checked.
+	if at, logContinues := r.ownCopy(id); check.err == nil && (!logContinues || at < check.index) {
 		return none, &wire.Error{
 			Code:   wire.CodeStorage,
 			Group:  id,
@@ -83,7 +96,8 @@ func (r *Repairer) serveCopy(ctx context.Context, _ wire.NodeID, id wire.GroupID
 	return none, check.err
 }
 
-// copyCheck is one run of checkCopy. Its results are set when done is closed.
+// copyCheck is one run of checkCopy. index is the log index of the checked copy. index and err are
+// set when done is closed.
 type copyCheck struct {
 	done  chan struct{}
 	index wire.Index
@@ -150,10 +164,10 @@ func (c *copyChecks) close() {
 // the keyspace. Otherwise it reads the existing copy. A damaged copy is set aside, and the next
 // check goes on without it.
 func (r *Repairer) checkCopy(ctx context.Context, id wire.GroupID, pacer *throttle.Pacer) (wire.Index, error) {
-	at, ok := r.ownCopy(id)
+	at, logContinues := r.ownCopy(id)
 	// Write a new copy if the log does not continue from the present one. Do so too if there is a
 	// newer snapshot that is only a reference, because that is about to shorten the log.
-	if _, newer := r.cfg.SnapshotReader.Referred(id); !ok || newer != nil {
+	if _, newerReference := r.cfg.SnapshotReader.Referred(id); !logContinues || newerReference != nil {
 		s, err := r.cfg.Snapshots.MakeSnapshot(ctx, id)
 		return s.Index, err
 	}

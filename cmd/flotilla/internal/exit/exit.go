@@ -22,13 +22,13 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// The exit codes that scripts depend on (docs/reference/interfaces.md). Up to 8 they are the
-// classes of the protocol.
+// The exit codes that scripts depend on (docs/reference/interfaces.md). The codes up to 8 equal the
+// error classes of the client protocol. The others exist only in this program.
 const (
 	OK           = 0
 	Internal     = int(protocol.ClassInternal)
 	Usage        = int(protocol.ClassUsage)
-	Unavailable  = int(protocol.ClassUnavailable) // or timed out; nothing was written
+	Unavailable  = int(protocol.ClassUnavailable) // also a timeout, if nothing was written
 	Precondition = int(protocol.ClassPrecondition)
 	Unhealthy    = int(protocol.ClassUnhealthy)
 	Auth         = int(protocol.ClassAuth)
@@ -96,6 +96,7 @@ func Classify(err error) *Error {
 		return Named(Usage, "contradiction", err, "an initialized data directory already has these settings: "+
 			"remove such flags from the command and from the configuration file")
 	case errors.Is(err, flotilla.ErrNotBorn):
+		// The data directory is empty, and the flags neither bootstrap nor join a cluster.
 		return New(Usage, err, "a first start needs --node-id N with --bootstrap, or --initial-cluster 1=h:p,2=h:p,3=h:p, or --join h:p; after a lost disk, use --join; to try it out: flotilla dev")
 	case HasCause[*flotilla.ConfigError](err):
 		return New(Usage, err, "see: flotilla serve --help; to try it out: flotilla dev")
@@ -112,11 +113,11 @@ func Classify(err error) *Error {
 	case errors.Is(err, flotilla.ErrRemoved):
 		return New(Removed, err, "a removed node cannot rejoin: give the machine a new node id and an empty directory")
 	case (errors.Is(err, wire.ErrFenced) || errors.Is(err, catalog.ErrFenced)) && !fileutil.IsDiskFull(err):
-		// A store is fenced, and takes no more writes, after a failed commit. A full disk has its
-		// own case below.
+		// After a failed commit, the log or the catalog is fenced: it takes no more writes. If a
+		// full disk was the cause, the case for that below applies.
 		return Named(Unhealthy, "fenced_log", err, "the disk failed a commit: check it, then start the node again")
 	case HasCause[*logstore.CorruptionError](err) && errors.Is(err, context.DeadlineExceeded):
-		// The log is damaged, and the wait for the other nodes has timed out.
+		// This node's log is damaged, and it has timed out while it waited for the other nodes.
 		return New(Corrupt, err, "start the other nodes, then this one again; if they have no quorum without it, see: flotilla explain lost quorum")
 	case HasCause[*logstore.CorruptionError](err), HasCause[*catalog.CorruptionError](err):
 		return New(Corrupt, err, "check the files with: flotilla offline verify --data DIR")
@@ -163,12 +164,14 @@ var certificateFlags = map[pki.Fault]string{
 	pki.FaultWrongNode:    "check --node-id, or issue a certificate with `flotilla cert node --node-id`",
 }
 
-// classifyCertificateError converts a certificate error and moves its advice into the hint. If the
-// directory came from the environment or a file, the text says so: the setting may have been meant
-// for another command.
+// classifyCertificateError converts a certificate error and moves its advice into the hint. If
+// --tls-dir was set by the environment or a file, the text says so, because that setting may have
+// been meant for another command.
 func classifyCertificateError(err error, e *pki.Error) *Error {
+	// The text of a pki.Error includes the advice only if the error has a path. So format a copy
+	// without the path, and put the path in front.
 	bare := *e
-	bare.Path = "" // Without a path, the error's text leaves out the next step.
+	bare.Path = ""
 	var text error = &bare
 	var run *cmdline.RunError
 	if e.Path != "" {
@@ -194,7 +197,8 @@ func OrInterrupted(ctx context.Context, err error) error {
 	return err
 }
 
-// InterruptedHint returns the next step if a signal has interrupted a write, and else "".
+// InterruptedHint returns the next step for a command that a signal has ended with err. It returns
+// "" unless err leaves the outcome of a write unknown.
 func InterruptedHint(err error) string {
 	if e := Classify(err); e.Code == Unknown {
 		return "a write was under way: " + e.Hint

@@ -32,7 +32,8 @@ import (
 
 // Config describes a controller. The program's flags explain the fields that have no comment.
 type Config struct {
-	// API must not read from a cache. A stale record would bring back a CA that has been replaced.
+	// API must not read from a cache. Each record holds its resource's CA, and a stale record would
+	// bring back a CA that has been replaced.
 	API    kube.Client
 	Events events.EventRecorder
 	// Credentials are those of a flotilla administrator. They are reloaded at each poll.
@@ -51,17 +52,27 @@ type Config struct {
 	ServerCAFile   string
 }
 
-// Controller reconciles the Keyspace resources of one release. A reconcile is triggered by a change
-// of a resource, of one of its Secrets or Services, or by a poll of the flotilla cluster. What each
-// resource owns is stored in its record, a Secret in the release's namespace.
+// Controller reconciles the Keyspace resources of one Helm release of flotilla. A tenant writes
+// such a resource, and the controller makes its keyspace and the Secrets with which clients
+// reach it.
+//
+// What each resource owns is stored in its record. A record is a Secret too, but in the release's
+// namespace, where the tenant cannot change it.
+//
+// A resource is reconciled for one of two reasons:
+//   - Kubernetes reports a change of the resource, of its record, or of one of its Secrets or
+//     Services. AddTo sets up those watches.
+//   - A poll finds a change that concerns it. Kubernetes cannot watch the flotilla cluster or the
+//     mounted files, so the observer reads them periodically (follow), and keeps the latest
+//     observation.
 type Controller struct {
 	Config
 	records      recordStore
 	observer     observer
 	gauges       *gauges
 	pastRefusals pastRefusals
-	// polled is closed after the first poll. Reconciles wait for it, or each new leader would
-	// report an unreachable cluster.
+	// polled is closed after the first poll. Reconciles wait for it. Otherwise a controller that
+	// has just won the leader election would report the cluster as unreachable.
 	polled chan struct{}
 	// afterStep is called after each write. Tests stop the controller there.
 	afterStep func(step)
@@ -89,7 +100,8 @@ func (c *Controller) Revocations() (_ []catalog.Revocation, known bool) {
 	return o.revoked, o.reachable
 }
 
-// AddTo has the manager run c while it is the leader. All watches are of metadata only.
+// AddTo has m run c while this process holds the controllers' leader election. All watches are of
+// metadata only.
 func (c *Controller) AddTo(m manager.Manager) error {
 	c.gauges.register(metrics.Registry)
 	changes := make(chan event.TypedGenericEvent[types.NamespacedName])
@@ -146,8 +158,9 @@ func (c *Controller) AddTo(m manager.Manager) error {
 //
 //   - The controller creates a tenant's Secret with an owner. So only a new Secret without an owner
 //     matters: it is a record, or comes from a restore.
-//   - The controller updates records. So such an update matters only if it has the operator's
-//     annotation to revoke.
+//   - The controller itself updates records, which are the Secrets with recordLabel. So the update
+//     of a record matters only if the operator has annotated it to revoke the resource's access.
+//     The update of any other Secret always matters.
 var secretChanged = predicate.Funcs{
 	CreateFunc: func(e event.CreateEvent) bool { return len(e.Object.GetOwnerReferences()) == 0 },
 	UpdateFunc: func(e event.UpdateEvent) bool {
@@ -155,9 +168,9 @@ var secretChanged = predicate.Funcs{
 	},
 }
 
-// enqueueLast queues a resource that a poll has found with low priority, behind those that tenants
-// have changed. A new leader's first poll names every resource, and a new resource should not wait
-// for all of them.
+// enqueueLast queues a resource that a poll has named. It uses a low priority, so that the
+// resources that tenants have changed come first. A new leader's first poll names every resource,
+// and a new resource should not wait for all of them.
 func enqueueLast(
 	_ context.Context,
 	e event.TypedGenericEvent[types.NamespacedName],
@@ -175,7 +188,8 @@ func enqueueLast(
 // written for.
 func (c *Controller) resourceOf(_ context.Context, s kube.Object) []reconcile.Request {
 	namespace, name, _ := strings.Cut(s.GetAnnotations()[resourceAnnotation], "/")
-	// A tenant can write the annotation, so do not let it point into another namespace.
+	// A tenant can write the annotation, so do not let it point into another namespace. Only a
+	// record, which lies in the release's namespace, may do that.
 	validName := name != "" && !strings.ContainsAny(name, "/%")
 	rightNamespace := s.GetNamespace() == namespace || s.GetNamespace() == c.Release.Namespace
 	if !validName || !rightNamespace {
@@ -217,6 +231,7 @@ func (c *Controller) follow(ctx context.Context, changes chan<- event.TypedGener
 // poll returns the resources for which something has changed in flotilla or in the mounted files.
 func (c *Controller) poll(ctx context.Context) (resources []types.NamespacedName) {
 	before := c.observer.latest.Load()
+	// claimed lists the keyspaces that any record owns.
 	var claimed []string
 	for _, usage := range c.records.all() {
 		claimed = append(claimed, usage.keyspaces...)

@@ -13,15 +13,25 @@ import (
 	"flotilla/deploy/controller/internal/v1alpha1"
 )
 
-// A resource's "mark" is an annotation that lists the keyspaces it has had. A resource that is
-// restored from a backup has a new UID and no status, and the controller's record of what it owns
-// may come back later. Until then, only the mark says that the resource has had data, and must not
-// get an empty keyspace. A tenant can forge the mark, but gains nothing: any resource of this name
-// may have the record's data.
+// This file recognizes a Keyspace resource after Kubernetes was restored from a backup.
+//
+// The controller stores what a resource owns in a record, which it finds by the resource's name.
+// The record has the resource's UID, and a claim on each of its keyspaces. A restored resource has
+// a new UID and no status, and its record may be restored later than the resource. In between, the
+// resource looks new. It must not get a new, empty keyspace in place of its data.
+//
+// So the controller writes a "mark" on the resource: an annotation that lists the keyspaces that
+// the resource has had. The mark is restored together with the resource. A tenant can forge the
+// mark, but gains nothing, because any resource of this name may have the data that the
+// record lists.
+//
+// A resource's spec asks for one main keyspace, and perhaps for further ones, called shards.
+// p.wanted returns them all.
 
 // syncMark adds the finalizer, and marks the resource with those keyspaces of its spec that it is
-// known to have had. The first write sets both, even if the mark is empty. So a finalizer without a
-// mark was written by version 0.4.
+// known to have had. The first write sets both the finalizer and the annotation, even if the list
+// is empty. So a resource that has the finalizer and no annotation comes from version 0.4, which
+// wrote no marks.
 func (p *reconciliation) syncMark(ctx context.Context) error {
 	var had []string
 	for _, w := range p.wanted() {
@@ -46,6 +56,8 @@ func (p *reconciliation) syncMark(ctx context.Context) error {
 	return p.patchResource(ctx, before, done)
 }
 
+// patchResource writes the changes that p.resource has over before. done names the write for the
+// log and the metrics.
 func (p *reconciliation) patchResource(ctx context.Context, before *v1alpha1.Keyspace, done step) error {
 	err := p.API.Patch(ctx, p.resource, kube.MergeFromWithOptions(before, kube.MergeFromWithOptimisticLock{}))
 	if err != nil {
@@ -64,14 +76,19 @@ func (p *reconciliation) hasHad(ctx context.Context, w want) (bool, error) {
 	case p.isMarked(w.keyspace), !hasMark && p.wasReported(w.keyspace):
 		return true, nil
 	case p.record.UID == p.resource.UID:
-		// The record is this very resource's. A claim has a group once its keyspace was handed out.
+		// The record belongs to this very resource, so it is reliable. A claim has a Group once the
+		// resource has been given the keyspace.
 		return c != nil && c.Group != 0, nil
+	// A finalizer without a mark comes from version 0.4, and the empty status shows a restore.
+	// Assume that the resource has had the keyspace.
 	case !hasMark &&
 		p.resource.Status.Cluster == "" &&
 		controllerutil.ContainsFinalizer(p.resource, p.Release.finalizer()):
-		return true, nil // it comes from a backup that was made under version 0.4
+		return true, nil
 	case w.shard != "" || p.record.Deleted:
-		// An old Secret says nothing about a shard, or after the earlier resource was deleted.
+		// The only evidence left is a Secret that an earlier resource of this name has left behind.
+		// It says nothing about a shard. Nor does it count if the controller has seen that resource
+		// being deleted.
 		return false, nil
 	}
 	return p.hasOldSecret(ctx)
@@ -91,8 +108,9 @@ func (p *reconciliation) wasReported(keyspace string) bool {
 		})
 }
 
-// hasOldSecret reports whether a Secret of the spec was written for a resource of this name. GitOps
-// creates a resource again without its mark, while the Secret stays or is restored.
+// hasOldSecret reports whether one of the Secrets that the spec names exists, and was written for a
+// resource of this name. A GitOps tool creates a resource again from its manifest, without the
+// mark, while the Secret stays or is restored.
 func (p *reconciliation) hasOldSecret(ctx context.Context) (bool, error) {
 	for _, name := range p.secretNames() {
 		if s, err := p.readSecret(ctx, name); err != nil || p.owns(s) {
@@ -102,7 +120,7 @@ func (p *reconciliation) hasOldSecret(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
-// secretNames returns the Secrets of the spec, as far as it is valid.
+// secretNames returns the names of the Secrets that the spec asks for, as far as the spec is valid.
 func (p *reconciliation) secretNames() (names []string) {
 	layouts, _ := layoutsOf(p.resource)
 	for _, l := range layouts {
@@ -111,11 +129,13 @@ func (p *reconciliation) secretNames() (names []string) {
 	return names
 }
 
-// isStranger reports whether an earlier resource of this name still has access, and nothing shows
-// that the present resource is the same tenant. It may be the same, so the earlier access is not
-// revoked. It may also be another team, so it gets no keyspace that the earlier certificates open.
+// isStranger reports whether an earlier resource of this name still has access to its keyspace, and
+// nothing shows that the present resource belongs to the same tenant. The tenant may be the same,
+// so the earlier access is not revoked. But the resource may also belong to another team, so it
+// gets no keyspace that the earlier certificates open.
 func (p *reconciliation) isStranger() bool {
 	_, main := p.record.given()
+	// main is the record's claim on the main keyspace, or nil if no resource has access to one.
 	if main == nil || p.record.UID == p.resource.UID {
 		return false
 	}
@@ -124,6 +144,8 @@ func (p *reconciliation) isStranger() bool {
 	if main.Keyspace != p.wanted()[0].keyspace {
 		return true
 	}
+	// The mark shows that the tenant is the same. The operator can also vouch for that, by setting
+	// reclaim in the limits of the namespace.
 	return !p.isMarked(main.Keyspace) && !p.namespaceLimits().reclaim
 }
 

@@ -21,19 +21,19 @@ type Access struct {
 	// Suspended keeps every client of the keyspace out, whatever its certificate.
 	Suspended bool `record:",optional"`
 
-	// Revoked and Former are set only in group 0.
-
-	// Revoked is sorted by kind and name. From upgrade level 5 on, the revocations of keyspaces go
-	// into RevokedNames instead.
+	// Revoked has the revocations of certificates, sorted by kind and name. It is set only in group
+	// 0. From upgrade level 5 on, those that concern all certificates of a keyspace go into
+	// RevokedNames instead.
 	Revoked []Revocation `max:"revocations" record:",optional"`
 	// Former are the names of deleted keyspaces whose certificates have not been revoked, the
-	// latest last.
+	// latest last. It is set only in group 0.
 	Former []string `max:"former" binary:"name" record:",optional"`
 
 	// Issuers are the other clusters whose certificates the keyspace accepts, if they were issued
 	// for its name. Group 0 has no issuers.
 	Issuers []Issuer `max:"authorities" record:",optional"`
-	// RevokedNames is set only in group 0.
+	// RevokedNames has the names of keyspaces whose certificates are revoked; see Revoked. It is
+	// set only in group 0.
 	RevokedNames RevokedNames `binary:"page" record:",optional"`
 }
 
@@ -113,7 +113,8 @@ func (c SetOpen) apply(s *pendingView, _ wire.Term) Result {
 }
 
 // changeAccess lets edit change a copy of a keyspace's Access, and keeps the result if it is within
-// the limits.
+// the limits. Result.Value is the version of the topology after a success, and the limit after a
+// refusal for a limit.
 func (s *pendingView) changeAccess(id wire.GroupID, edit func(*Access)) Result {
 	g, _ := s.FindGroup(id)
 	if g.Name == "" {
@@ -156,8 +157,9 @@ func (s *View) trustBytes() (n int) {
 	return n
 }
 
-// validAccess checks that only keyspaces and group 0 have an Access, and only in an upgraded
-// cluster, whose state older versions refuse to read.
+// validAccess checks that only keyspaces and group 0 have an Access. It also checks that the
+// cluster is then at upgrade level 3 or above (s.Upgraded). That matters because older versions,
+// which would ignore the access rules, refuse to read the state of such a cluster.
 func validAccess(s *View) error {
 	for i := range s.Groups {
 		switch g := &s.Groups[i]; {

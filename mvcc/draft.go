@@ -10,8 +10,21 @@ import (
 )
 
 // draft is one goroutine's working copy of a view, which is an immutable state of the keyspace. A
-// query reads a draft, and Apply changes one and publishes it as the next view. layout.go describes
-// the tables that its methods use.
+// query reads a draft, and Apply changes one and publishes it as the next view.
+//
+// The state is one ordered map of bytes (data), and a few counters (head). The map consists of the
+// keyspace's file, and of a "recent" layer in memory that has the changes since the last flush. The
+// first byte of a key in the map names a table; layout.go lists them. These words are used:
+//
+//   - A record is one change of a client's key. It is stored under its position, which is a
+//     revision and a number within that revision. Its pair is the encoded key and value.
+//   - A version describes one record without the value. The table of keys has each key's latest
+//     version, and the table of history has the earlier ones. Together they are the index.
+//   - A compaction only makes old revisions unreadable. The sweep removes their records later, and
+//     each replica sweeps at its own pace.
+//
+// Effort is counted twice. step and stepBytesRead report to the meter, which may end a query. work
+// limits a transaction, and so must be equal on all replicas.
 //
 // After a failed read of the file, the methods find nothing, and data.Err says why. So a caller
 // checks for errors once, at the end.
@@ -24,14 +37,14 @@ type draft struct {
 	// The current request. A command that is refused reverts its changes with undo, so it has all
 	// of its effect or none.
 	caller  caller
-	exact   bool  // whether the request is a command of mvccwire.Exact
+	exact   bool  // whether the command asks for the exact check of the quota
 	changes int64 // how many changes of keys the request has made
 	undo    []tree.Undo
 	work    int64 // in steps; see maxTxnSteps
 	// metLease says that the request has read a key that has a lease; see noteLease.
 	metLease bool
 
-	// The whole batch or query.
+	// These belong to the whole batch of commands, or to the whole query.
 	responseBuilder
 	metering
 	overflow    overflow
@@ -39,7 +52,7 @@ type draft struct {
 	leaseEvents []leaseEvent // for the observers, once the draft is published
 	// progress is the machine's counter while the draft applies commands, and nil otherwise.
 	progress     *atomic.Uint64
-	lastReadable *atomic.Pointer[readableInterval] // the machine's during a query, else nil
+	lastReadable *atomic.Pointer[readableInterval] // the machine's field in a query, else nil
 
 	// Scratch, which any method may overwrite.
 	key, value, pair []byte
@@ -57,7 +70,8 @@ func (d *draft) get(key []byte) []byte {
 	return d.data.Get(key)
 }
 
-// peek is like get, but does not fill the cache. The value is valid until the next record or peek.
+// peek is like get, but does not fill the cache. The value is valid until the next call of d.record
+// or d.peek.
 func (d *draft) peek(key []byte) []byte {
 	d.key = key
 	return d.data.GetUncached(key)
@@ -110,8 +124,8 @@ func (d *draft) eachKey(s span, revision int64, yield func(key []byte, v version
 	})
 }
 
-// countKeys returns how many keys eachKey would yield for a span with an end. It passes them all,
-// because the work of a transaction must be equal on all replicas.
+// countKeys returns how many keys eachKey would yield for a span with an end. It visits every key
+// and takes no shortcut, because d.work must come out equal on all replicas.
 func (d *draft) countKeys(s span, revision int64) (count int64) {
 	d.data.Scan(latestKey(nil, s.key), s.tableEnd(), func(key, value []byte) bool {
 		// The fast path is for a key that exists and has not changed since revision. It counts the
@@ -136,8 +150,9 @@ func (s span) tableEnd() []byte {
 	return latestKey(nil, s.end)
 }
 
-// scanVersion is versionAt for a key that a scan passes, and adds to d.work. A compacted deletion
-// counts as no work, because some replicas have swept it already, and all must count alike.
+// scanVersion is versionAt for a key that a scan passes, and adds to d.work. A key whose deletion
+// is compacted counts as no work. Some replicas have swept that key already and do not see it, and
+// all must count alike.
 func (d *draft) scanVersion(key []byte, latest version, revision int64) version {
 	d.step()
 	// Passing a key is one unit of work. Looking up an older version costs lookupSteps more.
@@ -149,7 +164,8 @@ func (d *draft) scanVersion(key []byte, latest version, revision int64) version 
 	return d.versionAt(key, latest, revision)
 }
 
-// record returns a record that must be there. Its pair is valid until the next record or peek.
+// record returns the record at p, which must exist. Its pair is valid until the next call of
+// d.record or d.peek.
 func (d *draft) record(p position) record {
 	d.key = recordKey(d.key[:0], p)
 	return d.expectRecord(p, d.data.GetSparingly(d.key))
@@ -201,9 +217,10 @@ func (d *draft) isLatestAt(r record, revision int64) bool {
 	return d.versionAt(key, d.latest(key), revision).position == r.position
 }
 
-// survives reports whether a compaction at revision keeps r. As in etcd, it keeps a deletion at
-// that very revision for watches. If the sweep has already removed that history, all remaining
-// records are survivors.
+// survives reports whether a compaction at revision keeps r. It keeps all later records, and the
+// last record of each key up to revision unless that is a deletion. As in etcd, it also keeps a
+// deletion at that very revision, for watches. If the sweep has already passed revision, every
+// record that still exists was kept.
 func (d *draft) survives(r record, revision int64) bool {
 	if r.revision > revision || d.sweep.reached(revision) {
 		return true
@@ -221,7 +238,8 @@ func (d *draft) index(key []byte, old, v version, pair []byte) record {
 		obsolete: d.obsolete,
 		pair:     pair,
 	}
-	// Update the counters. A replaced pair is obsolete from here on, and so is a deletion's
+	// Update the counters. written is the size of all records, and obsolete the size of those that
+	// a compaction can free. A replaced pair is obsolete from here on, and so is a deletion's
 	// own record.
 	v.size = int64(len(pair))
 	d.written += v.size + recordOverhead
@@ -263,6 +281,8 @@ func (d *draft) change(old version, kv mvccwire.KeyValue) {
 		lease:    kv.Lease,
 	}
 	d.changes++
+	// Ask the meter for memory. If it has none, or the recent layer grows too large, spillIfFull
+	// below moves that layer out of memory.
 	d.stage(len(kv.Key) + len(kv.Value))
 	d.pair = kv.Append(d.pair[:0])
 	r := d.index(kv.Key, old, v, d.pair)

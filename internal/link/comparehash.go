@@ -10,9 +10,14 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// compareHashes compares the hashes (etcd's HashKV) of the copy's and the source's history, from
-// the compact revision on. The hashes can match only if both sides are compacted at the same
-// revision, so it first copies the source's compaction.
+// compareHashes compares the hashes (etcd's HashKV) of the histories of the copy and its source.
+// The copy is the keyspace here. "ours" refers to it, and "theirs" to the source.
+//
+// A hash covers the history from the compact revision on, so two hashes can match only if both
+// sides are compacted at the same revision. If the copy still follows its source (c.live), it is
+// therefore first compacted as far as the source is. The source may be compacted again at any
+// moment. A step that notices this returns errRaced, and confirmedWithRetry runs it again.
+// confirmedWithRetry also reports a difference only if it shows twice.
 func (c *comparer) compareHashes(ctx context.Context) (*Difference, error) {
 	revision := c.result.Revision
 	return c.confirmedWithRetry(ctx, "hashes", func(ctx context.Context) (_ *Difference, err error) {
@@ -21,8 +26,8 @@ func (c *comparer) compareHashes(ctx context.Context) (*Difference, error) {
 				return nil, err
 			}
 		}
-		// No history is left up to revision, so move on to the latest revision that both
-		// sides have.
+		// The copy is compacted at or after revision, so no history is left to hash. Move on to the
+		// latest revision that both sides have.
 		if revision <= c.r.machine.Summary().Compacted {
 			revision, err = c.catchUp(ctx)
 			if err != nil {
@@ -33,8 +38,9 @@ func (c *comparer) compareHashes(ctx context.Context) (*Difference, error) {
 	})
 }
 
-// compareHashesAt compares the hashes up to a revision. Hashing stalls the source's member, so the
-// source is asked last, and only if its answer can be used.
+// compareHashesAt compares the hashes up to a revision. Hashing stalls the member of the source
+// that does it. So the copy's hash is computed first, and the source is asked only if the two can
+// be compared.
 func (c *comparer) compareHashesAt(ctx context.Context, revision int64) (*Difference, error) {
 	c.result.Hashed = false
 	var ours pb.HashKVResponse
@@ -79,6 +85,7 @@ func (c *comparer) compareHashesAt(ctx context.Context, revision int64) (*Differ
 // differed. They may be equal nonetheless: etcd also hashes records that no client can read, such
 // as the permanent one that a restore with --bump-revision leaves.
 func (c *comparer) compareWithSnapshot(ctx context.Context, revision int64) (same bool, _ error) {
+	// The source's records come from a snapshot. A node fetches only a limited number at once.
 	if err := c.r.m.snapshots.Acquire(ctx, 1); err != nil {
 		return false, err
 	}

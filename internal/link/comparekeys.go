@@ -16,19 +16,26 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// keyPage is a range of keys that is compared in one read of each side.
+// keyPage is a range of keys that is compared in one read of each side. It begins at from, and has
+// at most limit keys.
 type keyPage struct {
 	from  []byte
 	limit int64
 
-	// comparePage sets these. next is nil after the last page.
+	// comparePage sets these. next is the from of the next page, or nil after the last page. keys
+	// and bytes measure this page.
 	next        []byte
 	keys, bytes int64
 }
 
-// compareKeys compares all keys in order, a page at a time. If a compaction removes the revision
-// that is being compared, it continues from the same key at a newer revision. Starting over would
-// never end for a keyspace that takes longer to read than its source keeps history.
+// compareKeys compares all keys of the copy, which is the keyspace here, with those of the source
+// that it follows. It goes through them in order, a page at a time, and reads both sides at
+// c.result.Revision. It returns the first difference, or nil. A difference counts only if a second
+// read shows it too (c.confirmed).
+//
+// A compaction may remove the revision that is being compared. That is called a race. compareKeys
+// then continues from the same key at a newer revision. Starting over would never end for a
+// keyspace that takes longer to read than its source keeps history.
 func (c *comparer) compareKeys(ctx context.Context) (*Difference, error) {
 	firstRevision := c.result.Revision
 	page := keyPage{from: []byte{0}, limit: comparePageKeys}
@@ -39,9 +46,12 @@ func (c *comparer) compareKeys(ctx context.Context) (*Difference, error) {
 		})
 		switch {
 		case source.KindOf(err) == source.TooLarge && page.limit > 1:
-			// The source has larger values than the copy. Try a smaller page.
+			// The source's response was too large, so it has larger values than the copy. Try a
+			// smaller page.
 			page.limit /= 2
 		case c.raced(err) && races < comparePageTries:
+			// Wait until the copy has the source's present revision, and try the page again at
+			// that one.
 			races++
 			c.result.Revision, err = c.catchUp(ctx)
 			if err != nil {
@@ -69,9 +79,9 @@ func (c *comparer) compareKeys(ctx context.Context) (*Difference, error) {
 }
 
 // comparePage compares one page of keys. It reads the copy first, which stops at a number of keys
-// or of bytes, and then asks the source for exactly that range. A limit alone would not protect the
-// source: etcd walks its index to the end of the range in order to count, and has no limit
-// in bytes.
+// or of bytes, and then asks the source for exactly that range. Asking the source for a limited
+// number of keys from an open range would burden it: etcd counts all keys up to the end of the
+// range, and cannot limit a response in bytes.
 func (c *comparer) comparePage(ctx context.Context, page *keyPage) (*Difference, error) {
 	reservation := c.r.tenant.Memory.Reservation()
 	defer reservation.Close()

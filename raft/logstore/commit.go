@@ -13,10 +13,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Commit makes batch durable atomically, and then visible. The batch is written as one blob to the
-// active segment, the newest file of the log. That takes one write and one fdatasync, or two syncs
-// for a large batch. Commit keeps the batch's slices, so entry data and member lists must not
-// change afterwards.
+// Commit makes batch durable atomically, and then visible. That takes one write and one fdatasync,
+// or two syncs for a large batch. Commit keeps the batch's slices, so entry data and member lists
+// must not change afterwards.
+//
+// The log is a sequence of segments, of which only the newest, the active one, is written. A
+// segment is a bbolt file with a journal. The batch is encoded as one value, a blob, and appended
+// to the journal. A flush later moves the blobs from the journal to bbolt, in the background. Once
+// the blob is durable, it is applied to the index in memory, which tells readers where each entry
+// is. A rotation ends the active segment and begins a new one.
 //
 // After wire.ErrNoSpace or an *UpdateError, nothing was written and the store remains usable. After
 // wire.ErrFenced, the outcome is unknown and every later Commit fails; reads still work. A closed
@@ -49,8 +54,9 @@ func (s *Store) Commit(batch []wire.LogUpdate) error {
 		err = s.commit(batch)
 	}
 
-	// Tell the operator when refusals for lack of space begin, and when ordinary entries fit again.
-	// Ordinary entries are those that must leave the whole reserve free.
+	// Tell the operator when refusals for lack of space begin, and when they end. Some updates may
+	// use the disk's reserve (see spaceNeeded), so their success proves nothing. The shortage is
+	// over only when a batch of entries that must leave the whole reserve free has been written.
 	w := &s.writer
 	switch {
 	case !w.lowSpace && errors.Is(err, wire.ErrNoSpace):
@@ -111,8 +117,8 @@ func (s *Store) check(batch []wire.LogUpdate) error {
 }
 
 // spaceNeeded returns the size of the entries in batch, and how much of the disk's reserve must
-// stay free after the batch. Updates that help to free space may use more of the reserve
-// than others:
+// stay free after the batch. The reserve (Options.ReserveBytes) is space that ordinary writes leave
+// free. Updates that help to free space may use a part of it:
 //
 //   - Updates without entries must leave a quarter.
 //   - Entries of group 0 must leave three eighths, which is enough for the catalog to apply them.
@@ -141,7 +147,7 @@ func (s *Store) spaceNeeded(batch []wire.LogUpdate) (size, reserve int64) {
 }
 
 // checkSpace fails with wire.ErrNoSpace unless need bytes are free. It returns the figures in
-// either case.
+// either case. A negative ReserveBytes turns the check off.
 func (s *Store) checkSpace(need int64) (SpaceLow, error) {
 	if s.opts.ReserveBytes < 0 {
 		return SpaceLow{}, nil
@@ -154,16 +160,17 @@ func (s *Store) checkSpace(need int64) (SpaceLow, error) {
 }
 
 // checkFlush deals with a failure of the last flush to bbolt, before a commit with size bytes of
-// entries. If bbolt has failed permanently, it halts the store. If bbolt only lacked space, as
-// under a quota that checkSpace cannot see, it retries the flush and refuses entries until that
-// succeeds. This keeps the rest of the journal for votes and compactions.
+// entries. If bbolt has failed permanently, it halts the store. bbolt may also have merely lacked
+// space, as under a quota that checkSpace cannot see. checkFlush then retries the flush, and
+// refuses entries until that succeeds. The journal cannot be emptied meanwhile, so its remaining
+// space is kept for commits without entries, such as votes and compactions.
 func (s *Store) checkFlush(size int64) (err error) {
 	if s.writer.segment == nil {
 		return nil
 	}
 	a := s.writer.segment.source.active
-	// b.err is the outcome of the last flush. After a permanent failure, flush just returns that
-	// error again.
+	// b.err is the outcome of the last flush. Flush again if it lacked space and this commit has
+	// entries. Also call flush after a permanent failure (broken), when it just returns that error.
 	if b := a.backlog(); b.broken() || b.err != nil && size > 0 {
 		err = a.flush(txExtras{})
 	}
@@ -174,8 +181,8 @@ func (s *Store) checkFlush(size int64) (err error) {
 }
 
 // commit writes a checked batch as one blob, and applies it to the index. It also does the upkeep
-// that is due: it rotates to a new segment, copies entries out of the oldest one (drain.go), and
-// removes segments that have no live entry.
+// that is due. It rotates to a new segment. It "drains" the oldest segment, by copying the entries
+// that are still needed out of it (drain.go). And it removes segments that have no such entry left.
 func (s *Store) commit(batch []wire.LogUpdate) error {
 	w := &s.writer
 	// next is the new segment if a rotation is due, and otherwise nil.
@@ -211,7 +218,8 @@ func (s *Store) commit(batch []wire.LogUpdate) error {
 	s.apply(w.segment)
 	s.flushIfDue()
 	if slices.ContainsFunc(batch, func(u wire.LogUpdate) bool { return u.Drop }) {
-		// The dropped group may have been the last quarantined one, for which files were kept.
+		// A group whose log is damaged is quarantined, and the damaged files are kept while any
+		// such group exists. The dropped group may have been the last one.
 		s.removeDamagedLinks()
 	}
 	// Whenever the set of segments has changed, decide again whether to drain the oldest.
@@ -239,8 +247,8 @@ func (s *Store) write(seg *segment) (err error) {
 		return &UpdateError{What: fmt.Sprintf("batch of more than %d bytes", maxBlobBytes)}
 	}
 	if seg == w.segment {
-		// An early rotation may have been requested because bbolt's tree is damaged. append then
-		// avoids bbolt.
+		// The last argument tells append to avoid bbolt. It is set while an early rotation is
+		// requested, because the reason for that request may be damage in bbolt's tree.
 		err = a.append(w.next, w.buf, s.housekeeper.rotateEarly)
 	} else {
 		// The first blob of a new segment is written together with the state of all groups.

@@ -15,8 +15,9 @@ import (
 // caller starts its read again.
 var errGarbled = errors.New("it was corrupted in transit")
 
-// pieceID identifies a piece: an object of the backup, or one section of a pack. offset is the
-// section's offset, or -1 for a whole object.
+// pieceID identifies a piece, which is one stored part of a keyspace's backup. A piece is either a
+// whole object in the bucket, or one section of a pack, an object with the data of many keyspaces.
+// offset is the section's offset, or -1 for a whole object.
 type pieceID struct {
 	key    string
 	offset int64
@@ -31,11 +32,23 @@ func (p *piece) id() pieceID {
 
 // pieceError says that one piece is unusable, while the rest of the backup may be fine. A restore
 // then looks for a way around that piece (see fallback).
+//
+// When the read of a piece fails, classify decides between three outcomes:
+//
+//   - A *pieceError, if the piece is damaged, does not belong to this backup (ErrForeign), or
+//     cannot be decrypted (ErrKey). It is also the outcome if the bucket delivers other objects but
+//     not this one.
+//   - A plain *ObjectError, if the object is missing or the backup mixes two histories (ErrMixed).
+//   - Any other error, if the backup is not known to be at fault, as during an outage of
+//     the bucket.
+//
+// An object consists of sections, each with a checksum, and of an index that lists them. So the
+// damage can often be narrowed down to single sections.
 type pieceError struct {
 	error
 	piece pieceID
-	// bad and intact divide the sections of the piece. If its index is unreadable, bad has the
-	// whole piece.
+	// bad has the unusable sections of the piece, and intact has the others. If the damage was not
+	// narrowed down, bad has the whole piece.
 	bad, intact []piece
 }
 
@@ -59,7 +72,8 @@ func (r *Reader) classify(ctx context.Context, p piece, err error) error {
 	failure := &pieceError{error: &ObjectError{p.object.Key, err}, piece: p.id(), bad: []piece{p}}
 	switch {
 	case isPieceError(err) || errors.As(err, new(*ObjectError)):
-		// The error is already classified. It belongs to a base that was read meanwhile.
+		// The error is already classified. It concerns another piece: a base (a full copy of the
+		// keyspace) that was read while p was being read.
 		return err
 	case errors.Is(err, bucket.ErrMissing) || errors.Is(err, ErrMixed):
 		// These give a plain *ObjectError, so that the caller does not look for a way around
@@ -78,8 +92,9 @@ func (r *Reader) classify(ctx context.Context, p piece, err error) error {
 	return failure.error
 }
 
-// bucketResponds reports whether the bucket delivers the cluster's marker object. If it does, an
-// object that it fails to deliver is a problem of its own, such as a bad sector.
+// bucketResponds reports whether the bucket delivers the object that marks the cluster's folder. If
+// it does, the bucket as a whole works. The failure to deliver another object then has to do with
+// that object, as with a bad sector.
 func (r *Reader) bucketResponds(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, maxBackoff)
 	defer cancel()

@@ -17,7 +17,8 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// These errors say why the status page's browser of keys shows nothing to a caller.
+// The status page on the node's HTTP port can browse the keys of a keyspace. These errors say why
+// it shows none to a caller.
 var (
 	errNotLocal = status.Error(codes.PermissionDenied,
 		"flotilla: this node's etcd port serves only its own machine, so keys are shown only there: open this page as localhost, without a proxy")
@@ -29,6 +30,11 @@ var (
 )
 
 // httpCaller is a caller of the node's HTTP port, as the etcd port would see it.
+//
+// The status page must show no key that its caller could not read at the etcd port. So it has no
+// access rules of its own. admitHTTPCaller makes up a connection to the etcd port, which has the
+// HTTP caller's address and certificate. invoke then runs etcd's methods on that connection, with
+// the request and the response in memory.
 type httpCaller struct {
 	ctx             context.Context
 	server          *Server
@@ -47,19 +53,21 @@ func (s *Server) admitHTTPCaller(ctx context.Context, r *http.Request, keyspace 
 	raw := remoteConn{peer: net.TCPAddrFromAddrPort(peer)}
 	l := s.listener
 	c := &conn{Conn: raw, raw: raw, listener: l, usage: connUsage(&s.cfg)}
-	// Fill the cache of host names, so that the calls, which have no host header, select this
-	// keyspace.
+	// A call normally selects its keyspace by its host header, and lastHost caches the last such
+	// choice. These calls have no host header, so a preset lastHost selects the keyspace.
 	c.lastHost.Store(&hostChoice{keyspace: keyspace})
 	c.ctx, c.disconnect = context.WithCancel(ctx)
 	err := l.identifyHTTPCaller(c, r, peer.Addr().IsLoopback() && isDirect(r))
 	if err == nil {
 		l.mu.Lock()
+		// Count the connection towards the listener's limits, if they allow it.
 		err = l.admit(c)
 		if err != nil {
 			err = exhausted(err.Error())
 		}
 		l.mu.Unlock()
 	}
+	// identifyHTTPCaller may also reject the caller without an error, by setting c.refusal.
 	if err == nil && c.refusal != nil {
 		err = status.Error(codes.PermissionDenied, "flotilla: "+c.refusal.Error())
 	}
@@ -74,7 +82,12 @@ func (s *Server) admitHTTPCaller(ctx context.Context, r *http.Request, keyspace 
 }
 
 // identifyHTTPCaller is authenticateConn for a caller of the HTTP port. local says that the caller
-// is on this machine.
+// is on this machine. The rules follow the mode of the etcd port:
+//
+//   - UnsafePlain has no TLS, and serves anyone as an anonymous caller.
+//   - Plain has no TLS, and gives all rights to the callers on this machine.
+//   - Otherwise the port needs TLS and a client certificate. With Passwords, a caller without a
+//     certificate is let in as anonymous, and may log in.
 func (l *listener) identifyHTTPCaller(c *conn, r *http.Request, local bool) error {
 	switch {
 	// The caller stays anonymous, as it would at the etcd port.
@@ -104,9 +117,10 @@ func (l *listener) identifyHTTPCaller(c *conn, r *http.Request, local bool) erro
 	return nil
 }
 
-// isDirect reports whether r was addressed to loopback and shows no sign of a proxy. A proxy on
-// this machine may bring callers from anywhere, and so may a web page whose name was rebound to
-// loopback.
+// isDirect reports whether r was addressed to loopback and shows no sign of a proxy. A connection
+// from loopback does not prove that the caller is local. A proxy on this machine may bring callers
+// from anywhere. And a foreign web page in a local browser can reach this port if its host name
+// resolves to loopback (DNS rebinding), but its requests then carry that foreign name.
 func isDirect(r *http.Request) bool {
 	for _, name := range []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Real-Ip", "Via"} {
 		if r.Header.Get(name) != "" {
@@ -135,7 +149,8 @@ func (caller *httpCaller) invoke(name string, request, response proto.Message) e
 	}
 	err = c.serve(m)
 	id, _ := caller.server.host.View().Keyspace(caller.keyspace)
-	// A certificate or a token may have selected another keyspace than the page has asked for.
+	// A certificate or a token may have selected another keyspace than the page has asked for. The
+	// check does not apply to a method that needs no keyspace or finds its own (nodeLevel).
 	if err == nil && !m.nodeLevel && c.keyspace.id != id {
 		proto.Reset(response)
 		return errTwoKeyspaces

@@ -26,6 +26,15 @@ func init() {
 }
 
 // Show implements ops.Standbys.
+//
+// This file has the operator's commands for a standby, which is a cluster that keeps copies of the
+// keyspaces of another cluster, its source. The declaration (catalog.Standby) names the source and
+// the keyspaces to copy. Declare stores it. The Keeper's loop on the leader of group 0 then
+// compares the two clusters again and again, and makes the copies. A plan is the result of such a
+// comparison: what is to be done, and which problems stand in the way.
+//
+// Show returns the plan for the stored declaration, and Plan does so for a proposed one. With
+// q.Cached, Show returns the loop's last plan, which is available even if the source is lost.
 func (k *Keeper) Show(ctx context.Context, q ops.StandbyRequest) (ops.StandbyPlan, error) {
 	if _, err := k.local.Settings(ctx); err != nil { // this catches up with group 0
 		return ops.StandbyPlan{}, err
@@ -52,15 +61,18 @@ func (k *Keeper) serveLastPlan(context.Context, flotilla.NodeID, peerrpc.None) (
 const noLastPlan = "the leader of group 0 has no list of the source's keyspaces, so one that had no copy yet is not named; " +
 	"compare `flotilla keyspace list` with your tenants"
 
-// lastPlan returns the last plan of the leader of group 0, without reading the source. If the
-// leader has no plan for the current declaration, or does not answer, the result has only the
-// declaration, the stored orphans and noLastPlan.
+// lastPlan returns the last plan of the leader of group 0, without reading the source. The leader
+// may have no plan for the current declaration, or may not answer. The result then has only the
+// declaration, the problem noLastPlan, and the orphans, which are the copies whose originals are
+// recorded as deleted.
 func (k *Keeper) lastPlan(ctx context.Context) (ops.StandbyPlan, error) {
 	asking, cancel := context.WithTimeout(ctx, lastPlanTimeout)
 	defer cancel()
 	d := k.host.View().Standby()
 	if leader, err := k.host.Group(wire.MetadataGroup).WaitLeader(asking); err == nil {
 		p, _ := lastPlanService.Call(asking, k.host, leader, peerrpc.None{})
+		// Compare only what the operator has declared. Life identifies the source's history, and
+		// the loop itself stores it.
 		if withoutLife(p.Declared).Equal(withoutLife(d)) {
 			return p, nil
 		}
@@ -75,6 +87,7 @@ func (k *Keeper) Plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 	if err != nil {
 		return ops.StandbyPlan{}, err
 	}
+	// Take the stored Life, so that the plan shows whether the source was restored or rebuilt.
 	d.Life = k.host.View().Standby().Life
 	return k.plan(ctx, d)
 }
@@ -114,7 +127,8 @@ func normalize(d catalog.Standby) (catalog.Standby, error) {
 	return d, nil
 }
 
-// optionsOf returns the options for the link of one keyspace. The link needs no advice, because the
+// optionsOf returns the options for the link through which one copy follows its original. NoAdvice
+// turns off the link's own advice on differing quotas and limits. That is not needed, because the
 // standby copies the quota, and comparison.warnings compares the limits for all keyspaces.
 func optionsOf(d catalog.Standby, name string) link.Options {
 	return link.Options{
@@ -139,7 +153,7 @@ func adviceOn(err error, d, stored catalog.Standby) (advice string) {
 }
 
 // plan compares both clusters as a pass of the loop does, but changes nothing. Unlike the loop, it
-// also plans the policy of the keyspaces that have no copy yet.
+// also plans the policy (the access and the settings) of the keyspaces that have no copy yet.
 func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, error) {
 	p := ops.StandbyPlan{Declared: d}
 	if d.IsZero() {
@@ -169,7 +183,7 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 		}
 	}
 
-	c.mirror(pairs) // called only for the problems that it adds
+	c.mirror(pairs) // adds a problem if the source's rules for certificates cannot be copied
 	policy, err := c.planPolicy(ctx, k.local, pairs)
 	if err != nil {
 		return p, err
@@ -181,7 +195,8 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 	}
 
 	changed := policy.changed()
-	// A revocation that has not been copied yet may concern any keyspace, so all count as changed.
+	// mirror(nil) has only the source's revocations of certificates. One that has not been copied
+	// yet may concern any keyspace, so all count as changed.
 	if len(c.mirror(nil).Changes(k.host.View())) > 0 {
 		changed = slices.Sorted(maps.Keys(c.local))
 	}

@@ -14,9 +14,12 @@ import (
 )
 
 // MayRefer reports whether a snapshot may be a reference to the keyspace's file instead of a full
-// copy. It implements multiraft.Config.MayRefer. A replica with only a reference depends on its
-// peers if the file is damaged. So snapshots are copies while any node runs version 0.2, which
-// cannot serve its state, and from the moment at which a keyspace is to have one voter.
+// copy. It implements multiraft.Config.MayRefer.
+//
+// If the file is damaged, a replica with only a reference has lost its state. It must then fetch
+// the state from a peer, as the rest of this file does. So snapshots are full copies where no peer
+// could help: if the catalog wants only one voter for the keyspace, and while any node may run
+// version 0.2, which cannot serve its state.
 func (r *Repairer) MayRefer(id wire.GroupID) bool {
 	view := r.cfg.Catalog.View()
 	entry := r.cfg.Catalog.Entry(id)
@@ -26,6 +29,7 @@ func (r *Repairer) MayRefer(id wire.GroupID) bool {
 	if view.Upgraded { // the cluster admits no node of version 0.2
 		return true
 	}
+	// Doubtful lists the nodes that are not known to be later than version 0.2.
 	oldNodes := view.Doubtful(func(n catalog.Node) bool { return n.Upgraded })
 	return len(oldNodes) == 0
 }
@@ -58,8 +62,14 @@ func (r *Repairer) ownCopy(id wire.GroupID) (at wire.Index, continued bool) {
 }
 
 // fetchState fetches and stores a snapshot of group id from which the log on this node can
-// continue. It asks the other members in turn. If none sends one, attempt says how far the
-// fetch came.
+// continue. If no peer sends one, attempt says how far the fetch came.
+//
+// It asks the other members in turn. The snapshot does not come in the reply. The peer sends it as
+// a leader sends any snapshot, so it arrives through OfferSnapshot and InstallSnapshot below. Those
+// recognize it by the stateTransfer that is registered meanwhile.
+//
+// r.stateTransfers also keeps track of whether the state is "expected", that is, whether it seems
+// to be on its way. Fetching and FetchFailed report that.
 func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt failedFetch, _ error) {
 	// A usable snapshot is here already, because it arrived after the last attempt had ended.
 	if at, ok := r.ownCopy(id); ok && at > 0 {
@@ -79,7 +89,7 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 		}
 		// The log begins at first, so the snapshot must reach at least the entry before that.
 		peerHasState := r.hasApplied(ctx, peer, id, first-1)
-		if peerHasState { // A peer that lacks the state is asked too, because its refusal says why.
+		if peerHasState { // a peer that lacks the state is asked too, because its refusal says why
 			r.stateTransfers.recordRequest(id, r.cfg.ElectionTimeout)
 		}
 
@@ -94,14 +104,15 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 			return attempt, nil
 		}
 		r.stateTransfers.recordRefusal(id)
-		// CodeConflict means that the peer withholds its state, because that was found to differ
-		// from another replica's.
+		// found says that some peer had the state and was free to serve it. CodeConflict means that
+		// the peer withholds its state, because that was found to differ from another replica's.
 		attempt.found = attempt.found || peerHasState && wire.CodeOf(err) != wire.CodeConflict
 		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
 	}
 
-	// Only received bytes count as progress. An offer does not: this node may have refused it for
-	// lack of space, and will do so again.
+	// Only received bytes count as progress: more bytes of the same snapshot, or any bytes of
+	// another one. A peer's offer of a snapshot does not count, because this node may have refused
+	// it for lack of space, and will do so again.
 	part, bytes, _ := r.cfg.Staged(id)
 	attempt.took = time.Since(began)
 	attempt.progressed = bytes > 0 && (part.ID != partBefore.ID || bytes > bytesBefore)

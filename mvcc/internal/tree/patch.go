@@ -13,8 +13,8 @@ import (
 const (
 	// maxPatchBytes bounds the repaired nodes in memory.
 	maxPatchBytes = 16 << 20
-	// maxUnrepairedLeaves is the number of failed leaf repairs after which no more donors are
-	// asked. Such a file is better rebuilt.
+	// maxUnrepairedLeaves is the number of unrepaired nodes after which the donors are no longer
+	// asked. A file with that much damage is better rebuilt as a whole.
 	maxUnrepairedLeaves = 256
 )
 
@@ -25,16 +25,24 @@ type Donors struct {
 	// expects about size bytes.
 	Fetch func(from, to []byte, size int) iter.Seq[[]Entry]
 	// Payload returns how many bytes at the end of a value are equal in all files that have the
-	// key. They are never guessed.
+	// key. The bytes before them may differ between files, so the repair of a leaf may have to
+	// guess those. It never guesses the payload.
 	Payload func(Entry) int
 	// Wait is called with the size of each node. Its error ends the work.
 	Wait func(bytes int) error
 }
 
 // Patch reads all nodes, and restores the original bytes of the damaged ones. It returns how many
-// it has repaired, and how many are left. With a nil sync it repairs them in memory, for Scan.
-// Otherwise it writes them to the file, and reads them back from the disk. A patch has the checksum
-// that the node's parent asks for, so a crash leaves the node repaired or still damaged.
+// it has repaired, and how many are left damaged.
+//
+// The file holds a tree, in which each branch has a ref to each child: its offset, size and
+// checksum. So the checksum of a damaged node is known, and a reconstruction can be tested against
+// it. A reconstruction that passes is a patch. A branch is repaired from its own remains (see
+// Salvager), and a leaf from the entries that the donors have in its range of keys.
+//
+// With a nil sync, Patch keeps the patches in memory, where Scan finds them. Otherwise it writes
+// them to the file, and reads them back from the disk. A patch has the node's original bytes, so a
+// crash leaves the node either repaired or still damaged.
 func (r *Salvager) Patch(donors Donors, sync func(*os.File) error) (repaired, left int, err error) {
 	p := patcher{
 		Salvager: r,
@@ -42,6 +50,7 @@ func (r *Salvager) Patch(donors Donors, sync func(*os.File) error) (repaired, le
 		sync:     sync,
 		check:    check{file: r.file, disk: pagecache.NewUncachedReader(r.file.fd, r.file.path)},
 	}
+	// A root of size 0 is the empty tree.
 	if r.root.size > 0 {
 		err = p.visit(nodeRange{ref: r.root, level: unknownLevel, end: []byte{0xff}})
 	}
@@ -67,8 +76,9 @@ func (p *patcher) visit(at nodeRange) error {
 	}
 	n, intact := p.fetch(at.ref)
 	children := p.children(at, n, intact) // this repairs a damaged branch, if it can
-	// A damaged leaf is put together from the donors' entries. The level is negative if it is
-	// unknown.
+	// A damaged leaf is put together from the donors' entries. A node may be a leaf if it has no
+	// children, and its level is 0 or unknown (negative). A size of 0 stands for children of a
+	// damaged branch that could not be located, and those cannot be repaired.
 	mayBeLeaf := children == nil && at.size > 0 && at.level <= 0
 	withinLimits := p.left < maxUnrepairedLeaves && p.bytes < maxPatchBytes
 	if !intact && mayBeLeaf && withinLimits {
@@ -136,6 +146,7 @@ func (p *patcher) store() error {
 		}
 	}
 	clear(p.patches)
+	// Also drop the read-ahead buffer, which may still hold the damaged bytes.
 	p.bytes, p.leaves = 0, window{}
 	return nil
 }

@@ -25,8 +25,8 @@ type Invocation struct {
 	given []string
 	// help is set if the line asks for the help of cmd.
 	help bool
-	// flags go to Action through the context, because urfave/cli would keep only the last value
-	// of each.
+	// flags reach the command's Action through the context, because urfave/cli would keep only the
+	// last value of each.
 	flags typedFlags
 }
 
@@ -91,10 +91,11 @@ func arrange(app *cli.App, args []string) (Invocation, error) {
 	inv := Invocation{app: app, args: append(args[:1:1], r.path...), cmd: r.cmd, given: args}
 	switch {
 	case r.cmd != nil && r.cmd.Action != nil && !r.help:
-		// The command has an action of its own, even if it also has subcommands.
+		// The command has an action of its own, even if it also has subcommands. Go on to its flags
+		// and arguments, after the switch.
 	case len(r.below) > 0 && len(r.rest) > 0 && !(r.help && strings.HasPrefix(r.rest[0], "-")):
-		// A subcommand was expected, and the next word is none. Flags after a word for help are
-		// no mistake, and go to the next case.
+		// A subcommand was expected, and the next word names none. A flag after a word for help, as
+		// in "flotilla help -o json", is no mistake, and is left to the next case.
 		return inv, inv.unknownCommand(r.below, r.rest)
 	case r.help || r.cmd == nil:
 		inv.help = true
@@ -173,7 +174,8 @@ func (v Invocation) separate(rest []string) (Invocation, error) {
 			positional = append(positional, rest[i+1:]...)
 			break
 		}
-		// The bare words "help" and "h" ask for help only if the command takes no arguments.
+		// The bare words "help" and "h" ask for help only if the command takes no arguments, which
+		// an empty ArgsUsage says.
 		if isHelpFlag(arg) || v.cmd.ArgsUsage == "" && (arg == "help" || arg == "h") {
 			v.help = true
 			return v, nil

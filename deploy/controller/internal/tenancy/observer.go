@@ -20,13 +20,19 @@ import (
 
 // observer polls what Kubernetes cannot watch: the flotilla cluster and the mounted files. A poll
 // writes nothing and wakes no keyspace. One goroutine calls its methods, and any may load latest.
+//
+// Each poll produces an observation. The controller compares it with the previous one
+// (changedSince), and reconciles the Kubernetes resources that the change concerns. A resource owns
+// one or more keyspaces, and has a claim for each.
 type observer struct {
 	cfg    *Config
 	latest atomic.Pointer[observation]
 
 	client *client.Client
 	// dialledWith has the certificates that client uses, in PEM.
-	dialledWith     string
+	dialledWith string
+	// polls counts the polls that have listed the keyspaces. failures counts the failed polls in
+	// a row.
 	polls, failures int
 }
 
@@ -39,13 +45,15 @@ type observation struct {
 
 // conditions are the part of an observation that concerns every resource.
 type conditions struct {
+	// policy is what the operator allows each namespace, as the file of limits gives it.
 	policy    policy
 	serverCAs string
 	revoked   certauth.Revocations
 	settings  map[string]string
 	reachable bool
-	// mainFault and shardFault say why a client would refuse the nodes' certificates at those
-	// addresses, or are empty.
+	// A resource has a main keyspace, and may have further ones, its shards. mainFault and
+	// shardFault say why a client would refuse the nodes' certificates at the address of either
+	// kind, or are empty.
 	mainFault, shardFault string
 }
 
@@ -92,13 +100,15 @@ func (o *observer) poll(ctx context.Context, claimed []string) error {
 }
 
 // readOutage is called after a failed poll, and reports whether group 0 has no quorum. It asks for
-// the survey of `flotilla status`, which works without a quorum. If group 0 has none, or too many
-// polls have failed, it replaces the facts about the keyspaces by the obstacles that the survey
-// shows. The next poll that succeeds restores the other facts.
+// the survey of `flotilla status`, which works without a quorum.
+//
+// If group 0 has no quorum, or too many polls have failed, readOutage replaces the facts about the
+// keyspaces. It keeps only each keyspace's obstacle, which is what the survey shows to keep its
+// clients from reading or writing. The next poll that succeeds restores the other facts.
 func (o *observer) readOutage(ctx context.Context, into *observation) bool {
 	ctx, cancel := context.WithTimeout(ctx, pollInterval/2)
 	defer cancel()
-	status, _ := client.StatusOf(ctx, o.clientConfig()) // without it, nothing is known
+	status, _ := client.StatusOf(ctx, o.clientConfig()) // after an error, status is empty
 	noQuorum := slices.ContainsFunc(status.Groups, func(g protocol.GroupStatus) bool {
 		return g.ID == wire.MetadataGroup && g.State == protocol.GroupLeaderless
 	})
@@ -166,6 +176,8 @@ func (o *observer) readCluster(ctx context.Context, claimed []string, into *obse
 		facts.obstacle = serving.Check(k)
 		if k.Measured {
 			facts.quotaBytes = k.QuotaBytes
+			// Refresh the size only now and then, so that a growing keyspace is not reconciled
+			// after every poll.
 			if facts.size == "" || o.polls%pollsPerSize == 0 {
 				facts.size = roundedQuantity(k.SizeBytes)
 			}

@@ -7,17 +7,29 @@ import (
 	"flotilla/mvcc/internal/tree"
 )
 
-// rewrite copies the live part of a file into a new one, slice by slice. The file is append-only,
-// so this is the only way to free the space of its garbage. Commits go on between the slices, to
-// both files. All of it runs under m.fileMu.
+// rewrite copies the live part of a keyspace's file into a new file. The file is append-only, so
+// each commit leaves replaced data behind as garbage. A copy is the only way to free that space.
+//
+// The copy is made in key order, one slice of Options.FlushBytes at a time:
+//   - Each maintenance tick calls rewriteSlice, which copies at least one slice.
+//   - Commits to the old file go on between the slices. mirror repeats their changes in the copy,
+//     for the keys that have been copied already. Later slices pick up the other changes.
+//   - After the last slice, finishRewrite puts the copy in the place of the old file.
+//
+// Normally a separate task, the sweep, removes compacted history from the file, and the rewrite
+// copies whatever the sweep has left. When disk space is low, the rewrite can do the sweep's work
+// too, by leaving that history out of the copy (see goal).
+//
+// All of this runs under m.fileMu.
 type rewrite struct {
 	copy tree.Version
-	next []byte // the copy has all keys below this one
-	// pendingBytes counts the bytes that were committed since the last slice. The next call copies
-	// that many more, so that the rewrite outruns any writer.
+	next []byte // the first key of the next slice; the copy has all keys below it
+	// pendingBytes counts the bytes that were committed since the last slice. The next call of
+	// rewriteSlice copies that many more, so that the rewrite outruns any writer.
 	pendingBytes int64
-	// If goal is not 0, the copy leaves out the history that a compaction at that revision has made
-	// obsolete (lowspace.go).
+	// goal is 0 for an ordinary rewrite. For one that does the sweep's work, it is the compact
+	// revision: the copy leaves out the history that this compaction has made obsolete
+	// (lowspace.go).
 	goal int64
 }
 
@@ -41,8 +53,9 @@ func (m *Machine) rewriteSlice() error {
 		// Read only the file, without the changes in memory, and bypass the cache.
 		d.data = tree.Reader{Map: tree.Map{Stored: d.data.Stored}, Once: true}
 		if m.rewrite == nil {
-			// A copy that leaves out compacted history (goal is not 0) needs less space than the
-			// content, and sweepByCopy has checked that it fits.
+			// sweepByCopy returns a goal other than 0 if this rewrite is to do the sweep's work.
+			// Such a copy is smaller than the live content, and sweepByCopy has checked that it
+			// fits. So only an ordinary rewrite needs space for all of the content.
 			goal := m.sweepByCopy(m.store.ticks.Load())
 			if err := m.store.checkFreeSpace(d.data.Stored.Live); err != nil && goal == 0 {
 				return err
@@ -67,8 +80,9 @@ func (m *Machine) rewriteSlice() error {
 		}
 		return r.copy.SyncAndVerify() // one large sync at the end would delay the syncs of the log
 	})
-	// Remember that a copy at this goal needs more space than it had reached, so that the next
-	// attempt does not fill the disk again.
+	// If a rewrite that does the sweep's work has failed, record the least space that another
+	// attempt at the same goal needs: the size that the copy had reached, and a margin of two
+	// slices. That keeps the next attempt from filling the disk again.
 	if r := m.rewrite; err != nil && r != nil && r.goal != 0 {
 		m.plan.shortfall = shortfall{r.goal, r.copy.Live + 2*m.store.options.FlushBytes}
 	}
@@ -78,26 +92,30 @@ func (m *Machine) rewriteSlice() error {
 	return err
 }
 
-// finishRewrite installs the copy of a file whose sweep has come as far as s.
+// finishRewrite replaces the old file with the complete copy. s is the progress of the sweep in the
+// old file, which an ordinary copy inherits.
 func (m *Machine) finishRewrite(s sweep) error {
 	defer m.dropRewrite()
 	r := m.rewrite
 	if r.goal != 0 {
-		// The copy has done the sweep's work.
+		// The copy has done the sweep's work, so record a sweep that has finished at the goal.
 		s = sweep{goal: r.goal, next: position{r.goal, 0}, removed: m.stored.reclaimed}
 	}
 	err := m.install(r.copy, m.stored, s, func(v *view) { v.data.Stored, v.sweep = r.copy, s })
+	// Cancel the planned sweep, which has nothing left to remove.
 	if err == nil && r.goal != 0 {
 		m.plan.sweep, m.plan.pendingBytes = 0, 0
 	}
 	return err
 }
 
-// advance copies one slice. After the last, r.next is nil.
+// advance copies one slice from the old file, which it reads through d. After the last slice,
+// r.next is nil.
 func (r *rewrite) advance(s *Store, d *draft) (err error) {
 	from := &d.data
 	first := r.next
 	left := s.options.FlushBytes
+	// The disk needs space for a whole slice, or for the rest of the content if that is less.
 	if err := s.checkFreeSpace(min(left, max(0, from.Stored.Live-r.copy.Live))); err != nil {
 		return err
 	}

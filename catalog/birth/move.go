@@ -14,23 +14,35 @@ import (
 	"flotilla/raft/wire"
 )
 
-// listFile in a data directory holds the last list of addresses that the node has applied, as
-// ListText spells it. A list is applied once. Otherwise a list left in a service file would undo
-// later changes of address at each start.
+// listFile is the file in a data directory that holds the last list of addresses that the node has
+// applied, in the form of ListText. With it, the node applies each list only once. Otherwise a list
+// that stays in the node's configuration would undo later changes of address at each start.
 const listFile = "addresses"
 
-// Move is a change of addresses that the operator asks for by restarting a node with a new list of
-// the cluster's nodes. The list only tells this node where to dial (Addr). The catalog changes
-// through group 0's log alone, where each node proposes its own new address (Announce). Remember
-// then records that the list was applied. A nil Move changes nothing.
+// Move is a change of the nodes' addresses. The operator asks for it by restarting each node with a
+// new list of the cluster's nodes and their addresses. The catalog still has the old addresses at
+// that point, and it can change only through group 0's log. So a move takes these steps on
+// each node:
+//
+//   - Given.Move decides whether the list is a move at all.
+//   - Addr has the node dial its peers at the addresses in the list, so that group 0 can form a
+//     majority.
+//   - Announce proposes the node's own new address to group 0.
+//   - Remember records that the list was applied.
+//
+// A nil Move changes nothing.
 type Move struct {
-	dir    string
-	nodes  map[wire.NodeID]string
+	dir string
+	// nodes is the new list.
+	nodes map[wire.NodeID]string
+	// before is the catalog as it was when the node started.
 	before *catalog.View
 }
 
-// Move checks the list given at a restart from dir. It returns nil if there is no list, or the list
-// was applied before. Errors: *ContradictionError, *ConfigError, the file system's.
+// Move returns the move that g.Nodes asks for, when the node restarts from the data directory dir.
+// It returns nil if there is no list, or the list was applied before. A list that is not a move
+// must pass CheckList, which accepts the cluster's first list and its present one. Errors:
+// *ContradictionError, *ConfigError, the file system's.
 func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, listen string) (*Move, error) {
 	if len(g.Nodes) == 0 {
 		return nil, g.CheckList(view, ca, logs)
@@ -43,18 +55,21 @@ func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, l
 	self, _ := view.Topology.Find(view.Identity.NodeID)
 	listed := g.Nodes[self.ID]
 	plan := Plan{Name: view.Identity.ClusterName, Authority: ca, Nodes: g.Nodes}
-	// The list from which the cluster was bootstrapped, recognized by the cluster id that it
-	// yields, is often left in the configuration. It counts as a move only if another list was
-	// applied since, and this node is clearly back at its first address.
+	// Two kinds of list are no move. One is the list that was applied last. The other is the list
+	// from which the cluster was bootstrapped, which is often left in the configuration. A
+	// cluster's id is derived from that first list, so the id identifies it. The first list does
+	// count as a move back if another list was applied in the meantime, and this node listens on or
+	// advertises its first address again.
 	backAtFirstAddr := len(lastApplied) > 0 && (listed == listen || listed == g.Advertise)
 	if string(lastApplied) == ListText(g.Nodes) || plan.ClusterID() == view.Identity.ClusterID && !backAtFirstAddr {
-		// There is no move, so an advertised address must be the registered one.
+		// There is no move, so an advertised address must be the one that the catalog has.
 		return nil, (&Given{Advertise: g.Advertise}).Check(view)
 	}
 
 	// A list that does not name exactly the cluster's nodes is not a move. Neither is any list if
-	// the cluster has never run: it may be the correction of a first list that gave the cluster a
-	// wrong id.
+	// the cluster has never run, so that its logs have no vote and no entry (Untouched). The
+	// operator may then be correcting a mistake in the first list, and a move would keep the
+	// cluster id that was derived from the mistake.
 	if !namesMembers(g.Nodes, &view.Topology) || Untouched(logs) {
 		return nil, errors.Join(g.CheckList(view, ca, logs), (&Given{Advertise: g.Advertise}).Check(view))
 	}
@@ -89,8 +104,9 @@ func namesMembers(list map[wire.NodeID]string, t *catalog.Topology) bool {
 	return named == len(list)
 }
 
-// Addr returns where to dial n: at its address in the list, until its address in the catalog
-// changes.
+// Addr returns where to dial n. That is n's address in the list, as long as the catalog has the
+// same address for n as at this node's start. Once the catalog's address has changed, it is the
+// newer one, and is used instead.
 func (m *Move) Addr(n catalog.Node) string {
 	if m == nil || m.nodes[n.ID] == "" {
 		return n.Addr
@@ -102,7 +118,8 @@ func (m *Move) Addr(n catalog.Node) string {
 }
 
 // Announce has group 0 record this node's new address, and waits for a majority until ctx ends.
-// Call it after Register, so that a directory which the cluster refuses moves nothing.
+// Call it after Register, in which the cluster accepts or refuses this node's data directory. A
+// node with a refused directory then cannot change the address.
 func (m *Move) Announce(ctx context.Context, meta Meta) error {
 	if m == nil {
 		return nil

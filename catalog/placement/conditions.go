@@ -7,9 +7,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Conditions are what the planning node knows about the other nodes besides the catalog. They are
-// never stored. Each node keeps its own, so a new leader of group 0 has them immediately. The zero
-// value means that all is well.
+// Conditions are what the planning node knows about the other nodes besides the catalog: which of
+// them are down, unreliable or short of disk space. The planning node is the leader of group 0,
+// which decides where the replicas of all groups should be.
+//
+// Conditions are never stored. Every node keeps its own up to date, so a new leader of group 0 has
+// them immediately. The zero value means that all is well.
+//
+// A node that stays down passes through three lists. It is in Down immediately. It is also in
+// Absent once a restart would have ended, and then loses its vote in group 0. It is also in Overdue
+// after a configured time, and its voters in the data groups are then replaced by new replicas on
+// other nodes.
 type Conditions struct {
 	// Down are the nodes that the planning node is not connected to. Full are the nodes without
 	// disk space for another replica. Both keep their replicas, and get more only if a group needs
@@ -28,11 +36,11 @@ type Conditions struct {
 	// Tight are the nodes whose disks are filling (Disk.Filling), or close to that. They get more
 	// replicas only if a group cannot be spread over the zones otherwise.
 	Tight []wire.NodeID
-	// Shifts are the deliberate differences in replica and leader counts from the last rebalancing
-	// (Relief).
+	// Shifts say how many replicas and leaderships each node has gained or lost through rebalancing
+	// for load or disk space (Relief). These differences between the nodes' counts are deliberate.
 	Shifts []Shift
-	// Load may be nil. Only the leader of group 0 measures it, so a new leader is without it
-	// at first.
+	// Load has the measured load of the groups and the state of the disks. It may be nil. Only the
+	// leader of group 0 measures it, so a new leader is without it at first.
 	Load *Load
 }
 
@@ -64,8 +72,8 @@ func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 		return nil
 	}
 	nodes := newNodeTable(v, c)
-	// wanted has the nodes that some data group still wants as a voter. The others have been
-	// replaced.
+	// wanted has the nodes that the catalog still plans as a voter of some data group. Any other
+	// node that is down has been replaced already.
 	wanted := map[wire.NodeID]bool{}
 	for g := range v.Live() {
 		for _, n := range g.Voters {
@@ -74,6 +82,9 @@ func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 		}
 	}
 
+	// The first case. missing has the nodes that are down and count: those that are not replaced,
+	// may be given replicas (eligible), and are not in maintenance according to the cluster's
+	// settings (Wishes).
 	missing := filter(c.Down, func(n wire.NodeID) bool {
 		return wanted[n] && nodes.eligible(n) && !slices.Contains(v.Wishes().Maintenance, n)
 	})

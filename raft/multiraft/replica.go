@@ -12,8 +12,14 @@ import (
 
 // CreateGroup durably creates and starts this node's replica of a group whose first membership is
 // origin. An existing replica is left alone. If only its log exists, as after a crash or a call of
-// LayGroup, the replica starts from that. If ctx ends, the work goes on, and further calls for the
-// group get CodeOverloaded until it is done.
+// LayGroup, the replica starts from that log. If ctx ends, the work goes on, and further calls for
+// the group get CodeOverloaded until it is done.
+//
+// Creating or removing a replica takes several steps on different goroutines, since only the
+// group's worker may submit updates to its log. So each operation in this file has the same form.
+// The exported method calls an unexported one with a callback, and waits for the callback (await).
+// The unexported method locks the group against other such operations (lockGroup), and each of its
+// steps starts the next. The last step unlocks the group, and calls the callback.
 func (e *Engine) CreateGroup(ctx context.Context, cfg GroupConfig, origin wire.Membership) error {
 	return e.await(ctx, cfg.ID, func(onDone func(error)) { e.createGroup(cfg, origin, onDone) })
 }
@@ -40,6 +46,7 @@ func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, onDone fun
 		done(nil)
 		return
 	case cfg.Machine == nil && cfg.Fault == nil:
+		// Only a replica that is added out of service (cfg.Fault) may lack a machine.
 		done(fmt.Errorf("create group %d: state machine is missing", cfg.ID))
 		return
 	case exists:
@@ -139,6 +146,8 @@ func (e *Engine) removeGroup(id wire.GroupID, onDone func(error)) {
 		return
 	}
 
+	// Make the group unknown to new requests, and end any right that it has to the log's reserve of
+	// disk space (closing). changed then tells the readers of the engine's feeds.
 	e.groups.Delete(id)
 	e.log.closing.Delete(id)
 	e.stats.groups.Add(-1)
@@ -146,7 +155,8 @@ func (e *Engine) removeGroup(id wire.GroupID, onDone func(error)) {
 	gone := g.errorf(wire.CodeUnknownGroup, "the replica on node %d was removed", e.cfg.Self)
 	// The fault makes the replica refuse all further work.
 	if !g.fault.CompareAndSwap(nil, gone) {
-		// The replica had a fault already, and was counted as quarantined. Subtract one.
+		// The replica had a fault already, so it was counted as quarantined. Adding ^uint64(0)
+		// subtracts one from that count.
 		e.stats.quarantined.Add(^uint64(0))
 	}
 
@@ -155,8 +165,9 @@ func (e *Engine) removeGroup(id wire.GroupID, onDone func(error)) {
 		w.removeGroup(g)
 		e.dropLog(w, g.id, func(err error) { done(errors.Join(closeErr, err)) })
 	}
-	// Close the machine first, because it may still read entries. Then the worker drops the log,
-	// behind the group's earlier writes.
+	// Close the machine first, because it may still read entries from the log. submitLast has an
+	// applier close it after the group's queued jobs. Then the worker drops the log, after the
+	// group's earlier writes.
 	queued := e.appliers.submitLast(g, func() {
 		closeErr = g.closeMachine()
 		e.enqueueTask(id, onDone, remove)
@@ -177,7 +188,7 @@ func (e *Engine) removeLeftovers(id wire.GroupID, onDone func(error)) {
 }
 
 // dropLog drops the log of a locked group, then its snapshots. In the other order, a crash between
-// the two would look like damage.
+// the two would leave a log without the snapshot that it continues, which looks like damage.
 func (e *Engine) dropLog(w *worker, id wire.GroupID, onDone func(error)) {
 	w.commitUpdates(func() { e.dropSnapshots(id, onDone) }, wire.LogUpdate{Group: id, Drop: true})
 }
@@ -188,6 +199,8 @@ func (g *group) closeMachine() error {
 	if !ok {
 		return nil
 	}
+	// Wait for the queries that are reading the machine, and keep new ones out until Close has
+	// returned.
 	admit := g.excludeReaders()
 	defer admit()
 	return g.e.callIsolated(g.id, "Close", func(*machineCall) error { return c.Close() })
@@ -213,7 +226,8 @@ func (e *Engine) await(ctx context.Context, id wire.GroupID, start func(onDone f
 // worker calls done when they are durable.
 func (w *worker) commitUpdates(done func(), updates ...wire.LogUpdate) {
 	b := logBatch{updates: updates}
-	// Each update needs a notice. Only that of the last one calls done.
+	// The log writer needs one notice for each update, through which it reports the update as
+	// durable. Only the notice of the last update calls done.
 	for range updates[1:] {
 		b.notices = append(b.notices, durableNotice{w: w, done: func() {}})
 	}

@@ -9,11 +9,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// transferWait is a caller that waits for leadership to move.
+// transferWait is a caller that waits for a group's leadership to move to the node to.
+//
+// A transfer takes these steps:
+//   - The caller's goroutine queues a transferWait for the group's worker (request.beginTransfer).
+//   - The worker adds it to the list group.transfer, and tells the group's Raft core to hand over
+//     (worker.beginTransfer).
+//   - When this node learns that another node leads, completeTransfers answers the callers in the
+//     list. A caller has succeeded if the new leader is the node that it asked for.
+//   - If no other node takes over within two election timeouts, ageTransfers fails the callers.
+//
+// The node also gives up leaderships without a caller, as when it shuts down or its disk stalls.
+// See handOver.
 type transferWait struct {
 	caller
 	to  wire.NodeID
-	age int // ticks
+	age int // how many ticks the caller has waited
 }
 
 // TransferLeader hands group id's leadership to a voter. It returns when the old leader has seen
@@ -23,8 +34,8 @@ func (e *Engine) TransferLeader(ctx context.Context, id wire.GroupID, to wire.No
 	return err
 }
 
-// TransferLeaderAt is TransferLeader at node at. If that node does not lead the group, it does not
-// forward again.
+// TransferLeaderAt asks the node with the id at to run TransferLeader. If that node does not lead
+// the group, it does not forward the request to the leader.
 func (e *Engine) TransferLeaderAt(ctx context.Context, at wire.NodeID, id wire.GroupID, to wire.NodeID) error {
 	_, err := e.forward(ctx, e.ctx, at, forwardRequest{
 		group: id,
@@ -34,7 +45,8 @@ func (e *Engine) TransferLeaderAt(ctx context.Context, at wire.NodeID, id wire.G
 	return err
 }
 
-// beginTransfer asks the group's worker to hand the leadership over.
+// beginTransfer asks the group's worker to hand the leadership over. It sets r.local, through which
+// the request then waits for the worker's answer.
 func (r *request) beginTransfer() error {
 	g := r.g
 	t := &transferWait{caller: caller{done: make(chan outcome, 1), callback: r.callback}, to: r.target}
@@ -47,6 +59,7 @@ func (r *request) beginTransfer() error {
 
 // beginTransfer has the core start the hand-over. t then waits in g.transfer for a new leader.
 func (w *worker) beginTransfer(g *group, t *transferWait) {
+	// accept fails if the caller has cancelled already. Nobody then waits for an answer.
 	if !t.accept() {
 		return
 	}
@@ -54,12 +67,14 @@ func (w *worker) beginTransfer(g *group, t *transferWait) {
 		t.respond(outcome{err: g.haltedError()})
 		return
 	}
+	// A replica has no core once it is out of service or removed. Its fault says why.
 	if g.core == nil {
 		t.respond(outcome{err: g.fault.Load()})
 		return
 	}
 
-	// Refuse a voter that is behind, because proposals would wait until it has caught up.
+	// Refuse another voter that is behind. Proposals wait during a hand-over, and the hand-over
+	// would last until that voter has caught up.
 	if t.to != w.e.cfg.Self && g.view.Load().members.IsVoter(t.to) && slices.Contains(g.membersBehind(), t.to) {
 		t.respond(outcome{
 			err: g.errorf(wire.CodeUnreachable, "node %d is behind: try again when it has caught up", t.to),
@@ -67,14 +82,16 @@ func (w *worker) beginTransfer(g *group, t *transferWait) {
 		return
 	}
 
-	g.transfer = append(g.transfer, t) // first, so that evict answers it if the core panics
+	// List t before calling the core. If the core panics, the replica is taken out of service,
+	// which answers all callers in the list.
+	g.transfer = append(g.transfer, t)
 	w.withActiveCore(g, func(core *raft.Core) {
 		if err := core.TransferTo(t.to); err != nil {
 			g.transfer = g.transfer[:len(g.transfer)-1]
 			t.respond(outcome{err: g.toWireError(err)})
 		} else if g.view.Load().leader == t.to {
-			// This node has taken over while the request waited, so no later change of leader will
-			// answer it.
+			// The target leads already: it has taken over while the request waited for the worker.
+			// So no later change of leader will answer the request.
 			g.completeTransfers(t.to)
 		}
 	})
@@ -122,8 +139,8 @@ func (g *group) endTransfers(why *wire.Error) {
 	g.transfer = nil
 }
 
-// handOver offers every group led by this worker to its best follower, and returns how many groups
-// it leads.
+// handOver offers every group of this worker that this node leads to the group's best follower. It
+// returns the number of those groups.
 func (w *worker) handOver() (led int) {
 	for _, g := range w.groups {
 		if g.core == nil || g.view.Load().role != raft.Leader {

@@ -16,20 +16,23 @@ import (
 const (
 	// verifiedTTL is how long a password that was right is remembered after its last use.
 	verifiedTTL = 5 * time.Minute
-	// maxVerified bounds the passwords that a node remembers for one keyspace, and maxNodeVerified
-	// for all. Further ones are hashed at each login.
+	// maxVerified bounds the number of right passwords that a node remembers for one keyspace, and
+	// maxNodeVerified the number for all keyspaces. Further passwords are hashed at each login.
 	maxVerified, maxNodeVerified = 1024, 1 << 14
 	// checksPerUser is the number of a user's latest checks that a login can share.
 	checksPerUser = 4
 )
 
-// passwordRequest asks whether a password matches a hash. It is also the request of
-// passwordService.
+// passwordRequest asks whether a password matches a hash. A busy node may send it to another node,
+// through passwordService.
 type passwordRequest struct {
-	Group     flotilla.GroupID
+	Group flotilla.GroupID
+	// Anonymous says that the keyspace does not know the caller's connection. The checks of such
+	// callers wait in a separate queue, so that a flood of them does not delay the other callers.
 	Anonymous bool
-	// Name is the SHA-256 of the name in the login. Missing users all have the same Hash. If their
-	// logins shared checks, the timing would reveal that they are missing.
+	// Name is the SHA-256 of the user name in the login. It keeps the checks of different names
+	// apart even if their Hash is the same, as it is for all users that do not exist. If the logins
+	// of such users shared checks, the timing would reveal that they do not exist.
 	Name           []byte
 	Hash, Password []byte
 }
@@ -43,15 +46,19 @@ type checkedUser struct {
 	name, hash string
 }
 
-// passwordChecks lets the logins of one user with one password share a check, which is one run of
-// bcrypt. They share it while it runs and, if the password was right, for as long as that is
-// in use.
+// passwordChecks saves CPU time when many clients log in as the same user. A check is one run of
+// bcrypt, which is slow on purpose. Logins of one user with one password share a check while it
+// runs. If the password was right, the check is then remembered: it answers further logins
+// immediately, until none has used it for verifiedTTL.
 //
 // Sharing must not make guessing cheap. If the right password were always answered from memory, a
 // guesser need not wait for bcrypt: the lack of a prompt answer would say that the guess was wrong.
-// So each user has only checksPerUser slots. Every guess takes a slot, and gives it back only when
-// it has been hashed. Guesses that wait or were abandoned evict the right password, which then has
-// to be hashed like any other.
+// So each user has only checksPerUser slots for checks, and a new check evicts the oldest when all
+// are taken. Every guess takes a slot, and gives it back only when it has been hashed. Guesses that
+// wait or were abandoned thus evict the right password, which then has to be hashed like any other.
+//
+// A check is closed (closeCheck) once it can never be shared again: it has ended without being
+// remembered, has expired, or was evicted. A closed check may still occupy its slot.
 type passwordChecks struct {
 	// ctx ends all checks, and running counts their goroutines.
 	ctx     context.Context
@@ -60,11 +67,11 @@ type passwordChecks struct {
 	key []byte
 
 	mu sync.Mutex
-	// latest has the checks of each user, oldest first. At least one of them is in progress or
-	// remembered.
+	// latest has the slots of each user, with the oldest check first. A user has an entry only
+	// while at least one of these checks is in progress or remembered.
 	latest map[checkedUser][]*passwordCheck
-	// verified counts the remembered passwords of each keyspace that has any, as parts of
-	// allVerified.
+	// verified counts the remembered passwords of each keyspace that has any, and allVerified is
+	// their sum. A gauge is a count with a limit.
 	verified    map[flotilla.GroupID]*gauge
 	allVerified gauge
 	// underWay counts the checks that have no outcome yet.
@@ -73,9 +80,10 @@ type passwordChecks struct {
 
 // passwordCheck is one comparison of a password with a hash.
 type passwordCheck struct {
-	// mac stands for the password. closeCheck sets it to nil, under passwordChecks.mu.
+	// mac is an HMAC of the password, by which logins find a check of the same password. It is nil
+	// once the check is closed. closeCheck clears it under passwordChecks.mu.
 	mac []byte
-	// remote says that another node has been asked.
+	// remote says that another node makes the comparison.
 	remote bool
 	cancel context.CancelFunc
 	// matches and err are set when done is closed.
@@ -85,7 +93,8 @@ type passwordCheck struct {
 
 	// Under passwordChecks.mu.
 
-	// open says that further logins may share the check.
+	// open says that further logins may share the check. It is false for a closed check, and for
+	// one that still runs after all its logins have left.
 	open    bool
 	waiters int
 	// expiry is set while the password is remembered.
@@ -106,9 +115,9 @@ func newPasswordChecks(ctx context.Context) *passwordChecks {
 // checkPlan says how a check is made if there is none to share.
 type checkPlan struct {
 	compare comparer
-	// remote says that compare calls another node. forPeer says that another node is asking. Such a
-	// request shares no check that waits for a node, because two nodes could then wait for
-	// each other.
+	// remote says that compare calls another node. forPeer says that the request comes from another
+	// node. A peer's request never shares a remote check that is in progress, because two nodes
+	// could then wait for each other.
 	remote, forPeer bool
 }
 
@@ -176,8 +185,9 @@ func (p *passwordChecks) join(user checkedUser, mac []byte, plan checkPlan) (*pa
 	return check, nil
 }
 
-// leave abandons a check when its last login has left. If the hash has begun, its outcome still
-// serves that client's next try.
+// leave ends one login's wait for a check. When the last login leaves a check that is not
+// remembered, the check is cancelled. A run of bcrypt that has begun cannot be stopped, so finish
+// may still remember the password, for the client's next try.
 func (p *passwordChecks) leave(check *passwordCheck) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -200,6 +210,7 @@ func (p *passwordChecks) finish(user checkedUser, check *passwordCheck) {
 	// password was not hashed.
 	case position < 0 || check.err != nil:
 	case check.matches && p.countVerified(user.queue.keyspace):
+		// The password is right, and the limits allow one more to be remembered.
 		check.open = true
 		check.expiry = time.AfterFunc(verifiedTTL, func() {
 			p.mu.Lock()
@@ -225,8 +236,8 @@ func (p *passwordChecks) countVerified(id flotilla.GroupID) bool {
 	return true
 }
 
-// closeCheck ends the sharing of a check, and forgets a user who has only closed ones. p.mu
-// is held.
+// closeCheck ends the sharing of a check permanently. If all of the user's checks are then closed,
+// it forgets the user. p.mu is held.
 func (p *passwordChecks) closeCheck(user checkedUser, check *passwordCheck) {
 	id := user.queue.keyspace
 	if check.expiry != nil {

@@ -14,13 +14,15 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// greetingTimeout bounds the steps before the session: opening a stream, and the greeting with its
-// two frames and one turn of the receiver's loop.
+// greetingTimeout bounds each of the two steps before the session (see send): opening a stream, and
+// the greeting. The greeting takes one frame in each direction, and one turn of the receiver's
+// Raft loop.
 const greetingTimeout = 10 * time.Second
 
-// Send implements multiraft.Courier. In the background, it sends the snapshot that m announces, or
-// an older one from minIndex on if the receiver prefers that. It then calls done. Neither
-// onProgress nor done may wait for Close.
+// Send implements multiraft.Courier. In the background, it sends the snapshot that the Raft message
+// m announces to node m.To. The receiver may choose an older snapshot instead, whose index is at
+// least minIndex. Send calls onProgress while the work advances, and done when it has ended.
+// Neither of them may wait for Close.
 //
 // done gets an ErrCorrupt if the local file is damaged, and a *snapshotstream.RefusedError or
 // *wire.Error if the receiver refused.
@@ -32,6 +34,8 @@ func (c *Courier) Send(ctx context.Context, m wire.Message, minIndex wire.Index,
 	c.cfg.Go(func() {
 		defer c.running.Done()
 		ctx, cancel := c.withCloseCancel(ctx)
+		// Persist turns a panic into an error, and holds further attempts back for a while
+		// after one.
 		err := c.cfg.Guard.Persist(m.Group, "sending a snapshot", func() error {
 			return c.send(ctx, m, minIndex, onProgress)
 		})
@@ -40,11 +44,21 @@ func (c *Courier) Send(ctx context.Context, m wire.Message, minIndex wire.Index,
 	})
 }
 
-// send runs one transfer. First, in the greeting, it offers the snapshots that this node has, and
-// the receiver picks one. Then, in the session, it sends the chunks that the receiver lacks.
+// send runs one transfer, on a stream of its own. A transfer has two phases:
+//
+//   - In the greeting (negotiate), this node offers the snapshots that it has, and the receiver
+//     picks one.
+//   - In the session (sendSnapshot), this node sends the snapshot's header, and the receiver says
+//     from which offset it lacks the body. The body then travels in chunks. The receiver confirms
+//     each window, which is a run of chunks of a size that it chooses. A trailer ends the snapshot.
+//
+// Both sides put a stamp with their epochs on what they send (Fence.Stamp), and check the stamp on
+// what they receive (Fence.Admit). So a node with an outdated epoch is refused.
 func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index, onProgress func()) error {
-	// A Pacer limits the rate, and a Duty sleeps while the node has other work. One of the two is
-	// nil, and its methods then do nothing.
+	// Slow down the local reading that precedes the greeting. A Pacer limits the rate, and a Duty
+	// sleeps while the node has other work. One of the two is nil, and its methods then do nothing.
+	// If this step gets a Pacer, it is that of urgent transfers, and not c.out, which limits
+	// ordinary sending.
 	pacer, duty := c.pacing(c.urgent, m.Group, m.Index)
 	// A reference is a snapshot without a file, which is read from the machine's own state. The
 	// greeting names each snapshot by its ID, and learning the ID of a reference may take a pass
@@ -98,6 +112,8 @@ func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index,
 		Admit:   c.cfg.Fence.Admit,
 		Progress: func(durable uint64) {
 			transfer.advance(durable)
+			// durable is how much of the body the receiver has on disk. It had Before bytes of that
+			// when this transfer began.
 			count(durable - transfer.x.Before)
 			onProgress()
 		},
@@ -228,9 +244,10 @@ func sendSnapshot(ctx context.Context, conn link, snap *snapshotstream.Snapshot,
 // sending is the sender's side of a session.
 type sending struct {
 	*session
+	// x is the snapshot that is sent, and h is its header.
 	x      *snapshotstream.Snapshot
 	h      snapshotstream.Header
-	offset uint64 // of the body: what is sent next
+	offset uint64 // where in the body the next chunk begins
 	sent   sentRange
 }
 
@@ -245,6 +262,7 @@ func (s *sending) run() error {
 	}
 
 	resp, err := s.readResponse(0)
+	// outcomeStored means that the receiver holds the whole snapshot already.
 	if err != nil || resp.outcome == outcomeStored {
 		return err
 	}
@@ -360,6 +378,7 @@ func (s *sending) readResponse(extraTime time.Duration) (response, error) {
 // preferRefusal replaces a write error with the receiver's refusal, if the receiver sent one before
 // it stopped reading.
 func (s *sending) preferRefusal(err error) error {
+	// The receiver has no part in damage to the local file, or in a cancellation.
 	if errors.Is(err, snapshotstream.ErrCorrupt) || s.ctx.Err() != nil {
 		return err
 	}

@@ -20,23 +20,29 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// connection is one TCP connection to a member.
+// connection is one TCP connection to a member, which is one server of the source. The source is
+// the cluster of etcd or flotilla that a keyspace follows.
 //
 // Left to itself, gRPC would reconnect in the background, perhaps to another cluster at the same
 // address, and would reduce TLS errors to text. So dial opens the socket and does the TLS handshake
 // itself, and gives gRPC only that one socket. Whatever has been verified about a connection
 // therefore stays true.
 type connection struct {
-	grpc    *grpc.ClientConn
-	tcp     net.Conn
+	grpc *grpc.ClientConn
+	tcp  net.Conn
+	// secrets are the credentials with which the connection was made.
 	secrets *secrets
-	// answered is the time of the last answer, or nil if the member has failed since.
+	// answered is the time of the member's last answer. It is nil before the first answer, and
+	// after a failure until the next answer.
 	answered atomic.Pointer[time.Time]
-	// compacted is the last compact revision that a member of etcd has told.
+	// compacted caches the last compact revision that the member has reported. It stays 0 if the
+	// source is flotilla.
 	compacted atomic.Int64
 	authCache authCache
 
-	// handshakeMu guards the fields below. isFlotilla does not change once identified is set.
+	// handshakeMu guards the fields below. login is the outcome of the last login, or nil.
+	// identified says that the kind of server is known, and isFlotilla then says whether it is
+	// flotilla rather than etcd. isFlotilla does not change afterwards.
 	handshakeMu            ctxMutex
 	login                  *login
 	identified, isFlotilla bool
@@ -51,6 +57,7 @@ func (c *connection) close() {
 	_ = c.grpc.Close()
 }
 
+// dial connects to m with the credentials s, and waits until m has answered in HTTP/2.
 func (m *member) dial(ctx context.Context, s *secrets) (*connection, error) {
 	tcp, err := m.cluster.cfg.Dial(ctx, m.url.Host)
 	if err != nil {
@@ -76,6 +83,8 @@ func (m *member) dial(ctx context.Context, s *secrets) (*connection, error) {
 		handshakeMu: newCtxMutex(),
 		authCache:   authCache{mu: newCtxMutex()},
 	}
+	// The target's name does not matter, because takeOnce ignores the address. The interceptors put
+	// the path of the member's URL before the name of each method.
 	c.grpc, err = grpc.NewClient("passthrough:///source",
 		grpc.WithContextDialer(sock.takeOnce), grpc.WithTransportCredentials(security),
 		grpc.WithAuthority(net.JoinHostPort(name, m.url.Port())),
@@ -141,9 +150,9 @@ func (m *member) handshakeError(err error, s *secrets) error {
 		err)
 }
 
-// socket is the net.Conn that gRPC gets. It keeps the error that ended reading, as the cause of the
-// context reading. In TLS 1.3, a client learns only from that error that its certificate was
-// refused.
+// socket is the net.Conn that gRPC gets. When a read fails, socket cancels the context in its field
+// reading, with the read's error as the cause. This preserves the error for awaitReady. In TLS 1.3,
+// a client learns only from that error that its certificate was refused.
 type socket struct {
 	net.Conn
 	taken      atomic.Bool
@@ -190,7 +199,8 @@ func (establishedTLS) ClientHandshake(
 	return conn, credentials.TLSInfo{}, nil
 }
 
-// codec is protobuf, except that it passes encoded messages through.
+// codec encodes messages with protobuf. A message that is given or requested as a byte slice is
+// passed through unchanged.
 type codec struct{}
 
 func (codec) Name() string { return "proto" }
@@ -204,7 +214,7 @@ func (codec) Marshal(v any) ([]byte, error) {
 
 func (codec) Unmarshal(data []byte, v any) error {
 	if encoded, ok := v.(*[]byte); ok {
-		*encoded = data // gRPC gives this kind of codec a copy
+		*encoded = data // data is safe to keep: gRPC gives this kind of codec a copy
 		return nil
 	}
 	return proto.Unmarshal(data, v.(proto.Message))

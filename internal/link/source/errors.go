@@ -51,8 +51,9 @@ var kindTexts = map[Kind]string{
 	Failed:         "a request to the source%s failed",
 }
 
-// memberFaults are the kinds after which another member is tried. If all fail, the kind that comes
-// last here is reported.
+// memberFaults are the kinds of failure that may concern only one member of the source, so that
+// another member is tried. They are in the order of rising severity. If all members fail, the most
+// severe kind is reported.
 var memberFaults = []Kind{Unreachable, NoLeader, Credentials, Suspended, Unsupported, Replaced}
 
 // Error is a failed call to a source.
@@ -103,8 +104,10 @@ func statusIn(err error) *status.Status {
 	return r.status
 }
 
-// etcd's API tells its errors apart only by their texts. Some calls of older versions leave those
-// of the package auth untranslated.
+// etcd's API tells its errors apart only by their texts. Some calls of older versions of etcd
+// return the internal errors of its package auth, instead of the API's. So the lists have both
+// forms. loginTexts mean that a valid login is missing, and deniedTexts that the user lacks the
+// rights or does not exist.
 var (
 	loginTexts = []string{
 		rpctypes.ErrInvalidAuthToken.Error(), rpctypes.ErrAuthOldRevision.Error(), rpctypes.ErrUserEmpty.Error(),
@@ -116,19 +119,21 @@ var (
 		"auth: permission denied",
 		"auth: user not found",
 	}
-	// A request that is refused with one of these has not entered the log.
+	// leaderlessTexts mean that the source has no leader. A request that is refused with one of
+	// them has not entered the source's log.
 	leaderlessTexts = []string{rpctypes.ErrNoLeader.Error(), flotillaNoLeader, "raft proposal dropped"}
 )
 
 const (
 	// etcdPrefix begins the texts of etcd's own errors.
 	etcdPrefix = "etcdserver: "
-	// tooLargePrefix is gRPC's.
+	// tooLargePrefix begins gRPC's error for an answer that exceeds the limit on a message's size.
 	tooLargePrefix = "grpc: received message larger than max"
 )
 
-// A source may be a keyspace of flotilla, of any release. It speaks etcd's API, so it sends only a
-// code and a text, and these parts of its texts never change.
+// A source may be a keyspace of flotilla, of any release. Through etcd's API, its errors arrive
+// only as a code and a text, so they are recognized by the following parts of their texts. All
+// releases keep these parts the same.
 const (
 	flotillaPrefix   = "flotilla: "
 	flotillaNoLeader = flotillaPrefix + "no leader"
@@ -150,7 +155,7 @@ func classify(s *status.Status) (_ Kind, advice string) {
 	case code == codes.PermissionDenied &&
 		strings.HasPrefix(text, flotillaKeyspace) &&
 		strings.Contains(text, flotillaSuspended):
-		// Only the text tells this from wrong credentials.
+		// The code is the same as for wrong credentials, so only the text identifies a suspension.
 		return Suspended, ""
 	case code == codes.Unauthenticated, code == codes.PermissionDenied:
 		return Credentials, ""

@@ -26,26 +26,37 @@ func (a authorities) of(k *side) (cas []*x509.Certificate) {
 	return cas
 }
 
-// mirror returns the cluster-wide rules for certificates that this cluster must copy from
-// the source:
-//   - all its revocations;
-//   - the bindings and reserved names that decide in which keyspace a client lands, for the CAs
-//     that the originals in pairs trust. After a failover, each client then lands in the same
-//     keyspace as before.
+// mirror returns the cluster-wide rules for client certificates that this cluster, the standby,
+// must copy from its source. With them, a client lands in the same keyspace after a failover as
+// before it. c.here and c.local describe this cluster, and c.there and c.remote the source. Each of
+// pairs is a keyspace of the source (the original) with its follower here (the copy).
 //
-// It adds a problem where one of this cluster's own keyspaces prevents that.
+// There are three kinds of rule:
+//   - Revocations of certificates. All of them are copied.
+//   - Bindings. A binding names the keyspace that the clients of one CA reach if they name none.
+//     Only the bindings of CAs whose clients a copy accepts, or of their issuers, are copied.
+//   - Reserved names. A client can name its keyspace in the host name that it dials, but a cluster
+//     ignores a name that it does not know. So the name of a keyspace without a copy is recorded
+//     here, or its clients could land in the copy of another keyspace.
+//
+// mirror adds a problem for the operator where one of this cluster's own keyspaces prevents it from
+// copying a binding.
 func (c *comparison) mirror(pairs []pair) certauth.Mirror {
+	// Life identifies a cluster. A copied revocation records from which cluster it comes.
 	m := certauth.Mirror{
 		Source:      c.there.Life,
 		Self:        c.here.Life,
 		Revocations: c.there.AllRevocations(),
 	}
-	// A name counts as a copy if it is one, or is free here and is going to become one.
+	// Copies says for which keyspaces a revocation of all certificates applies here too. A name
+	// qualifies if its keyspace here is a copy. It also does if no keyspace here has the name and
+	// the operator's declaration of the standby covers it, because a copy is then going to be made.
 	m.Copies = func(name string) bool {
 		return c.isCopy(name) || c.local[name] == nil && c.declared.Covers(name)
 	}
 
-	// trusted has the CAs that the pairs trust, and relevant those whose bindings must be copied.
+	// trusted has the CAs that the originals in pairs trust. relevant has the CAs whose bindings
+	// must be copied.
 	parsed := authorities{}
 	trusted := map[certauth.ID]bool{}
 	relevant := map[certauth.ID]bool{}

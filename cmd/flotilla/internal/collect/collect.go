@@ -36,21 +36,25 @@ var fileName = regexp.MustCompile(`^\w[\w.-]{0,63}$`)
 type Options struct {
 	Endpoints []string
 	TLS       *tls.Config
-	// Timeout bounds each request. The nodes are asked in parallel, so a bundle takes up to five
-	// timeouts in a row, and one more for each further part of a large file.
+	// Timeout bounds each request. The nodes are asked in parallel, but a bundle takes up to five
+	// rounds of requests, one after the other. So it can take five timeouts, and one more for each
+	// further part of a large file.
 	Timeout time.Duration
 	// Profile is how long CPU time and waits for locks are recorded. Zero leaves them out.
 	Profile time.Duration
+	// Program identifies the program that collects the bundle, for the manifest.
 	Program string
 }
 
 // nodeConn is the connection to one node, with the node's first two answers: its status and the
-// index of its files. An old node gives only the status, and a hung node may give only the index.
+// index of its files. A node of a version without debug bundles gives only the status, and a hung
+// node may give only the index.
 type nodeConn struct {
 	ops.BundleNode
 	client *client.Client
 	status *client.Status
-	// index lists the node's files, unless err says why it does not.
+	// index lists the node's files and the members of its cluster. It is valid only if err is nil.
+	// Otherwise err says why the node has not given it.
 	index ops.BundleFile
 	err   error
 }
@@ -61,8 +65,17 @@ type collector struct {
 	*archive
 }
 
-// Bundle writes a gzipped tar archive to w. It fails only if no node answers, the caller is no
-// administrator, ctx ends or w fails.
+// Bundle collects the files for diagnosing a cluster from all its nodes, and writes them to w as a
+// gzipped tar archive. It takes these steps:
+//
+//   - It asks each of o.Endpoints for its status, and for its index, which lists the files that the
+//     node can give.
+//   - From the answers it learns the other members of the cluster, and asks them the same.
+//   - It downloads each node's files into a folder for that node. It reaches a node that does not
+//     answer through one that does.
+//
+// Whatever cannot be fetched is noted in the manifest (addMissing). Bundle fails only if no node
+// answers, the caller is no administrator, ctx ends or w fails.
 func Bundle(ctx context.Context, w io.Writer, o Options) (Manifest, error) {
 	c := collector{Options: o, archive: newArchive(w, o.Program)}
 	var endpoints []ops.BundleNode
@@ -258,7 +271,9 @@ func (c collector) node(ctx context.Context, n *nodeConn, peers []*nodeConn) {
 		return name == "status.json" && n.status != nil
 	})
 	c.fetch(ctx, via, folder, files, ops.BundleRequest{Node: n.ID})
-	if c.Profile > 0 { // Record the profiles last, or they would show the making of the bundle.
+	// Recordings are the files that take time to record: the profiles. Fetch them last, or they
+	// would show the making of the bundle.
+	if c.Profile > 0 {
 		c.fetch(ctx, via, folder, index.Recordings, ops.BundleRequest{
 			Node:      n.ID,
 			ProfileMS: uint32(c.Profile.Milliseconds()),
@@ -304,6 +319,7 @@ func (c collector) fetch(ctx context.Context, via ops.Sender, folder string, fil
 // download returns a gzipped file, which may arrive in several parts. If the node could produce
 // only some of the content, download returns that along with an error.
 func (c collector) download(ctx context.Context, via ops.Sender, q ops.BundleRequest) ([]byte, error) {
+	// An error of the first reply may come with content, so go on, and return the error at the end.
 	f, problem := c.ask(ctx, via, q)
 	packed := f.Gzip
 	// A reply has a Handle as long as more parts follow.

@@ -20,17 +20,19 @@ import (
 // StateReporter or the node is the only one. Admin.FoundGroup brings existing state into a cluster.
 var ErrForeignState = errors.New("the state machine has state that this node did not write")
 
-// errMayBeOwn accompanies ErrForeignState at a bootstrapping node that may really be a member which
-// has lost its data directory. Only its peers can tell it so, and therefore Open must not fail.
+// errMayBeOwn accompanies ErrForeignState at a node that is bootstrapping, but may really be a
+// member which has lost its data directory. The state would then be its own. The node can learn
+// that only from its peers, so Open must not fail before it has met them.
 var errMayBeOwn = errors.New("if this node has only lost its data directory, it joins again and replaces the state by itself")
 
 // StateReporter is a Durable machine that can tell whether it is empty. Implement it if its files
 // may hold data without an applied index, such as the data of an earlier program. Without it, a
 // node cannot refuse such data. The node can only keep a copy in Dir/machines, and log an error if
-// other replicas began with less.
+// other replicas began with less data.
 //
-// A StateReporter is also refused if its state has outlived the data directory. The state of any
-// other machine is copied and replaced in that case.
+// A StateReporter is also refused if it has applied commands but the node's data directory, with
+// the log and the record of ownership, has been lost. The state of any other machine is copied and
+// replaced in that case.
 type StateReporter interface {
 	Durable
 	// HasState reports whether the machine held any data when it was created. It is called after
@@ -39,8 +41,12 @@ type StateReporter interface {
 }
 
 // takeOwnership decides whether the node may write, and so also erase, the state of the Durable
-// machine m. applied is the index that m reports, and shared says that another group has the same
-// machine. There are three outcomes:
+// machine m. Such a machine keeps its state in its own files, which may hold data that did not come
+// from this node's log and that must not be destroyed. So the node keeps a record of ownership in
+// its data directory, which lists the groups whose state it has written.
+//
+// applied is the index that m reports, and shared says that another group has the same machine.
+// There are three outcomes:
 //   - The state is this node's own, or empty: the node records that it owns the state.
 //   - The state is foreign: the machine is refused, and the state stays untouched (refuseState).
 //   - Its origin is uncertain: the node keeps a copy, and then takes ownership (copyState).
@@ -49,13 +55,15 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 	log, hasLog := h.store.State(id)
 	// isOwner says that this node has recorded earlier that it writes this group's state.
 	isOwner := ownership.Has(id)
-	// unwritten says that this node cannot have written any of the state.
+	// unwritten says that this node cannot have written any of the state. Either it has neither a
+	// log nor a record of ownership, or its log shows that nothing was ever applied.
 	unwritten := !hasLog && !isOwner || hasLog && h.neverApplied(&log)
 	snapshot, _, _ := h.snapshotStore.Newest(id)
 	// ahead says that the state goes beyond both the log and the snapshot.
 	ahead := hasLog && log.Err == nil && applied > max(log.Last, snapshot.Index)
-	// fromBackup says that the data directory may come from Restore. At the first start, no other
-	// directory has logs with a history.
+	// fromBackup says that the data directory may have been made by Restore: this is the node's
+	// first start, and it does not own the state yet. It matters only if the log has commands,
+	// which at a first start is possible only in a restored directory.
 	fromBackup := !isOwner && h.incarnation == 1
 	reporter, isReporter := m.(StateReporter)
 	switch {
@@ -78,22 +86,27 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 			return h.refuseState(id, m, applied)
 		}
 	case applied > 0 && unwritten:
-		// The machine has applied commands, but not from this log. Up to this replica's join index,
-		// they may come from an earlier replica on this node whose log is lost, so a copy is
-		// enough. The state is foreign if it is later than that, or if a StateReporter's state has
-		// outlived the record of ownership.
+		// The machine has applied commands, but not from this log. SinceOf is the index at which
+		// this replica was added to the group. Commands up to there may have been applied by an
+		// earlier replica on this node whose log is lost, so it is enough to keep a copy. The state
+		// is foreign if it is later than that index. It also counts as foreign if the machine is a
+		// StateReporter and the record of ownership is gone.
 		if applied > h.catalogGroup(id).SinceOf(h.NodeID()) || isReporter && !isOwner {
 			return h.refuseState(id, m, applied)
 		}
 		return h.copyState(id, m, applied, true /* required */)
 	case unwritten || fromBackup || ahead:
-		// The origin of these states is uncertain, but refusing them would stop correct programs
-		// and repairs. A state may be ahead of the log because the disk has lost writes.
+		// The origin of the state is uncertain, but a refusal would stop correct programs and
+		// repairs:
+		//   - If it is unwritten, the machine has applied nothing and cannot say whether it
+		//     is empty.
+		//   - If the directory is from a backup, the machine's files may or may not belong to it.
+		//   - If the state is ahead of the log, the disk may just have lost writes to the log.
 		return h.copyState(id, m, applied, false /* required */)
 	}
 
-	// A full disk must not stop the replica. It is safe to go on without the record, because the
-	// node then erases less, never more.
+	// A full disk must not stop the replica, so a failure is only logged. It is safe to go on
+	// without the record of ownership, because the node then erases less, never more.
 	if !isOwner {
 		if err := ownership.Acquire(id, machinestate.UnknownSize); err != nil {
 			h.log.Warn("it could not be recorded that this node writes the state of a group", "group", id, "error", err)
@@ -102,8 +115,9 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 	return nil
 }
 
-// refuseState returns ErrForeignState with advice. It releases ownership, so that no later replica
-// erases the state as an orphan.
+// refuseState returns ErrForeignState with advice. It also deletes the record of ownership, because
+// a later replica of the group would otherwise take the state for this node's leftovers and
+// erase it.
 func (h *Host) refuseState(id GroupID, m Durable, applied Index) error {
 	err := fmt.Errorf(
 		"%w (%T of group %d, applied index %d), and it is left untouched: if groups share a file, give each its own; "+
@@ -122,7 +136,8 @@ func (h *Host) refuseState(id GroupID, m Durable, applied Index) error {
 }
 
 // neverApplied reports whether a replica's files prove that its machine was never given a command
-// or a snapshot.
+// or a snapshot. They prove nothing if there is a snapshot, if the log is damaged or has been
+// shortened, or if a restore of a snapshot is on record.
 func (h *Host) neverApplied(log *wire.GroupState) bool {
 	_, has := h.snapshotFiles.Newest(log.Group)
 	if has || log.Err != nil || log.First > 1 || h.restores.Of(log.Group).Index != 0 {
@@ -160,9 +175,10 @@ func (h *Host) copyState(id GroupID, m Durable, applied Index, required bool) er
 		// A lack of resources or an I/O error may pass, so the caller tries again later.
 		return err
 	case err != nil && required:
-		// err is not wrapped, because ErrDamaged in it would start a repair
+		// err is not wrapped. It may be ErrDamaged, which would start a repair of the
+		// refused state.
 		return fmt.Errorf("%w; no copy of it could be kept: %v", h.refuseState(id, m, applied), err)
-	case err != nil: // a damaged machine must still be repaired
+	case err != nil: // Go on without a copy, so that a damaged machine can be repaired.
 		h.log.Warn("no copy could be kept of the state that a machine began with", "group", id, "error", err)
 		size = machinestate.UnknownSize
 	case applied > 0:
@@ -213,7 +229,8 @@ func (h *Host) watchInitialStates() {
 }
 
 // compareInitial logs an error if another voter began with less state. The replica stays in
-// service, because two versions of a program may also write an empty state differently.
+// service, because the cause may be harmless: two versions of a program may write an empty state
+// differently. done is false if a voter has not answered, so that the comparison must be repeated.
 func (h *Host) compareInitial(id GroupID, own initialState) (done bool) {
 	ctx, cancel := context.WithTimeout(h.ctx, h.cfg.ElectionTimeout)
 	defer cancel()

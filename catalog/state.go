@@ -10,10 +10,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ownRecords are the keys of the records that differ between nodes, apart from the format.
+// A View is stored as a few records, each under a key and each with one part of the View. This file
+// says which keys exist, and converts between a View and the bodies of those records.
+//
+// The record keyFormat is always there. It is the only one until the node has been bootstrapped or
+// has joined a cluster (View.Born). The others are either shared, which means that they are group
+// 0's replicated state, or the node's own.
+//
+// ownRecords are the keys of the node's own records, which differ between nodes.
 var ownRecords = []string{keyIdentity, keyNode}
 
-// sharedRecords returns the keys of group 0's state, in the order of AppendShared.
+// sharedRecords returns the keys of the records that hold group 0's replicated state.
+// View.AppendShared encodes them in this order.
 func (s *View) sharedRecords() []string {
 	keys := []string{keySettings, keyTopology, keyGroups, keyRouting, keyProgress, keyTokens, keyImports}
 	if s.UsesKeyspaces {
@@ -30,10 +38,12 @@ func (s *View) allRecords() []string {
 	return slices.Concat([]string{keyFormat}, ownRecords, s.sharedRecords())
 }
 
-// stateRecords returns the records of s with all groups in one, as parseState reads them.
+// stateRecords returns the records of s in the form that parseState reads, in which the record
+// keyGroups holds all groups. (In the file each group has a record of its own: see table.go.)
 func stateRecords(s *View) records { return recordsWith(s, s.appendRecord(nil, keyGroups)) }
 
-// recordsWith returns the records of s with groups as the body of keyGroups.
+// recordsWith returns the records of s, but uses the argument groups as the body of the record
+// keyGroups.
 func recordsWith(s *View, groups []byte) records {
 	r := records{}
 	for _, key := range s.allRecords() {
@@ -98,7 +108,8 @@ type (
 	}
 )
 
-// part returns, for the codec, the part of s that is stored under key.
+// part returns a pointer to the part of s that is stored under key, through which the codec reads
+// or writes it. record.AtMost wraps such a pointer with a limit on the length of a list.
 func (s *View) part(key string) any {
 	switch key {
 	case keyIdentity:
@@ -126,8 +137,11 @@ func (s *View) part(key string) any {
 	return &s.Format
 }
 
-// appendRecord appends the record of key. A node's Version and its suffixes are stored in one text,
-// which all versions read.
+// appendRecord appends the body of the record of key.
+//
+// The topology needs a conversion. A node's flags about upgrades are not stored as fields, but as
+// suffixes of its Version text, so that older releases can read the record. Node.Registered adds
+// those suffixes, and parseVersion takes them off again.
 func (s *View) appendRecord(dst []byte, key string) []byte {
 	if key != keyTopology {
 		return codec.Append(dst, s.part(key))
@@ -139,7 +153,8 @@ func (s *View) appendRecord(dst []byte, key string) []byte {
 	return codec.Append(dst, &Topology{Version: s.Topology.Version, Nodes: nodes})
 }
 
-// readRecord reads what appendRecord appends. That part of s must be zero.
+// readRecord reads the body that appendRecord has written for key into s. The part of s that
+// belongs to key must still be zero.
 func (s *View) readRecord(r *wire.Reader, key string) {
 	codec.Read(r, s.part(key))
 	if key == keyTopology {

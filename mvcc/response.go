@@ -12,15 +12,16 @@ import (
 
 const (
 	// pairFraming bounds the tag and length before a pair in a response, and responseTail the
-	// fields that follow the pairs. Both count towards the limit of a command's response, so they
-	// are part of the format.
+	// fields that follow the pairs. Both count towards the limit of a command's response, and so
+	// decide whether the command is refused. They must never change, or replicas of different
+	// versions would decide differently.
 	pairFraming  = 5
 	responseTail = 32
 	// A query's buffer grows by copying until the response has maxRegrown bytes. Beyond that, the
 	// rest is only measured, and the query runs again with a buffer of the right size.
 	maxRegrown = 1 << 20
-	// maxLeaf is about the size of the largest leaf of the file. Copying a pair needs its leaf
-	// in memory.
+	// maxLeaf is about the size of the largest leaf of the tree in the keyspace's file. Copying a
+	// pair needs its leaf in memory.
 	maxLeaf = 2 << 20
 	// minGaps is how many gaps appendManyPairs fills at a time if there is no memory for more.
 	minGaps = 4096
@@ -29,15 +30,21 @@ const (
 	minSortedPairs = 64
 )
 
-// responseBuilder is the part of a draft that builds responses.
+// responseBuilder is the part of a draft that builds responses. A draft is the working copy of the
+// keyspace's state on which a command or a query runs. Most of a large response consists of pairs.
+// A pair is a key with its value, stored in the protobuf encoding that a response needs. A hit is a
+// key that a request has matched, and gives the size of its pair and the position of the record
+// that holds the pair.
 //
 // The length of a response decides whether a command is refused, so it must be known on every
 // replica, however little memory that has. Its content is optional. So an operation first measures
-// what it would append, and calls reserveResponse. If there is no memory, it leaves its pairs out
-// and only their length is counted. A command then takes effect without a response. A query runs a
-// second time, with a buffer of the length that the first has found.
+// what it would append, and calls reserveResponse, which asks the draft's meter for the memory. If
+// there is none, the operation leaves its pairs out and only their length is counted. A command
+// then takes effect without a response. A query runs a second time, with a buffer of the length
+// that the first run has found.
 type responseBuilder struct {
-	// out is the current response. It lies at the start of a buffer whose rest later responses use.
+	// out is the current response. It lies at the start of a buffer, and later responses use the
+	// rest of that buffer.
 	out      []byte
 	outLimit int // the greatest length that the response may have
 	skipped  int // bytes that belong to the response, but were left out
@@ -52,9 +59,11 @@ func (d *draft) beginResponse(limit int) {
 	d.skipped = 0
 }
 
-// endResponse returns the current response, or the refusal if err is one. It leaves the rest of the
-// buffer to the next response. A response begins with one byte for the refusal, 0 for none, and
-// eight for the revision.
+// endResponse returns the current response. If err is a mvccwire.Refusal, it returns a response
+// with only that refusal instead. It leaves the rest of the buffer to the next response.
+//
+// Every response begins with a head (AnswerHead) of one byte for the refusal, 0 for none, and eight
+// bytes for the revision.
 func (d *draft) endResponse(err error) []byte {
 	response := slices.Clip(d.out)
 	if refusal, refused := err.(mvccwire.Refusal); refused {
@@ -68,7 +77,9 @@ func (d *draft) endResponse(err error) []byte {
 	return response
 }
 
-// encodedSize is the size of the items of a repeated field.
+// encodedSize is the size of the items of a repeated field. For stored pairs, the size that counts
+// towards the limit is a little higher than the encoded one, because it uses the bounds pairFraming
+// and responseTail.
 type encodedSize struct {
 	bytes   int64 // as they are encoded
 	counted int64 // as they count towards the limit
@@ -78,7 +89,8 @@ type encodedSize struct {
 // for a field number below 16, the varint of the length, and the content.
 func fieldBytes(size int64) int64 { return 1 + int64(bits.Len64(uint64(size)|1)+6)/7 + size }
 
-// addPair adds a stored pair, and addField anything else.
+// addPair adds a stored pair of that size. addField adds an item of any other list, which counts
+// with exactly its encoded length.
 func (e *encodedSize) addPair(size int64) {
 	e.bytes += fieldBytes(size)
 	e.counted += size + pairFraming
@@ -112,8 +124,9 @@ func (d *draft) reserveResponse(e encodedSize) (build bool, err error) {
 		return true, nil
 	case d.isQuery && len(d.out) > maxRegrown: // measure the rest, and run the query again
 	case d.grow(max(needed+needed/128, min(2*len(d.out), d.outLimit))):
-		// The buffer doubles, up to the limit. It always has a little (1/128) to spare, because a
-		// transaction puts a few bytes around each response.
+		// The buffer was doubled, up to the limit, or grown to the needed size if that is more. In
+		// the latter case it has a little (1/128) to spare, because a transaction puts a few bytes
+		// around the response of each operation.
 		return true, nil
 	}
 	d.skipped += int(e.bytes)
@@ -157,7 +170,8 @@ func (d *draft) appendPairs(field int, hits []hit) error {
 	switch {
 	case !build:
 	case e.counted > chunkBytes/2:
-		// Pairs of this total size would flood the cache, so peekRecord reads them past it.
+		// The pairs take more than half a megabyte, and would push everything else out of the cache
+		// of the file. peekRecord reads them without adding them to the cache.
 		d.appendManyPairs(field, len(hits), slices.Values(hits), d.peekRecord)
 	case len(hits) >= minSortedPairs:
 		d.appendManyPairs(field, len(hits), slices.Values(hits), d.record)
@@ -169,12 +183,15 @@ func (d *draft) appendPairs(field int, hits []hit) error {
 	return err
 }
 
-// gap is the position in a response where a stored pair belongs.
+// gap is the place in a response where a stored pair belongs. position says where the pair is in
+// the keyspace's history (a revision, and the number of the change within it), and at is the offset
+// in the response.
 type gap struct {
 	position
 	at int
 }
 
+// gapBytes is the size of a gap in memory.
 const gapBytes = 24
 
 // appendManyPairs appends count pairs for which reserveResponse has made room. The hits come in the

@@ -15,8 +15,16 @@ import (
 	"flotilla/mvcc/internal/tree"
 )
 
-// A file that cannot be used is renamed, because it may be the last copy of most of its keys. These
-// suffixes follow fileSuffix.
+// A keyspace's file that cannot be used is set aside: it is renamed and not deleted, because it may
+// be the last copy of most of its keys. The replica is then rebuilt in a new file, the replacement.
+// There are two reasons for this:
+//
+//   - The file is damaged. The Store lists its group among the Leftovers, until the Store's owner
+//     calls DropLeftovers because the replacement has caught up.
+//   - The file is foreign, which means that it belongs to another cluster or group.
+//
+// A group's file is named by the group's number and fileSuffix. These suffixes are added to
+// that name.
 const (
 	// damagedSuffix marks a damaged file until it is repaired or replaced. If the replacement is
 	// damaged before it is complete, it gets damagedAgainSuffix, and each later damaged replacement
@@ -28,7 +36,8 @@ const (
 	foreignSuffix = ".foreign-"
 )
 
-// parseName returns the group in the name of a file, and what follows fileSuffix.
+// parseName returns the group in the name of a file, and what follows fileSuffix. ours is false if
+// the name is not that of a keyspace's file.
 func parseName(file string) (g flotilla.GroupID, suffix string, ours bool) {
 	number, suffix, ours := strings.Cut(file, fileSuffix)
 	n, err := strconv.ParseUint(number, 10, 64)
@@ -38,8 +47,9 @@ func parseName(file string) (g flotilla.GroupID, suffix string, ours bool) {
 // SetAside is Close for a replica that is to be rebuilt. Its file becomes one of the Leftovers,
 // even if that is intact.
 func (m *Machine) SetAside() error {
-	// Mark the file as suspect, so that Close keeps it. After any other failure, the machine is
-	// closed or its file is suspect already.
+	// Close keeps a file that is marked as suspect of damage. Set that mark if the machine is
+	// healthy or has only panicked (guard.Aborted). After any other failure, the machine is closed
+	// or its file is suspect already.
 	if err := m.failure(); err == nil || guard.Aborted(err) {
 		m.store.setSuspect(m.group, errors.New("its replica is rebuilt"))
 	}
@@ -58,6 +68,7 @@ func (s *Store) setAsideDamaged(g flotilla.GroupID, why error) error {
 		return err
 	}
 	s.leftovers[g] = true
+	// Remember damage that no checksum shows, such as a missing entry.
 	if tree.Incoherent(why) {
 		s.incoherent[g] = true
 	}

@@ -26,12 +26,13 @@ import (
 // docs/internals/adr/0004 has the full argument.
 
 // ProposeChange appends set to the leader's log and returns the entry's index and term. The set
-// takes effect on each node in ApplyChange. If it moves more than one voter, it enters a joint
-// configuration, which the leader then leaves automatically.
+// takes effect on each node in ApplyChange. If it adds or removes more than one voter, it enters a
+// joint configuration, which the leader then leaves automatically.
 //
-// Refusals are those of Propose, and: CodeBadRequest for an illegal set, with a sentinel of package
-// membership as cause; CodeConflict if the set was meant for another membership; CodeOverloaded if
-// it may be retried later.
+// It refuses a set for the same reasons as Propose, and also with:
+//   - CodeBadRequest if the set is illegal. The cause is an error variable of package membership.
+//   - CodeConflict if the set was meant for another membership.
+//   - CodeOverloaded if the set may be retried later.
 func (c *Core) ProposeChange(set wire.ChangeSet) (wire.Index, wire.Term, error) {
 	if err := c.checkCanPropose(); err != nil {
 		return 0, 0, err
@@ -93,8 +94,10 @@ func (c *Core) whyChangeMustWait() string {
 	case c.commit < c.lead.termStart:
 		return "no entry of this term is committed yet: try again"
 	case len(c.apply.changes) > 0 || c.apply.handedOut < c.apply.lastAtStart:
-		// Entries that were in the log at the start may hold a change that the core has not seen
-		// yet.
+		// c.apply.changes lists the changes that have not taken effect. But the core has not read
+		// the entries that were in the log when it started (up to lastAtStart). It finds the
+		// changes among those only as it hands them out to the host to be applied. Until then, any
+		// of them may be a change.
 		return "an earlier change of the membership has not taken effect yet: try again"
 	}
 	return ""
@@ -127,15 +130,16 @@ func (c *Core) checkAvailability(next *wire.Membership) error {
 		// No majority would exist without the new voters, and their logs are still empty.
 		return c.deny(wire.CodeBadRequest, "add new voters as learners first, and promote them when they have caught up")
 	case !stays && len(c.membership.Voters) <= 2:
-		// If we left before the other voter learned that the change is committed, it would wait for
-		// our vote forever.
+		// The change removes this leader from a group of two voters. If it left before the other
+		// voter had learned that the change is committed, that voter would still need the leader's
+		// vote, and wait for it forever.
 		return c.deny(wire.CodeBadRequest, "hand leadership to the other voter first")
 	}
 	return nil
 }
 
-// shouldLeaveJoint reports whether the joint configuration in effect is to be left now. It is not
-// during a transfer of leadership, because the next leader can leave it as well.
+// shouldLeaveJoint reports whether this leader should now propose to leave the joint configuration.
+// It does not do so during a transfer of leadership, because the next leader can do it as well.
 func (c *Core) shouldLeaveJoint() bool {
 	return c.role == Leader && c.membership.Joint() && c.lead.transfer.to == wire.NoNode && c.whyChangeMustWait() == ""
 }
@@ -148,8 +152,10 @@ func (c *Core) leaveJoint() {
 	}
 }
 
-// unappliedChange reports whether a committed change may not have taken effect here yet. Committed
-// entries restored at start count as possible changes until they are handed out.
+// unappliedChange reports whether a committed change may not have taken effect here yet. That is so
+// if a known change is committed. It is also so while committed entries from before the core's
+// start have not been handed out, because the core has not read those, and any of them may be
+// a change.
 func (c *Core) unappliedChange() bool {
 	a := &c.apply
 	return a.handedOut < min(c.commit, a.lastAtStart) || (len(a.changes) > 0 && a.changes[0] <= c.commit)
@@ -229,8 +235,8 @@ func (c *Core) reevaluateRole() {
 		// The leader of a rescue (rescue.go) leads even if it is no voter yet.
 		c.syncFollowers()
 	case c.role == Leader && !c.membership.IsVoter(c.self):
-		// We are removed or demoted. The others should know that it is committed before we stop
-		// sending (thesis section 4.2.2).
+		// This leader has been removed or demoted. Before it steps down, it tells the others that
+		// the change is committed (thesis section 4.2.2).
 		c.syncFollowers()
 		c.sendHeartbeats()
 		c.replicate()

@@ -8,13 +8,18 @@ import (
 )
 
 // FirstLeader returns the node whose replica of g should campaign as soon as it starts, or NoNode.
-// That saves a hand-over later. In a large new cluster the choice rotates from group to group, as
-// it will in the first plans.
+// Normally that is the group's preferred leader, g.Leader, so that the leadership need not be
+// handed over to it later.
+//
+// The groups of a new cluster have no preferred leader yet. If that cluster has very many groups
+// (Large), the choice rotates through the voters from group to group, as it will in the
+// first plans.
 func FirstLeader(v *catalog.View, g *catalog.Group) wire.NodeID {
 	if g.Leader != wire.NoNode || len(g.Voters) == 0 || !Large(v) {
 		return g.Leader
 	}
-	// Readiness waits for group 0's election, so that must not queue behind all the others.
+	// A node is not ready until group 0 has a leader. So group 0 also gets a first leader, or its
+	// election would queue behind those of all other groups.
 	if g.ID == wire.MetadataGroup {
 		return g.Voters[0]
 	}
@@ -22,16 +27,25 @@ func FirstLeader(v *catalog.View, g *catalog.Group) wire.NodeID {
 	return g.Voters[(g.ID-1)%wire.GroupID(len(g.Voters))]
 }
 
-// planLeaders gives each data group that is not moving a preferred leader among its eligible
-// voters. A leader that is still eligible is replaced in two cases: by a voter with a lower
-// leaderPenalty, or by a voter that leads fewer groups, unless that would make the two nodes'
-// work uneven.
+// planLeaders gives each data group a preferred leader among its eligible voters, which are those
+// whose nodes may be given replicas. It skips a group that is moving, that is, whose members differ
+// from the wanted ones, unless this plan changes the group anyway.
+//
+// A group without an eligible preferred leader always gets the best voter. A leader that is still
+// eligible is replaced in only two cases:
+//
+//   - Another voter has a lower leaderPenalty.
+//   - Another voter leads at least two groups fewer (leadsMore), and the move would not make the
+//     nodes' measured work uneven (keepsBalance).
+//
+// One plan makes at most p.limits.leaders such replacements.
 func (p *planner) planLeaders() {
 	moved := 0
 	for i := range p.data {
 		g := &p.data[i]
 		// A group that this plan changes anyway can get a new leader in the same command. Any other
-		// group needs a command of its own, and must be able to take one.
+		// group needs a command of its own. Skip it if it is moving, if the plan has reached its
+		// limit of commands, or if the catalog would refuse the command.
 		if !g.changed && (g.moving || !p.mayChangeMore() || p.wantsRemoved(g)) {
 			continue
 		}
@@ -56,8 +70,8 @@ func (p *planner) planLeaders() {
 	}
 }
 
-// wantsRemoved reports whether g is wanted on a node that has been removed. PlaceGroup refuses such
-// a group.
+// wantsRemoved reports whether g is wanted on a node that has been removed. The catalog refuses the
+// command PlaceGroup for such a group.
 func (p *planner) wantsRemoved(g *plannedGroup) bool {
 	removed := func(n wire.NodeID) bool {
 		node := p.nodeTable.find(n)
@@ -66,8 +80,8 @@ func (p *planner) wantsRemoved(g *plannedGroup) bool {
 	return slices.ContainsFunc(g.voters, removed) || slices.ContainsFunc(g.learners, removed)
 }
 
-// leaderPenalty is 0 for a node that is well suited to lead g. It is higher for a node outside the
-// leader zones, and higher still for a dead node.
+// leaderPenalty is 0 for a node that is well suited to lead g. A node outside the zones in which
+// g's leader should be gets 1. A dead node gets 2 more, so that it ranks behind every living one.
 func (p *planner) leaderPenalty(g *plannedGroup, node *nodeLoad) int {
 	return 2*boolToInt(node.dead) + boolToInt(!p.mayLead(g, node))
 }

@@ -35,9 +35,15 @@ const secretBytes = 24
 // maxHosts bounds the names in a request for a certificate.
 const maxHosts = 16
 
-// JoinToken lets a node without a certificate get one. The cluster stores only the hash of its
-// secret. The token also names the cluster's CA, so the bearer can authenticate a member before it
-// sends the secret.
+// JoinToken lets a node without a certificate get one, in these steps:
+//
+//  1. A member makes the token, and the cluster stores only the hash of its secret. An operator
+//     gives the token's Text to the new node.
+//  2. The new node dials a member. The token has the hash of the cluster's CA certificate (it
+//     "names" the CA), so the node can authenticate the member before it reveals the secret (TLS).
+//  3. The node sends the secret and a request for a certificate (NewRequest), which is answered
+//     with Authority.SignNode.
+//  4. The node checks the answer and stores it (Request.WriteDir).
 type JoinToken struct {
 	secret []byte
 	caHash [sha256.Size]byte
@@ -99,7 +105,8 @@ func HashSecret(secret []byte) [32]byte {
 func (t *JoinToken) Names(ca *x509.Certificate) bool { return sha256.Sum256(ca.Raw) == t.caHash }
 
 // TLS returns the configuration for dialling a member with this token. The member must be signed by
-// the CA that the token names, and present it.
+// the CA that the token names, and must send that CA's certificate along with its own. The standard
+// verification is off because the CA is not known beforehand, and VerifyConnection replaces it.
 func (t *JoinToken) TLS(cluster string) *tls.Config {
 	conf := &tls.Config{
 		MinVersion:         tls.VersionTLS13,
@@ -283,8 +290,9 @@ func checkHosts(names []string, ips []net.IP) error {
 	return nil
 }
 
-// plausibleHost accepts names of letters, digits, dots, hyphens, and underscores, which names of
-// containers have.
+// plausibleHost reports whether h is a host name, and not an IP address. It may consist of letters,
+// digits, dots, hyphens and underscores. Underscores are allowed because the names of containers
+// have them.
 func plausibleHost(h string) bool {
 	if _, err := netip.ParseAddr(h); err == nil || h == "" || len(h) > 253 {
 		return false

@@ -9,13 +9,21 @@ import (
 	"flotilla/raft/wire"
 )
 
-// fallback searches for another way to restore a moment when a piece is damaged or unreadable. A
-// chain (a base and the changes after it) can often be replaced by one from another base, or with
-// overlapping changes.
+// fallback searches for another way to restore a keyspace when a part of its backup is damaged or
+// unreadable.
 //
-// The target chain is chosen first, from all pieces, and every alternative is measured against it.
-// Otherwise a keyspace whose last piece is damaged would seem to end before that piece, and one
-// whose only base is damaged would be replaced by an earlier keyspace of its name.
+// A keyspace's history in the bucket consists of pieces. A piece is either a base, which is a whole
+// state, or a run of changes. It covers the log indexes after From up to To, and the times from
+// First to Last. A chain is a base and the changes that follow it without a hole. The moment is the
+// time or the revision to restore, or zero for the latest state.
+//
+// The target chain is chosen first, from all pieces. If one of its pieces turns out to be bad,
+// avoid takes that piece out, and next builds a chain from the remaining ones. That often works,
+// because there are several bases, and changes may overlap.
+//
+// Every such alternative is measured against the target chain. Otherwise a keyspace whose last
+// piece is damaged would seem to end before that piece, and one whose only base is damaged would be
+// replaced by an earlier keyspace of its name.
 type fallback struct {
 	target chain
 	moment Moment
@@ -30,7 +38,8 @@ type fallback struct {
 // bases and overlapping changes of the history.
 //
 // If no chain reaches m, the error is a *pieceError, and the state is the furthest that can be
-// recovered, or nil. If the error is errClock, the state is the one that the recorded times select.
+// recovered, or nil. The error errClock says that the times recorded in the backup are in doubt, so
+// that the state may not be the one at m. The state that those times select is returned with it.
 func (r *Reader) replayWithFallback(
 	ctx context.Context,
 	history *keyspaceHistory,
@@ -40,8 +49,8 @@ func (r *Reader) replayWithFallback(
 	search := fallback{target: target, moment: m, usable: *history}
 	for c, found := target, true; found; c, found = search.next() {
 		times := newTimeline(history)
-		// stopped says that the replay has met the moment. Otherwise it has run to the end of the
-		// chain, which may be too early.
+		// stopped says that the replay has ended at a command that lies after the moment. Otherwise
+		// it has run to the end of the chain, which may be before the moment.
 		s, stopped, err := r.replay(ctx, c, m, target.base.To, times)
 		if f, ok := errors.AsType[*pieceError](err); ok {
 			search.avoid(f)
@@ -53,6 +62,8 @@ func (r *Reader) replayWithFallback(
 			return s, errors.Join(search.faults...)
 		}
 
+		// The backup has nothing later if the replay has reached the end of the target chain, and
+		// no piece lies beyond a gap after that chain.
 		s.Latest = !stopped && target.afterGap == nil && c.end.To >= target.end.To
 		for _, f := range search.faults {
 			s.Avoided = append(s.Avoided, fmt.Sprintf(
@@ -74,7 +85,7 @@ func (r *Reader) replayWithFallback(
 	return nil, errors.Join(search.faults...)
 }
 
-// avoid replaces the piece that has failed by its intact sections.
+// avoid replaces the piece that has failed by those of its sections that are intact.
 func (f *fallback) avoid(failure *pieceError) {
 	others := slices.DeleteFunc(slices.Clone(f.usable.pieces), func(p piece) bool {
 		return p.id() == failure.piece
@@ -84,13 +95,14 @@ func (f *fallback) avoid(failure *pieceError) {
 	f.faults = append(f.faults, failure)
 }
 
-// next returns the chain from the newest usable base that has nothing later than the moment. No
-// older base leads further.
+// next returns the chain from the newest usable base that has nothing later than the moment. Older
+// bases need no trial, because a chain from one of them would end no later.
 func (f *fallback) next() (chain, bool) {
 	reachedIndex := f.reachedIndex()
 	for _, base := range slices.Backward(f.usable.ofKind(kindBase)) {
-		// A base qualifies by its index, if the keyspace had reached that by the moment. Or it
-		// qualifies by its own time or revision, if it lies within the target chain.
+		// There are two proofs that a base is not later than the moment. Either the keyspace had
+		// already reached the base's index by the moment. Or the base's own time or revision is not
+		// after the moment, and the base lies within the target chain.
 		if base.To <= reachedIndex || base.To <= f.target.end.To && !f.moment.precedes(base) {
 			return f.usable.chainFrom(base), true
 		}
@@ -98,7 +110,9 @@ func (f *fallback) next() (chain, bool) {
 	return chain{}, false
 }
 
-// reachedIndex returns an index that the keyspace had reached by the moment.
+// reachedIndex returns a log index that the keyspace had certainly reached by the moment. It is the
+// end of the last piece of the target chain that was complete by the moment's time. For a moment
+// without a time it is the index of the target's base.
 func (f *fallback) reachedIndex() wire.Index {
 	index := f.target.base.To
 	for _, p := range f.target.changes {
@@ -118,7 +132,9 @@ func (f *fallback) reachesMoment(c chain, s *State) bool {
 	case m.Time.IsZero():
 		return m.Revision > 0 && s.Revision == m.Revision
 	}
-	// c ends early. That is harmless if the next command, in a bad piece, came after the moment.
+	// c ends before the target chain does. That is harmless if the next command came after the
+	// moment. That command is in a bad piece, whose first time is still known. c must also have
+	// reached the target's base, since the moment is not before that.
 	return c.end.To >= f.target.base.To && slices.ContainsFunc(f.bad, func(p piece) bool {
 		return p.Kind == kindChanges && p.From <= c.end.To && c.end.To < p.To && f.moment.precedes(p)
 	})

@@ -24,17 +24,29 @@ const (
 	// one call.
 	gossipTimeout = time.Second
 	perGossip     = 4096
-	// positionsFile keeps the positions over a restart of all nodes. Without it, every keyspace
-	// would need a new base then.
+	// positionsFile keeps the positions over a restart of all nodes. Without it, no node would know
+	// where to continue after such a restart, and every keyspace would need a new base (a full copy
+	// in the bucket).
 	positionsFile = "backup-positions"
 	// storeInterval is how often that file is written while positions change.
 	storeInterval = 30 * time.Second
 )
 
-// gossip shares positions between nodes. A position says how far a group has been shipped, and
-// every node needs it to continue when it becomes the group's leader. A gossip is the request and
-// the reply of gossipService, and the content of positionsFile. Wanted lists the groups whose
-// positions the sender asks for.
+// gossip is a message that shares positions between nodes.
+//
+// The leader of a group ships it, that is, uploads its commands to the bucket. The group's position
+// says up to which log index that has been done. Any node may become the leader and must then
+// continue from there, so every node keeps all positions in its tracker. They get there in
+// three ways:
+//
+//   - A node that has shipped something sends the new positions to the others (announce).
+//   - A node that lacks positions asks for them, by listing their groups in Wanted
+//     (fetchPositions).
+//   - A node that starts reads the positions that it has stored in positionsFile.
+//
+// A gossip serves as the request, the reply, and the content of that file. Series identifies the
+// run of the backup, with one location and one set of keys, to which the positions belong. The
+// tracker ignores positions of another series.
 type gossip struct {
 	Series    uint64
 	Positions []position
@@ -93,9 +105,9 @@ func (s *Shipper) serveGossip(_ context.Context, _ flotilla.NodeID, g gossip) (g
 			reply.Positions = append(reply.Positions, p)
 		}
 		if m := s.node.Store().Lookup(id); m != nil && known {
-			// Commands that arrived in a Raft snapshot were never reported to the tracker. If the
-			// replica is ahead of the position, tell the tracker now that the group may have
-			// something to ship.
+			// The tracker normally hears of each command as the local replica applies it, but not
+			// of commands that arrived in a Raft snapshot. So if the replica is ahead of the
+			// position, call markOpen, which makes the next round of shipping check the group.
 			if index, _ := m.Latest(); index > p.Index {
 				s.tracker.markOpen(id, time.Now().UnixMilli())
 			}
@@ -104,8 +116,9 @@ func (s *Shipper) serveGossip(_ context.Context, _ flotilla.NodeID, g gossip) (g
 	return reply, nil
 }
 
-// storedPositions is the content of positionsFile. A position that is too high would leave a hole
-// in the backup, hence the checksum.
+// storedPositions is the content of positionsFile. Gossip is an encoded gossip, and CRC its
+// checksum. The checksum matters, because a position that damage has raised would leave a hole in
+// the backup.
 type storedPositions struct {
 	Format  uint8
 	Cluster wire.ClusterID
@@ -113,8 +126,8 @@ type storedPositions struct {
 	CRC     uint32
 }
 
-// loadPositions reads positionsFile. If that fails, the peers know the positions, or else new bases
-// are made.
+// loadPositions reads positionsFile. A failure is only logged: the node then gets the positions
+// from its peers, and if they lack them too, it ships new bases.
 func (s *Shipper) loadPositions() {
 	b, err := os.ReadFile(filepath.Join(s.dir, positionsFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -140,14 +153,16 @@ func (s *Shipper) loadPositions() {
 	}
 }
 
-// positionsFileState says which version of the tracker positionsFile has, and since when.
+// positionsFileState describes what was last written to positionsFile, and when. version is the
+// tracker's count of changes at that time.
 type positionsFileState struct {
 	series, version uint64
 	at              time.Time
 }
 
-// storePositions writes positionsFile if it is outdated, and returns the file's new state. It
-// writes at most once in storeInterval, except on the last call and on the first call of a series.
+// storePositions writes positionsFile if it is outdated, and returns the file's new state. was is
+// the result of the previous call. It writes at most once in storeInterval, unless the series has
+// changed or the caller says with last that it will not call again.
 func (s *Shipper) storePositions(was positionsFileState, last bool) positionsFileState {
 	now := positionsFileState{series: s.series.Load(), version: s.tracker.version(), at: time.Now()}
 	if now.version == was.version || !last && now.series == was.series && time.Since(was.at) < storeInterval {

@@ -12,17 +12,19 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Auth is the state of the source's RBAC.
+// Auth is the state of the source's authentication and role-based access control (RBAC).
 type Auth struct {
 	Enabled bool
-	// Revision rises with each change of users or roles. Known is false if the source cannot safely
-	// be asked for it.
+	// Revision rises with each change of users or roles. It is valid only if Known is true. Known
+	// is false if the source is an etcd that cannot safely be asked for the revision (see
+	// authReader.auth).
 	Revision uint64
 	Known    bool
 }
 
-// Auth returns the state of RBAC. It costs etcd a log entry, unless its log has not moved since the
-// last call.
+// Auth returns the state of RBAC. etcd passes even a read of that state through its Raft log, so
+// each read adds an entry there. Therefore the last answer is reused if etcd's log has not
+// grown since.
 func (c *Client) Auth(ctx context.Context) (Auth, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (Auth, error) {
 		if s.conn.isFlotilla {
@@ -38,14 +40,17 @@ func (c *Client) Auth(ctx context.Context) (Auth, error) {
 //   - From 3.6 on, it is always safe.
 //   - At 3.5, it is safe while Auth is on. A member can be rolled back to 3.4 without notice, but
 //     that procedure needs Auth to be off.
+//
+// Otherwise auth finds out only whether Auth is on. r.before is the member's status, which has its
+// version. r.logged makes a call, and counts the log entry that the call causes.
 func (r *authReader) auth(ctx context.Context) (a Auth, _ error) {
 	minor, err := r.clusterMinor(ctx, r.before)
 	if err != nil {
 		return a, err
 	}
 
-	// At 3.5, rely on having seen Auth on within authStaysOn. Otherwise find out with
-	// harmless calls.
+	// authCache.enabled is when this connection last saw Auth on. At 3.5, assume that Auth is still
+	// on if that was less than authStaysOn ago. Otherwise find out with harmless calls.
 	safe := minor > 5 || minor == 5 && time.Since(r.conn.authCache.enabled) < authStaysOn
 	if !safe {
 		a.Enabled, err = r.isEnabled(ctx)
@@ -74,9 +79,11 @@ func authStatus(ctx context.Context, call func(context.Context, string, proto.Me
 // isEnabled finds out whether Auth is on, using only calls that etcd 3.4 knows. It tries three
 // tests in turn:
 //  1. Without the user root, Auth cannot be on.
-//  2. With Auth on, a read without a token is refused, unless the client certificate may read.
-//  3. A login tells in any case. It comes last, because etcd logs its failure and counts it for
-//     its alerts.
+//  2. With Auth on, a read without a token is refused. So a refusal shows that Auth is on. A
+//     success shows that it is off, unless there is a client certificate, which may itself allow
+//     the read.
+//  3. A login with an empty name always fails, and its error shows whether Auth is on. It comes
+//     last, because etcd logs the failure and counts it for its alerts.
 func (r *authReader) isEnabled(ctx context.Context) (bool, error) {
 	var users pb.AuthUserListResponse
 	if err := r.logged(ctx, pb.Auth_UserList_FullMethodName, &pb.AuthUserListRequest{}, &users); err != nil ||
@@ -105,8 +112,8 @@ func (r *authReader) isEnabled(ctx context.Context) (bool, error) {
 type Access struct{ Users, Roles map[string][]string }
 
 // Access reads all users and roles. That takes a call for each, so the result may mix states from
-// before and after a change. Each call costs etcd a log entry, unless its log has not moved since
-// the last time. The caller must not change the result.
+// before and after a change. Each of those calls adds an entry to etcd's log, so the last result is
+// reused if that log has not grown since. The caller must not change the result.
 func (c *Client) Access(ctx context.Context) (Access, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (Access, error) {
 		if s.conn.isFlotilla {

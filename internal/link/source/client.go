@@ -24,10 +24,11 @@ type Config struct {
 	Credentials string
 	// ClusterID is the id that every answer must have. If it is 0, the first answer sets it.
 	ClusterID uint64
-	// Tenant is the tenant id that a keyspace must have, if it tells one. With 0 any will do.
+	// Tenant is the tenant id that the source must have, if it is a keyspace of flotilla that
+	// reports one. With 0 any will do.
 	Tenant uint64
-	// Account pays for the events of watches, and bounds the size of all answers. If it is nil,
-	// nothing is counted.
+	// Account is the memory account from which the events of watches are reserved. It also bounds
+	// the size of all answers. If it is nil, nothing is counted.
 	Account *budget.Account
 	// Dial opens a connection to HOST:PORT. The default is TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
@@ -124,9 +125,10 @@ func (c *Client) String() string {
 	return strings.Join(urls, ",")
 }
 
-// do runs work at one member after the other, beginning with the preferred one. It stops when work
-// succeeds, fails for a reason that is not the member's fault, or may have had an effect. If all
-// members fail, it returns the most severe error.
+// do runs work at one member after the other, beginning with the preferred one. Each attempt is a
+// session. do stops when work succeeds, fails for a reason that is not the member's fault, or has
+// sent a request that may have had an effect (session.sent). If all members fail, it returns the
+// most severe error.
 func (c *Client) do(ctx context.Context, work func(*session) error) error {
 	var worst error
 	first := int(c.cluster.preferred.Load())
@@ -138,8 +140,8 @@ func (c *Client) do(ctx context.Context, work func(*session) error) error {
 
 		began := time.Now()
 		err := s.run(ctx, work)
-		// Let later calls begin at the next member, unless this one has only failed because the
-		// caller left it too little time.
+		// markSuspect lets later calls begin at the next member. Do not blame this member if the
+		// caller's context has ended before the member has had suspectAfter to answer.
 		if isMemberFault(err) && (!ended(ctx) || time.Since(began) >= suspectAfter) {
 			s.markSuspect()
 		}
@@ -179,7 +181,8 @@ func ended(ctx context.Context) bool {
 	return ctx.Err() != nil || ok && time.Until(deadline) <= 0
 }
 
-// maxMessage is the size of the largest answer that the account can hold.
+// maxMessage is the size of the largest answer that the account can hold. An answer is in memory
+// twice (messageCopies), encoded and decoded.
 func (c *cluster) maxMessage() int {
 	return int(min(c.cfg.Account.MaxReservation()/messageCopies, math.MaxInt32))
 }

@@ -7,14 +7,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// compareState fails the run unless our core and the reference (etcd's raft), the two halves of p,
-// have the same state and log after a step. p.before and p.now are our core's state before and
-// after the step. A departure is an intended difference, which is counted and tolerated.
+// compareState fails the run unless the two sides of p have the same state and log after a step.
+//
+// A pair is one simulated node with two sides, which get the same input: our core ("ours"), and the
+// reference, etcd's raft ("theirs"). p.before and p.now are our core's state before and after the
+// step. A departure is an intended difference between the two, which is counted and tolerated. The
+// dep variables in departures.go name and justify each one. Any other difference fails the run.
 func (w *simulation) compareState(p *pair) {
 	theirs := p.theirs.state()
 	ours := p.now
-	// While a write is pending, one side may have applied more than the other. Leave the applied
-	// index and the membership out of the comparison until then.
+	// While a write to the simulated disk is pending, one side may have applied more than the
+	// other. Leave the applied index and the membership out of the comparison until the write is
+	// done, by copying our values over theirs.
 	if p.pending() && ours.applied != theirs.applied {
 		w.countDeparture(depAppliedLater)
 		theirs.applied = ours.applied
@@ -24,8 +28,9 @@ func (w *simulation) compareState(p *pair) {
 		theirs.demoted = ours.demoted
 	}
 
-	// Next indexes may differ, so they are not compared. Only record for which followers they
-	// agreed before this step, since both sides must then send those followers the same entries.
+	// A leader's next index for a follower may differ between the sides, so it is not compared.
+	// Only record in p.inStep for which followers the sides agreed before this step, since both
+	// must then send those followers the same entries.
 	p.inStep = [maxNodes + 1]bool{}
 	for n, next := range p.before.next {
 		p.inStep[n] = next != 0 && next == p.theirNext[n]
@@ -49,8 +54,8 @@ func (w *simulation) compareLogs(p *pair) {
 		return
 	}
 
-	// low is the lowest index that either side has written. 0 means that a side has written
-	// nothing.
+	// firstChanged is the lowest index that a side has written, or 0 if it has written nothing. low
+	// is the lowest of both sides.
 	low := p.ours.firstChanged
 	if low == 0 || p.theirs.firstChanged != 0 && p.theirs.firstChanged < low {
 		low = p.theirs.firstChanged
@@ -68,8 +73,9 @@ func (w *simulation) compareLogs(p *pair) {
 }
 
 // verify updates p.verified, the index up to which p's log is known to equal its leader's. A new
-// role, term or leader voids that knowledge, and the record of reads with it. Committed entries
-// always count as verified.
+// role, term or leader voids that knowledge. It also voids the read index that p has got as a
+// follower, and the rounds of heartbeats that p's followers have answered. Committed entries always
+// count as verified.
 func (w *simulation) verify(p *pair) {
 	if p.now.role != p.before.role || p.now.term != p.before.term || p.now.lead != p.before.lead {
 		p.verified = 0
@@ -85,6 +91,8 @@ func (p *pair) verifyAppend(m *message) {
 	if m.term != p.now.term || p.now.lead != m.from {
 		return
 	}
+	// m.index and m.logTerm name the entry before the appended ones. A follower accepts the append
+	// if that entry is committed, or is in its log with that term.
 	accepted := m.index <= p.before.commit || termAt(p.ours.log, m.index) == m.logTerm
 	if accepted && int(last) <= len(p.ours.log) {
 		p.verified = max(p.verified, last)
@@ -94,7 +102,8 @@ func (p *pair) verifyAppend(m *message) {
 // compareReads checks that the reads which ended in this step ended on both sides with the same
 // index, or that a departure (an intended difference) explains why not.
 func (w *simulation) compareReads(p *pair, stim *stimulus) {
-	// Record our answers. None may be stale.
+	// Record our answers. None may be stale, that is, below asked.floor, the highest commit index
+	// of any node when the read was asked for.
 	for _, answer := range p.out[sideOurs].readResults {
 		asked := p.asked[answer.read]
 		switch {
@@ -108,7 +117,9 @@ func (w *simulation) compareReads(p *pair, stim *stimulus) {
 		w.tracef("        read %d: %d refused %v\n", answer.read, answer.index, answer.refused)
 	}
 
-	// Each answer of the reference must match one of ours.
+	// Each answer of the reference must match one of ours. There are two exceptions: our core
+	// refuses a read that the reference may answer later, and as a sole voter it waits for a commit
+	// in its term while the reference answers immediately.
 	for _, answer := range p.out[sideTheirs].readResults {
 		asked := p.asked[answer.read]
 		if asked == nil || asked.theirsDone { // asked is nil for a read from before a restart.
@@ -130,7 +141,9 @@ func (w *simulation) compareReads(p *pair, stim *stimulus) {
 		}
 	}
 
-	// Each of our answers must match one of the reference.
+	// Each of our answers must match one of the reference. Ours may come earlier if the voters have
+	// just changed, if the answer comes from a leader that has been removed meanwhile, or if
+	// several reads have shared a round.
 	for _, answer := range p.out[sideOurs].readResults {
 		switch asked := p.asked[answer.read]; {
 		case answer.refused:
@@ -161,8 +174,9 @@ func (w *simulation) batched(p *pair) bool {
 		if i > 0 {
 			before = list[i-1]
 		}
-		// The reference numbers every read (its position), while ours numbers rounds. So a jump of
-		// the position within one round shows several reads.
+		// The list has an item for each of our rounds, with the reference's position at that time.
+		// The position counts single reads. So if it has risen by more than one since the previous
+		// round, several reads share this round.
 		if m.position > before.position+1 {
 			return true
 		}

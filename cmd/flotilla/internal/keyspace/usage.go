@@ -54,7 +54,8 @@ func usageCommands(sh *shell.Shell) []*cli.Command {
 }
 
 // withUsage adds the columns of usage to a table that has a row for each of the keyspaces. They
-// come last, because scripts count the columns before them.
+// come last, because scripts count the columns before them. The column "backup" is added only if
+// some keyspace has a backup.
 func withUsage(t *shell.Table, keyspaces []protocol.KeyspaceStatus) *shell.Table {
 	backups := slices.ContainsFunc(keyspaces, func(k protocol.KeyspaceStatus) bool {
 		return k.Backup != nil
@@ -76,6 +77,8 @@ func withUsage(t *shell.Table, keyspaces []protocol.KeyspaceStatus) *shell.Table
 	return t.AppendColumns(more)
 }
 
+// perSecond and bytesPerSecond format a figure of a protocol.Load as a rate. Such a figure is a sum
+// over the last LoadSeconds (ten) seconds.
 func perSecond(n int64) string      { return fmt.Sprintf("%.1f", float64(n)/protocol.LoadSeconds) }
 func bytesPerSecond(n int64) string { return progress.Size(n / protocol.LoadSeconds) }
 
@@ -114,8 +117,8 @@ func backupState(k protocol.KeyspaceStatus) string {
 	return state
 }
 
-// refusalReasons explains the limits of protocol.Refusals whose names do not read as "too
-// many NAME".
+// refusalReasons has the text for some of the limits in protocol.Refusals. Any other limit is shown
+// as "too many" and its name, such as "too many streams".
 var refusalReasons = map[string]string{
 	"bytes":  "too many bytes in flight",
 	"size":   "request or response too large",
@@ -139,14 +142,14 @@ func keyspaceTop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	order := s.Text("sort")
 	limit := int(s.Number("limit", 1, protocol.MaxGroups))
 	once := s.On("once")
-	// Sorting nothing only checks the name of the order.
+	// Sort an empty list, to find out early whether the name of the order is valid.
 	if _, err := survey.Sorted(nil, order); err != nil {
 		s.Refuse("--sort: %w", err)
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		// A live table is redrawn until a signal. drawn is set from the second round on, and only
-		// the first round fails on an error.
+		// A live table is redrawn until a signal ends the command. drawn is true from the second
+		// round on. An error ends the command only in the first round.
 		live := sh.Terminal && c.Mode != "json" && !once
 		for drawn := false; ; drawn = true {
 			ctx, cancel := c.OperationContext()
@@ -243,8 +246,9 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		}
 
 		space := withCompactCommand(diagnosis.Space, name, s)
-		// space.Node is set if a node has reported on the space. Prefer its figures: they are newer
-		// than the status, and the printed size must equal the sum of its printed parts.
+		// space.Node is the node that has analyzed the keyspace's use of space, or 0 if none has.
+		// Prefer its figures: they are newer than those in k, and the printed size must equal the
+		// sum of its printed parts.
 		if space.Node != 0 {
 			k.SizeBytes = space.LiveBytes + space.HistoryBytes
 			k.Revision = space.Revision
@@ -292,12 +296,14 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	})
 }
 
-// backupUnknown reports whether k may have a backup, but no leader to report on it.
+// backupUnknown reports whether the state of k's backup is unknown. Only a keyspace's leader
+// reports that state. So it is unknown if k has no known leader, unless the cluster is known to
+// have no backup at all.
 func backupUnknown(c connect.Connection, k protocol.KeyspaceStatus) bool {
 	if k.State != protocol.GroupLeaderless && k.State != protocol.GroupElecting && k.State != protocol.GroupUnknown {
 		return false
 	}
-	// Keep this short, because group 0 may have no leader either.
+	// Use a short timeout, because group 0, which has the settings, may have no leader either.
 	ctx, cancel := context.WithTimeout(c.BaseCtx, time.Second)
 	defer cancel()
 	settings, err := c.BackupSettings(ctx)
@@ -396,7 +402,8 @@ func loadTable(k protocol.KeyspaceStatus) *shell.Table {
 		}
 		return sparkline(sums)
 	}
-	// The slowest request is formatted as the mean of one request, or of none, which gives a dash.
+	// meanTime also formats the slowest request, with a count of 1. The count is 0 if there was no
+	// request, which gives a dash.
 	t.Row("reads", perSecond(l.Reads), meanTime(l.ReadUS, l.Reads), meanTime(l.SlowestReadUS, min(l.Reads, 1)),
 		bars(func(l protocol.Load) int64 { return l.Reads }))
 	t.Row("writes", perSecond(l.Writes), meanTime(l.WriteUS, l.Writes), meanTime(l.SlowestWriteUS, min(l.Writes, 1)),

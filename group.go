@@ -15,10 +15,16 @@ import (
 
 // Group is one Raft group as seen from this node, whether a replica is hosted here or not. All
 // methods are safe for concurrent use; the zero value is of no use.
+//
+// A Group is only a handle, and each call finds its own way to the group. If this node has a
+// replica that is in service, the call goes to that replica, which forwards it to the leader if
+// needed. Otherwise the call looks up the group's members in the catalog, and asks them one by one.
+// It turns to the next member only if the last one certainly did nothing, so a command is never
+// applied twice.
 type Group struct {
 	host *Host
 	id   GroupID
-	seen *watermark // nil unless the handle is monotonic
+	seen *watermark // the highest index and term observed; nil unless made by Monotonic
 }
 
 // Group returns a handle on group id. It does not check that the group exists.
@@ -74,6 +80,7 @@ func (g *Group) ProposeWait(ctx context.Context, data []byte) (Result, error) {
 		if refused == nil || refused.Ambiguous() || !refused.Retryable() || g.host.Err() != nil {
 			return result, err
 		}
+		// The sleep also ends early with ctx, which is handled below.
 		if ended := g.sleep(ctx, delay, err); CodeOf(ended) == CodeStopped {
 			return result, ended
 		}
@@ -95,17 +102,18 @@ func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, erro
 	return tryOtherMembers(g, func(to NodeID) (Result, error) { return g.proposeAt(ctx, to, data) })
 }
 
-// proposeAt sends a proposal to another node. There is no local replica that would notice if that
-// node is replaced as the leader. So once the proposal has taken an election timeout, a timer asks
-// the node at that interval whether it still leads. As at a replica, a former leader has two
-// election timeouts to report the outcome.
+// proposeAt sends a proposal to another node, and waits for the outcome. That node may lose the
+// leadership without ever answering, and there is no local replica that would notice. So once the
+// proposal has taken an election timeout, a watchdog asks the node at that interval whether it
+// still leads. The watchdog gives a former leader two election timeouts to report the outcome, as a
+// local replica would, and then ends the wait.
 func (g *Group) proposeAt(ctx context.Context, to NodeID, data []byte) (Result, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	interval := g.host.cfg.ElectionTimeout
 	watchdog := time.AfterFunc(interval, func() {
-		// refusals counts the answers in a row that did not confirm the leadership. The third comes
-		// two intervals after the first.
+		// refusals counts the checks in a row that did not confirm the leadership. The third check
+		// comes two election timeouts after the first.
 		for refusals := 0; ctx.Err() == nil; _ = syncutil.Sleep(ctx, interval) {
 			refusals++
 			if g.host.engine.LeadsAt(ctx, to, g.id) == nil {
@@ -119,7 +127,8 @@ func (g *Group) proposeAt(ctx context.Context, to NodeID, data []byte) (Result, 
 	return g.host.engine.ProposeAt(ctx, to, g.id, data)
 }
 
-// proposed counts the outcome of a proposal and returns the error for its caller.
+// proposed counts the outcome of a proposal and returns the error for its caller. A monotonic
+// handle also remembers the index of an applied command, so that its later reads see the command.
 func (g *Group) proposed(ctx context.Context, began time.Time, result Result, err error) error {
 	switch {
 	case err == nil:
@@ -145,13 +154,15 @@ func (g *Group) Query(ctx context.Context, request []byte) ([]byte, error) {
 func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
 	entry, _ := peek.Group(g.host.catalog.View(), g.id)
 	s, here := g.host.engine.GroupStatus(g.id)
-	// The local replica answers if it is in service and has reached the index at which it joined
-	// the group.
+	// The local replica answers if it is in service, and has applied the index at which it joined
+	// the group (SinceOf). Before that it is still catching up. Afterwards, a monotonic handle
+	// remembers how far that replica had come (recordLocalRead).
 	if here && s.Err == nil && s.Applied >= entry.SinceOf(g.host.identity.NodeID) {
 		defer g.recordLocalRead()
 		return g.host.engine.Query(ctx, g.id, request)
 	}
 	return tryOtherMembers(g, func(to NodeID) ([]byte, error) {
+		// false asks for a linearizable answer, not a stale one.
 		return g.queryAt(ctx, to, request, false)
 	})
 }
@@ -221,8 +232,9 @@ func tryOtherMembers[T any](g *Group, ask func(NodeID) (T, error)) (T, error) {
 }
 
 // askMembers is one round of tryOtherMembers, in which each member is asked once at most. moving
-// says that the leadership seems to be changing hands: all members refused, and one of them named
-// as the leader a node that had itself named another, or is stopping.
+// says that all members have refused, and that the leadership seems to be changing hands. The sign
+// of that is a refusal which names as the leader a node that has already said that it does not
+// lead, or that it is stopping.
 func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, moving bool, err error) {
 	// This error is returned only if there is no other member to ask.
 	err = &Error{Code: CodeUnknownGroup, Group: g.id, Detail: "the cluster has no such group"}
@@ -236,7 +248,9 @@ func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, moving boo
 	// so that it is skipped.
 	refusals := map[NodeID]Code{g.host.identity.NodeID: CodeUnknownGroup}
 	members := g.host.nearFirst(view, slices.Concat(entry.Members.Voters, entry.Members.Learners))
-	// The wanted voters come last. They may have become members since the last report.
+	// entry.Members are the members as last reported to the catalog. entry.Voters are the nodes
+	// that the catalog wants as voters. Those are asked last, because they may have become members
+	// since that report.
 	for _, id := range append(members, entry.Voters...) {
 		// Ask the member, then the leader that its refusal names, and so on.
 		for id != wire.NoNode && refusals[id] == 0 {
@@ -253,7 +267,8 @@ func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, moving boo
 	return out, moving, err
 }
 
-// retryableElsewhere reports whether err rules out an effect, and another member may not share it.
+// retryableElsewhere reports whether the request that failed with err may be sent to another
+// member: it has certainly had no effect, and another member may answer differently.
 func retryableElsewhere(err error) bool {
 	refused, ok := errors.AsType[*Error](err)
 	return ok && !refused.Ambiguous() && (refused.Retryable() || refused.Code == CodeUnknownGroup)

@@ -10,13 +10,14 @@ import (
 )
 
 const (
-	// maxCountSteps bounds an exact count of the prefixes, in entries of the index. A seek counts
-	// as seekSteps of them.
+	// maxCountSteps bounds the work of an exact count, in steps (d.work). Reading one entry of the
+	// index is one step, and seeking to a key's history is seekSteps.
 	maxCountSteps = 1 << 20
 	seekSteps     = 4
-	// prefixSamples gives an estimated share a standard error below 1 % of the keyspace.
+	// prefixSamples is the size of a sample. It keeps the standard error of a prefix's estimated
+	// size below 1 % of the keyspace's size.
 	prefixSamples = 8192
-	// prefixMemory covers the keys of a sample, and the leaf of one large value.
+	// prefixMemory is reserved for the keys of a sample, and for reading one large value.
 	prefixMemory = 6 << 20
 )
 
@@ -29,6 +30,18 @@ func (m *Machine) LargestPrefixes(meter Meter) (diagnose.PrefixListing, error) {
 	return m.largestPrefixes(meter, maxCountSteps, prefixSamples)
 }
 
+// largestPrefixes finds the key prefixes that take the most space. It feeds keys and their sizes,
+// in key order, to a diagnose.PrefixFinder, which groups them into rows.
+//
+// The size of a keyspace has two parts. Live data is the current version of each key. History is
+// the replaced versions and the deletions that are not compacted yet. Three counters of bytes give
+// the totals: written counts all records, obsolete those that have become history, and reclaimed
+// the history that is compacted. So the live data is written-obsolete, the history is
+// obsolete-reclaimed, and the whole size is written-reclaimed.
+//
+// The exact count reads only the index, which has the size of each version of each key, and gives
+// up after maxSteps. The estimate reads a sample of the records, which hold the changes with their
+// values. Both call d.step or d.yield as they go, so that the meter can pause or stop the query.
 func (m *Machine) largestPrefixes(
 	meter Meter,
 	maxSteps int64,
@@ -41,16 +54,19 @@ func (m *Machine) largestPrefixes(
 			return err
 		}
 		finder := diagnose.NewPrefixFinder(listing.TotalBytes)
-		// Try the exact count if the keys are few enough. It gives up if their history is too long.
+		// An empty keyspace has nothing to count. Otherwise try the exact count if the keys are few
+		// enough. It gives up if their history is too long, and then the estimate is used.
 		if listing.TotalBytes == 0 || d.keys <= maxSteps && d.countPrefixes(finder, maxSteps) {
 			listing.Rows = finder.Rows()
 		} else {
 			listing.Rows, listing.Estimated = d.estimatePrefixes(samples), true
 		}
-		// The sample is drawn from the file, so it is thin while that still has compacted history.
+		// Compacted history stays in the file until the background sweep has removed it. Until
+		// then, part of the sample falls on such records and is discarded, so the estimate is less
+		// precise.
 		listing.Provisional = listing.Estimated && !d.sweep.reached(d.Compacted)
 		if d.stopped != nil {
-			d.data.Err = nil // the file is not at fault
+			d.data.Err = nil // the meter has stopped the query, and the file is not at fault
 		}
 		return d.stopped
 	})
@@ -59,6 +75,8 @@ func (m *Machine) largestPrefixes(
 
 // countPrefixes adds every key to finder, and reports whether that took no more than maxSteps.
 func (d *draft) countPrefixes(finder *diagnose.PrefixFinder, maxSteps int64) bool {
+	// Scan the table of keys, which has the latest version of each. Once keeps the scan from
+	// filling the cache. The first byte of each entry's key is the table's number.
 	keys := tree.Reader{Map: d.data.Map, Once: true}
 	keys.Scan([]byte{tableKeys}, []byte{tableKeys + 1}, func(key, value []byte) bool {
 		d.stepBytesRead(len(key))
@@ -73,9 +91,10 @@ func (d *draft) countPrefixes(finder *diagnose.PrefixFinder, maxSteps int64) boo
 	return d.work <= maxSteps
 }
 
-// usageOf returns how much a key adds to the keyspace's size. It follows the rules of draft.index
-// and draft.compact: a deletion counts until it is compacted, and a replaced version counts until
-// the change that replaced it is compacted. It gives up once d.work exceeds maxSteps.
+// usageOf returns how much a key adds to the keyspace's size. latest is the key's latest version,
+// which may be a deletion. usageOf follows the rules of draft.index and draft.compact: a deletion
+// counts until it is compacted, and a replaced version counts until the change that replaced it is
+// compacted. It gives up once d.work exceeds maxSteps.
 func (d *draft) usageOf(key []byte, latest version, maxSteps int64) diagnose.Usage {
 	u := latest.liveUsage()
 	// Skip the history if this key, or the whole keyspace, has none that is not compacted.
@@ -86,8 +105,10 @@ func (d *draft) usageOf(key []byte, latest version, maxSteps int64) diagnose.Usa
 		u.Add(diagnose.Usage{Versions: 1, HistoryBytes: latest.size + recordOverhead})
 	}
 
-	// Walk the key's replaced versions, newest first, through the first one at or below the compact
-	// revision.
+	// Walk the key's replaced versions, newest first. The walk ends with the first one at or below
+	// the compact revision. That one still counts, as the key's value at the compact revision,
+	// unless it is a deletion. d.key and d.value serve only as buffers for the two bounds of
+	// the scan.
 	d.work += seekSteps
 	d.key = historyKey(d.key[:0], key, latest.position)
 	d.value = historyKey(d.value[:0], key, position{})
@@ -118,9 +139,10 @@ type sampledRecord struct {
 	count, bytes float64
 }
 
-// sampleRecords returns a sample of the records that count in the size, sorted by key. Records are
-// drawn by size, and not keys by number, so that neither a few large values nor one key with a long
-// history is missed.
+// sampleRecords returns a sample of the records that count in the size, sorted by key. A record's
+// chance to be drawn grows with its size, and its weight is the number of records that it stands
+// for. Drawing keys with equal chances would miss a few large values, or one key with a long
+// history.
 func (d *draft) sampleRecords(samples int) (sample []sampledRecord) {
 	d.data.Sample(tableRecords, samples, d.yield, func(at, value []byte, weight float64) {
 		r := readRecord(at, value)
@@ -182,8 +204,8 @@ func (d *draft) estimatePrefixes(samples int) []diagnose.PrefixRow {
 		}
 	}
 
-	// Drop the rows below 1 % of the size. In a thin sample, one small key may have stood for
-	// many others.
+	// Drop the rows below 1 % of the size. Such a row may come from a single small key, which was
+	// drawn by chance and weighted as if it were many.
 	return slices.DeleteFunc(rows, func(r diagnose.PrefixRow) bool {
 		return r.Bytes()*100 < d.written-d.reclaimed
 	})

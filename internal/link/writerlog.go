@@ -12,8 +12,9 @@ import (
 )
 
 const (
-	// maxUnmatched bounds each list of a writerLog. A forwarded write stays in a list from its
-	// event until its answer, and the bound exceeds the number of such writes at any time.
+	// maxUnmatched bounds each of the lists puts and deletes of a writerLog. A forwarded write
+	// whose event comes first is in a list until its answer comes. The bound exceeds the number of
+	// such writes at any time, so they alone never fill a list.
 	maxUnmatched = 512
 	// maxUnmatchedKey is how much of a key an unmatchedWrite keeps.
 	maxUnmatchedKey = 512
@@ -33,35 +34,45 @@ type ownRenewal struct {
 	ttl int64
 }
 
-// writerLog records the source's writes that this leader has not forwarded. They reveal clients
-// that still write to the source directly (writers.go). The zero value is ready.
+// writerLog helps to find clients that still write to the source directly (writers.go). The source
+// is the etcd that a keyspace follows. Clients that have already moved to the keyspace write to the
+// source too, because the keyspace's leader forwards their requests. The log tells the two kinds of
+// writes apart. The zero value is ready.
 //
-// The leader sees each forwarded write twice, in either order: in the source's answer, and in the
-// events of the watch. The log keeps whichever comes first, and removes it when the other comes.
-// Events that remain are unmatched.
+// The leader watches the source, and so gets the events of all writes. It sees a forwarded write a
+// second time, in the source's answer. The two may come in either order, and are matched by their
+// revision:
+//
+//   - If the answer comes first, the revision is kept in early, and the events are then ignored.
+//   - If the events come first, the write is added to puts or deletes, and the answer removes it.
+//
+// A write that stays in puts or deletes is unmatched, and is probably a direct one.
 type writerLog struct {
 	mu sync.Mutex
-	// since is when the log began, or zero until then. Revisions up to baseline are older than the
-	// log, and are ignored.
+	// since is when the log began, or zero until then. baseline is the source's revision at that
+	// time. Revisions up to it are ignored, because this log cannot know whether they were
+	// forwarded.
 	since    time.Time
 	baseline int64
 	// latest is the last revision whose events have come. early has the revisions of forwarded
 	// writes whose answers have come before their events.
 	latest int64
 	early  map[int64]struct{}
-	// puts and deletes have the latest unmatched writes, oldest first. A revision without a put may
-	// be the expiry of a lease.
+	// puts and deletes have the latest unmatched writes, oldest first. puts has the revisions with
+	// at least one put, and deletes the others. They are kept apart because a revision without a
+	// put may be the expiry of a lease, which needs no client.
 	puts, deletes []unmatchedWrite
 	// displaced is the last unmatched write that was dropped from puts for lack of space.
 	displaced unmatchedWrite
-	// unknownAt is when a forwarded write last ended without an answer.
+	// unknownAt is when a forwarded write last ended without an answer. If the source has applied
+	// that write, it stays unmatched, and looks like a direct one.
 	unknownAt time.Time
-	// renewals has the leases that this leader has granted or renewed. Expired ones are removed
-	// whenever its size reaches sweepAt.
+	// renewals has the leases that this leader has granted or renewed, by lease id. Expired ones
+	// are removed whenever the map's size reaches sweepAt.
 	renewals map[int64]ownRenewal
 	sweepAt  int
-	// underWay has a channel for each request at the source. It is closed once the outcome is
-	// recorded.
+	// underWay has a channel for each forwarded request that waits for the source. The channel is
+	// closed once the request's answer, or the lack of one, is recorded in this log.
 	underWay map[chan struct{}]struct{}
 }
 
@@ -104,7 +115,8 @@ func (w *writerLog) awaitSent(ctx context.Context) error {
 	return nil
 }
 
-// recordEvents takes whole revisions from the stream. After a reconnection it may get some again.
+// recordEvents records events from the watch, which must be whole revisions. After a reconnection
+// it may get a revision again, and ignores it.
 func (w *writerLog) recordEvents(events []*mvccpb.Event, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -198,7 +210,8 @@ type unmatchedWrites struct {
 	puts, deletes    []unmatchedWrite
 }
 
-// observed returns the unmatched writes since from, up to a revision.
+// observed returns the unmatched writes that were seen at the time from or later, and whose
+// revision is at most through.
 func (w *writerLog) observed(from time.Time, through int64) unmatchedWrites {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -211,7 +224,8 @@ func (w *writerLog) observed(from time.Time, through int64) unmatchedWrites {
 		puts:      slices.DeleteFunc(slices.Clone(w.puts), outside),
 		deletes:   slices.DeleteFunc(slices.Clone(w.deletes), outside),
 	}
-	// Newer puts may have pushed a direct write out of the list, so report the last one dropped.
+	// A direct write may have been pushed out of puts by newer writes. So if no put is left to
+	// report, report the last one that was dropped, provided that it is recent enough.
 	if len(o.puts) == 0 && w.displaced.revision > w.baseline && !w.displaced.at.Before(from) {
 		o.puts = append(o.puts, w.displaced)
 	}

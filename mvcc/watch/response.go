@@ -8,16 +8,19 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Response is etcd's WatchResponse. It holds whole revisions.
+// Response is etcd's WatchResponse, before it is encoded. Its events are always those of whole
+// revisions. It does not copy them: it points into a queue of events, which other responses share.
 type Response struct {
 	ID int64
-	// Revision belongs in the header. Unless Created or Canceled is set, the watch has now had all
-	// its events up to it.
+	// Revision goes into the response's header. Unless Created or Canceled is set, it promises that
+	// the watch has now been sent all its events up to this revision.
 	Revision          int64
 	Created, Canceled bool
 	Compacted         int64
 	Reason            string
 
+	// These are options of the watch. prevKV says that it wants each key's previous value, and
+	// fragment that a large response may be split into several messages.
 	prevKV, fragment bool
 	events           []*Event // the events of the whole queue
 	runs             []run    // the parts of events that belong to this response
@@ -47,18 +50,23 @@ func (r *Response) Events() iter.Seq[Event] {
 	}
 }
 
-// sharedBytes is the size from which a record is not copied into a message. All watches then send
-// the same memory.
+// sharedBytes is the size from which a record is not copied into a message. A record is an encoded
+// key and value: the KV or Prev of an Event. All watches then send the same memory.
 const sharedBytes = 256
 
 // flagBytes is the size of a bool field.
 const flagBytes = 2
 
-// blockBytes bounds the memory that an Encoder reserves for responses to come.
+// blockBytes bounds how much an Encoder allocates in advance, for the later responses of one call.
 const blockBytes = 16 << 10
 
-// Encoder turns responses into protobuf messages. The messages of one Encode share a few
-// allocations.
+// Encoder turns responses into protobuf messages.
+//
+// One event may go to thousands of watches, so the Encoder avoids copying large values. It gives
+// Send each message as a list of parts, which form the message when they are joined. A large record
+// is a part of its own, and refers to the event's memory. Everything between such records is
+// written into a buffer (message.tail), from which the other parts are cut. The messages of one
+// call of Encode share a few such buffers.
 type Encoder struct {
 	// AppendHeader appends the header of a response, with its tag.
 	AppendHeader func(dst []byte, revision int64) []byte
@@ -81,7 +89,8 @@ func (enc *Encoder) Encode(responses []Response) error {
 		}
 
 		// Estimate the bytes that are copied for r, with 16 for the small fields of the response
-		// and of each event. Allocate for several responses at a time.
+		// and of each event. If the buffer lacks that room, allocate one for as many of the
+		// remaining responses as fit in blockBytes, assuming that they have the same size.
 		capacity := len(enc.header) + 16
 		for e := range r.Events() {
 			capacity += 16 + copiedSize(e.KV) + copiedSize(e.Prev)
@@ -104,7 +113,9 @@ func (enc *Encoder) encode(m *message, r *Response) error {
 	size := headSize
 	for e := range r.Events() {
 		n := e.messageSize()
-		// If this event would make the message too large, send the events so far as a fragment.
+		// If the watch allows fragments and this event would make the message too large, send the
+		// events so far as a fragment. There must be at least one such event (size > headSize).
+		// flagBytes leaves room for the field that marks a fragment.
 		if r.fragment && size > headSize && size+fieldSize(n)+flagBytes >= enc.FragmentBytes {
 			m.tail = mvccwire.AppendBool(m.tail, etcdfield.WatchResponseFragment, true)
 			if err := enc.Send(m.cut()); err != nil {
@@ -135,7 +146,8 @@ func (r *Response) appendHead(b, header []byte) []byte {
 	return b
 }
 
-// message is a protobuf message that is being written: its parts, then its tail.
+// message is a protobuf message that is being written. Its bytes are those of parts, which are
+// finished, followed by those of tail, to which new fields are appended.
 type message struct {
 	parts [][]byte
 	tail  []byte
@@ -152,7 +164,8 @@ func (m *message) add(field int, record []byte) {
 	}
 }
 
-// cut makes the tail a part, and returns the parts.
+// cut makes the tail a part, and returns the parts. The new tail is empty, and uses the rest of the
+// same buffer.
 func (m *message) cut() [][]byte {
 	if n := len(m.tail); n > 0 {
 		m.parts = append(m.parts, m.tail[:n:n])

@@ -8,9 +8,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Sentinels: why a membership or a change of it is not legal.
+// The errors that say why a membership, or a change of it, is not legal.
 var (
-	// ErrMalformed says that a membership or a set of changes is not what wire says it must be.
+	// ErrMalformed says that a membership or a set of changes breaks the rules that package wire
+	// states for its type.
 	ErrMalformed = errors.New("membership or change malformed")
 	// ErrUnchanged says that the node is already what the change would make it.
 	ErrUnchanged = errors.New("already so")
@@ -57,7 +58,8 @@ func Validate(m *wire.Membership) error {
 	}
 
 	// In a joint configuration, Voters are the new voters and Outgoing the old ones. Demoted are
-	// those old voters that become learners when it is left.
+	// those old voters that become learners when the joint configuration ends. So each must be an
+	// old voter, and must not be a new one.
 	for _, n := range m.Demoted {
 		if slices.Contains(m.Voters, n) || !slices.Contains(m.Outgoing, n) {
 			fault("node %d is demoted and no outgoing voter", n)
@@ -73,9 +75,18 @@ func Validate(m *wire.Membership) error {
 	return errors.Join(faults...)
 }
 
-// Next returns the membership that results when set, the change in the entry at index, is applied
-// to m. An empty set leaves a joint configuration. m and its slices stay as they are. The errors
-// are sentinels of this package, wrapped with the change they refuse.
+// Next returns the membership that results when set is applied to m. index is the log entry that
+// holds set, and becomes the Index by which the new membership is known. If set has a Base, it
+// applies only to the membership with that Index.
+//
+// A set that adds or removes at most one voter takes effect in one step, because any majority of
+// the old voters then overlaps any majority of the new ones. A larger change takes two steps. The
+// first leads to a joint configuration, in which decisions need a majority of both the new voters
+// (Voters) and the old ones (Outgoing). The second step is an empty set, which leaves the joint
+// configuration.
+//
+// m and its slices stay as they are. The errors are sentinels of this package, wrapped with the
+// change they refuse.
 func Next(m wire.Membership, index wire.Index, set *wire.ChangeSet) (wire.Membership, error) {
 	switch {
 	case set.SetBase && set.Base != m.Index:
@@ -119,8 +130,9 @@ func Next(m wire.Membership, index wire.Index, set *wire.ChangeSet) (wire.Member
 	return completeStep(m, next, demoted)
 }
 
-// completeStep completes the step from m to next: directly if at most one voter moves, else by a
-// joint configuration. The demoted nodes are not yet among next's learners.
+// completeStep completes next, which has the voters that m is to get. If more than one voter is
+// added or removed, next becomes a joint configuration, and the demoted nodes become learners only
+// when that is left. Otherwise they become learners immediately.
 func completeStep(m, next wire.Membership, demoted []wire.NodeID) (wire.Membership, error) {
 	if moved := Moved(m.Voters, next.Voters); moved > 1 {
 		next.Outgoing, next.Demoted = m.Voters, demoted

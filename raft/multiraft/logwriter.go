@@ -14,6 +14,15 @@ import (
 	"flotilla/raft/wire"
 )
 
+// This file writes the Raft logs of all groups (see logWriter). A worker steps the cores of many
+// groups, and one pass through its loop is a turn. In a turn, each core may produce an update,
+// which has the entries and the state that it wants on disk. The worker submits all updates of the
+// turn together. After the write it gets back a notice for each update, with a token that tells the
+// core which update has become durable. It is also told how many of its turns are done.
+//
+// The store keeps a reserve of disk space. When the disk is full, a few urgent updates, such as
+// votes and those of group 0, are written from that reserve, and the others wait (fulldisk.go).
+
 // logBatch is one disk commit: updates from any groups and workers, in the order they were
 // submitted.
 type logBatch struct {
@@ -22,18 +31,19 @@ type logBatch struct {
 	turns   []logTurn
 }
 
-// logTurn is the part of a batch that one turn of a worker has submitted.
+// logTurn describes the part of a batch that worker w has submitted in one turn. The turns divide
+// the batch's updates in order: the first turn has the first updates, and so on.
 type logTurn struct {
 	w                       *worker
 	updates, entries, bytes int
-	// merged counts further turns of w that this one stands for. It is above zero only on a full
-	// disk, where turns lose their updates because those are written from the reserve or discarded.
-	// Such empty turns are merged into one, and w must still learn that each is done
-	// (mergeEmptyTurns).
+	// merged counts further turns of w that were merged into this one. That happens only on a full
+	// disk. A turn can then become empty, because its updates are written from the reserve or
+	// discarded. mergeEmptyTurns joins such turns, and this count ensures that w is still told
+	// of each.
 	merged int
 }
 
-// add appends the update of rd.
+// add appends the update of rd, which g's core has produced, and the notice for it.
 func (b *logBatch) add(g *group, rd *raft.Ready) {
 	b.updates = append(b.updates, rd.Update)
 	b.notices = append(b.notices, durableNotice{w: g.w, g: g, token: rd.Token})
@@ -97,11 +107,12 @@ type logWriter struct {
 	// The commit in progress, owned by the writer's goroutine.
 	writing    logBatch
 	began      time.Time
-	more       bool       // it has left turns in the queue, because of maxCommitBytes
+	more       bool       // this commit has left turns in the queue (maxCommitBytes)
 	deliveries []delivery // what each worker is sent afterwards, by its number
 
-	// How long the store is taking, written by the writer and read by anyone. Busy needs the
-	// precision of the clock. A hang is judged in ticks, which do not jump when the clock is set.
+	// How long the store is taking, written by the writer and read by anyone. The time is kept
+	// twice. Engine.Busy detects a commit that is a little late, and needs the precision of the
+	// clock (since). A hang is judged in ticks (entered), which do not jump when the clock is set.
 	//
 	// since is when the commit in progress began, in nanoseconds of Config.Now, or 0 for none.
 	since   atomic.Int64
@@ -190,6 +201,7 @@ func (l *logWriter) finish() {
 		l.e.outOfSpace(err)
 		err = l.commitFromReserve()
 	} else if err == nil {
+		// The batch is durable. Record how long it took, and tell the workers.
 		l.e.clearNoSpace()
 		took := l.e.cfg.Now().Sub(l.began)
 		l.e.stats.commit(l.writing.turns, took)
@@ -245,7 +257,7 @@ func (l *logWriter) write(updates []wire.LogUpdate) (err error) {
 			err = fmt.Errorf("panic in the log store: %v", r)
 		}
 	}()
-	if len(updates) == 0 { // commitFromReserve has written them all
+	if len(updates) == 0 { // the turns are empty: commitFromReserve has taken their updates
 		return nil
 	}
 	l.entered.Store(l.e.ticks.Load())
@@ -254,7 +266,8 @@ func (l *logWriter) write(updates []wire.LogUpdate) (err error) {
 	return l.e.cfg.Log.Commit(updates)
 }
 
-// deliver tells each worker, in one go, which tokens and how many of its turns became durable.
+// deliver sends each worker one message, with its notices and with the number of its turns that are
+// done. The caller has put that number into l.deliveries.
 func (l *logWriter) deliver(notices []durableNotice) {
 	for _, notice := range notices {
 		d := &l.deliveries[notice.w.number]

@@ -187,7 +187,7 @@ func (s *Shipper) registerFirst(ctx context.Context, t *target) (err error) {
 }
 
 // beginLife continues the backup in a new life, whose id is next. It is for a cluster whose present
-// folder, that of t, has turned out to hold another history. That history keeps the folder.
+// folder, that of t, may hold history that the cluster has lost. That history keeps the folder.
 func (s *Shipper) beginLife(ctx context.Context, t target, next wire.ClusterID) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()

@@ -18,12 +18,15 @@ import (
 )
 
 // A caller without a certificate is not told why it is refused, because it must not learn which
-// keyspaces exist. So the node logs the reason for the operator. These are no findings: anybody who
-// reaches the port could then raise warnings in status.
+// keyspaces exist. The operator needs to know, so the node logs the true reason, which the call
+// keeps in refusalCause. Where it can, it also logs what the operator should do, as "next".
+//
+// Anybody who reaches the port can cause refusals. So the number of lines is limited, and refusals
+// never become warnings in the cluster's status.
 
-// The same reason from the same client machine is logged once in each refusalWindow. A window has
-// at most maxRefusalLines, and maxRefusalLinesOfOrigin for one machine, so that it cannot use up
-// the lines of the others.
+// The same reason from the same client machine (origin) is logged once in each refusalWindow. A
+// window has at most maxRefusalLines. One machine gets at most maxRefusalLinesOfOrigin of them, so
+// that it cannot use up the lines of the others.
 const (
 	refusalWindow           = time.Minute
 	maxRefusalLines         = 64
@@ -41,7 +44,8 @@ var (
 // concurrent use.
 type refusalLog struct {
 	mu sync.Mutex
-	// reasons are those that were logged since began, and lines is their number.
+	// began is the start of the present window. reasons has, for each client machine, the reasons
+	// that were logged in this window, and lines is their total number.
 	began   time.Time
 	reasons map[netip.Prefix][]string
 	lines   int
@@ -49,7 +53,9 @@ type refusalLog struct {
 	omitted int
 }
 
-// admit reports whether a refusal is to be logged, and how many the limits have left out before it.
+// admit reports whether a refusal is to be logged. If so, omitted is the number of refusals that
+// the limits have kept out of the log since the last line. Repeats of a logged reason are not
+// counted.
 func (l *refusalLog) admit(from netip.Prefix, reason string) (admitted bool, omitted int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -73,7 +79,8 @@ func (l *refusalLog) admit(from netip.Prefix, reason string) (admitted bool, omi
 	return true, omitted
 }
 
-// logRefusal logs a refused connection or call within the limits. next may be empty.
+// logRefusal logs a refused connection or call, unless the limits forbid it. next is advice for the
+// operator, and may be empty.
 func (l *listener) logRefusal(message string, from net.Addr, reason, next string) {
 	reason = fmt.Sprintf("%.500s", reason)
 	admitted, omitted := l.refusals.admit(originOfAddr(from), reason)
@@ -93,8 +100,8 @@ func (l *listener) logRefusal(message string, from net.Addr, reason, next string
 // logRefusal logs the reason if err, with which the call has ended, says that the client was not
 // let into a keyspace.
 func (c *call) logRefusal(err error) {
-	// Refusals of the status page are not logged: the page shows the reason, and asks again
-	// and again.
+	// A remoteConn stands for a call that the status page makes. Its refusals are not logged,
+	// because the page shows the reason itself, and repeats the call again and again.
 	if _, isPage := c.conn.raw.(remoteConn); err == nil || isPage {
 		return
 	}
@@ -107,8 +114,9 @@ func (c *call) logRefusal(err error) {
 // err is no refusal of the client.
 func (c *call) explainRefusal(err error) (reason, next string) {
 	name, dialled := c.requestedKeyspace, c.dialled()
-	// flotilla's own commands send --keyspace as a host name below .invalid. No user has typed that
-	// name, and no node has it.
+	// flotilla's own commands send their flag --keyspace as a made-up host name that ends in
+	// .invalid. The message must not mention that name, which no user has typed. asks is the
+	// beginning of a sentence, and "the keyspace NAME" follows it.
 	madeUp := strings.HasSuffix(dialled, ".invalid")
 	asks := fmt.Sprintf("the client dials %.100s, which names", dialled)
 	if madeUp {
@@ -121,6 +129,8 @@ func (c *call) explainRefusal(err error) (reason, next string) {
 			fmt.Sprintf("give it a certificate, or a password while Auth is on; or let anybody in with `flotilla keyspace open %s`",
 				name)
 	case status.Code(cause) == codes.NotFound && c.hostKeyspace != "":
+		// The dialled host names a keyspace that does not exist. If the cluster still knows the
+		// name, the keyspace was deleted.
 		if certauth.IsKeyspaceName(c.server.host.View(), c.hostKeyspace) {
 			reason = fmt.Sprintf("%s the deleted keyspace %.64s", asks, c.hostKeyspace)
 			return reason, "restore the keyspace, or stop the client"
@@ -137,11 +147,12 @@ func (c *call) explainRefusal(err error) (reason, next string) {
 		}
 		return fmt.Sprintf("%s the keyspace %.64s, and there is no such keyspace", asks, c.hostKeyspace), next
 	case cause != nil:
+		// Report the true cause below, in place of what the client was told.
 		err = cause
 	case errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken), errors.Is(err, rpctypes.ErrGRPCPermissionDenied),
 		!isRefusal(err):
-		// Not worth a line: it is normal for tokens to expire, and a user who lacks a right has
-		// been let in.
+		// These need no line. It is normal for a token to expire. A user who lacks a permission has
+		// been let into the keyspace. And other errors are no refusals at all.
 		return "", ""
 	case errors.Is(err, rpctypes.ErrGRPCUserEmpty) && name != "":
 		reason = fmt.Sprintf("keyspace %s has Auth on, and the client has not logged in", name)

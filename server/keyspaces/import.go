@@ -24,16 +24,16 @@ import (
 
 const (
 	// maxImports bounds the imports that a node runs at once. Others wait. An import of up to
-	// smallImport bytes stops counting once it has its data, because it then only waits for
-	// commits.
+	// smallImport bytes gives up its place once its whole state has been produced, because it then
+	// only waits for commits.
 	maxImports  = 2
 	smallImport = 4 << 20
 	// Once an import has read its whole file, it may take importTimeout plus the time to transfer
 	// its size at minImportRate bytes per second.
 	importTimeout = 2 * time.Minute
 	minImportRate = 1 << 20
-	// pipeBufferBytes is buffered at each end of the pipe between converting and staging, so that
-	// both work at the same time.
+	// pipeBufferBytes is buffered at each end of the pipe between the producer and install (see
+	// createWith), so that both work at the same time.
 	pipeBufferBytes = 512 << 10
 )
 
@@ -84,9 +84,17 @@ func (n *Node) create(ctx context.Context, name string, replace bool, produce pr
 	})
 }
 
-// createWith runs produce in a goroutine, and pipes the state that it writes to install, which
-// makes the keyspace. Once the whole state is written, that goroutine cancels install if the
-// import stalls.
+// createWith makes a keyspace that begins with data, and is the common part of imports, restores
+// and copies. The data may be too large for memory, so it is streamed:
+//
+//  1. A goroutine runs produce, which writes the keyspace's state into a pipe.
+//  2. Meanwhile install reads the pipe. It makes the keyspace's group only when the stream has
+//     ended without an error, and then waits for the replicas to get the data.
+//  3. When the whole state is written, the goroutine checks that the nodes have space for it and
+//     can restore it. If not, it ends the stream with an error.
+//  4. The goroutine then watches the import, and cancels install if it stalls (awaitStall).
+//
+// Both sides take their processor time from share.
 func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, produce producer,
 	install func(context.Context, io.Reader) (flotilla.Imported, error),
 ) (flotilla.Imported, error) {
@@ -109,15 +117,16 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 	producing.Go(func() {
 		defer n.guard.Recover(guard.NoGroup, "an import", nil)
 		buffered := bufio.NewWriterSize(share.Writer(ctx, to), pipeBufferBytes)
-		// The checks need the whole state, so they come last. That is early enough, because the
-		// group is not made before the stream ends.
+		// The checks of disk space and upgrade level need the whole state, so they come after it is
+		// written. That is early enough, because install does not make the group before the pipe
+		// is closed.
 		produceErr = n.guard.Do(guard.NoGroup, "an import", func() (err error) {
 			produceAndCheck := n.leases.diskSpace.withSpaceCheck(produce)
 			summary, err = produceAndCheck(ctx, buffered)
 			if err == nil {
 				err = buffered.Flush()
 			}
-			if err == nil && summary.HasAuth { // a node of 0.2 could not restore the state
+			if err == nil && summary.HasAuth { // a node of version 0.2 cannot restore users
 				err = n.Host().Admin().RequireLevel(ctx, level.Tenants, "an import with users")
 			}
 			return err
@@ -133,8 +142,8 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 	})
 	imported, err := install(ctx, share.Reader(ctx, bufio.NewReaderSize(from, pipeBufferBytes)))
 	cancel()
-	// Unblock the producer if install has not read everything. The context.Canceled that it then
-	// returns is not the cause of the failure, and is ignored below.
+	// Unblock the producer if install has not read everything. The producer then fails with
+	// context.Canceled. That is not the cause of the failure, and is ignored below.
 	from.CloseWithError(context.Canceled)
 	producing.Wait()
 	switch {
@@ -146,6 +155,7 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 
 	imported.Revision = summary.Revision
 	imported.Notes = append(imported.Notes, summary.Notes...)
+	// Warn if the revision has more digits than a client in Lua can print.
 	if revisions.Long(imported.Revision) {
 		imported.Notes = append(imported.Notes, revisions.Warning)
 	}
@@ -175,12 +185,13 @@ func (n *Node) install(
 	return imported, nil
 }
 
-// awaitStall returns when an import of size bytes has timed out, or waits only for nodes that
-// are down.
+// awaitStall returns when it is no use waiting longer for an import of size bytes. That is so when
+// ctx ends, when the import has timed out, or when all voters that the new keyspace still lacks are
+// on nodes that are down.
 func (n *Node) awaitStall(ctx context.Context, name string, size int64) {
 	ctx, cancel := context.WithTimeout(ctx, importTimeout+time.Duration(size/minImportRate)*time.Second)
 	defer cancel()
-	before, _ := n.Host().View().Keyspace(name) // the keyspace that a restore replaces
+	before, _ := n.Host().View().Keyspace(name) // the keyspace that is being replaced, if any
 	for syncutil.Sleep(ctx, time.Second) == nil {
 		view, up := n.Host().View(), n.Host().Reached()
 		if id, named := view.Keyspace(name); named && id != before {

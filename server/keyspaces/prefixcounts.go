@@ -15,11 +15,12 @@ import (
 )
 
 const (
-	// countWaitTimeout is how long a caller waits for a count of the prefixes. The count continues
-	// without it, until countTimeout.
+	// countWaitTimeout is how long a caller waits for a count of the prefixes. The count goes on
+	// after the caller has left, for countTimeout at most.
 	countWaitTimeout = 1500 * time.Millisecond
 	countTimeout     = 2 * time.Minute
-	// maxCounting bounds the counts that run at once, and so those that a hung disk can hold.
+	// maxCounting bounds the counts that run at once. So it also bounds the goroutines that a hung
+	// disk can block.
 	maxCounting = 2
 	// maxCounts bounds the keyspaces whose last count is kept, at up to 4 KiB each.
 	maxCounts = 256
@@ -30,9 +31,13 @@ const (
 
 var errTooManyCounts = errors.New("too many keyspaces are being counted, so try again")
 
-// prefixCounts caches which key prefixes take most space in a keyspace. Counting them scans all
-// keys, so it keeps the latest count of each keyspace that somebody has asked about, and all
-// callers share that count.
+// prefixCounts caches which key prefixes take most space in each keyspace. One search for them is
+// called a count, and its result is a listing. A count may scan all keys, so callers share it:
+//
+//   - The latest count of each keyspace is kept, and is reused while the keyspace has changed
+//     little (describes).
+//   - Otherwise the caller starts a new count in the background, and later callers join it.
+//   - If that count takes long, callers get the listing of the count before.
 type prefixCounts struct {
 	running *semaphore.Weighted
 	mu      sync.Mutex
@@ -45,11 +50,13 @@ func newPrefixCounts() *prefixCounts {
 
 // prefixCount is one run of mvcc.Machine.LargestPrefixes.
 type prefixCount struct {
-	// previous is shown until done is closed.
+	// previous is the listing of the keyspace's count before this one, if there was any. Callers
+	// get it until done is closed.
 	previous diagnose.PrefixListing
 	done     chan struct{}
 
-	// These belong to the goroutine of the count until done is closed, and then never change.
+	// These belong to the goroutine of the count until done is closed, and then never change. state
+	// is the keyspace's summary from just before the count.
 	state      mvccwire.Summary
 	listing    diagnose.PrefixListing
 	err        error
@@ -65,21 +72,23 @@ func (c *prefixCount) ended() bool {
 	}
 }
 
-// describes reports whether a finished count may be reused for the state s. It may not after a
-// compaction, or once a tenth of the data has changed, so that an operator immediately sees the
-// effect of either.
+// describes reports whether a finished count may be reused for a keyspace whose summary is now s. A
+// failed count is never reused. Nor is a count from before a compaction, or from before the size
+// has changed by a tenth, so that an operator immediately sees the effect of either.
 func (c *prefixCount) describes(s mvccwire.Summary, now time.Time) bool {
 	if c.err != nil || s.Compacted != c.state.Compacted {
 		return false
 	}
 	near := func(a, b int64) bool { return max(a-b, b-a) <= s.Size/10 }
-	// A final listing of the present revision stays valid. Any other is reused for a limited time.
+	// A listing of the present revision stays valid, unless it is provisional, which means an
+	// estimate that a later count can improve. Any other listing is reused only until reuseUntil.
 	unchanged := !c.listing.Provisional && s.Revision == c.listing.Revision
 	similar := near(s.Size, c.state.Size) && near(s.SizeInUse, c.state.SizeInUse)
 	return unchanged || now.Before(c.reuseUntil) && similar
 }
 
-// find returns the count for the state s of g. If isNew is set, the caller must carry it out.
+// find returns the count to use for keyspace g, whose summary is s: the one in progress, a finished
+// one that may be reused, or a new one. If isNew is set, the caller must carry the count out.
 func (cs *prefixCounts) find(g flotilla.GroupID, s mvccwire.Summary) (_ *prefixCount, isNew bool, _ error) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -146,6 +155,8 @@ func (n *Node) countPrefixes(c *prefixCount, t *Tenant, m *mvcc.Machine) error {
 	}
 	defer n.prefixCounts.running.Release(1)
 
+	// The meter charges the count's memory and processor time to the tenant. copies says that the
+	// result is in memory only once.
 	meter := &memoryMeter{
 		ctx:         ctx,
 		account:     t.Memory,
@@ -157,6 +168,8 @@ func (n *Node) countPrefixes(c *prefixCount, t *Tenant, m *mvcc.Machine) error {
 	defer meter.slot.End(ctx)
 
 	for {
+		// A count that is refused memory fails with ErrNoMemory. The loop then waits for that
+		// memory (await), and counts again.
 		began, state := time.Now(), m.Summary()
 		listing, err := m.LargestPrefixes(meter)
 		if err == nil {

@@ -23,9 +23,16 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// No call of etcd's API returns its flags. This file finds out the flags that limit what a client
-// may do, mostly by sending requests that exceed them. Those requests are also malformed on
-// purpose, so a member refuses them before it reads any key, and none enters the log.
+// The source is the etcd cluster that a keyspace follows, and a member is one of its nodes. Before
+// the keyspace takes over, the operator should learn whether the source allows its clients more
+// than the keyspace will. But no call of etcd's API returns its flags.
+//
+// So this file finds out the flags that limit what a client may do, mostly by sending requests that
+// exceed them. Those requests are also malformed on purpose: they lack a key. A member checks the
+// limit first and the key second, so its error shows whether the request was within the limit.
+// Either way it reads no key, and nothing enters its log.
+//
+// Each method runs in doValue, which chooses a member and passes a session with it.
 
 const (
 	// MaxRequestBytes and MaxTxnOps are the highest limits that RequestBytes and TxnOps report. No
@@ -35,8 +42,8 @@ const (
 	// NoQuota is the quota of an etcd that has switched it off.
 	NoQuota = math.MaxInt64
 
-	// messageOverhead is by how much the largest message of gRPC exceeds the largest request, in
-	// etcd and in flotilla.
+	// messageOverhead is the difference between two limits, in etcd and in flotilla alike. The
+	// limit on a gRPC message is the limit on a request plus messageOverhead.
 	messageOverhead = 512 << 10
 	// maxPageBytes bounds what is read of a page of HTTP. The metrics of etcd take about a tenth
 	// of it.
@@ -54,8 +61,8 @@ var oversizedRange = sync.OnceValue(func() []byte {
 // RequestBytes returns the size of the largest request that a member takes, or MaxRequestBytes+1
 // for any above that.
 //
-// gRPC refuses a message by its header, and names the limit. So usually only the beginning of the
-// request is sent.
+// It sends an oversized request. gRPC refuses a message as soon as it has read the length in its
+// header, and the error names the limit. So usually only the beginning of the request is sent.
 func (c *Client) RequestBytes(ctx context.Context) (int64, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (int64, error) {
 		ctx, cancel := context.WithTimeout(s.outgoing(ctx), lastTimeout)
@@ -79,6 +86,7 @@ func (c *Client) RequestBytes(ctx context.Context) (int64, error) {
 		}
 
 		err = s.wrapError(ctx, err)
+		// Take the limit from gRPC's error, which ends with "(SIZE vs. LIMIT)".
 		var size, limit int64
 		if n, _ := fmt.Sscanf(statusIn(err).Message(), tooLargePrefix+" (%d vs. %d)", &size, &limit); n == 2 {
 			return limit - messageOverhead, nil
@@ -87,9 +95,9 @@ func (c *Client) RequestBytes(ctx context.Context) (int64, error) {
 	})
 }
 
-// TxnOps returns how many operations a member allows in a transaction, but at least floor, and
-// MaxTxnOps+1 for any number above that. If the member allows no more than floor, that takes one
-// request.
+// TxnOps returns how many operations a member allows in a transaction. It returns floor if the
+// limit is lower, and MaxTxnOps+1 if it is above MaxTxnOps. It searches for the limit with
+// transactions of different sizes. If the member allows no more than floor, one request is enough.
 //
 // Old versions of etcd answer any transaction with the alarm NOSPACE if their database has outgrown
 // its quota, so the caller must rule that out.
@@ -97,7 +105,9 @@ func (c *Client) TxnOps(ctx context.Context, floor int64) (int64, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (int64, error) {
 		// allowed is the highest count that is known or assumed to pass, and refused the lowest
 		// that is known to fail. refused begins at MaxTxnOps+2, so that the search can end at
-		// MaxTxnOps+1. After the first try, n doubles until one fails, and then bisects.
+		// MaxTxnOps+1. The first try is floor+1. Then n doubles until a try fails, and from there
+		// the search bisects. With a floor of 128 and a limit of 300, it tries 129, 258, 516, 387,
+		// 322 and so on.
 		allowed := min(floor, MaxTxnOps)
 		refused := int64(MaxTxnOps + 2)
 		for n := allowed + 1; n > allowed; n = min(2*allowed, (allowed+refused)/2) {
@@ -180,7 +190,8 @@ func (c *Client) V2(ctx context.Context) (V2, error) {
 }
 
 // get fetches a page from the member's client port, on a connection of its own, and follows no
-// redirect. A failure is not held against the member, because etcd can serve HTTP at another port.
+// redirect. A failure does not mark the member as unhealthy, because etcd can serve HTTP at
+// another port.
 func (s *session) get(ctx context.Context, path string) (code int, page []byte, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, failoverTimeout)
 	defer cancel()

@@ -16,8 +16,18 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Watch is the stream of all changes at one member. One goroutine calls Next, and any may
-// call Close.
+// Watch is the stream of all changes at one member (node) of the source, which is the cluster that
+// a keyspace follows. One goroutine calls Next, and any may call Close.
+//
+// The events take memory at this node, so they are charged to the keyspace's memory account,
+// through reservation. A response cannot be charged before it is read, because gRPC tells its size
+// only when it is in memory. So each call of Next takes these steps:
+//
+//  1. It releases the memory of the events that the previous call has returned.
+//  2. It waits until the account has some room. Meanwhile nothing is read, and gRPC's flow control
+//     holds back the source.
+//  3. It reads a response, and charges it even if that overfills the account.
+//  4. If the response is only a fragment of a larger one, it repeats step 3.
 type Watch struct {
 	stream      *stream
 	reservation *budget.Reservation
@@ -28,13 +38,14 @@ type Watch struct {
 // resume after an error.
 func (c *Client) Watch(ctx context.Context, from int64) (*Watch, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (*Watch, error) {
-		// A member that is cut off would accept the watch and stay silent. The read also renews an
-		// expired token.
+		// Make a linearizable read first. It fails at a member that is cut off from its cluster,
+		// whereas such a member would accept the watch and then stay silent. The read also renews
+		// an expired login token.
 		if _, err := s.revision(ctx); err != nil {
 			return nil, err
 		}
-		// etcd needs quadratic time to cut a response into fragments, so only flotilla is asked
-		// for them.
+		// The range from firstKey to firstKey is etcd's way to say all keys. etcd needs quadratic
+		// time to cut a response into fragments, so only a flotilla source is asked for fragments.
 		st, err := s.openWatch(ctx, &pb.WatchCreateRequest{
 			Key:           []byte(firstKey),
 			RangeEnd:      []byte(firstKey),
@@ -95,8 +106,8 @@ func (st *stream) cancellation(r *pb.WatchResponse) error {
 	return st.session.wrapError(st.ctx, status.Error(codes.Unknown, reason))
 }
 
-// Next waits for the events of one or more whole revisions. They count in the account until the
-// next call, or Close.
+// Next waits for the events of one or more whole revisions. Their memory stays charged to the
+// account until the next call, or Close.
 func (w *Watch) Next() ([]*mvccpb.Event, error) {
 	if w.err != nil {
 		return nil, w.err
@@ -109,18 +120,19 @@ func (w *Watch) Next() ([]*mvccpb.Event, error) {
 	return events, w.err
 }
 
-// gather joins fragments. gRPC tells the size of a response only when it is in memory, so a
-// response is counted even if the account is full. The watch then waits before it reads the next
-// one, and flow control holds back the source.
+// gather reads responses until it has the events of whole revisions. It joins fragments, and skips
+// responses without events.
 func (w *Watch) gather() (events []*mvccpb.Event, _ error) {
 	w.reservation.Shrink(0)
-	// The previous events are released. Wait until the account has some room again.
+	// Shrink has released the previous events. Wait until the account has nextResponseBytes free.
+	// The memory is taken only in order to wait for it, and is given back below.
 	if err := w.reservation.TakeOrOverdraw(w.stream.ctx, nextResponseBytes); err != nil {
 		return nil, w.stream.session.member.errorf(Failed, "%w", err)
 	}
 
 	for {
-		// Until the first event comes, nothing is held, so an idle watch is charged no memory.
+		// Hold no memory while waiting for the first event, so that an idle watch is charged
+		// nothing.
 		if len(events) == 0 {
 			w.reservation.Shrink(0)
 		}
@@ -142,7 +154,8 @@ func (w *Watch) receive() (*pb.WatchResponse, error) {
 		return nil, s.wrapError(w.stream.ctx, err)
 	}
 
-	// Estimate the memory of the decoded response before decoding it.
+	// Estimate the memory of the response before decoding it. Its bytes are held twice, encoded and
+	// decoded (messageCopies), and each decoded event adds a fixed amount.
 	size := messageCopies * int64(len(encoded))
 	for f := (mvccwire.Fields{Rest: encoded}); f.Next(); {
 		if f.Number == etcdfield.WatchResponseEvents {

@@ -69,6 +69,11 @@ func (c *Core) Step(m wire.Message) error {
 }
 
 // dispatch passes m to its handler, according to how its term compares with ours.
+//
+// Ordinarily a higher term makes this node a follower in that term, and a lower term shows that the
+// sender is out of date. Pre-votes are the exception. With a pre-vote, a node asks whether it could
+// win an election in the next term, before it raises its own term. So the request and a granted
+// reply carry a term that may not have begun.
 func (c *Core) dispatch(m wire.Message) error {
 	switch {
 	case m.Type == wire.MsgPreVote:
@@ -134,7 +139,8 @@ func (c *Core) stepHigherTerm(m wire.Message) error {
 		c.becomeFollower(m.Term, m.From)
 		return handlers[Follower][m.Type](c, m)
 	case wire.MsgVote:
-		// transferContext marks an election that the leader itself has ordered, to hand over.
+		// A vote request has transferContext if the leader itself has ordered the election, to hand
+		// over its leadership.
 		if c.leaderAlive() && m.Context != transferContext {
 			// A node that hears a leader does not help to depose it (thesis section 4.2.3).
 			return nil
@@ -143,11 +149,13 @@ func (c *Core) stepHigherTerm(m wire.Message) error {
 		c.transferElection = m.Context == transferContext
 		return c.handleVote(m)
 	case wire.MsgPreVoteReply, wire.MsgVoteReply, wire.MsgAppendReply, wire.MsgHeartbeatReply, wire.MsgReadIndexReply:
-		// Only members were asked, and a removed node must not raise our term.
+		// A reply of a higher term shows that our term is over. But it counts only if it comes from
+		// a member, because a node that has been removed must not raise our term.
 		if c.membership.Contains(m.From) {
-			// If our leader was alive, assume that it has ordered an election to hand over. Hardly
-			// anything else deposes a live leader, and the vote request may arrive after this
-			// reply. During such an election, the host holds proposals instead of refusing them.
+			// transferElection tells the host to hold proposals during the election, instead of
+			// refusing them. It is meant for an election that the leader has ordered, to hand over.
+			// A reply does not say so, and may arrive before the vote request that does. So assume
+			// a handover if our leader was alive, since hardly anything else deposes a live leader.
 			ordered := c.leaderAlive()
 			c.becomeFollower(m.Term, wire.NoNode)
 			c.transferElection = ordered
@@ -159,9 +167,11 @@ func (c *Core) stepHigherTerm(m wire.Message) error {
 }
 
 // stepLowerTerm handles a message of a lower term. Replies are ignored. A request is answered with
-// our term, so that an old leader steps down and a stale candidate catches up. The answer is a
-// heartbeat reply, because the sender may be leader or candidate of our term by the time it
-// arrives, and would misread a refused append or vote.
+// our term, so that an old leader steps down and a stale candidate catches up.
+//
+// The answer is a heartbeat reply, whatever the request was. By the time it arrives, the sender may
+// have become leader or candidate of our term. It would then take a refused append or vote for the
+// answer to one of its new requests.
 func (c *Core) stepLowerTerm(m wire.Message) error {
 	assert.That(m.Term < c.term, "I16: not a lower term")
 	switch m.Type {

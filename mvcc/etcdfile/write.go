@@ -15,12 +15,14 @@ import (
 	"flotilla/raft/logstore/boltfile"
 )
 
-// entryMemory is what bbolt keeps for each key of an open transaction. It is several times the size
-// of a lease.
+// entryMemory is the bytes of memory that bbolt needs for each key of an open transaction, besides
+// the key and its value. It must be counted, because it is several times the size of a small entry
+// such as a lease.
 const entryMemory = 128
 
-// initialMapping is address space, not memory. Whenever bbolt outgrows its mapping, it copies all
-// that the open transaction holds.
+// initialMapping is the size of bbolt's first memory mapping of the file. It is large because bbolt
+// copies all that the open transaction holds whenever it outgrows the mapping. It costs only
+// address space, not memory.
 const initialMapping = 128 << 20
 
 // buckets are all that etcd has. Its tools expect some that a keyspace leaves empty.
@@ -40,8 +42,15 @@ type Database struct {
 // Close frees the file.
 func (d *Database) Close() error { return d.db.Close() }
 
-// FromState reads the state of a keyspace from r, and makes a Database in dir. It names no storage
-// version, so that older releases of etcd take it too.
+// FromState converts the state of a keyspace, which it reads from r, into a Database in dir.
+//
+// etcd's database is a bbolt file. FromState creates all of etcd's buckets in it, and copies the
+// users, roles, leases and records into them. A record is one version of a key. Last it stores the
+// state's head, which has the revision and the settings for authentication. It commits after every
+// few megabytes, so the memory that it needs does not depend on the keyspace's size.
+//
+// The file is temporary and has no name, so it is never synced. The database names no storage
+// version, so that older releases of etcd accept it too.
 func FromState(ctx context.Context, r io.Reader, dir string) (*Database, error) {
 	from, err := state.NewReader(r)
 	if err != nil {
@@ -78,17 +87,19 @@ func FromState(ctx context.Context, r io.Reader, dir string) (*Database, error) 
 	return &Database{io.NewSectionReader(f, 0, size), from.Head().Revision, db}, nil
 }
 
-// builder fills a database in transactions of bounded size.
+// builder fills a database in transactions of about stepBytes each. tx is the open transaction.
 type builder struct {
 	ctx      context.Context // of the one export
 	db       *bolt.DB
 	dir      string
 	tx       *bolt.Tx
-	pending  int    // bytes in tx
-	values   []byte // of the records in tx, which bbolt needs until the commit
+	pending  int    // bytes of memory that tx holds
+	values   []byte // copies of the records' values in tx; bbolt refers to them until the commit
 	revision int64  // of the last record
 }
 
+// build writes the whole state, and returns the size of the database. It leaves an empty
+// transaction open, which the caller rolls back.
 func (b *builder) build(from *state.Reader) (size int64, err error) {
 	if err := b.next(); err != nil {
 		return 0, err
@@ -120,11 +131,14 @@ func (b *builder) lease(l state.Lease) error {
 	return b.put(leaseBucket, binary.BigEndian.AppendUint64(nil, uint64(l.ID)), value)
 }
 
+// record stores one version of a key. As in etcd, the key in the bucket is the record's position in
+// the history, which begins with its revision.
 func (b *builder) record(r state.Record) error {
 	b.revision = r.Revision
 
-	// If the buffer is full, begin a new one. bbolt still refers to the values in the old one, so
-	// they need not be copied.
+	// bbolt refers to a value until the commit, so r.KV is copied into the buffer b.values. If that
+	// is full, begin a new and larger one. The earlier values stay in the old buffer, where bbolt
+	// refers to them.
 	if cap(b.values)-len(b.values) < len(r.KV) {
 		b.values = make([]byte, 0, max(min(2*cap(b.values), stepBytes), len(r.KV)))
 	}
@@ -134,13 +148,16 @@ func (b *builder) record(r state.Record) error {
 
 // head stores the revision and the compact revision.
 func (b *builder) head(h state.Head) error {
-	// etcdutl takes the revision from the last record, also for --bump-revision. So if the
-	// keyspace's revision is higher, add an empty record there, as etcdutl itself does.
+	// etcdutl takes the revision from the last record, also for --bump-revision. A database without
+	// records has revision 1. If the keyspace's revision is higher than that of the database, add
+	// an empty record at that revision, as etcdutl itself does.
 	if h.Revision > max(b.revision, 1) {
 		if err := b.record(state.Record{Revision: h.Revision, KV: []byte{}}); err != nil {
 			return err
 		}
 	}
+	// Compacted is -1 before the first compaction. For a compaction, etcd stores two revisions: the
+	// one that was requested (scheduled), and the one up to which it has finished.
 	if h.Compacted < 0 {
 		return nil
 	}
@@ -153,7 +170,7 @@ func (b *builder) head(h state.Head) error {
 
 func (b *builder) put(bucket string, key, value []byte) error {
 	to := b.tx.Bucket([]byte(bucket))
-	to.FillPercent = 1 // keys come in order
+	to.FillPercent = 1 // keys come in order, so pages need no room for later inserts
 	if err := to.Put(key, value); err != nil {
 		return err
 	}
@@ -164,7 +181,8 @@ func (b *builder) put(bucket string, key, value []byte) error {
 	return b.next()
 }
 
-// next commits the open transaction and begins another.
+// next commits the open transaction, if there is one, and begins another. It fails if the export
+// has been cancelled, or the disk is nearly full.
 func (b *builder) next() error {
 	err := errors.Join(b.ctx.Err(), checkFreeSpace(b.dir, int64(b.pending)))
 	if err == nil && b.tx != nil {

@@ -9,7 +9,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A blob holds the updates of all groups in one commit, as one record per update.
+// A blob is what the log store writes for one commit. It holds the updates of all groups in that
+// commit, as one record per update. Two numbers identify a blob: seg is the segment of the log that
+// holds it (error texts say "edition"), and seq is the blob's sequence number.
 // docs/internals/format.md has the byte table. Numbers are big endian.
 //
 //	header (32)  magic u32, version u32, segment u64, sequence u64, count u32,
@@ -17,9 +19,10 @@ import (
 //	directory    count times {group u64, length u32}
 //	records      count times {length u32, CRC32C u32, payload}
 //
-// Each record carries its own checksum, so a flipped bit concerns only one group. Lengths are
-// stored twice, so that the other records can still be found. A record's checksum also covers its
-// segment, sequence and offset, so a record is valid only at the position that it was written to.
+// Each record carries its own checksum, so a flipped bit concerns only one group. Each length is
+// stored both in the directory and in the record. So if one of the two is damaged, the records
+// after it can still be found. A record's checksum also covers its segment, sequence and offset, so
+// a record is valid only at the position that it was written to.
 const (
 	blobMagic       = 0x464c544a // "FLTJ"
 	blobVersion     = 1
@@ -199,7 +202,8 @@ func decodePayload(b []byte, dst []wire.Entry) (record, error) {
 	return rec, r.Done()
 }
 
-// blobDamage is what is wrong with a blob.
+// blobDamage is what is wrong with a blob. group is the owner of a damaged record. want and got are
+// the stored and the computed checksum.
 type blobDamage struct {
 	what      string
 	group     wire.GroupID

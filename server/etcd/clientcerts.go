@@ -17,16 +17,25 @@ import (
 )
 
 const (
-	// ownBackdate is how far package pki backdates the start of a certificate. That time does not
-	// count as a part of its lifetime.
+	// ownBackdate is how far package pki backdates the start of a certificate that it issues. That
+	// hour does not count as a part of the certificate's lifetime.
 	ownBackdate = time.Hour
-	// labelledExpiries bounds the keyspaces that have a series for the expiry of a client
-	// certificate.
+	// labelledExpiries is the most keyspaces for which the metrics show when a client certificate
+	// expires. Each of them takes a time series.
 	labelledExpiries = 100
 )
 
-// recordCertificate notes the client certificate of a connection that has just been verified, so
-// that the node can warn before it expires.
+// recordCertificate notes the client certificate (c.leaf) of a connection that has just been
+// checked, so that the node can warn before the certificate expires.
+//
+// A client whose certificate has expired is locked out, so the node keeps track of the certificates
+// in use. Each open connection has a record of its own, c.certificate. When the connection closes,
+// l.certificates keeps that record for a while if the certificate expires soon.
+//
+// There are two degrees of urgency. A certificate that expires within 30 days is "expiring", and a
+// diagnosis lists it. If it is also in the last quarter of its lifetime, it is "overdue", or due
+// for renewal. Only an overdue certificate causes a finding in the status, and counts in the
+// metrics.
 func (l *listener) recordCertificate(c *conn) {
 	if c.leaf == nil {
 		return
@@ -34,6 +43,8 @@ func (l *listener) recordCertificate(c *conn) {
 	host, _ := c.remote()
 	serial := c.leaf.SerialNumber.Text(16)
 	if c.refusal != nil {
+		// The client was rejected. If its certificate is already listed and has expired, this keeps
+		// it in the list while the client goes on trying.
 		l.certificates.Refused(serial, host)
 		return
 	}
@@ -50,6 +61,8 @@ func (l *listener) recordCertificate(c *conn) {
 		use.Name = c.leaf.Subject.String()
 	}
 
+	// If flotilla has issued the certificate, its lifetime began an hour after NotBefore. Keep
+	// NotBefore if that would put the beginning in the future.
 	issued := use.Issued.Add(ownBackdate)
 	if c.credential.kind == ownCertificate && !issued.After(use.Connected) {
 		use.Issued = issued
@@ -57,8 +70,8 @@ func (l *listener) recordCertificate(c *conn) {
 	c.certificate = use
 }
 
-// certificateUse returns c.certificate with its keyspace filled in: the keyspace that c has used
-// last, or else the keyspace in whose limits c counts.
+// certificateUse returns c.certificate with its keyspace filled in. That is the keyspace that c has
+// used last. If c has used none, it is the keyspace under whose limits c was admitted (p.keyspace).
 func (c *conn) certificateUse(p limitScope) diagnose.Use {
 	use := *c.certificate
 	use.Keyspace = p.keyspace
@@ -88,6 +101,7 @@ func (l *listener) expiringCertificates() []diagnose.Certificate {
 		}
 	}
 	l.mu.Unlock()
+	// Leave out the certificates of keyspaces that have been deleted.
 	view := l.view()
 	return slices.DeleteFunc(l.certificates.Expiring(open), func(c diagnose.Certificate) bool {
 		_, exists := view.Keyspace(c.Keyspace)
@@ -95,8 +109,8 @@ func (l *listener) expiringCertificates() []diagnose.Certificate {
 	})
 }
 
-// overdueCertificates returns the earliest overdue certificate of each keyspace, the earliest
-// first, and the number of all.
+// overdueCertificates returns, for each keyspace, the overdue certificate that expires first,
+// sorted by expiry. count is the number of all overdue certificates.
 func (l *listener) overdueCertificates() (earliest []diagnose.Certificate, count int) {
 	listed := map[string]bool{}
 	for _, c := range l.expiringCertificates() {

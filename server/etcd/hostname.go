@@ -19,8 +19,19 @@ import (
 // it names none.
 type hostChoice struct{ hostHeader, keyspace string }
 
-// namedByHost returns the name of the keyspace that the dialled host selects, or "". As a rule that
-// is the host's first label: shop.etcd.example.com selects shop. The keyspace need not exist.
+// namedByHost returns the name of the keyspace that the dialled host selects, or "". The keyspace
+// need not exist.
+//
+// As a rule, the host's first label is the keyspace: shop.etcd.example.com selects shop. But
+// clients also reach the cluster under names that mean no keyspace, such as that of a load
+// balancer. keyspaceIn tells the two apart from the names in the node's certificate. Where that
+// leaves a doubt, the catalog decides: the host selects a keyspace only if one of that name exists
+// or has existed. The local catalog may lag, so the node asks group 0 before it concludes that
+// there is none. It then remembers the label as an alias, which is just another name for the
+// cluster.
+//
+// Two things take precedence over the host: a keyspace named in the gRPC path (pathKeyspace), and a
+// keyspace whose own server certificate the client was shown (certifiedFor).
 func (c *call) namedByHost() (string, error) {
 	if name := cmp.Or(c.pathKeyspace, c.conn.certifiedFor); name != "" {
 		return name, nil
@@ -42,9 +53,12 @@ func (c *call) namedByHost() (string, error) {
 	return name, nil
 }
 
-// confirmHost catches up with group 0 before this node first ignores a dialled name, for a client
-// with a foreign certificate. The name may belong to a keyspace that the node does not know yet.
-// The client would then land in the wrong keyspace: the default one for its CA.
+// confirmHost makes sure that the local catalog is not merely lagging when it has no keyspace of
+// the dialled name. It is called for a client with a foreign certificate, which is one from a CA
+// outside the cluster. If the name is no keyspace, such a client gets the default keyspace of its
+// CA. With a lagging catalog, that would be the wrong keyspace.
+//
+// Group 0 is not asked if the name is a known keyspace, a known alias, or not valid for a keyspace.
 func (c *call) confirmHost(name string) error {
 	_, exists := c.server.host.View().Keyspace(name)
 	if exists || c.server.host.Names().Aliases.Has(name) || catalog.CheckKeyspaceName(name) != nil {
@@ -53,11 +67,13 @@ func (c *call) confirmHost(name string) error {
 	return c.catchUpOnHost(name)
 }
 
-// catchUpOnHost makes sure that this node knows the keyspace of a dialled name, if there is one. If
-// group 0 says that there is none, the name is remembered as an alias of the cluster. For an alias,
-// the newest catalog in reach will do while group 0 has no leader.
+// catchUpOnHost brings the local catalog up to date if it has no keyspace of the dialled name. If
+// group 0 confirms that there is none, the name is remembered as an alias of the cluster.
 func (c *call) catchUpOnHost(name string) error {
 	aliases := &c.server.host.Names().Aliases
+	// With bestEffort, the newest catalog in reach decides while group 0 has no leader. That is
+	// enough for a known alias, a health check or an anonymous caller. Such an answer may be out of
+	// date, so it adds no alias.
 	bestEffort := c.acceptsStaleNames() || aliases.Has(name)
 	if _, err := c.lookUp(name, bestEffort); status.Code(err) != codes.NotFound {
 		return err
@@ -68,7 +84,8 @@ func (c *call) catchUpOnHost(name string) error {
 	return nil
 }
 
-// dialled returns the host that the client has asked for, or "" if it has named none.
+// dialled returns the host that the client has asked for, or "" if it has named none. That is the
+// server name of the TLS handshake or, on a port without TLS, the host header.
 func (c *call) dialled() string {
 	if c.server.cfg.Plain {
 		return hostOf(firstAddress(c.hostHeader))
@@ -82,6 +99,7 @@ func (c *call) dialled() string {
 // ifItExists is set: it selects the keyspace only if that exists or has existed. Any other host
 // always selects a keyspace, so that a mistyped name fails instead of reaching another keyspace.
 func (s *Server) keyspaceIn(host string) (name string, ifItExists bool) {
+	// These select no keyspace: text that is no host name, an IP address, and the node's own names.
 	if !hostName.MatchString(host) ||
 		isAddress(host) ||
 		host == "localhost" ||
@@ -94,8 +112,9 @@ func (s *Server) keyspaceIn(host string) (name string, ifItExists bool) {
 			return strings.EqualFold(n, name)
 		})
 	}
-	// The certificate has both this name and a wildcard below it. So this is the cluster's own
-	// name, and the names of keyspaces come before it.
+	// The certificate has both this name and a wildcard below it, such as etcd.example.com and
+	// *.etcd.example.com. So this is the cluster's own name, and only the hosts that match the
+	// wildcard select keyspaces.
 	if listed(host) && listed("*."+host) {
 		return "", false
 	}

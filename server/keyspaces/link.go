@@ -12,8 +12,16 @@ import (
 )
 
 // A keyspace can follow a source: another etcd or keyspace, whose writes it replays. The link is
-// the replicated record of that relation (linkwire.Link). The methods that deal with links are
-// exported for flotilla's own packages. A program has no use for them.
+// the record of that relation (linkwire.Link). It is part of the keyspace's replicated state, so it
+// changes only through commands in the keyspace's log. The methods here read the link, change it,
+// and commit the source's writes.
+//
+// A keyspace "follows" while it has a link and refuses its own clients' writes. It "replays" during
+// the part of that time in which it takes the source's changes. Both end when it switches, which
+// means that it takes over from the source.
+//
+// The methods that deal with links are exported for flotilla's own packages. A program has no use
+// for them.
 
 var errNoSpaceToReplay = &flotilla.Error{
 	Code:   flotilla.CodeStorage,
@@ -42,7 +50,8 @@ func (n *Node) LinkChanged(g flotilla.GroupID) <-chan struct{} { return n.links.
 // ReadLink is a linearizable read of a keyspace's link and revision, at any node.
 func (n *Node) ReadLink(ctx context.Context, g flotilla.GroupID) (_ linkwire.Link, revision int64, _ error) {
 	l, revision, err := linkIn(n.host.Group(g).Query(ctx, linkwire.InfoQuery()))
-	// A replica of version 0.3 has answered, so the cluster has no links.
+	// A replica of version 0.3 does not know the query, and calls it malformed. A cluster with such
+	// a replica has no links, so the zero link is the right answer.
 	if errors.Is(err, mvccwire.ErrMalformed) {
 		err = nil
 	}
@@ -69,8 +78,9 @@ func (n *Node) ChangeLink(
 	term flotilla.Term,
 	c linkwire.Change,
 ) (_ linkwire.Link, revision int64, _ error) {
-	// A keyspace is sealed while a newer copy of its source (its successor) is about to replace it.
-	// These steps first call off any such replacement.
+	// A keyspace may be about to be replaced by a newer copy of its source, called its successor.
+	// The link then names the successor, and the keyspace is said to be sealed. Before any of the
+	// following steps, unseal discards the successor and lifts the seal.
 	switch c.Step {
 	case linkwire.Begin, linkwire.Promote, linkwire.Configure, linkwire.Seal:
 		if err := n.unseal(ctx, g); err != nil {
@@ -82,8 +92,9 @@ func (n *Node) ChangeLink(
 }
 
 // Replay commits commands that replay the source's writes, one after the other, and returns the
-// keyspace's revision after the last. It stops at the first error, which may be a mvccwire.Refusal.
-// If the disks have too little space, the error has flotilla.CodeStorage.
+// keyspace's revision after the last. term is as in ChangeLink. Replay stops at the first error,
+// which may be a mvccwire.Refusal. If the disks have too little space, the error has
+// flotilla.CodeStorage.
 func (n *Node) Replay(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -91,6 +102,7 @@ func (n *Node) Replay(
 	commands ...[]byte,
 ) (revision int64, _ error) {
 	for _, command := range commands {
+		// A command that grows the keyspace's file needs that much disk space at the voters.
 		size := linkwire.Growth(command)
 		if size > 0 && !n.leases.diskSpace.admit(ctx, g, n.votersOf(g), size) {
 			if err := ctx.Err(); err != nil {
@@ -98,8 +110,8 @@ func (n *Node) Replay(
 			}
 			return revision, errNoSpaceToReplay
 		}
-		// The check above covers only growth. Any other command still needs space in the logs, and
-		// so does growth while this node's log is nearly full.
+		// Every command also needs space in the voters' Raft logs. The check above implies that,
+		// unless it was skipped or the disk of this node's log is nearly full (logLow).
 		if size == 0 || n.leases.diskSpace.logLow.Load() {
 			if err := n.AdmitEntry(ctx, g); err != nil {
 				return revision, err

@@ -12,18 +12,23 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Propose is Group.Propose for a client's command to a keyspace. It refuses the command with
-// mvccwire.ErrNoSpace in two cases:
+// Propose is Group.Propose for a client's command to a keyspace. It first checks that the command
+// fits on the voters' disks and in the keyspace's quota.
+//
+// It refuses the command with mvccwire.ErrNoSpace in two cases:
 //   - The command would grow the keyspace while too few of its voters have disk space.
-//   - The command would exceed the quota with existing values that it stores again, as a put with
-//     ignore_value does.
+//   - The command would exceed the quota with existing values that it stores again. A put with
+//     ignore_value does that: it has no value of its own, and keeps the key's present one.
 //
-// Both checks come before the log, so that replicas of all versions compute the same state from it.
-// But a check here misses concurrent commands, and a node without a replica cannot measure values.
-// So from upgrade level 3 on, the command also tells the machine to measure them (mvccwire.Exact).
-// A put never raises the level.
+// Both checks are made before the command enters the log, because replicas of all versions must
+// compute the same state from the log. But the check of the quota misses concurrent commands, and a
+// node without a replica cannot measure the existing values. So if the cluster has reached upgrade
+// level 3 (level.Tenants), the command also tells the state machine to measure them
+// (mvccwire.Exact). At a lower level the command goes as it is: unlike the first use of some
+// features, a put does not make the cluster raise its level.
 //
-// Any other command is refused only if it would stop the keyspace for lack of space (diskfit.go).
+// A command that does not grow the keyspace is refused only if the voters could not log or apply it
+// for lack of space (diskfit.go).
 //
 // A keep-alive of a short lease usually needs no entry in the log. Its result then has only
 // a Value.
@@ -58,16 +63,18 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 	if size > 0 && !n.leases.diskSpace.admit(ctx, g.ID(), n.votersOf(g.ID()), size) {
 		return flotilla.Result{}, mvccwire.ErrNoSpace
 	}
+	// Deleting a range, or the keys of a lease, writes to the keyspace's file, so it needs
+	// space too.
 	if demand.DeletesMany {
-		// Copy the command. The call to a slow voter may outlast Propose, whose caller is then free
-		// to reuse the bytes.
+		// admitDeletes may send the command to the voters. Give it a copy, because the call to a
+		// slow voter may outlast Propose, whose caller is then free to reuse the bytes.
 		err := n.leases.diskSpace.admitDeletes(ctx, g.ID(), [][]byte{slices.Clone(command)})[0]
 		if err != nil {
 			return flotilla.Result{}, err
 		}
 	} else if size == 0 || n.leases.diskSpace.logLow.Load() {
-		// A command that adds no data still needs space in the logs. So does one that was admitted
-		// above, if this node's log is nearly full.
+		// Every command needs space in the voters' Raft logs. The check for growth implies that,
+		// unless it was skipped or the disk of this node's log is nearly full (logLow).
 		if err := n.AdmitEntry(ctx, g.ID()); err != nil {
 			return flotilla.Result{}, err
 		}
@@ -76,6 +83,7 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 	if len(kept) > 0 && n.host.View().Level() >= level.Tenants {
 		command = mvccwire.Exact(command)
 	}
+	// If a restore has replaced the keyspace, the result holds the refusal ErrRetired.
 	return n.proposeUnlessReplaced(ctx, g, command)
 }
 
@@ -84,9 +92,10 @@ func (n *Node) votersOf(id flotilla.GroupID) []flotilla.NodeID {
 	return entry.Members.Voters
 }
 
-// requireLevel refuses a command whose operation is not allowed until the operator finalizes an
-// upgrade. An older replica would skip the command while the others apply it. Both the proposer and
-// the keyspace's leader make this check.
+// requireLevel refuses a command whose operation needs a higher upgrade level than the cluster has.
+// An older replica would skip such a command while the others apply it. The cluster reaches the
+// levels up to level.LastAutomatic automatically, and higher ones only when the operator finalizes
+// an upgrade. Both the proposer and the keyspace's leader make this check.
 func (n *Node) requireLevel(command []byte) error {
 	if len(command) == 0 {
 		return nil
@@ -106,6 +115,7 @@ func (n *Node) requireLevel(command []byte) error {
 // AdmitKeyspace fails with CodeConflict while too few nodes have space. The host calls it before it
 // makes or imports a keyspace.
 func (n *Node) AdmitKeyspace(ctx context.Context) error {
+	// Ask whether a keyspace that has no replicas yet could grow by a single byte.
 	if n.leases.diskSpace.admit(ctx, newKeyspace, n.leases.diskSpace.nodes(), 1) {
 		return nil
 	}

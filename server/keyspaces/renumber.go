@@ -16,12 +16,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// copyRestored copies a saved state, and gives it the head and the revisions that it must have
-// after a restore.
+// copyRestored copies a saved state from r to w, and gives it the head and the revisions that it
+// must have after a restore. The head is what a keyspace stores besides its data, such as its
+// revision and its quota.
 //
-// A restore raises (bumps) the revision, so that clients never see it go back. Revisions of more
-// than 14 digits are called long, and some clients cannot handle them (see package revisions).
-// Renumbering replaces long revisions by short ones in the same order.
+// A restore may replace a keyspace of the same name (plan.Replace), which is called the live
+// keyspace. It then raises (bumps) the revision far above the live one, so that clients never see
+// the revision go back. The new revision is derived from the clock (revisions.Fresh).
+//
+// Revisions of more than 14 digits are called long, and all others short. Restores of version 0.3
+// chose long ones, which clients in Lua round. Renumbering replaces long revisions by short ones in
+// the same order. If a state needs that, it is renumbered first, and its head is edited afterwards.
 func (n *Node) copyRestored(
 	ctx context.Context,
 	w io.Writer,
@@ -34,12 +39,13 @@ func (n *Node) copyRestored(
 	}
 
 	// Long revisions in the saved state are renumbered in two cases:
-	//   - The operator asks for it.
-	//   - The live keyspace, which is being replaced, has short revisions from an earlier restore
-	//     (FromClock). An old backup must not bring long ones back.
+	//   - The operator asks for it (plan.Renumber).
+	//   - An earlier restore has given the live keyspace short revisions, which FromClock
+	//     recognizes by their size. An old backup must not bring long ones back.
 	//
-	// A live keyspace that was merely created again does not count, because the clients of the lost
-	// one may still remember long revisions. A recovery never renumbers.
+	// A live keyspace that was lost and then created empty has short revisions too, but low ones.
+	// It causes no renumbering, because the clients of the lost keyspace may still remember long
+	// revisions. A recovery, which restores the latest state of a lost keyspace, never renumbers.
 	liveRevision := plan.liveRevision
 	wantsShort := plan.Renumber || revisions.FromClock(liveRevision)
 	renumbers := revisions.Long(saved.Revision) && !plan.Recover && wantsShort
@@ -50,10 +56,12 @@ func (n *Node) copyRestored(
 		liveRevision = 0
 	}
 
-	// raise sets the revision of the restored keyspace. Bump takes the amount to add.
+	// raise sets the revision of the restored keyspace. plan.Bump is the amount by which the
+	// operator wants it raised, or 0. h.Bump adds an amount of at least 1, and compacts there.
 	raise := func(h *state.Head) error {
 		switch {
 		case renumbers:
+			// Renumbering has already chosen fresh revisions, so the smallest bump will do.
 			return h.Bump(max(plan.Bump, 1))
 		case plan.Replace:
 			// Go to a fresh revision above both the live and the saved one, or further if the
@@ -86,7 +94,8 @@ func (n *Node) copyRestored(
 }
 
 // renumber copies a state, with fresh short revisions above liveRevision in place of its long ones.
-// It reads the state twice, so it keeps it in a temporary file in dir.
+// It reads the state twice: to plan the new revisions, and to write them. So the first pass saves
+// the state in a temporary file in dir.
 func renumber(w io.Writer, r io.Reader, dir string, liveRevision int64) error {
 	file, err := os.CreateTemp(dir, ".renumber-*")
 	if err != nil {
@@ -116,10 +125,12 @@ func renumber(w io.Writer, r io.Reader, dir string, liveRevision int64) error {
 const revisionBlock = 4096
 
 // renumbering maps long revisions to short ones. It keeps their order, on which locks, elections
-// and queues depend. Each restore has left a wide gap, so one offset for all would not do.
+// and queues depend. Subtracting one offset from all of them would not do: each earlier restore has
+// made the revision jump, so they may span a wider range than short revisions have. Instead, the
+// blocks in use are moved together, which closes those gaps.
 type renumbering struct {
-	// blocks are the sorted numbers of the blocks that the state refers to. They are placed one
-	// after the other, from first on.
+	// blocks are the sorted numbers of the blocks of long revisions that the state refers to. They
+	// are placed one after the other, and the lowest begins at the short revision first.
 	blocks []int64
 	first  int64
 }

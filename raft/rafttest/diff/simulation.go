@@ -11,11 +11,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// simulation plays one schedule, a random sequence of inputs and faults, to a cluster of pairs. A
-// pair is a node with two halves, or sides: our core and the reference, etcd's raft.
+// simulation compares our Raft core with a reference, etcd's raft. It plays one schedule, a random
+// sequence of inputs and faults, to a cluster of pairs. A pair is a node with two halves, or sides:
+// our core (ours) and the reference (theirs).
 //
 // In each step, act gives both halves of one node the same stimulus, and settle compares what they
-// do. Only the messages of one side, the carrier, go onto the network.
+// do. Only the messages of one side, the carrier, go onto the network. A message that only one side
+// has sent so far is kept as "unmatched", because the other side may send it in a later step.
+//
+// In some ways our core differs from the reference on purpose. Such a difference is called a
+// departure. It is counted, and the reference is then aligned, which means brought into the same
+// state as our core. Any other difference fails the run.
+//
+// A write to a node's disk stays pending until sync makes it durable. A crash loses the
+// pending writes.
 type simulation struct {
 	seed uint64
 	plan plan
@@ -26,8 +35,10 @@ type simulation struct {
 	blocked [maxNodes + 1]nodeSet // blocked[a] has b: nothing gets from a to b
 	safety  [2]*safety
 
-	steps     int // compared so far
-	total     *total
+	steps int // compared so far
+	// total holds the statistics of the run, such as the count of each departure.
+	total *total
+	// reads and data count the reads and the proposals so far, which gives each a unique number.
 	reads     uint64
 	data      uint64
 	maxCommit wire.Index // highest commit index anywhere
@@ -126,11 +137,13 @@ func (w *simulation) settle(p *pair, stim *stimulus) {
 	// Where our core differs on purpose (a departure), bring the reference into the same state.
 	w.alignState(p, stim)
 	w.alignLeave(p)
+	// Count a leader's entry into a joint configuration. Only such a one has outgoing voters.
 	if leads(&p.now) && p.now.outgoing != 0 && p.before.outgoing == 0 {
 		w.total.joints++
 	}
 
-	// Translate the numbers of reads into a common form, and then compare.
+	// The two sides number reads and their confirmations differently. Translate those numbers into
+	// a common form, and then compare.
 	w.translateReadIDs(p, stim)
 	p.recordRounds()
 	w.fillRounds(p)
@@ -150,7 +163,8 @@ func (w *simulation) settle(p *pair, stim *stimulus) {
 }
 
 // translateReadIDs replaces our core's own read numbers, in its outgoing messages, by the numbers
-// that the reads have in the schedule.
+// that the reads have in the schedule. The node that asks for a read index records the mapping:
+// p.reads leads from the core's number to the schedule's, and p.numbers back.
 func (w *simulation) translateReadIDs(p *pair, stim *stimulus) {
 	for i := range p.out[sideOurs].messages {
 		switch m := &p.out[sideOurs].messages[i]; m.typ {
@@ -166,9 +180,10 @@ func (w *simulation) translateReadIDs(p *pair, stim *stimulus) {
 	}
 }
 
-// fillRounds gives each heartbeat and reply both sides' numbers for the reads that it confirms: our
-// round and the reference's position. A message comes with only its own side's number, and the
-// leader's pair has the mapping.
+// fillRounds completes the heartbeats and heartbeat replies that p sends. A leader confirms reads
+// with heartbeats, which it numbers for that purpose. Our core's number is called a round, and the
+// reference's a position. A message comes with only the number of the side that sent it. fillRounds
+// adds the other number, from a mapping that the leader's pair keeps.
 func (w *simulation) fillRounds(p *pair) {
 	for side := range p.out {
 		for i := range p.out[side].messages {
@@ -176,6 +191,7 @@ func (w *simulation) fillRounds(p *pair) {
 			leader := p
 			switch m.typ {
 			case wire.MsgHeartbeat:
+				// The sender, p, is the leader.
 			case wire.MsgHeartbeatReply:
 				leader = w.nodes[m.to]
 			default:
@@ -190,7 +206,8 @@ func (w *simulation) fillRounds(p *pair) {
 	}
 }
 
-// post puts the carrier's messages on the network.
+// post puts the carrier's messages on the network. If more than maxInFlight are then under way, the
+// oldest are lost.
 func (w *simulation) post(p *pair) {
 	for _, m := range p.out[w.plan.carrier].messages {
 		w.tracef("        says %s\n", &m)
@@ -228,14 +245,17 @@ func (w *simulation) checkSafety(p *pair) {
 // continues until none is pending, which includes the writes that the earlier ones cause.
 func (w *simulation) sync(p *pair, maxWrites int) {
 	for ; maxWrites != 0 && p.alive && p.pending() && w.failure == nil; maxWrites-- {
-		// Each write is a step of its own. The reference moves its commit index after every write,
-		// but ours only once for all writes that are reported durable together.
+		// The oldest pending write is identified by the step that made it. Each write becomes
+		// durable in a step of its own. Otherwise the sides would differ: the reference moves its
+		// commit index after every write, but our core only once for all writes that are reported
+		// durable together.
 		stepNum := p.oldest()
 		w.tracef("%5d sync %d to the write of step %d\n", w.steps, p.id, stepNum)
 		w.guard(p, func() {
 			p.ours.sync(stepNum)
 			p.theirs.sync(stepNum, &p.out[sideTheirs])
-			// The reference leaves compaction to its storage, which follows ours.
+			// first is the first index that a log still has. The reference never compacts its log
+			// itself, so drop the entries that our core has dropped.
 			p.theirs.first = max(p.theirs.first, p.ours.first)
 			w.settle(p, &stimulus{kind: doSync})
 		})

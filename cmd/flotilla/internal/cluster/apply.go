@@ -60,7 +60,8 @@ func dumpCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// perRequest is an ops.Sender that gives each request the whole timeout.
+// perRequest is an ops.Sender that gives each request the whole --timeout. It ignores the caller's
+// context, and makes a new one for each request.
 type perRequest struct{ connect.Connection }
 
 func (p perRequest) Command(_ context.Context, name string, request []byte) ([]byte, error) {
@@ -101,8 +102,18 @@ func readDeclared(sh *shell.Shell, s *cmdline.Settings) (declared.File, error) {
 	return f, nil
 }
 
-// apply compares the files with the cluster, and makes the changes once they are confirmed. Package
-// declared does the planning and the changes.
+// apply makes the cluster match files that declare keyspaces and settings. It has three steps:
+//   - declared.Prepare compares the files with the cluster, and returns a plan: the changes, and
+//     warnings about them. A dry run prints the plan and ends.
+//   - The operator confirms the plan, if it gives something up, such as a client's access.
+//   - applyPlan makes the changes. They are separate requests, so some may fail while others
+//     succeed.
+//
+// A file may also declare the cluster a standby, which keeps copies of another cluster's keyspaces.
+// The plan then also says which copies are still to be made.
+//
+// A run can take any number of requests, so --timeout applies to each request. The run as a whole
+// uses c.BaseCtx, which only a signal ends.
 func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	dryRun, yes := s.On("dry-run"), s.On("yes")
 	file, err := readDeclared(sh, s)
@@ -133,8 +144,10 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 			return sh.Show(c.Mode, result.String(), result)
 		}
 
-		// Print the warnings before the run, because a run that fails halfway has already caused
-		// some of the losses. Notices alone need no confirmation.
+		// ConfirmRights prints the warnings, and asks unless yes is set. The warnings come before
+		// the changes, because a run that fails halfway has already done some of what they warn of.
+		// plan.Notices are the warnings about changes that give nothing up. If there are no others,
+		// the operator is not asked.
 		yes = yes || len(result.Warnings) == len(plan.Notices)
 		err = sh.ConfirmRights(c.BaseCtx, "Make "+phrase.Plural(len(plan.Changes), "change")+"?", result.Warnings, yes)
 		if err != nil {
@@ -149,6 +162,7 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	})
 }
 
+// applyPlan makes the changes of plan. Its error tells whether some of them were made.
 func applyPlan(c connect.Connection, sh *shell.Shell, plan *declared.Plan) error {
 	var applied []declared.Change
 	err := plan.Apply(c.BaseCtx, c.Client, declared.Options{
@@ -156,10 +170,12 @@ func applyPlan(c connect.Connection, sh *shell.Shell, plan *declared.Plan) error
 		Done:    func(change declared.Change) { applied = append(applied, change) },
 	})
 	if slices.ContainsFunc(applied, declared.Change.TakesAccessAway) {
+		// Name the nodes that may not know of the change yet.
 		c.WarnUnconfirmed(sh)
 	}
 
-	// Apply joins its failures. Put the worst first, because the first decides the exit code.
+	// If changes have failed, Apply returns their errors joined. Put the worst first, because the
+	// first decides the exit code.
 	joined, failed := err.(interface{ Unwrap() []error })
 	if !failed {
 		return err
@@ -223,6 +239,8 @@ func newApplyResult(plan *declared.Plan, keyspaces int, dryRun bool) applyResult
 			r.Standby.Problems = []string{s.Failure}
 		}
 		r.Warnings = append(r.Warnings, r.Standby.Problems...)
+		// s.Warnings say what clients would notice after a failover. Show them only in a dry run,
+		// or if this run changes the standby declaration.
 		if dryRun || slices.ContainsFunc(plan.Changes, func(c declared.Change) bool { return c.Field == "standby" }) {
 			r.Warnings = append(r.Warnings, s.Warnings...)
 		}
@@ -332,7 +350,8 @@ func omitFollowers(c connect.Connection, sh *shell.Shell, file *declared.File, s
 	file.Keyspaces = slices.DeleteFunc(file.Keyspaces, func(k declared.Keyspace) bool {
 		return slices.Contains(followers, k.Name)
 	})
-	// The file's standby declaration brings back the followers that it covers. Warn of the others.
+	// The dump also declares the standby, if the cluster is one. Applying that declaration creates
+	// the followers that it covers again. So warn only of the other followers.
 	followers = slices.DeleteFunc(followers, standby.Covers)
 	if len(followers) > 0 {
 		sh.Warn([]string{

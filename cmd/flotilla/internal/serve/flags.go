@@ -106,10 +106,11 @@ type options struct {
 	logLevel  slog.Level
 	logFormat string
 	// cutOffAfter is how long the node serves without a leader of group 0. It is 0 for "auto", and
-	// negative for "forever". auditDir is empty without an audit log.
+	// negative for "forever".
 	cutOffAfter time.Duration
-	auditDir    string
-	audit       audit.Options
+	// auditDir is empty if there is no audit log.
+	auditDir string
+	audit    audit.Options
 }
 
 // httpOptions configure the node's HTTP port.
@@ -120,8 +121,9 @@ type httpOptions struct {
 	debug     bool
 }
 
-// readOptions parses and checks the settings of serve. The readers of s take a flag's name and, for
-// a quantity, its least and greatest value. They collect their errors in s.
+// readOptions parses and checks the settings of serve. Methods such as s.Duration and s.Bytes take
+// a flag's name, and its least and greatest value. They return no error, but record it in s, as
+// s.Invalid does. The caller must check s before it uses the result.
 func readOptions(s *cmdline.Settings) options {
 	o := options{
 		node: flotilla.Config{
@@ -182,8 +184,9 @@ func readOptions(s *cmdline.Settings) options {
 		s.Refuse("--data is empty")
 	}
 
-	// A node that bootstraps alone first listens for as long as a former peer would need to
-	// dial it.
+	// A node with --bootstrap may really be a member of an existing cluster that has lost its data.
+	// So it first listens for as long as a former peer would need to dial it, and fails if
+	// one does.
 	o.node.FoundingWait = min(o.node.ElectionTimeout+redialBackoff, maxBootstrapWait)
 	refuseWildcard(s, o.node)
 	refuseExposedHTTP(s, o.http)
@@ -206,7 +209,7 @@ func readAccessOptions(s *cmdline.Settings, o *options) {
 	}
 	o.cutOffAfter = s.Duration("cut-off-after", 0, 10_000*time.Hour)
 	if o.cutOffAfter == 0 {
-		o.cutOffAfter = -1 // The flag's 0 means forever.
+		o.cutOffAfter = -1 // The flag's 0 means forever, but the field's 0 means auto.
 	}
 	// A shorter time would shut clients out during an ordinary election.
 	if o.cutOffAfter > 0 && o.cutOffAfter < 5*o.node.ElectionTimeout {

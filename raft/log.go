@@ -31,13 +31,14 @@ type raftLog struct {
 	tailOffset     wire.Index
 	tailOffsetTerm wire.Term
 	bytes          int // sum of sizes in tail
-	releasedBytes  int // bytes of released entries that tail's array still keeps alive
-	arraySize      int // entries that the last array was made for
+	// bytes of entries that release has dropped, but that tail's array still holds
+	releasedBytes int
+	arraySize     int // entries that the last array was made for
 
 	// snapshotIndex is the index of the last snapshot that replaced the log since New. The reader's
 	// entries up to it are obsolete.
 	snapshotIndex wire.Index
-	resetPending  bool // the move to a snapshot is in no batch yet
+	resetPending  bool // reset has replaced the log by a snapshot, and no batch writes that yet
 
 	durable   wire.Index
 	submitted wire.Index
@@ -187,8 +188,10 @@ func (l *raftLog) appendOne(e wire.Entry) {
 	l.bytes += e.Size()
 }
 
-// grow moves the tail to a new array, with capacity for n more entries. A busy log gets larger
-// arrays, unless they would keep much data alive.
+// grow moves the tail to a new array, with capacity for at least n more entries. The spare capacity
+// doubles with each move, so a busy log moves seldom. But an array keeps the data of all its
+// entries alive, including released ones. So the capacity is halved instead if the old array held
+// more than maxReleasedBytes.
 func (l *raftLog) grow(n int) {
 	if l.releasedBytes+l.bytes > maxReleasedBytes {
 		l.arraySize /= 2
@@ -201,17 +204,18 @@ func (l *raftLog) grow(n int) {
 	l.tail, l.releasedBytes = array, 0
 }
 
-// shrink frees the array of an empty tail, once per tick. Even a small array keeps the data of
-// released entries alive, and on a follower the frames that carried them.
+// shrink frees the array of an empty tail. It is called once per tick. Even a small array keeps the
+// data of released entries alive. On a follower, that data is a part of the received network
+// frames, so those stay alive too.
 func (l *raftLog) shrink() {
 	if len(l.tail) == 0 {
 		l.tail, l.releasedBytes, l.arraySize = nil, 0, 0
 	}
 }
 
-// truncate removes the entries from i on. Batches in flight still write the old entries, so their
-// tokens now count only below i. Otherwise the end of an old write would mark a replacement at the
-// same index as durable.
+// truncate removes the entries from i on. Batches in flight may still be writing the removed
+// entries, so truncate lowers the last index that each batch makes durable. Otherwise the end of an
+// old write would mark a new entry at the same index as durable.
 func (l *raftLog) truncate(i wire.Index) error {
 	assert.That(i > 0 && i <= l.last(), "I4: truncation outside the log")
 	keep := i - 1
@@ -240,8 +244,8 @@ func (l *raftLog) truncate(i wire.Index) error {
 	return nil
 }
 
-// reset empties the log, which then starts after the entry of term t at i. Batches in flight no
-// longer count.
+// reset empties the log for an installed snapshot, which ends with the entry of term t at i. The
+// batches in flight write to the old log, so their end makes nothing durable.
 func (l *raftLog) reset(i wire.Index, t wire.Term) {
 	assert.That(i > l.snapshotIndex, "I18: the log goes back to an earlier snapshot")
 	l.tail, l.bytes, l.releasedBytes = nil, 0, 0
@@ -282,8 +286,9 @@ func (l *raftLog) persisted(t Token) {
 	)
 }
 
-// tokenFor returns the token that makes the entry at i durable: 0 if it already is, next if it is
-// in no batch yet.
+// tokenFor returns the token of the batch that makes the entry at i durable, or 0 if it is durable
+// already. If the entry is in no batch yet, it returns next, the token that the next batch
+// will get.
 func (l *raftLog) tokenFor(i wire.Index, next Token) Token {
 	if i <= l.durable {
 		return 0

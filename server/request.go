@@ -17,6 +17,10 @@ import (
 
 // task is one request of the native protocol, checked and ready for a worker of the pool. It does
 // not alias the request's frame.
+//
+// prepare makes the task, and encodes its command or query for the machine of package kv. A worker
+// then calls run, which executes the task on the host and sends the reply. Administrative requests
+// have an op instead, and operate carries them out.
 type task struct {
 	conn        *clientConn
 	kind        protocol.Kind
@@ -30,10 +34,11 @@ type task struct {
 	op *ops.Op
 	// payload is the command or the query for the group's machine, or the Value of an operation.
 	payload []byte
-	// cost is the number of bytes that the task holds of clientConn.bytes.
+	// cost is the number of bytes that the task has reserved in its connection's budget,
+	// clientConn.bytes. run releases them.
 	cost int64
-	// failure is set if the reply is an ops.FailureReporter that reports one. It is for the
-	// audit log.
+	// failure is for the audit log. It is set if an operation has returned no error, but its reply
+	// describes a failure (see ops.FailureReporter).
 	failure error
 }
 
@@ -98,7 +103,8 @@ func (c *clientConn) prepareWrite(t *task, q *protocol.Request) *wire.Error {
 	}
 	t.group = c.server.groupOf(q.Key)
 	if q.Session != protocol.NoSession && q.Group != t.group {
-		// The session lives in q.Group: in another group its sequence would mean nothing.
+		// A session belongs to one group, here q.Group. Only that group can recognize a repeated
+		// write by the session's sequence number, so the key must be in it.
 		return &wire.Error{
 			Code:   wire.CodeUnknownGroup,
 			Group:  q.Group,
@@ -110,8 +116,8 @@ func (c *clientConn) prepareWrite(t *task, q *protocol.Request) *wire.Error {
 	if q.Kind == protocol.KindDelete {
 		op = kv.OpDelete
 	}
-	// The command's head takes one byte each for the array, the version and the operation. The rest
-	// is reused as the client encoded it.
+	// A kv command begins with three bytes: the header of its array, its version and its operation.
+	// The rest is reused as the client encoded it.
 	const head = 3
 	t.payload = kv.AppendEncodedWrite(make([]byte, 0, head+len(q.Encoded)), op, q.Encoded)
 	return nil
@@ -126,7 +132,7 @@ func (t task) run() {
 	}()
 
 	var reply protocol.Reply
-	err := t.checkBacklog() // Do not read an answer that would be dropped.
+	err := t.checkBacklog() // Do not spend a read on a reply that would be dropped.
 	if err == nil {
 		ctx, cancel := context.WithTimeout(c.ctx, t.timeout)
 		reply, err = t.executeGuarded(ctx)
@@ -147,8 +153,8 @@ func (t task) run() {
 }
 
 // withKeyspaceName adds the keyspace's name to an error about its group, unless the request itself
-// has named the keyspace. If a change of nodes is refused, the error may list many groups, and each
-// gets its name.
+// has named the keyspace. The error of an administrative request about group 0, such as a refused
+// change of nodes, may list many groups in its text. Each of them then gets its name.
 func (t *task) withKeyspaceName(e *wire.Error) *wire.Error {
 	nameOf := t.conn.server.view().NameOf
 	if t.kind == protocol.KindAdmin && e.Group == wire.MetadataGroup {
@@ -198,7 +204,9 @@ func (t *task) executeGuarded(ctx context.Context) (reply protocol.Reply, refusa
 	return reply, refusal
 }
 
-// execute asks the host. If the error is not nil, it is sent instead of the reply.
+// execute carries the task out on the host. If the error is not nil, it is sent instead of the
+// reply. With redirectsReturned, an answer that points to another node goes to the client, which
+// follows it. A status is stripped of the fields that the client's version cannot decode.
 func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 	s := t.conn.server
 	switch t.kind {
@@ -254,6 +262,7 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 		}
 		return protocol.Reply{Kind: protocol.ReplyStatus, Status: st}, nil
 	default:
+		// Only KindRoutes is left.
 		return protocol.Reply{Kind: protocol.ReplyRoutes, Routes: s.host.Routes()}, nil
 	}
 }

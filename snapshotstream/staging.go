@@ -11,16 +11,27 @@ import (
 	"flotilla/internal/util/assert"
 )
 
-// staging is a group's partly received snapshot. It consists of two files in recv/: the part, which
-// holds the chunks so far, and the checkpoint, which records how much of the part is durable. It
-// outlives sessions and restarts, so that a broken transfer can resume. The group's lock guards it.
+// staging is a group's partly received snapshot. It outlives restarts, so that a broken transfer
+// can resume. The group's lock guards it.
+//
+// A snapshot's body arrives in chunks. A session, which is one attempt to receive it, is a
+// Receiver. It writes two files in recv/:
+//
+//   - The part has the snapshot's header and the chunks so far.
+//   - The checkpoint records up to which offset the part is durable. Its file has two slots, which
+//     are written in turn, so that one is always intact. Its state is "receiving", and becomes
+//     "sealed" once the part is complete and verified.
+//
+// A new session resumes at the checkpoint. If the previous session may have ended abruptly, the new
+// one first reads the chunks around the checkpoint, to find where the intact ones really end.
 type staging struct {
 	header     Header
 	checkpoint checkpoint
 	// recheck is set if an earlier process wrote the checkpoint. The chunks near it must be
 	// read again.
 	recheck bool
-	// owner is the session that is receiving, or nil. Any earlier session gets ErrTakenOver.
+	// owner is the session that is receiving, or nil. An earlier session that is still open gets
+	// ErrTakenOver from its next call.
 	owner *Receiver
 }
 
@@ -77,7 +88,8 @@ func (r *Receiver) open() error {
 // start creates the part and the checkpoint. A crash before their names are durable leaves at most
 // orphaned files, which Open removes.
 func (r *Receiver) start() (err error) {
-	// Require space for the whole part, and for the two slots of the checkpoint file.
+	// Require space for the whole part, and for the two slots of the checkpoint file. The second
+	// slot begins at checkpointStride.
 	if err := r.s.checkSpace(r.header.FileSize()+checkpointStride+checkpointSize, r.header.BodyLength); err != nil {
 		return err
 	}
@@ -228,7 +240,9 @@ func (s *Store) unstage(g *group) error {
 	)
 }
 
-// corruptionRecord records the corrupt transfers of one snapshot.
+// corruptionRecord records the corrupt transfers of one snapshot. After more than
+// corruptionsAllowed in a row, the snapshot is quarantined: further offers of it are refused, so
+// that it is not sent over and over.
 type corruptionRecord struct {
 	id    ID
 	count int
@@ -253,8 +267,9 @@ func (g *group) addCorruption(h *Header, cause error) int {
 }
 
 // checkQuarantine returns a *QuarantinedError if an offer of h must be refused. After
-// refusalsBeforeRetry refusals it allows one more try. The leader may have no other snapshot to
-// offer: its group may be unable to commit until this node has caught up.
+// refusalsBeforeRetry refusals it allows one more try. A permanent quarantine could block the
+// group: it may be unable to commit until this node has caught up, and its leader would then never
+// have a newer snapshot to offer.
 func (g *group) checkQuarantine(h *Header) error {
 	i := slices.IndexFunc(g.corruptions, func(s corruptionRecord) bool { return s.id == h.ID })
 	if i < 0 || g.corruptions[i].count <= corruptionsAllowed {

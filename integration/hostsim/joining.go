@@ -16,6 +16,19 @@ import (
 )
 
 // stage is a node's relation to the cluster.
+//
+// This file simulates nodes that join and leave. A node joins in these steps:
+//
+//  1. wipeAndJoin gives it an empty data directory, with a new generation as that directory's id.
+//     The node is either new, or has lost its disk.
+//  2. join asks random members to propose its admission to group 0, until one succeeds.
+//  3. finishJoin gives it a copy of that member's catalog, and starts it.
+//
+// A lost directory may be kept as h.staleDir. The node later runs from it for a while
+// (h.onStaleDir), to check that the cluster rejects the old generation.
+//
+// h.incarnation rises whenever the node's process or directory changes. s.failIf records a
+// violation under the given name if its error is not nil, and reports whether it did.
 type stage uint8
 
 const (
@@ -36,7 +49,8 @@ const (
 	groupDeleted
 )
 
-// addNode adds a new node, unless the cluster is large enough.
+// addNode adds a new node, unless the cluster is large enough. It also adds none while a node is
+// being reverted to an old image of its disk, because a new node could not detect that.
 func (s *Sim) addNode() {
 	if len(s.hosts) == maxNodes-1 || len(s.remainingMembers()) > 7 || s.reverting() {
 		return
@@ -52,6 +66,7 @@ func (s *Sim) wipeAndJoin(h *host, after time.Duration) {
 	s.generations++
 	h.disk = newDisk(h, logstoretest.NewMemory())
 	h.snapDisk = snapdisk.New()
+	// metaCount is the number of commands that the node has applied to its catalog.
 	h.metaCount = 0
 	h.pausedTo = 0
 	h.catalog = catalog.View{Identity: catalog.Identity{
@@ -69,9 +84,9 @@ func (s *Sim) wipeAndJoin(h *host, after time.Duration) {
 }
 
 // accepts reports whether h accepts a connection from node n, whose data directory has the given
-// generation. It imitates the check in quictransport: the generation must be the one in h's
-// catalog, unless the catalog has none yet, or the peer's registration shows that the catalog is
-// out of date.
+// generation. It imitates the check in quictransport. The generation must be the one in h's
+// catalog, unless the catalog has none yet. Another generation is accepted if n's registration
+// shows that n has a newer catalog than h (see wire.Registration.Overrules).
 func (h *host) accepts(n wire.NodeID, generation wire.Generation, registration wire.Registration) bool {
 	known, _ := h.catalog.Topology.Find(n)
 	if known.State == catalog.NodeRemoved || h.isCutOffFrom(n) {
@@ -91,7 +106,9 @@ func (s *Sim) checkSender(h *host, f *frame) {
 	))
 }
 
-// checkSent checks that h sends no message for a group whose deletion it has carried out.
+// checkSent checks that h sends no message for a group whose deletion it has carried out. A refusal
+// is allowed. So is any message while h runs from an outdated directory (obsolete), which may not
+// know of the deletion.
 func (s *Sim) checkSent(h *host, m *wire.Message) error {
 	if m.Type == wire.MsgGroupRefused || h.obsolete() {
 		return nil
@@ -144,7 +161,8 @@ func (s *Sim) join(h *host) {
 	s.traceAndHash("node %d asks node %d to admit generation %d, old %d", h.id, member.id, own, admission.Old)
 	incarnation := h.incarnation
 	s.propose(member, admission, func(r catalog.Result, err error) {
-		// A later incarnation means that another attempt has succeeded.
+		// If the incarnation has changed, this reply is outdated, as when another attempt has
+		// succeeded.
 		if err != nil || h.incarnation != incarnation {
 			return
 		}
@@ -160,7 +178,8 @@ func (s *Sim) join(h *host) {
 	})
 }
 
-// base implements steward.Config.Base.
+// base implements steward.Config.Base. It returns the entry of group 0's log at which view ends,
+// with the members at that entry. A joining node's log begins there.
 func (h *host) base(view *catalog.View) (steward.Base, error) {
 	st := h.status(wire.MetadataGroup)
 	if st.Members.Index > view.Applied || st.Members.Joint() {
@@ -205,7 +224,9 @@ func (s *Sim) finishJoin(h, m *host) {
 }
 
 // learnTopology reacts to a change of the topology in h's catalog. A node that finds itself removed
-// switches off, and one that finds its directory replaced goes back to the new one.
+// switches off. A node that runs from its stale directory, and finds another generation registered,
+// goes back to its new directory. Otherwise the steward, if the run has one, looks at the change
+// immediately.
 func (s *Sim) learnTopology(h *host) {
 	self, _ := h.catalog.Topology.Find(h.id)
 	s.later(h, func() {
@@ -221,7 +242,8 @@ func (s *Sim) learnTopology(h *host) {
 	})
 }
 
-// recordMetadataCommand records a metadata command when the first node applies it.
+// recordMetadataCommand updates the simulation's own records after a command of group 0. It is
+// called when the first node applies the command.
 func (s *Sim) recordMetadataCommand(data []byte, result []byte) {
 	change, err := catalog.ParseChange(data)
 	r, malformed := catalog.ParseResult(result)

@@ -29,10 +29,19 @@ type Scrubbed struct {
 	Refreshed []string
 }
 
-// Scrub verifies every record of every file, as a start would, and quarantines the groups that have
-// lost entries. Such a group refuses reads until it is dropped, also after a restart. Its commits
-// are still accepted, since some may be in flight. The caller must take the replica out of service.
-// Damage on the disk below an intact cached page is repaired from that page.
+// Scrub verifies every record of every file, and quarantines the groups that have lost entries.
+// Such a group refuses reads until it is dropped, also after a restart. Its commits are still
+// accepted, since some may be in flight. The caller must take the replica out of service.
+//
+// The log is a sequence of files, the segments. Each begins with state records, which describe all
+// groups at that point, and goes on with blobs, one for each commit. A scrub has these steps:
+//
+//  1. It freezes the log: it notes the segments, the last blob and the state of each group.
+//  2. It replays the segments up to that blob, with the same code as a start.
+//  3. It compares the result with the frozen state, to find the entries that are lost.
+//  4. If the newest segment is damaged, it requests a rotation, which is the move to a new segment.
+//  5. If all is well, it compares the disk with the page cache. Damage on the disk below an intact
+//     cached page is repaired from that page.
 //
 // pace is called with the size of each chunk read. It may sleep without delaying commits or reads,
 // and its error ends the pass. Other errors: ErrClosed, wire.ErrFenced and I/O errors. Run one
@@ -43,8 +52,8 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 		return out, err
 	}
 
-	// Take s.writing only after inspect has released the files: Close holds that lock while it
-	// waits for them.
+	// Do not hold s.writing during inspect, which keeps the files open. Close holds that lock while
+	// it waits for the files to be released.
 	lost, rotateEarly, found, err := s.inspect(&out, func(n int) error { return pace(ctx, n) })
 	// An I/O error in two scrubs in a row may be a bad sector. Move on to a new file, because a
 	// commit that touches such a sector halts the store.
@@ -138,7 +147,7 @@ func (s *Store) freeze() (*frozenLog, error) {
 	}
 	for _, seg := range s.mu.segments {
 		if seg.base >= f.next {
-			continue // its first commit is not visible yet
+			continue // the segment's first blob is not visible yet
 		}
 		seg.source.acquire()
 		f.segments = append(f.segments, *seg)
@@ -157,13 +166,13 @@ func (f *frozenLog) release() {
 	}
 }
 
-// replay replays segment i. A sealed segment is read from its files, as at a start. One that bbolt
-// still has open is read through bbolt.
+// replay replays segment i. An old segment is sealed: bbolt has closed it, and it is read from its
+// files, as at a start. A segment that bbolt still has open (source.active) is read through bbolt.
 func (f *frozenLog) replay(r *replay, i int) error {
 	seg := &f.segments[i]
 	replayed := &segment{num: seg.num, path: seg.path, bytes: seg.bytes}
 	if seg.source.active == nil {
-		err := r.replayFile(seg.num, seg.path) // opened again: its meta pages are checked then
+		err := r.replayFile(seg.num, seg.path) // opening it anew also checks its meta pages
 		if errors.Is(err, os.ErrNotExist) {    // unlinked meanwhile
 			// Read from the files that are still open. Wrap them in a new value of type sealed,
 			// because the replay fills in that value's table of blobs, and readers are using the
@@ -185,7 +194,8 @@ func (f *frozenLog) replay(r *replay, i int) error {
 func (f *frozenLog) active(r *replay, seg *segment, a *activeSegment, base, end uint64) error {
 	records := stateValues{}
 	// Read the state records, with which the segment begins. tolerateDamage notes damage in the
-	// replay, and returns only other errors.
+	// replay, and returns only other errors. "s" here and "e" below only name the place in
+	// an error.
 	err := r.tolerateDamage(a.view("s", func(tx *bolt.Tx) error {
 		return tx.Bucket(bucketState).ForEach(records.put)
 	}))
@@ -217,9 +227,10 @@ func (f *frozenLog) active(r *replay, seg *segment, a *activeSegment, base, end 
 	}
 
 	r.end(seg, end)
-	// Flush the backlog from memory to bbolt, which makes any corruption in the journal harmless.
-	// If the flush fails, the next commit reports that. Skip the flush if the tree may be damaged,
-	// because it could halt the store before a rotation repairs the damage.
+	// Flush the blobs that are only in the journal from memory to bbolt. The journal is then not
+	// needed, so any corruption in it is harmless. If the flush fails, the next commit reports
+	// that. Skip the flush if damage makes all groups suspect. bbolt's tree may then be damaged,
+	// and the flush could halt the store before a rotation repairs that.
 	if r.allSuspect == nil {
 		_ = a.flush(txExtras{})
 	}
@@ -239,6 +250,8 @@ func (f *frozenLog) active(r *replay, seg *segment, a *activeSegment, base, end 
 // rotateEarly is true if the end of the log has damage that the state records of a real new segment
 // would repair.
 func (f *frozenLog) findLosses(r *replay) (lost []loss, rotateEarly bool) {
+	// The replay has ended with damage that may concern some groups (suspects) or all of them
+	// (allSuspect), or with an unreadable last file (broken).
 	rotateEarly = len(r.suspects) > 0 || r.allSuspect != nil || r.broken != nil
 	virtual := &segment{num: math.MaxUint32}
 	m := marker{version: formatVersion, segment: virtual.num, base: f.next}
@@ -252,7 +265,8 @@ func (f *frozenLog) findLosses(r *replay) (lost []loss, rotateEarly bool) {
 	r.align(virtual, &m, records)
 	for id, g := range r.groups {
 		at, hasHole := g.hole()
-		// A record with a reason is that of a group that is quarantined already.
+		// Report a hole only for a group that existed at the freeze, and was not quarantined then.
+		// The record of a quarantined group has a reason.
 		if live := f.groups[id]; hasHole && live != nil && f.records[id].reason == "" {
 			lost = append(lost, loss{group: live, at: at, err: r.whyUntrusted(g)})
 		}

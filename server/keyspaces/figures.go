@@ -17,11 +17,12 @@ const rateSeconds = 10
 // Figures returns what this node knows of every keyspace of the cluster, sorted by name. It is
 // meant for server.Config.Keyspaces. It wakes no group and opens no file.
 func (n *Node) Figures() []protocol.KeyspaceStatus {
-	if !n.hasHost.Load() { // server.Open answers clients before Start can be called
+	if !n.hasHost.Load() { // the server may answer clients before Start has set the host
 		return nil
 	}
 	all := n.host.View().Keyspaces()
 	list := make([]protocol.KeyspaceStatus, len(all))
+	// refused has the keyspaces that may not grow, because their nodes lack disk space.
 	refused, _ := n.refusedGrowth()
 	for i, named := range all {
 		list[i].Name, list[i].Group = named.Name, named.Group
@@ -33,6 +34,8 @@ func (n *Node) Figures() []protocol.KeyspaceStatus {
 	return list
 }
 
+// addFigures fills in what this node knows of one keyspace. The figures of its contents need a
+// local replica, and status.Measured says that they are set.
 func (n *Node) addFigures(status *protocol.KeyspaceStatus) {
 	defer n.guard.Recover(status.Group, "the status", nil)
 	status.Watches = int64(n.Watches(status.Group))
@@ -67,8 +70,11 @@ func (n *Node) addFigures(status *protocol.KeyspaceStatus) {
 
 	switch {
 	case n.host.View().IsSuspended(status.Group):
-		// Report no state. Failing back to a site sets its fenced keyspace aside and suspends it.
+		// Report neither of the states below, because the operator has taken the keyspace out of
+		// use. For example, a failback to this site sets the site's old keyspace aside and suspends
+		// it, and that keyspace is still fenced.
 	case machine.Fenced():
+		// Another keyspace has taken over from this one, which therefore refuses writes.
 		status.State = protocol.GroupFenced
 	case machine.Corrupt(), summary.NoSpace && status.Alarm == "":
 		// The keyspace has the alarm CORRUPT, or the alarm NOSPACE although it is not near
@@ -77,9 +83,9 @@ func (n *Node) addFigures(status *protocol.KeyspaceStatus) {
 	}
 }
 
-// SetBackupFigures sets the function that Figures asks how far the backup of a keyspace with a
-// local replica has come. f must not block, and must not change a result after returning it. It
-// returns nil if there is no backup, or if another node reports on it.
+// SetBackupFigures sets the function that tells Figures how far a keyspace's backup has come. It is
+// called only for keyspaces with a local replica. f returns nil if there is no backup, or if
+// another node reports on it. f must not block, and must not change a result after returning it.
 func (n *Node) SetBackupFigures(f func(flotilla.GroupID) *protocol.KeyspaceBackup) {
 	n.backupFigures.Store(&f)
 }
@@ -91,7 +97,8 @@ func (n *Node) backupOf(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	return nil
 }
 
-// meters count the recent revisions of each replica. They need no timer.
+// meters measure the rate of writes at each local replica, by counting its recent revisions. They
+// need no timer, because each use first clears the counts that have grown too old.
 type meters struct {
 	createdAt time.Time
 	mu        sync.Mutex
@@ -158,8 +165,9 @@ func (ms *meters) rate(g flotilla.GroupID) float64 {
 	return float64(sum) / rateSeconds
 }
 
-// rotate clears the seconds that have begun since the last call, and returns the count of the one
-// in progress.
+// rotate advances the ring to the present, and returns the slot of the second in progress. It
+// zeroes the slots of the seconds that have begun since the last call. age is the time since
+// meters.createdAt.
 func (m *meter) rotate(age time.Duration) *uint32 {
 	now := int64(age / time.Second)
 	size := int64(len(m.counts))

@@ -15,21 +15,28 @@ import (
 )
 
 const (
-	// labelledHolders is how many of the largest holders of memory have a series of their own.
+	// labelledHolders is how many keyspaces get a series of their own in the metric
+	// keyspace_memory_bytes. Those that hold the most memory are chosen.
 	labelledHolders = 10
-	// noKeyspace is the holder of what counts for no keyspace, such as operators' connections and
-	// logins. It is no valid name.
+	// noKeyspace is the name under which reports show the memory that belongs to no keyspace, such
+	// as that of operators' connections and of logins. No keyspace can have this name.
 	noKeyspace = "(no keyspace)"
 )
 
-// memoryReport says which keyspaces hold the memory of this node, and which lack some. Memory that
-// counts for no keyspace is under group 0. nodeFull says that the node's whole budget is used up,
-// and atShare names the keyspaces that have used up their own share.
+// memoryReport says which keyspaces hold the memory of this node, and which lack some. It is the
+// source of both findings and metrics.
+//
+// The node has one budget for the memory of connections, watches and requests. Each keyspace
+// reserves from it through an account, and may use only a share. Memory that belongs to no keyspace
+// is reported under group 0. nodeFull says that the node's whole budget is used up, and atShare
+// names the keyspaces that have used up their own share.
 type memoryReport struct {
 	used     map[flotilla.GroupID]int64 // bytes of the budget
 	nodeFull bool
 	atShare  []string
-	// leaseBytes is the memory of all deadlines. overflow counts the leases that did not fit there.
+	// The node keeps the deadlines of leases in a queue of limited size. leaseBytes is the memory
+	// that this queue uses. overflow counts each keyspace's leases that did not fit into it, and
+	// that may therefore expire late.
 	leaseBytes int64
 	overflow   map[flotilla.GroupID]int64
 }
@@ -127,7 +134,8 @@ type memoryCollector struct{ node *Node }
 
 // Describe implements prometheus.Collector.
 func (c memoryCollector) Describe(ch chan<- *prometheus.Desc) {
-	example := memoryReport{used: map[flotilla.GroupID]int64{0: 1}} // has every metric
+	// a report that yields every metric
+	example := memoryReport{used: map[flotilla.GroupID]int64{0: 1}}
 	c.each(example, func(m prometheus.Metric) { ch <- m.Desc() })
 }
 

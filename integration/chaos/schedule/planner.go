@@ -13,12 +13,22 @@ var reported = []Kind{Kill, Pause, Partition, HungDisk, FullDisk}
 // repair, which another fault could delay or make unnecessary.
 var runAlone = []Kind{SlowSyncs, Rot, DamageAll, BucketLoses, CatalogDown, DeadNameServer, CrashLoop, ColdLogins}
 
-// planner makes the steps of a schedule, one after the other. It deals their faults from a shuffled
-// deck, in which each kind occurs as often as its weight says. A kind that does not fit into a step
-// stays in the deck for a later one.
+// planner makes the steps of a schedule, one after the other. A step is a set of faults that strike
+// the cluster together. The driver injects them, and judges then check how the cluster has coped.
+//
+// The planner deals the faults from a shuffled deck, in which each kind occurs as often as its
+// weight says. A kind that does not fit into a step stays in the deck for a later one. What fits
+// depends mostly on the kind's class: a fault is mild, cuts links, stops a node, destroys data, or
+// moves members.
 //
 // Faults name nodes by rank. The driver ranks the members before each step, and rank 0 is the node
-// that the step aims at.
+// that the step aims at. With Step.AtLeader, that node is a leader.
+//
+// One tenant has a standby at a second site. A "switch" is a fault that makes the standby take over
+// from its source, so the tenant moves back and forth between the sites.
+//
+// With Config.Alone, each step has a single fault, so that the gap in service that it causes can be
+// measured.
 type planner struct {
 	Config
 	rand *rand.Rand
@@ -26,9 +36,9 @@ type planner struct {
 	// members is the size of the cluster after the steps so far, and old how many of them run the
 	// released version.
 	members, old int
-	// away says that the steps so far leave the moving tenant at the other site.
+	// away says that the steps so far leave the tenant at the second site.
 	away bool
-	// turns counts the faults of each kind, which chooses the variant.
+	// turns counts the faults of each kind so far. The count chooses the variant of the next one.
 	turns map[Kind]int
 }
 
@@ -50,13 +60,13 @@ func (p *planner) step() (Step, bool) {
 	switch {
 	case p.Alone:
 		// Each fault gets a step of its own.
-	case p.deck[0].Switches(): // A switch is worth its time only under other faults.
+	case p.deck[0].Switches(): // A switch is a useful test only together with other faults.
 		want = maxFaults
 	case p.chance(3, 4):
 		want = 3 + p.rand.IntN(maxFaults-2)
 	case p.chance(1, 2):
-		// Status is judged only on a lone fault of a reported kind, so move such a kind to the top
-		// of the deck.
+		// This step gets a single fault. Only such a step can check that status reports its fault,
+		// so move a kind from the list reported to the top of the deck.
 		i := max(0, slices.Index(p.deck, reported[p.rand.IntN(len(reported))]))
 		p.deck[0], p.deck[i] = p.deck[i], p.deck[0]
 	}
@@ -76,7 +86,9 @@ func (p *planner) step() (Step, bool) {
 	}
 
 	s.AtLeader = s.AtLeader || p.Alone || first == PauseCut || first == CrashSwitch
-	// A crash point is reached only under load, and a switch is judged by its load.
+	// Sometimes stop the load, so that the faults meet sleeping groups. A crash is exempt, because
+	// a node reaches its crash point only under load. So is a switch, which is judged by what
+	// happens to the load.
 	s.Asleep = slices.Contains(p.Kinds, Sleep) && first.Family() != "crash" && !first.Switches() && p.chance(1, 8)
 	s.SlowSyncs = first == SlowSyncs || !p.Alone && slices.Contains(p.Kinds, SlowSyncs) && p.chance(1, 4)
 	// Status must report a fault only if it is the step's only one, strikes one node and meets a
@@ -86,8 +98,9 @@ func (p *planner) step() (Step, bool) {
 	return s, true
 }
 
-// upgrade makes s replace the program of one more node. The run begins with these steps, and adds
-// only kills to them: the released versions have bugs that have been fixed since.
+// upgrade makes s replace the program of one more node. The run begins with these steps. It
+// combines them with no fault other than a kill, because other faults could trigger known bugs of
+// the released version.
 func (p *planner) upgrade(s Step) Step {
 	p.old--
 	s.AtLeader = false // The driver gives rank 0 to a node of the old version.
@@ -102,7 +115,7 @@ func (p *planner) upgrade(s Step) Step {
 func (p *planner) shuffle() {
 	for _, k := range p.Kinds {
 		weight := k.traits().weight
-		if p.Alone { // A table of gaps needs equally many faults of each kind.
+		if p.Alone { // The gaps in service are compared across kinds, so deal each equally often.
 			weight = min(weight, 1)
 		}
 		p.deck = append(p.deck, slices.Repeat([]Kind{k}, weight)...)
@@ -135,8 +148,8 @@ func (p *planner) add(s *Step, k Kind) bool {
 		return false
 	}
 
-	// Later faults begin with a delay. So does a switch, which is over so soon that it would
-	// otherwise miss the other faults.
+	// Every fault but the step's first begins with a delay. A switch is first, but is delayed too,
+	// because it is over so soon that it would otherwise miss the other faults.
 	if len(s.Faults) > 0 || k == Switch && !p.Alone {
 		f.After = p.between(0, stagger.Seconds())
 	}
@@ -157,7 +170,9 @@ func (p *planner) add(s *Step, k Kind) bool {
 }
 
 // possible returns k, unless k is a change of members that the size of the cluster does not allow.
-// It then returns the join or leave that makes k possible later.
+// It then returns the join or leave that makes k possible later. The cluster has p.Nodes members,
+// or one more. Drain and DeadNode need a member beyond the replication factor, to which replicas
+// can move.
 func (p *planner) possible(k Kind) Kind {
 	switch {
 	case k == Join && p.members > p.Nodes:
@@ -178,18 +193,21 @@ func clash(a, b Kind) bool {
 	case b.Switches(): // A switch must come first, because rank 0 is chosen to lead its tenant.
 		return true
 	case a.losesSource() && classB == moves:
-		// The loss of the source must cover all members, and the link must name them all.
+		// This switch takes all members of the source away, and the standby's link must name them
+		// all. So the members must not change in the same step.
 		return true
 	case a == PauseCut, b == PauseCut:
 		// PauseCut tests something only if the other nodes can replace the leader meanwhile.
 		return true
 	case a.Family() == "placement", b.Family() == "placement":
-		// The other nodes must go on serving, which is judged.
+		// A fault of placement is judged by whether the other nodes go on serving, so no other
+		// fault may disturb them.
 		return true
 	case slices.Contains(runAlone, a), slices.Contains(runAlone, b):
 		return true
 	case (a == ImportKeyspace || a.Switches()) && classB == destroy, b == ImportKeyspace && classA == destroy:
-		// For a moment, an import or a new standby has only one copy.
+		// An imported keyspace or a new standby has only one copy for a moment, and a fault that
+		// destroys data could hit that copy.
 		return true
 	case classA == mild || classB == mild:
 		// A mild fault goes with anything but itself, and a step has at most one fault of clocks
@@ -212,7 +230,8 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 	for i := range all {
 		all[i] = i
 	}
-	// Without the shuffle, this fault hits rank 0 too, if it may.
+	// A fault takes its nodes from the front of all. Shuffle for half of the later faults. The
+	// other half hits rank 0 again, if that is allowed.
 	if len(s.Faults) > 0 && p.chance(1, 2) {
 		p.rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	}
@@ -238,7 +257,8 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 		return all[:1], true
 	}
 
-	// The remaining kinds need nodes that no other fault of the step stops.
+	// The remaining kinds need nodes that no other fault of the step stops. With p.Spare, the last
+	// rank is never stopped.
 	killable := s.Members
 	if p.Spare {
 		killable--
@@ -262,8 +282,8 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 	return free[:min(n, len(free))], n <= len(free)
 }
 
-// taken reports whether a fault of s has exclusive use of the node with that rank. The classes from
-// stops on have: they stop the node, destroy its data or move it.
+// taken reports whether a fault of s has exclusive use of the node with that rank. That holds for
+// the classes stops, destroy and moves, which are the last three.
 func (s *Step) taken(rank int) bool {
 	return slices.ContainsFunc(s.Faults, func(f Fault) bool {
 		return f.Kind.traits().class >= stops && slices.Contains(f.Ranks, rank)

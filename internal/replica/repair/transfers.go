@@ -9,26 +9,30 @@ import (
 )
 
 const (
-	// An attempt to fetch a state counts as long after longFetchElections election timeouts. A peer
-	// that will not serve the state refuses sooner than that.
+	// An attempt to fetch a state is called "long" if it has lasted longFetchElections election
+	// timeouts. A peer that will not serve the state refuses sooner than that.
 	longFetchElections = 2
-	// maxEmptyWaits bounds the attempts in a row in which a peer is presumed to be sending (see
-	// fetchStatus) and yet nothing arrives. After that the presumption is no longer made, because
-	// the sender's disk may hang, or this node's disk may be full.
+	// maxEmptyWaits bounds the empty waits in a row. An empty wait is an attempt in which a peer is
+	// presumed to be sending (see fetchStatus), and yet nothing arrives. After that many, no peer
+	// is presumed to be sending any more, because the sender's disk may hang, or this node's disk
+	// may be full.
 	maxEmptyWaits = 3
-	// fetchesWithoutBackoff is how many long attempts may fail and be repeated soon, because the
-	// sender may have the only intact replica. Later ones back off to relieve the sender: the
-	// backoff is backoffFactor times what the attempt took, and at most maxFetchBackoff.
+	// fetchesWithoutBackoff is how many long attempts may fail before a backoff begins. The first
+	// ones are repeated soon, because the sender may have the only intact replica. After later
+	// ones, this node waits to relieve the sender: backoffFactor times what the attempt took, and
+	// at most maxFetchBackoff.
 	fetchesWithoutBackoff = 2
 	maxFetchBackoff       = 5 * time.Minute
 )
 
-// stateTransfer is a snapshot that this node fetches from a peer or serves to it.
+// stateTransfer is a snapshot that this node fetches from a peer or serves to it. A replica fetches
+// one when it has lost its state. The snapshot must reach at least minIndex, so that the replica's
+// log can continue from it.
 type stateTransfer struct {
 	group    wire.GroupID
 	peer     wire.NodeID
 	minIndex wire.Index
-	arrived  chan struct{} // capacity 1; nil at the sender
+	arrived  chan struct{} // signals the arrival (capacity 1); nil if this node is the sender
 }
 
 // stateTransfers tracks the transfers that are under way on this node, and the outcome of earlier
@@ -37,18 +41,21 @@ type stateTransfer struct {
 type stateTransfers struct {
 	mu  sync.Mutex
 	all []*stateTransfer
-	// fetches has an entry for each group whose state this node has tried to fetch, until its
-	// replica needs none any more.
+	// fetches has an entry for each group whose state this node has tried to fetch. The entry is
+	// removed when the replica no longer needs a state.
 	fetches map[wire.GroupID]fetchStatus
 }
 
 // fetchStatus says whether the state of a group is "expected", that is, on its way to this node.
-// Readiness and status depend on that. The state is expected in three cases:
-//   - A peer has offered it, or part of it has arrived lately (expected).
+// Readiness and status depend on that. isExpected is true in three cases, each with a field of
+// its own:
+//   - A peer has offered the state, or part of it has arrived lately (the field expected).
 //   - A peer is presumed to be sending it (presumedFrom). A sender reads its whole state before it
 //     offers it, which can take minutes. So if a peer that has the state has not refused a request
 //     within longFetchElections, it is presumed to be reading.
-//   - A repair of the local file has been running for that long (repairingFrom).
+//   - A repair of the local file has been running for longFetchElections (repairingFrom).
+//
+// The two times are set to a moment in the future, and take effect when that moment has come.
 type fetchStatus struct {
 	// expected is set when a peer offers the state. An attempt that fails clears it, unless
 	// lastProgress is recent.
@@ -62,9 +69,8 @@ type fetchStatus struct {
 	// lastProgress is the end of the last attempt that received part of the state, or in which a
 	// peer was presumed to be sending.
 	lastProgress time.Time
-	// failures counts the attempts that have failed, and longFailures the long ones. emptyWaits
-	// counts the attempts that have presumed a sender and brought nothing since the last part
-	// arrived.
+	// failures counts the attempts that have failed, and longFailures the long ones among them.
+	// emptyWaits counts the empty waits since the last part of the state arrived.
 	failures, longFailures, emptyWaits int
 }
 
@@ -80,8 +86,9 @@ func (status *fetchStatus) repairingForLong() bool {
 	return !status.repairingFrom.IsZero() && !time.Now().Before(status.repairingFrom)
 }
 
-// beginRepair records that the file of group id is being repaired. A file that is beyond repair is
-// tried forever, so only the first attempts make the state count as expected.
+// beginRepair records that the file of group id is being repaired. The repair of a hopeless file is
+// retried forever, and its state must not stay expected forever. So only the first few
+// attempts count.
 func (t *stateTransfers) beginRepair(id wire.GroupID, election time.Duration) {
 	t.update(id, func(status *fetchStatus) {
 		if status.failures <= maxEmptyWaits {
@@ -128,9 +135,9 @@ func (t *stateTransfers) recordRefusal(id wire.GroupID) {
 	})
 }
 
-// fail records the end of an attempt, and returns the minimum backoff before the next. The state
-// stays expected for transferElections after the last sign of progress, so that a sender can
-// restart.
+// fail records the end of a failed attempt, and returns the minimum backoff before the next. The
+// state stays expected for transferElections election timeouts after the last sign of progress,
+// which gives the sender time to restart.
 func (t *stateTransfers) fail(id wire.GroupID, attempt failedFetch, election time.Duration) (backoff time.Duration) {
 	t.update(id, func(status *fetchStatus) {
 		switch {

@@ -9,7 +9,15 @@ import (
 )
 
 // safety checks Raft's invariants (thesis figure 3.2) for one cluster: either all our cores, or all
-// nodes of the reference. It sees each replica after each step, and every message that is sent.
+// nodes of the reference, etcd's raft. It sees each replica after each step, and every message that
+// is sent.
+//
+// It remembers what it has seen, and reports anything that contradicts that: the leader of each
+// term, each entry that any log has held, the committed entries, the vote of each node in each
+// term, and the last state of each node (seen).
+//
+// A replicaLog has a replica's log in two forms. log includes the writes that are pending, and
+// durable has only those on disk. In both, entry i is at [i-1].
 type safety struct {
 	leaders         map[wire.Term]incarnationOf
 	entries         map[entryID]history
@@ -74,6 +82,8 @@ func (f *safety) observe(id wire.NodeID, incarnation int, s *state, l *replicaLo
 	case int(s.commit) > len(l.log):
 		return fmt.Errorf("node %d commits %d and its log ends at %d", id, s.commit, len(l.log))
 	case s.applied > s.commit || int(s.applied) > len(l.durable) && l.pendingResets == 0:
+		// An applied entry must be committed and durable. It need not be durable while a snapshot
+		// that has replaced the log is still being written (pendingResets).
 		return fmt.Errorf("node %d applied %d, commit %d, durable %d", id, s.applied, s.commit, len(l.durable))
 	case s.applied < was.applied:
 		return fmt.Errorf("node %d applied %d after %d", id, s.applied, was.applied)
@@ -134,8 +144,10 @@ func (f *safety) commits(id wire.NodeID, s *state, l *replicaLog, from wire.Inde
 	return nil
 }
 
-// elected checks election safety and leader completeness for a new leader. A late winner of an old
-// term need not hold entries that were committed in later terms.
+// elected checks election safety and leader completeness for a new leader. A term has one leader,
+// and a node that restarts must not lead the same term again. The leader must hold every entry that
+// was committed in an earlier term. Delayed votes may elect it after later terms have begun, and it
+// need not hold the entries that those have committed.
 func (f *safety) elected(id wire.NodeID, incarnation int, s *state, l *replicaLog) error {
 	now := incarnationOf{uint64(id), uint64(incarnation)}
 	if old, ok := f.leaders[s.term]; ok && old != now {
@@ -167,8 +179,9 @@ func (f *safety) checkMessage(m *message, l *replicaLog) error {
 	return nil
 }
 
-// voted checks that the vote for whom that m shows is durable, and is its sender's only vote in
-// the term.
+// voted checks the vote that m expresses: m's sender votes for the node whom. A vote request counts
+// as the candidate's vote for itself. The vote must be durable in hard, unless a later term is. It
+// must also be the sender's only vote in the term.
 func (f *safety) voted(m *message, hard wire.HardState, whom wire.NodeID) error {
 	if hard.Term < m.term || hard.Term == m.term && hard.Vote != whom {
 		return fmt.Errorf("vote durability: %s, durable term %d and vote %d", m, hard.Term, hard.Vote)

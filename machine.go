@@ -24,20 +24,24 @@ import (
 // shortened, and a Durable machine also avoids the replay. The replicas of a Comparable can check
 // each other.
 //
-// An error from Apply, but for ErrNoSpace and ErrReopen, takes the group out of service on that
-// node until its next start. So does a panic or runtime.Goexit in any method but a query. All nodes
-// apply the same log, so one bad command stops the group everywhere. Report an invalid command in
-// its result, and use Config.Vet to keep malformed ones out of the log. A corrected program replays
-// the log and recovers everything that was acknowledged.
+// An error from Apply, other than ErrNoSpace and ErrReopen, takes the group out of service on that
+// node until the node's next start. So does a panic or runtime.Goexit in any method but a query.
+// All nodes apply the same log, so one bad command stops the group everywhere. Report an invalid
+// command in its result, and use Config.Vet to keep malformed ones out of the log. A corrected
+// program replays the log and recovers everything that was acknowledged.
 type StateMachine interface {
-	// Apply applies commands in log order and returns one result for each, which its caller gets;
-	// results may be nil. Commands of one entry share its index and come in one batch, so never
-	// skip a command because its index was seen. The batch is valid during the call, its commands'
-	// data forever. That data is shared with the log and must never be changed. Results are copied,
-	// so they may be part of the state.
+	// Apply applies commands in log order and returns one result for each, which goes to the caller
+	// that proposed it. results may be nil.
+	//
+	// Several commands can share one log entry, and so one index. They come in the same batch.
+	// Never skip a command because its index was seen before.
+	//
+	// The slice batch is valid only during the call, but the commands' data stays valid forever.
+	// That data is shared with the log and must never be changed. Results are copied, so they may
+	// be part of the state.
 	Apply(batch []Command) (results [][]byte, err error)
-	// Query answers a request from the present state and changes nothing. An error or a panic is
-	// its caller's alone. The answer is copied, so it may be part of the state.
+	// Query answers a request from the present state and changes nothing. An error or a panic fails
+	// only that request. The answer is copied, so it may be part of the state.
 	Query(request []byte) ([]byte, error)
 }
 
@@ -45,10 +49,10 @@ type StateMachine interface {
 // read delays no write. It does its own locking.
 type ConcurrentQuerier interface {
 	StateMachine
-	// QueryConcurrent is called instead of Query, by up to 32 goroutines at once and beside every
-	// method but Restore and Close. It must see all of each Apply that has returned, and of one
-	// under way whole commands in their order or nothing. The answer must not change after
-	// the call.
+	// QueryConcurrent is called instead of Query, by up to 32 goroutines at once, and concurrently
+	// with every method but Restore and Close. It must see all effects of each Apply that has
+	// returned. Of an Apply that is under way, it may see the first few commands or none, but never
+	// a part of a command. The answer must not change after the call.
 	QueryConcurrent(request []byte) ([]byte, error)
 }
 
@@ -61,11 +65,12 @@ type Snapshotter interface {
 	// Freeze returns the present state, to be written while Apply goes on. It must be quick:
 	// nothing is applied meanwhile.
 	Freeze() (Frozen, error)
-	// Restore replaces the whole state by a snapshot that includes all entries up to at. It must
-	// read state until io.EOF; after any other error the bytes read so far are invalid. An error or
-	// a crash must leave the machine as it was. After ErrNoSpace the call is repeated later. Any
-	// other error takes the group out of service on this node, and so does nil before the end
-	// of state.
+	// Restore replaces the whole state by a snapshot that includes all entries up to the index at.
+	// It must read state until io.EOF. If a read fails with any other error, the bytes read so far
+	// are invalid. An error or a crash must leave the machine as it was.
+	//
+	// If Restore returns ErrNoSpace, the call is repeated later. Any other error takes the group
+	// out of service on this node. So does returning nil without having read state to its end.
 	Restore(at Index, state io.Reader) error
 }
 
@@ -96,7 +101,8 @@ type Durable interface {
 	Applied() Index
 }
 
-// kind returns the kind of machine with that name. The empty name is the Config's own.
+// kind returns the kind of machine with that name. The empty name stands for the default kind,
+// which Config.NewMachine and Config.Vet describe.
 func (c *Config) kind(name string) (Kind, error) {
 	if name == "" {
 		return Kind{New: c.NewMachine, Vet: c.Vet}, nil
@@ -110,6 +116,11 @@ func (c *Config) kind(name string) (Kind, error) {
 
 // createMachine fills in c.Machine, c.Vet and c.Applied, or returns why the program has no machine
 // for the group.
+//
+// It calls the program's constructor for the kind, and then checks that the machine is safe to use
+// (admitMachine). The engine, package multiraft, runs the replica with c. The machine of a keyspace
+// is flotilla's own. Any other may come from the program that embeds flotilla, and gets more
+// checks: it might be used by two groups, or hold state on disk that this node has not written.
 func (h *Host) createMachine(c *multiraft.GroupConfig, kind string) error {
 	k, err := h.cfg.kind(kind)
 	if err != nil {
@@ -143,8 +154,8 @@ func (h *Host) createMachine(c *multiraft.GroupConfig, kind string) error {
 	h.warnOfMethods(c.ID, m)
 	if err := h.admitMachine(c, kind, m); err != nil {
 		h.machineUsers.remove(c.ID)
-		// Without a Logger of the program, the engine's report of this would be seen by nobody, so
-		// write to the log for alerts.
+		// If the program has set no Logger, nobody would see the engine's report of this error.
+		// alertLog then differs from log, and goes to the default logger.
 		if risksDataLoss(err) && h.alertLog != h.log {
 			h.alertLog.Error("a state machine is refused", "group", c.ID, "error", err)
 		}
@@ -165,14 +176,18 @@ func risksDataLoss(err error) bool {
 }
 
 // admitMachine checks that the new machine m is safe to use, and fills in c.Machine and c.Applied.
-// An embedder's machine that is refused stays out of c, because the engine would close it when the
-// replica is destroyed, and so erase its state.
+//
+// The engine closes c.Machine when the replica is destroyed, which erases the machine's state. So a
+// machine of the embedding program is put in c only once it has passed the checks. The machine of a
+// keyspace is put there in any case.
 func (h *Host) admitMachine(c *multiraft.GroupConfig, kind string, m StateMachine) (err error) {
 	keyspace := h.cfg.isKeyspace(kind)
 	if keyspace {
 		c.Machine = m
 	}
 
+	// shared says that another group uses the same machine. takeOwnership below refuses a Durable
+	// machine whose state is not this node's to write.
 	shared := !keyspace && h.registerMachine(c.ID, m)
 	var applied Index
 	if d, durable := m.(Durable); durable {
@@ -192,9 +207,10 @@ func (h *Host) admitMachine(c *multiraft.GroupConfig, kind string, m StateMachin
 	return err
 }
 
-// warnOfMethods logs, once for each type, that m has some methods of Snapshotter or Durable and yet
-// is neither. The compiler cannot tell, and the machine would run as a plain one. That is no error,
-// because the names may mean something else.
+// warnOfMethods logs, once for each type, that m has some methods of Snapshotter or Durable but
+// does not implement that interface. The compiler cannot notice such a mistake, and the machine
+// would run as a plain StateMachine. It is only a warning, because methods of these names may have
+// another purpose.
 func (h *Host) warnOfMethods(id GroupID, m StateMachine) {
 	if _, warned := h.machineTypes.LoadOrStore(reflect.TypeOf(m), nil); warned {
 		return
@@ -223,8 +239,8 @@ func (h *Host) warnOfMethods(id GroupID, m StateMachine) {
 	}
 }
 
-// callMachine runs f, which calls a machine that the engine does not have yet. If f takes long, the
-// log names it.
+// callMachine runs f, which calls the given method of a machine that the engine does not have yet.
+// It turns a panic into an error, and logs a warning if f takes long.
 func (h *Host) callMachine(id GroupID, method string, f func() error) error {
 	stuck := multiraft.MachineStuck{Group: id, Method: method, For: 2 * h.cfg.ElectionTimeout}
 	warning := time.AfterFunc(stuck.For, func() {
@@ -237,7 +253,8 @@ func (h *Host) callMachine(id GroupID, method string, f func() error) error {
 	return nil
 }
 
-// groupConfig returns the engine's configuration of g, with a new machine if g is a data group.
+// groupConfig returns the engine's configuration of g. Group 0 gets the catalog's machine, and any
+// other group a new machine. If it sets Fault, the replica starts out of service.
 func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 	c := multiraft.GroupConfig{
 		ID:       g.ID,
@@ -249,8 +266,8 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 		c.Machine, c.Vet, c.Applied = h.meta, h.validateMetadata, h.meta.Applied()
 		return c
 	}
-	// The operator may have asked this node to do no work for the keyspace. A non-nil c.Fault below
-	// starts the replica out of service.
+	// The operator may have asked this node to leave the keyspace closed, and so to do no work for
+	// it. Here that applies to names that the catalog did not know at the start (see leaveClosed).
 	if slices.Contains(h.cfg.LeaveClosed, g.Name) {
 		h.guard.LeaveClosed(g.ID)
 	}
@@ -262,18 +279,22 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 		c.Fault = guard.ErrLeftClosed
 	}
 
-	// A replica that was found to differ from the majority stays out of service. It still gets its
-	// machine, because only the machine's Close removes the state.
+	// The checker marks a replica whose state was found to differ from that of the majority. Such a
+	// replica stays out of service. It still gets its machine, because only the machine's Close
+	// removes the state.
 	if c.Fault == nil && h.checker.IsMarked(g.ID, c.Since) {
 		c.Fault = errDiverged
 	}
 	if h.cfg.isKeyspace(g.Kind) {
 		c.QuickVet, c.Stamped, c.Referable = true, true, true
 	}
+	// A group without voters is still being imported. Gate refuses commands until the import
+	// is done.
 	if len(g.Members.Voters) == 0 {
-		c.Vet = steward.Gate(h.catalog.View, g.ID, c.Vet) // the group is still being imported
+		c.Vet = steward.Gate(h.catalog.View, g.ID, c.Vet)
 	}
 	// An imported keyspace takes no commands until a majority of its voters has the state.
+	// Spreading says that the state is still being copied to them.
 	if h.cfg.isKeyspace(g.Kind) && (g.Spreading || len(g.Members.Voters) == 0) {
 		c.Vet = h.rejectUntilReplicated(g.ID, c.Vet)
 	}
@@ -291,9 +312,12 @@ func (h *Host) catalogGroup(id GroupID) *catalog.Group {
 	return &g
 }
 
-// leaveClosed resolves the names in Config.LeaveClosed to the groups that have them at this start,
-// or had them until a restore. So a keyspace that is created under such a name afterwards is
-// opened. Names that the local catalog does not know stay in the list, for groupConfig.
+// leaveClosed finds, at the node's start, the groups that the names in Config.LeaveClosed stand
+// for, and marks those groups as left closed. A name stands for the keyspace that has it, and for
+// one that had it until a restore replaced it.
+//
+// A name that was found is removed from the list, so a keyspace that gets the name later is opened
+// as usual. A name that the local catalog does not know stays in the list, for groupConfig.
 func (h *Host) leaveClosed() {
 	h.cfg.LeaveClosed = slices.DeleteFunc(h.cfg.LeaveClosed, func(name string) (found bool) {
 		for g := range h.catalog.View().Live() {

@@ -17,19 +17,23 @@ import (
 const (
 	// remindInterval is how often the log repeats which groups keep a node from being ready.
 	remindInterval = 30 * time.Second
-	// stoppedElections is after how many election timeouts a replica that is out of service and
-	// hears no leader considers its group stopped. The other voters have had time to elect one
-	// by then.
+	// stoppedElections is the number of election timeouts without a leader after which a replica
+	// that is out of service considers its whole group stopped. The other voters have had time to
+	// elect a leader by then.
 	stoppedElections = 5
 )
 
-// watchReadiness lets the node serve, closes h.ready when no vote is missing, and keeps
-// h.missingVotes up to date until the node closes. A vote is "missing" while a group is a voter
-// short because this node's replica is lost or being rebuilt.
+// watchReadiness closes h.ready once the node is ready, and keeps h.missingVotes and h.behind up to
+// date until the node closes.
 //
-// A node serves once it has caught up (see registerAndServe). It is ready once its lost replicas
-// vote again and none is behind, because operators take "ready" as permission to stop the next
-// node. None of this is stored. The catalog shows which votes are missing, also after a restart.
+// A node serves once it has caught up with group 0 (see registerAndServe). Being ready takes more,
+// because operators take "ready" as permission to stop the next node. So each poll looks for two
+// kinds of groups, and the node is ready when it serves and there are none:
+//   - Groups in which this node's vote is missing: they are a voter short because its replica is
+//     lost or being rebuilt. voteCount finds them.
+//   - Groups in which this node votes, but is far behind. lagTracker finds them.
+//
+// None of this is stored. The catalog shows which votes are missing, also after a restart.
 func (h *Host) watchReadiness() {
 	pollInterval := h.cfg.Heartbeat
 	ready, reminded := false, time.Now()
@@ -49,6 +53,7 @@ func (h *Host) watchReadiness() {
 	// servedTicks counts the polls, one per heartbeat, in which the node has been serving but
 	// not ready.
 	servedTicks := 0
+	// The feed names the groups whose local replica has changed since the last Take.
 	for feed := h.engine.Follow(); ; {
 		changed := feed.Take()
 		missing := votes.update(h.catalog.View(), changed, h.engine.GroupStatus, ready)
@@ -61,7 +66,9 @@ func (h *Host) watchReadiness() {
 
 		// awaited are the groups that keep the node from being ready.
 		awaited := behind
-		if !h.catalogLeaderless() { // a lost vote cannot come back without group 0
+		// A missing vote cannot come back while group 0 has no leader, so it is not waited
+		// for then.
+		if !h.catalogLeaderless() {
 			awaited = slices.Concat(missing, behind)
 		}
 
@@ -96,21 +103,25 @@ func (h *Host) catalogLeaderless() bool {
 	return s.Err == nil && s.Leader == wire.NoNode && s.SteadyTicks > stoppedElections*h.cfg.electionTicks()
 }
 
-// voteCount finds the groups that lack this node's vote. It visits only those that have changed,
-// lacked the vote or are out of service.
+// voteCount finds the groups that lack this node's vote. Each update visits only the groups that
+// have changed, and those in recheck: the groups that lacked the vote or were out of service at the
+// last update. view is the catalog at that update.
 type voteCount struct {
 	view    *catalog.View
 	voting  map[GroupID]bool // the groups in which the node votes, or is expected to
 	recheck []GroupID
 	// stoppedTicks is stoppedElections in ticks.
 	stoppedTicks int
-	// noStateSource reports whether no peer could serve a group's state when all were last asked.
+	// noStateSource reports whether the last try to fetch a group's state has found no peer that
+	// could supply it.
 	noStateSource func(GroupID) bool
 }
 
 // update returns the groups that lack this node's vote. changed are the groups whose replica has
-// changed since the last call. Once the node is ready, only votes that it has held count as
-// missing. When a dead node is removed, all other nodes get new replicas at the same time, and they
+// changed since the last call, and local returns the status of a replica on this node.
+//
+// Once the node is ready, a vote counts as missing only if the node has held it before. The reason
+// is that when a dead node is removed, all other nodes get new replicas at the same time, and they
 // must not all turn unready.
 func (c *voteCount) update(
 	view *catalog.View,
@@ -133,7 +144,9 @@ func (c *voteCount) update(
 	for g := range view.Only(slices.Compact(ids)).Live() {
 		replica, _ := local(g.ID)
 		lacks := lacksVote(view, g, &replica) && !c.stopped(g, &replica)
-		if lacks || replica.Err != nil { // it may turn out to be damaged later
+		// A replica that is out of service may later turn out to be damaged, and then lacks
+		// its vote.
+		if lacks || replica.Err != nil {
 			c.recheck = append(c.recheck, g.ID)
 		}
 		switch {
@@ -154,9 +167,11 @@ func (c *voteCount) update(
 // Its other nodes are probably in the same state, and if they all turned unready, the loss of one
 // tenant would take the cluster from all other tenants.
 func (c *voteCount) stopped(g *catalog.Group, replica *GroupStatus) bool {
+	// ErrNoState says that the replica waits for the state of a peer.
 	mayFetchState := errors.Is(replica.Err, multiraft.ErrNoState) && !c.noStateSource(g.ID)
 	votesInKeyspace := g.Kind == catalog.KeyspaceKind && g.Members.IsVoter(c.view.Identity.NodeID)
-	// LeftBehind would show that the group goes on without this replica.
+	// LeftBehind is set if the group goes on under a leader elsewhere. SteadyTicks is for how long
+	// the replica has seen no change of leader.
 	stoppedEverywhere := replica.Err != nil && !replica.LeftBehind && replica.SteadyTicks > c.stoppedTicks
 	return votesInKeyspace && stoppedEverywhere && !mayFetchState
 }
@@ -175,7 +190,9 @@ func lacksVote(view *catalog.View, g *catalog.Group, replica *GroupStatus) bool 
 		// g.Members the actual ones.
 		return false
 	case replica.Err != nil && !repair.Damaged(replica.Err) && !multiraft.Passing(replica.Err):
-		return false // the machine failed, and waiting does not fix that
+		// The fault is neither damage that peers can repair nor transient (Passing). So the machine
+		// itself has failed, and waiting does not fix that.
+		return false
 	case !votes:
 		// The node is to become a voter. A vote is missing only if the group has fewer intact
 		// voters than it wants. That is not so if a replica merely moves here, because the voter
@@ -185,13 +202,14 @@ func lacksVote(view *catalog.View, g *catalog.Group, replica *GroupStatus) bool 
 		})
 		return len(intact) < len(g.Voters)
 	case replica.Err != nil:
-		// The replica is rebuilt only if the others have a quorum. Otherwise there is nothing to
-		// wait for.
+		// The replica is out of service. It is rebuilt only if the other voters form a quorum,
+		// assuming that they are all alive. Otherwise there is nothing to wait for.
 		return view.DecidesWithout(g, self, func(NodeID) bool { return true })
 	}
-	// The catalog has the node as a voter. An initial member (since is 0) has its vote. A later
-	// member has it once its own replica sees it as a voter. A new replica replays old memberships,
-	// so its view counts only from the index at which it was added.
+	// The catalog has the node as a voter. since is the log index at which the node was added to
+	// the group, or 0 for an initial member, which has its vote. A later member has its vote once
+	// its own replica sees it as a voter. A new replica replays old memberships, so what it sees
+	// counts only once it has applied since.
 	since := g.SinceOf(self)
 	return since != 0 && (replica.Applied < since || !replica.Members.IsVoter(self))
 }

@@ -16,11 +16,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A cluster may go on without a node that is away, by removing it or by shutting it out in a
-// recovery. Several such nodes can be the majority of a group as they remember it, and would
-// acknowledge writes that the cluster never sees. So after a start or a long pause, a node asks its
-// peers whether it is still a member, before its replicas act. It asks by dialling them, and they
-// accept or refuse the connection. A refusal is stored, so that it outlasts a restart (ADR 0032).
+// This file keeps a node from serving in a second cluster beside the real one.
+//
+// A cluster may go on without a node that is down or cut off. It removes the node, or shuts it out
+// in a recovery from a lost quorum. Several such nodes can be the majority of a group as they
+// remember it, and would acknowledge writes that the cluster never sees. To prevent that
+// (ADR 0032):
+//   1. After a start or a long pause, a node counts as away, and its replicas do not act.
+//      h.presence tracks that: it lapses unless the running process keeps renewing it.
+//   2. The node asks its peers whether it is still a member. It asks by dialling them, and they
+//      accept or refuse the connection. h.answers has the peers that have yet to do either.
+//   3. If it is refused as shut out or removed, it stops permanently. It stores the refusal, so
+//      that a restart changes nothing.
+//   4. The refusal names other nodes that are banned too. The node refuses those in turn, so that
+//      they also learn of it. h.toNotify has the nodes that have yet to be told.
 
 // A process that has not run for pauseElections election timeouts, and at least for minPause, has
 // been away as if it had restarted. Its peers have closed their connections long before, so asking
@@ -78,11 +87,12 @@ func (h *Host) newPresence() *rollcall.Presence {
 }
 
 // noteAnswer records that a peer has answered whether this node is still a member, if e is such an
-// answer. Call it after handleRefusal, so that a refusal has taken effect when the last answer lets
-// the replicas start.
+// answer. The last answer lets the replicas start. So call noteAnswer after handleRefusal, in order
+// that a refusal has stopped the node by then.
 func (h *Host) noteAnswer(e quictransport.Event) {
 	switch reason := closeErrorOf(e.Err).Reason; reason {
 	case quictransport.ReasonShutOut, quictransport.ReasonRemoved:
+		// Either side may have refused the other. If it was this node, the peer has now been told.
 		h.answers.Note(e.Peer)
 		h.toNotify.Note(e.Peer)
 	case quictransport.ReasonDuplicate, quictransport.ReasonShutdown, quictransport.ReasonOverload:
@@ -94,7 +104,8 @@ func (h *Host) noteAnswer(e quictransport.Event) {
 	}
 }
 
-// handleBan handles a peer's report that this node was shut out or removed.
+// handleBan handles a peer's report that this node was shut out or removed. e.Said() is the reason
+// that the peer gave when it closed the connection.
 func (h *Host) handleBan(e quictransport.Event) {
 	switch {
 	case !slices.Contains(h.members(), e.Peer):
@@ -104,6 +115,7 @@ func (h *Host) handleBan(e quictransport.Event) {
 		// a second cluster.
 		h.stopRefused(e)
 	default:
+		// The peer says that this node was removed. One such report does not suffice.
 		h.removalReports.Note(e.Peer)
 		h.lastRemovalReport.Store(&e)
 		// While the node is still asking, other members may yet accept it. Decide now only if most
@@ -130,9 +142,9 @@ func (h *Host) checkRemovalReports() {
 	}
 }
 
-// stopRefused ends the node's work permanently, because of the refusal e. It stops the replicas
-// itself, since a program may be slow to close a node that has failed. It fails the node before it
-// stores the refusal, since the disk may hang.
+// stopRefused ends the node's work permanently, because of the refusal e. It takes the replicas out
+// of service itself, because the embedding program may be slow to close a node that has failed. It
+// stores the refusal last, because the disk may hang.
 func (h *Host) stopRefused(e quictransport.Event) {
 	h.refusedOnce.Do(func() {
 		refusal := birth.Refusal{
@@ -151,8 +163,9 @@ func (h *Host) stopRefused(e quictransport.Event) {
 	})
 }
 
-// stopRemoved fails a node whose own catalog has it as removed, which also refuses its next start.
-// Group 0 goes on, so that a request for that removal is answered.
+// stopRemoved fails a node whose own catalog lists it as removed. No refusal needs storing, because
+// that catalog also prevents the next start. Group 0 stays in service, so that a request for that
+// removal is still answered.
 func (h *Host) stopRemoved(why error) {
 	for _, g := range h.store.Groups() {
 		if g.Group != wire.MetadataGroup {
@@ -162,8 +175,9 @@ func (h *Host) stopRemoved(why error) {
 	h.fail(why)
 }
 
-// forwardRefusal passes on the refusal e: this node refuses the other nodes that e names, for the
-// same reason. They may be unable to reach the peer that sent it.
+// forwardRefusal passes on the refusal e. It lists the other nodes that the peer has banned for the
+// same reason (Banned). This node refuses those from now on, because they may be unable to reach
+// that peer and learn of it there.
 func (h *Host) forwardRefusal(e quictransport.Event) {
 	others := slices.DeleteFunc(h.members(), func(id NodeID) bool {
 		return id == e.Peer || !slices.Contains(e.Banned(), id)
@@ -178,26 +192,29 @@ func (h *Host) forwardRefusal(e quictransport.Event) {
 	}
 }
 
-// closeTransport gives the nodes that forwardRefusal has named an election timeout to connect and
-// be refused.
+// closeTransport closes the transport. It first gives the nodes that forwardRefusal has named an
+// election timeout to connect and be refused.
 func (h *Host) closeTransport(ctx context.Context) error {
 	h.toNotify.Wait(ctx, h.cfg.ElectionTimeout)
 	return h.transport.Close(ctx)
 }
 
-// A node that bootstraps a cluster alone has nobody to ask whether it is really a member of an
-// earlier cluster that has lost its disk. It finds out when a member of that cluster dials it. Once
-// the new cluster has a second node, such a caller is treated as stale and stops nothing.
+// The rest of this file guards against another way to a second cluster. A member loses its disk,
+// and is started again with the setting to bootstrap a cluster alone. It has nobody to ask whether
+// an earlier cluster exists, and finds out only when a member of that cluster dials it. It then
+// stops. Once the new cluster has a second node, such a caller is treated as stale and stops
+// nothing.
 
 // alone reports whether the cluster has never had another node.
 func (h *Host) alone() bool { return len(h.catalog.View().Topology.Nodes) == 1 }
 
 // detectSplitBrain passes e to watchSplitBrain if it shows an earlier cluster, and reports whether
-// it does. A caller with another cluster id counts only until a newly bootstrapped node serves,
-// because the old nodes also dial a node that was restored at its address.
+// it does.
 func (h *Host) detectSplitBrain(e quictransport.Event) bool {
-	// There are two signs of an earlier cluster: a caller with another cluster id, and a caller
-	// that knows this node by another data directory (ReasonGeneration).
+	// There are two signs of an earlier cluster. One is a caller that knows this node by another
+	// data directory (ReasonGeneration). The other is a caller with another cluster id. That counts
+	// only while a newly bootstrapped node has not served yet, because after a restore from a
+	// backup, the nodes of the old cluster may dial the restored node too.
 	foreign := closeErrorOf(e.Err).Reason == quictransport.ReasonWrongCluster && h.bootstrapped && !h.hasServed()
 	if !h.alone() || !foreign && e.Said() != quictransport.ReasonGeneration {
 		return false
@@ -213,8 +230,8 @@ func (h *Host) detectSplitBrain(e quictransport.Event) bool {
 // fails the node when an earlier cluster shows up.
 func (h *Host) watchSplitBrain() {
 	var waited <-chan time.Time
-	// A node that has bootstrapped alone and not registered yet first gives an earlier cluster time
-	// to dial it.
+	// If the node has bootstrapped alone, and the catalog does not have its data directory (its
+	// generation) yet, first give an earlier cluster time to dial it.
 	if h.cfg.FoundingWait > 0 && h.alone() && h.meta.generation(h.identity.NodeID) != h.identity.Generation {
 		waited = time.After(h.cfg.FoundingWait)
 	} else {
@@ -236,8 +253,9 @@ func (h *Host) watchSplitBrain() {
 	}
 }
 
-// foreignAndReverted returns the unconnected members at whose address a node of another cluster
-// answers, and those that say they are reverted.
+// foreignAndReverted returns two kinds of members that are not connected. At the address of a
+// foreign one, a node of another cluster answers. A reverted one has said that its data directory
+// is an older copy.
 func (h *Host) foreignAndReverted() (foreign, reverted []NodeID) {
 	for _, p := range h.transport.Peers() {
 		switch end := closeErrorOf(p.LastError); {

@@ -13,18 +13,29 @@ const (
 	// lossWaitTimeout is how long a planned loss waits for a moment at which every group can
 	// survive it.
 	lossWaitTimeout = 2 * time.Minute
-	// shrinkGrace is the minimum time between a request to shrink a group or the cluster and
-	// a loss.
+	// shrinkGrace is how long no loss happens after a request to shrink a group or the cluster.
 	shrinkGrace = 15 * time.Second
 )
 
 // plannedLoss tracks one loss of a disk or node, from its planning to its repair. Nothing else is
 // taken away meanwhile, because two losses together may legitimately lose acknowledged writes.
+//
+// A planned loss waits until every group would survive it. It then hits a random member, the
+// victim, in one of four ways (lose):
+//   - The node is removed from the cluster by force.
+//   - Its disk is reverted: a copy of its directory, the image, is taken now and put back later.
+//   - All snapshots of one of its replicas are damaged.
+//   - Its disk is wiped, and it joins again. Sometimes the old directory is kept as the "stale"
+//     one, and the node later runs from it for a while, which the cluster must withstand.
+//
+// The loss is over when the cluster has repaired it. No loss begins once the run's last phase has
+// begun, in which faults stop and the cluster heals (s.heal.begun). A rate in a call of chance is
+// per thousand.
 type plannedLoss struct {
 	active bool
 	until  time.Duration // when to give up waiting for a safe moment
 	victim *host         // nil until the loss happens
-	forced bool          // removed by force, not replaced
+	forced bool          // the victim is removed by force, and does not come back
 	// image is an old copy of the victim's directory that is going to be put back (revert.go).
 	image *directory
 	// lastShrink is when somebody last asked for a group or the cluster to be smaller.
@@ -56,6 +67,7 @@ func (s *Sim) advanceLoss() {
 	loss := &s.loss
 	switch victim := loss.victim; {
 	case loss.image != nil:
+		// A revert is under way. The image is put back once the peers know enough to notice that.
 		s.revertOnceDetectable(victim)
 	case victim == nil && (s.heal.begun || s.now > loss.until), victim != nil && s.repaired():
 		// Either no safe moment has come in time, or the loss is repaired.
@@ -65,6 +77,7 @@ func (s *Sim) advanceLoss() {
 	case victim == nil && s.lossIsSurvivable():
 		s.lose()
 	case victim != nil && loss.forced:
+		// The earlier proposal may have been lost, so repeat it.
 		s.removeByForce(victim)
 	}
 	s.after(time.Second, s.advanceLoss)
@@ -78,6 +91,7 @@ func (s *Sim) lossIsSurvivable() bool {
 	if s.clients[0].op != nil || s.now < s.loss.lastShrink+shrinkGrace || !s.settled(v) {
 		return false
 	}
+	// Some node is in another state, such as draining.
 	if len(nodesIn(v, catalog.NodeActive, catalog.NodeRemoved)) < len(v.Topology.Nodes) {
 		return false
 	}
@@ -86,13 +100,15 @@ func (s *Sim) lossIsSurvivable() bool {
 			return false
 		}
 	}
+	// No host may be waiting to join, or running from a stale directory.
 	return !slices.ContainsFunc(s.hosts, func(h *host) bool {
 		return h.stage == stageOutside || h.onStaleDir
 	})
 }
 
-// settled reports whether every group has its wanted members, in the catalog and in its log. It
-// also checks for removed members, as the planner may not have reacted to a removal yet.
+// settled reports whether every group has its wanted members, in the catalog and in its log. A
+// group with a member on a removed node is not settled either, although the placement may still
+// want that member.
 func (s *Sim) settled(v *catalog.View) bool {
 	removed := nodesIn(v, catalog.NodeRemoved)
 	for g := range v.Live() {
@@ -110,6 +126,8 @@ func (s *Sim) settled(v *catalog.View) bool {
 func (s *Sim) lose() {
 	active := len(nodesIn(s.newestCatalog(), catalog.NodeActive))
 	h := s.randomHost()
+	// Spare a host that holds the only replica of an import that is about to become a group. The
+	// next call picks again.
 	if h.stage != stageMember || s.announcing(h) {
 		return
 	}
@@ -150,8 +168,8 @@ func (s *Sim) lose() {
 	s.wipeAndJoin(h, between(s.rng, time.Millisecond, s.plan.DownMax))
 }
 
-// replaceSilently is a sabotage. It drops the logs of h's data groups, and restarts h without
-// telling the cluster.
+// replaceSilently is a sabotage: it breaks the rules on purpose, to prove that the checkers notice.
+// It drops the logs of h's data groups, and restarts h without telling the cluster.
 func (s *Sim) replaceSilently(h *host) {
 	for g := wire.GroupID(1); g < s.plan.groups(); g++ {
 		if _, here := h.disk.State(g); here {
@@ -178,12 +196,15 @@ func (s *Sim) repaired() bool {
 	case s.loss.forced && n.State != catalog.NodeRemoved:
 		return false
 	case h.obsolete(), h.broken != wire.MetadataGroup, !s.settled(v):
-		// The node still runs from an outdated directory, still has a replica with damaged
-		// snapshots (broken is 0 for none), or some group still lacks members.
+		// The node still runs from an outdated directory, or still has a replica with damaged
+		// snapshots, or some group still lacks members. h.broken is the group of that replica.
+		// Group 0 is never damaged, so its id stands for none.
 		return false
 	case n.State == catalog.NodeRemoved:
 		return true
 	}
+	// The cluster must know the node by its present data directory, which the generation
+	// identifies.
 	return h.stage == stageMember && n.Generation == h.catalog.Identity.Generation
 }
 

@@ -14,21 +14,32 @@ import (
 // livelocked.
 const settleLimit = 2000
 
-// Script runs the commands of one transcript. Nothing moves unless a command says so: messages wait
-// in the network, writes wait at the disks, and only committed entries are applied at once unless a
-// node is told to hold them. The table of commands is in commands.go.
+// Script runs the commands of one transcript. A transcript is a test file with commands for a
+// simulated Raft group, each followed by the output that it must give. The table of commands is in
+// commands.go.
+//
+// Nothing moves unless a command says so. Messages wait in the network until they are delivered,
+// and writes wait at the disks until they are persisted. There are two exceptions, which
+// runAutomatic carries out after every command: committed entries are applied unless the node is in
+// manualApply, and writes are persisted unless the node is in manualDisk.
+//
+// The cluster reports what happens as events, which become the command's output (observe). It also
+// checks Raft's invariants. The first one that is broken is called the violation.
 type Script struct {
 	cluster *rafttest.Cluster
 	config  raft.Config
 	keep    wire.Index // entries that a compaction leaves for followers
 
-	net         []packet
-	sent        int // number of the last packet
+	net  []packet
+	sent int // number of the last packet
+	// cuts are the routes on which messages are dropped.
 	cuts        map[route]bool
-	manualDisk  map[wire.NodeID]bool // disks that wait for persist
-	manualApply map[wire.NodeID]bool // state machines that wait for apply
-	auto        bool                 // disks of new nodes persist at once
-	synced      map[wire.NodeID]raft.Token
+	manualDisk  map[wire.NodeID]bool // disks that wait for the command persist
+	manualApply map[wire.NodeID]bool // state machines that wait for the command apply
+	auto        bool                 // new nodes are not put in manualDisk
+	// synced has, for each node, the write that the command sync has last made durable. The node's
+	// core learns of it only with the command notify.
+	synced map[wire.NodeID]raft.Token
 	// transit are snapshots on their way; arrived is the last one that each node has received.
 	transit []rafttest.Transfer
 	arrived map[wire.NodeID]rafttest.Transfer
@@ -36,11 +47,12 @@ type Script struct {
 	out      strings.Builder
 	level    level
 	reported bool // the violation has been reported
-	// expected says that the transcript is about a violation.
+	// expected says that the transcript provokes a violation on purpose.
 	expected bool
 }
 
-// packet is one message in the network.
+// packet is one message in the network. Packets are numbered in the order in which they were sent.
+// A held packet is not delivered until a command releases it.
 type packet struct {
 	number int
 	m      wire.Message
@@ -84,6 +96,8 @@ func (s *Script) Run(name string, args []Arg) string {
 
 	s.level = cmd.shows
 	a := arguments(args)
+	// Each command has a default level, which one of these words overrides. They are in the order
+	// of the levels.
 	for l, word := range []string{"quiet", "brief", "full"} {
 		if a.flag(word) {
 			s.level = level(l)
@@ -151,8 +165,8 @@ func (s *Script) send(m wire.Message) {
 	s.net = append(s.net, packet{number: s.sent, m: m})
 }
 
-// observe takes the messages that the cores send, and shows the events. A snapshot does not travel
-// in the network.
+// observe gets every event of the cluster. It puts the messages that the cores send into the
+// network, and shows the events. Snapshots travel in s.transit instead.
 func (s *Script) observe(e *rafttest.Event) {
 	if e.Kind == rafttest.EventSend && e.Message.Type != wire.MsgSnapshot {
 		s.send(e.Message)
@@ -182,9 +196,10 @@ func (s *Script) show(e *rafttest.Event) {
 
 	r := s.cluster.Model().Replica(e.Node)
 	appliesNoData := e.Kind == rafttest.EventApply && e.Entry.Kind != wire.EntryData
+	// Was and Now are the replica's state before and after the event.
 	sameState := e.Kind == rafttest.EventState && r.Was == r.Now
 	if appliesNoData || sameState {
-		return // the applied index or the membership shows this already
+		return // such a line would add nothing to the transcript
 	}
 	fmt.Fprintln(&s.out, e.String())
 }
@@ -208,8 +223,8 @@ func (s *Script) runAutomatic() bool {
 	return moved
 }
 
-// settle delivers, persists and applies until nothing more happens. Held packets stay in the
-// network.
+// settle delivers, persists and applies until nothing more happens. It persists on the nodes in
+// manualDisk too. Held packets stay in the network.
 func (s *Script) settle() {
 	for range settleLimit {
 		moved := s.runAutomatic()

@@ -17,7 +17,20 @@ import (
 // maxShownGroups limits the rows in the table of groups. A dry run shows all.
 const maxShownGroups = 20
 
-// recoveryReport is the JSON form of cluster recover.
+// recoveryReport is the JSON form of "flotilla cluster recover". The rest of this file makes
+// its text.
+//
+// A recovery lets a cluster go on without nodes that are permanently lost (Gone). The other nodes
+// are the survivors. The lost nodes are shut out, which means that the survivors refuse them if
+// they come back. A disaster.Result is the plan of a recovery or its outcome, and has two parts:
+//   - Group 0 has either kept its quorum (KeptQuorum), or goes on from the most advanced surviving
+//     replica, at the node Source. Changes after the entry KeptUpTo of that replica's log may
+//     be lost.
+//   - Groups lists the other groups that had no quorum. Each comes back from a survivor, from the
+//     backup, or empty (From). One that has a Problem does not come back.
+//
+// Apart from that, a keyspace can follow a source, which is another cluster that it copies, and can
+// be in the middle of a switch, in which it takes over from that source (Follows, Switching).
 type recoveryReport struct {
 	disaster.Result
 	Groups       []groupReport `json:"groups,omitzero"`
@@ -132,7 +145,8 @@ func catalogLine(r *disaster.Result) string {
 		r.Source, survivors, ops.NodePhrase(r.Gone))
 }
 
-// countGroups counts the groups by the source that they are recovered from.
+// countGroups returns a line that counts the groups by what they come back from. ran chooses the
+// wording for an outcome over that for a plan.
 func countGroups(r *disaster.Result, ran bool) string {
 	if len(r.Groups) == 0 && len(r.Gone) == 0 {
 		return "keyspaces and other groups: all have their quorum"
@@ -203,6 +217,8 @@ func missingIn(g *ops.GroupRecovery) string {
 	case g.From == ops.FromEmpty:
 		return "all its keys"
 	case g.From == ops.FromBackup && g.Keyspace != g.Backup.Name && g.Backup.Name != "":
+		// The keyspace has another name now than in the backup, because a restore has set it
+		// aside since.
 		return "the keyspace itself: a restore has replaced it, so it is deleted, and stays only in the backup"
 	case g.From == ops.FromBackup:
 		return fmt.Sprintf("writes after %s, which were not backed up yet",
@@ -212,6 +228,7 @@ func missingIn(g *ops.GroupRecovery) string {
 	case g.Follows:
 		return "nothing that its source still has: it goes on following"
 	case g.Backup.Ahead && g.Source != wire.NoNode:
+		// The backup may have later writes than the surviving replica.
 		return after + "; " + g.Backup.Describe()
 	}
 	return after

@@ -24,6 +24,13 @@ import (
 )
 
 // StatusCommand returns "flotilla status".
+//
+// The node that answers surveys all nodes, and adds a verdict on the cluster's health and a list of
+// findings, which are the problems that it has found. The command prints that status in one of two
+// forms, each as text or as JSON:
+//   - The full form has tables of all nodes, groups and keyspaces. It is the default in a pipe.
+//   - The short form is one screen, which begins with the causes of the findings. It is the default
+//     for text on a terminal.
 func StatusCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "status", Usage: "show whether the cluster is healthy, and what to do if not",
@@ -45,8 +52,8 @@ func StatusCommand(sh *shell.Shell) *cli.Command {
 				json := c.Mode == "json" && (outputGiven || !short)
 				switch {
 				case st.Verdict == "":
-					// Without a verdict the node has not surveyed the cluster, so there is no
-					// short form.
+					// Without a verdict the node has not surveyed the cluster, so there is no short
+					// form. Print the full form below.
 				case short && json:
 					return shell.PrintJSON(sh.Out, shortStatus{
 						Verdict:  st.Verdict,
@@ -172,6 +179,8 @@ func verdictText(st *client.Status) string {
 
 // nodeTable lists the nodes. Like groupTable, it shows extra columns only on a terminal, because
 // scripts read the last column to the end of the line.
+//
+// shell.Columns(wanted, cells, extra...) returns cells, with extra appended if wanted is true.
 func nodeTable(sh *shell.Shell, nodes []client.NodeStatus) *shell.Table {
 	zoned := slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Zone != "" })
 	headings := shell.Columns(zoned, []string{"node", "address", "state", "replicas", "leads", "version"}, "zone")
@@ -222,8 +231,8 @@ func groupTable(sh *shell.Shell, self wire.NodeID, groups []client.GroupStatus) 
 		}
 
 		var term, commit, applied any = g.Term, g.Commit, g.Applied
-		// The answering node has no replica, and no other replica has reported. So the leader is
-		// unknown too, unless the group is known to have none.
+		// A term of 0 at a node without a replica means that no replica has reported on the group.
+		// The leader is then unknown too, unless the group is known to have none.
 		if !hasReplicaOn(g, self) && g.Term == 0 {
 			term, commit, applied = "-", "-", "-"
 			if g.Leader == 0 && g.State != protocol.GroupLeaderless {
@@ -232,7 +241,8 @@ func groupTable(sh *shell.Shell, self wire.NodeID, groups []client.GroupStatus) 
 		}
 
 		state := keyspace.StateCell(sh, g.State)
-		// Short is how many of the VotersDue the group lacks.
+		// VotersDue is how many voters the group should have, and Short is how many of them
+		// it lacks.
 		if g.Short > 0 {
 			state += fmt.Sprintf(" (%d of %d voters)", g.VotersDue-g.Short, g.VotersDue)
 		}
@@ -279,6 +289,7 @@ func transferParts(st *client.Status) (parts []string) {
 	}
 
 	for _, x := range st.AllTransfers {
+		// x.Node has reported the transfer, and x.Direction is from its point of view.
 		from, to := x.Peer, x.Node
 		if x.Direction == "out" {
 			from, to = to, from
@@ -297,7 +308,8 @@ func transferParts(st *client.Status) (parts []string) {
 }
 
 func addTransfer(t *shell.Table, x client.TransferStatus, keyspace, direction string) {
-	// The rate counts only the bytes of this attempt.
+	// A transfer can resume an earlier attempt, which has moved BytesBefore. The rate counts only
+	// the bytes of this attempt.
 	moved := int64(x.BytesDone - x.BytesBefore)
 	took := time.Duration(x.ElapsedMS) * time.Millisecond
 	t.Row(

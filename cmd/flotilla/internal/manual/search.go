@@ -13,18 +13,25 @@ import (
 	"flotilla/internal/status/findings"
 )
 
-// The points that a section gets for a word of the query, by where the word appears. Only the best
-// of inTitle, inPhrase and inOuter counts. Occurrences in the text then add a bonus, which
-// approaches inText as they get more frequent.
+// This file searches the manual for the words of a query, and ranks the sections that it finds:
+//  1. Query and sections are reduced to the stems of their words, without filler words.
+//  2. Each section gets points for each word of the query, by where it has the word (points).
+//  3. The points are multiplied by the word's rarity in the manual, and added up (search).
+//  4. A section that lacks too much of the query is dropped. The sum of any other is scaled by how
+//     much of the query it has, and by the weight of its page (weightOf).
+//
+// These constants are the points of step 2. Only the best of inTitle, inPhrase and inOuter counts.
+// Occurrences in the text then add a bonus, which approaches inText as they get more frequent.
 const (
-	inTitle  = 10.0 // or in the text of a link to the section in the table of contents
+	inTitle  = 10.0 // in the section's title, or in a link to it in the table of contents
 	inPhrase = 5.0  // in the text, beside the word that precedes or follows it in the query
 	inOuter  = 3.0  // in the title of a section or page around this one
 	inText   = 2.0  // the limit for a word that the text repeats often
-	// forWholeTitle is added if the query covers the whole title, and a share of it for a part.
+	// forWholeTitle is added to inTitle if the query has all words of the title. If it has half of
+	// them, half as much is added.
 	forWholeTitle = 4.0
-	// otherForm is the share for a title that has another form of the word, like "connection" for
-	// "connect".
+	// otherForm is the factor for a title that has the word only in another form, like "connection"
+	// for "connect".
 	otherForm = 0.8
 )
 
@@ -36,9 +43,12 @@ const contents = root + "README.md"
 // words and few answers.
 func weightOf(page string) float64 {
 	switch {
-	case page == findings.Page: // People paste their errors, which Find matches without ranking.
+	// This is the troubleshooting guide. It ranks a little below the other guides, because people
+	// usually come to it with a pasted error, which Find matches before it searches.
+	case page == findings.Page:
 		return 0.9
 	case path.Dir(page)+"/" == root:
+		// The guide's pages are those at the top of the manual.
 		return 1
 	case page == root+"reference/performance.md", page == root+"reference/metrics.md":
 		return 0.45
@@ -53,9 +63,10 @@ type indexed struct {
 	*Section
 	weight float64
 	// titles has the section's title, and the texts of the contents' links to it.
-	titles      [][]word
+	titles [][]word
+	// outerTitles has the words in the titles of the sections that contain this one.
 	outerTitles []word
-	// text has the stems of the section's own text, each between spaces.
+	// text has the stems of the section's text up to its first subsection, each between spaces.
 	text string
 }
 
@@ -72,6 +83,7 @@ var fillers = strings.Fields(`
 // a pasted error, so fewer of them must match.
 var question = regexp.MustCompile(`(?i)^(how|what|when|where|which|who|why|can|do|does|is|are|should|i|my|we|our) |\?$`)
 
+// linkTarget matches the target of a link in Markdown. Its words are left out of the index.
 var linkTarget = regexp.MustCompile(`\(docs/[^)\s]*\)`)
 
 func wordsOf(text string) (words []word) {
@@ -129,7 +141,7 @@ func (m *Manual) buildIndex() (index []*indexed) {
 		linkTexts[s] = append(linkTexts[s], wordsOf(l[1]))
 	}
 
-	// Only the callback could fail.
+	// WalkDir fails only if the callback does, and this one never does.
 	_ = fs.WalkDir(m.files, ".", func(name string, _ fs.DirEntry, _ error) error {
 		if path.Ext(name) != ".md" || root+name == contents {
 			return nil
@@ -154,9 +166,10 @@ func (m *Manual) buildIndex() (index []*indexed) {
 // maxQueryWords bounds the work for a pasted log.
 const maxQueryWords = 64
 
-// search returns the sections that match most of the query, the best first. Each word has a weight,
-// which is higher for rare words. A section must match two thirds of the total weight, so keywords
-// find nothing if the most important one is not in the manual. For a question, a third is enough.
+// search returns the sections that match most of the query, the best first. Each word of the query
+// is weighted by its rarity. A section must have words that make up two thirds of the query's total
+// weight. So a query of keywords finds nothing if its rarest word is not in the manual. For a
+// question, a third is enough.
 func (m *Manual) search(query string) []*Section {
 	words := wordsOf(query)
 	words = words[:min(len(words), maxQueryWords)]
@@ -228,8 +241,8 @@ func (m *Manual) search(query string) []*Section {
 
 func (x *indexed) isInternal() bool { return strings.HasPrefix(x.Link, root+"internals/") }
 
-// comesLast reports whether this is a section of the internals that the query does not ask for by
-// its title.
+// comesLast reports whether this section is ranked behind all others. That holds for a section of
+// the internals, unless one of its titles has every word of the query.
 func (x *indexed) comesLast(query []word) bool {
 	hasQuery := func(title []word) bool {
 		return !slices.ContainsFunc(query, func(w word) bool { return !hasStem(title, w) })

@@ -30,7 +30,7 @@ import (
 // "flotilla dev".
 const DevHTTPOffset = 80
 
-// maxDevNodes keeps UDP and HTTP ports apart.
+// maxDevNodes bounds the nodes, so that their UDP ports stay below their HTTP ports.
 const maxDevNodes = 9
 
 // DevCommand returns "flotilla dev".
@@ -68,7 +68,8 @@ func DevCommand(sh *shell.Shell) *cli.Command {
 			etcdPort := int(s.Number("etcd-port", 1, 65535-maxDevNodes))
 			etcdHost := readUnsafeHost(s)
 			var level slog.Level
-			// OneOf records a wrong level in s.
+			// The error can be ignored, because OneOf records an invalid level in s, and s.Err
+			// returns it below.
 			_ = level.UnmarshalText([]byte(s.OneOf("log-level", "debug", "info", "warn", "error")))
 			d.log, _ = sh.QueuedLogger("text", level)
 			if level > slog.LevelInfo {
@@ -91,7 +92,13 @@ func DevCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// devCluster is the cluster of "flotilla dev", whose nodes all run in this process.
+// devCluster is the cluster of "flotilla dev", whose nodes all run in this process. One such
+// process is called a dev.
+//
+// A dev makes its own CA and certificates, and starts its nodes on loopback ports. It then writes a
+// dev file (connect.DevFile) in the working directory. Client commands read the endpoints and the
+// certificate's directory from that file, so they need no flags. The file also names the control
+// port, at which the dev takes the commands "dev kill" and "dev restart".
 type devCluster struct {
 	sh *shell.Shell
 	// size is the number of nodes, and groups the number of groups for "flotilla kv".
@@ -131,8 +138,9 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 		defer func() { err = errors.Join(err, os.RemoveAll(d.dir)) }()
 	}
 
+	// The path must be absolute, because clients may run in another directory.
 	d.tlsDir, err = filepath.Abs(cmp.Or(d.tlsDir, filepath.Join(d.dir, "tls")))
-	if err != nil { // The path must be absolute, because clients may run in another directory.
+	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, d.stop(signals)) }()
@@ -167,13 +175,15 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 	notFoundReason := ""
 	switch {
 	case errors.Is(err, os.ErrPermission), errors.Is(err, syscall.EROFS):
-		// This happens in the root directory of the container image.
+		// The working directory is not writable, as when dev runs in the root directory of the
+		// container image.
 		notFoundReason = "this directory cannot be written, so commands do not find this dev by themselves:"
 	case err != nil:
 		return err
 	case holderPID != 0:
 		notFoundReason = fmt.Sprintf("another dev (process %d) is found in this directory; for this one:", holderPID)
 	default:
+		// This dev has written the file, so it removes the file at its end.
 		defer func() { err = errors.Join(err, connect.RemoveDevFile()) }()
 	}
 	d.welcome(notFoundReason)
@@ -282,7 +292,8 @@ func (d *devCluster) startNode(ctx context.Context, i int) (*node.Node, error) {
 	}, d.log.With("node", i))
 }
 
-// explain adds a hint for dev to the error with which node i failed to start.
+// explain returns the error with which node i has failed to start. If a port is busy, it adds
+// a hint.
 func (d *devCluster) explain(i int, err error) error {
 	if errors.Is(err, syscall.EADDRINUSE) {
 		hint := "another dev or serve runs there: stop it, or start this one with --base-port " +
@@ -306,7 +317,8 @@ func (d *devCluster) endpoints() []string {
 // awaitReady waits for the nodes, and prints a ready line for each. It returns true if a signal
 // came first.
 func (d *devCluster) awaitReady(signals <-chan os.Signal) (bool, error) {
-	// Iterate over a copy, because checkNodes may change d.nodes.
+	// Iterate over a copy, because checkNodes drops from d.nodes the nodes that were removed from
+	// the cluster.
 	for _, n := range slices.Clone(d.nodes) {
 		select {
 		case <-n.Host.Ready():

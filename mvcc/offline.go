@@ -17,8 +17,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// File is a keyspace's file in the directory of a Store that is not open. Its methods never write
-// to it.
+// File is a keyspace's file in the directory of a Store that is not open. It is for checking and
+// recovering the data of a stopped node. Its methods never write to the file.
+//
+// The file has two headers, for its last two commits. Each header gives the root of the tree and
+// the index of the last log entry that was applied. There are two ways to read them:
+//   - inspect takes the newest header that is intact, as a running node does.
+//   - newestCommit uses the code for repairs, which also accepts a header with flipped bits.
+//
+// If newestCommit finds a later state than inspect, the newer header is damaged.
 type File struct {
 	Path  string
 	Group flotilla.GroupID
@@ -26,11 +33,12 @@ type File struct {
 	Aside bool
 
 	cluster wire.ClusterID
-	at      flotilla.Index // see At
+	at      flotilla.Index // the applied index that the file must have, or 0 for any; see At
 }
 
-// At returns f for a caller that relies on the result of Applied. WriteState and Rescue then write
-// no state of another index, which they might find if a header can be read only now and then.
+// At returns a copy of f whose WriteState and Rescue fail unless the state is at index. It is for a
+// caller that has got index from Applied and relies on it. If the disk can read a header only now
+// and then, a later call might otherwise find another state than Applied did.
 func (f File) At(index flotilla.Index) File {
 	f.at = index
 	return f
@@ -43,9 +51,10 @@ func (f File) checkIndex(applied int64) error {
 	return fmt.Errorf("%s was at entry %d, and is now at %d: %w", f.Path, f.at, applied, syscall.EIO)
 }
 
-// offlineError distinguishes a failed read from damage. A running replica replaces its file after
-// either. But here somebody may discard data because of the result, and a read may work the
-// next time.
+// offlineError distinguishes a failed read (syscall.EIO) from damage (flotilla.ErrDamaged). A
+// running replica need not, because it replaces its file in both cases. But offline, an operator
+// may discard a file that is reported as damaged, although a failed read may work the next time. So
+// the error of a failed read loses every mention of damage.
 func offlineError(err error) error {
 	switch {
 	case errors.Is(err, syscall.EIO):
@@ -80,8 +89,8 @@ func Files(dir string, cluster wire.ClusterID) ([]File, error) {
 	return files, err
 }
 
-// inspect calls use with the file's state. If the file is damaged or is another keyspace's, the
-// error is a flotilla.ErrDamaged.
+// inspect calls use with a draft, a working copy through which it can read the file's state. If the
+// file is damaged or is another keyspace's, the error is a flotilla.ErrDamaged.
 func (f File) inspect(use func(*draft) error) (err error) {
 	defer func() { err = offlineError(err) }()
 	stored, metadata, err := tree.Inspect(f.Path)
@@ -90,7 +99,7 @@ func (f File) inspect(use func(*draft) error) (err error) {
 	}
 	defer stored.File.Release()
 
-	// Have the file closed by the Release above.
+	// Retire marks the file to be closed when it is released, which the deferred call above does.
 	stored.File.Retire()
 	d := &draft{}
 	d.head, d.sweep, err = readMetadata(metadata)
@@ -103,7 +112,7 @@ func (f File) inspect(use func(*draft) error) (err error) {
 
 	// tree.Inspect falls back to the older header if the newer is damaged. Do not pass that off as
 	// the file's state.
-	if h := f.newestCommit(); h != nil && h.applied > d.applied {
+	if newest := f.newestCommit(); newest != nil && newest.applied > d.applied {
 		return fmt.Errorf("%w: the newest header of %s has flipped bits", tree.ErrDamaged, f.Path)
 	}
 	if err := f.checkIndex(d.applied); err != nil {
@@ -116,13 +125,16 @@ func (f File) inspect(use func(*draft) error) (err error) {
 // Applied returns the last entry that the file includes. The term is 0 if the file does not know
 // it. Errors are those of Verify.
 func (f File) Applied() (index flotilla.Index, term flotilla.Term, err error) {
-	h := f.newestCommit()
-	if h == nil || h.ReadErr != nil {
-		h = cmp.Or(f.newestCommit(), h) // the error may be transient
+	commit := f.newestCommit()
+	// If no commit was found or a read has failed, try once more, because the error may be
+	// transient. Keep the first result if the second try finds nothing.
+	if commit == nil || commit.ReadErr != nil {
+		commit = cmp.Or(f.newestCommit(), commit)
 	}
-	if h != nil {
-		return flotilla.Index(h.applied), flotilla.Term(h.term), nil
+	if commit != nil {
+		return flotilla.Index(commit.applied), flotilla.Term(commit.term), nil
 	}
+	// No commit was found. inspect tells why.
 	err = f.inspect(func(d *draft) error {
 		index, term = flotilla.Index(d.applied), flotilla.Term(d.term)
 		return nil
@@ -130,15 +142,16 @@ func (f File) Applied() (index flotilla.Index, term flotilla.Term, err error) {
 	return index, term, err
 }
 
-// newestCommit returns nil or the last commit, even if its header has flipped bits or the file is
-// cut short.
+// newestCommit returns the file's last commit, even if its header has flipped bits or the file is
+// cut short. It returns nil if it finds no commit of this keyspace. The file is closed again, so
+// the result is good only for what its header says.
 func (f File) newestCommit() *salvagedCommit {
-	h := openSalvageSet(fileOwner{f.cluster, f.Group}, os.O_RDONLY, f.Path)
-	h.close()
-	if len(h.all) == 0 {
+	commits := openSalvageSet(fileOwner{f.cluster, f.Group}, os.O_RDONLY, f.Path)
+	commits.close()
+	if len(commits.all) == 0 {
 		return nil
 	}
-	return h.all[0]
+	return commits.all[0]
 }
 
 // Verify reads the whole file. If it is damaged or is another keyspace's, the error is a
@@ -150,8 +163,8 @@ func (f File) Verify() error {
 	})
 }
 
-// WriteState writes the file's state as a stream of package state. It fails only for damage in the
-// parts that this needs.
+// WriteState writes the file's state as a stream of package state. Damage makes it fail only if the
+// damage is in a part of the file that it has to read.
 func (f File) WriteState(w io.Writer) error {
 	return f.inspect(func(d *draft) error { return d.writeState(w) })
 }

@@ -10,7 +10,14 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// Restore implements flotilla.Durable. It builds a new file in bounded memory, and renames it.
+// Restore implements flotilla.Durable. It replaces the keyspace's state with the snapshot in from,
+// which is the state at the log index at. It builds a new file in bounded memory (see loader), and
+// renames that over the machine's file.
+//
+// The file is one sorted map, divided into tables. A record is one change of a client's key, stored
+// under its revision. All that is needed to find records, together with the leases, users and
+// roles, is called the index here. The head holds the keyspace's revisions and counters. The sweep
+// is the background job that removes the records which a compaction has made obsolete.
 func (m *Machine) Restore(at flotilla.Index, from io.Reader) error {
 	r, err := state.NewReader(from)
 	if err != nil {
@@ -30,11 +37,13 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 		return err
 	}
 
+	// Abandon any background copy of the old file.
 	m.dropRewrite()
 	empty, err := m.create()
 	if err != nil {
 		return m.classify(err)
 	}
+	// discard removes the new file unless install has put it in place.
 	defer m.discard(empty.File)
 
 	l := loader{
@@ -50,8 +59,9 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 	}
 
 	r.OnPart(l.loadPart)
-	// A snapshot has no compacted history, so the sweep (its garbage collection) counts as done.
-	// Compacted is -1 if there has been no compaction.
+	// A snapshot normally has no compacted history, so the sweep starts out as finished. addRecord
+	// handles the exception. Compacted is the revision of the last compaction, or -1 if there
+	// was none.
 	l.sweep = sweep{goal: max(l.Compacted, 0), next: position{max(l.Compacted, 0), 0}}
 	err = r.Visit(state.Visitor{
 		User:   l.addUser,
@@ -64,6 +74,8 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 	}
 	if err == nil {
 		err = m.install(l.data.Stored, l.head, l.sweep, func(v *view) {
+			// Publish the new state, and forget the flush, the maintenance and the snapshot that
+			// were pending for the old state.
 			*v = view{head: l.head, data: l.data.Map, sweep: l.sweep}
 			m.sealed, m.plan = nil, maintenancePlan{}
 			m.pendingFreeze.Store(nil)
@@ -73,10 +85,14 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 	return m.classify(err)
 }
 
-// loader fills a new file from a snapshot. Records come in the file's order, so they are appended
-// in batches. The entries of all other tables, the index, come in any order. They gather in the
-// draft's layer, move to the scratch index when that is too large, and are merged into the file
-// once, at the end.
+// loader fills a new file from a snapshot.
+//
+// Records come in the file's order, so they gather in records and are appended to file in batches.
+//
+// The entries of the index come in any order. The loader writes them as a command would, through a
+// draft, which is a working copy of the state. They gather in the draft's layer (data.Recent),
+// which holds changes in memory. When the layer is too large, it moves to the scratch index, a
+// temporary file. At the end, the scratch index and the layer are merged into file once.
 type loader struct {
 	draft
 	store    *Store
@@ -91,8 +107,8 @@ type loader struct {
 const layerShare = 8
 
 // Records are written once recordsStep bytes of them have gathered, so that the disk works while
-// the next are read. Each write rewrites the last leaf, so it also waits for minStepRecords
-// records.
+// the next are read. Each write rewrites the last leaf of the file's tree. So that this does not
+// happen for every few large records, a write also waits for minStepRecords records.
 const (
 	recordsStep    = 1 << 20
 	minStepRecords = 128
@@ -126,13 +142,18 @@ func (l *loader) addRecord(rec state.Record) error {
 		v.lease = kv.Lease
 	}
 
+	// Make v the key's latest version in the index. r is the record to store.
 	r := l.index(kv.Key, old, v, rec.KV)
-	// Whatever this record has made obsolete is compacted, and does not count towards the size.
+	// obsolete counts the bytes of replaced and deleted pairs, and reclaimed is the part of them
+	// that is compacted and does not count towards the keyspace's size. Up to the compact revision,
+	// that is all of them.
 	if rec.Revision <= l.Compacted {
 		l.reclaimed = l.obsolete
 
-		// This record or its predecessor is obsolete, so the snapshot comes from an etcd that had
-		// not finished its compaction. Sweep the file from its start.
+		// A finished compaction leaves at most one record of a key up to the compact revision, and
+		// no deletion below it. If the key has an earlier record (old.revision is not 0), or this
+		// is such a deletion, the snapshot comes from an etcd that had not finished its compaction.
+		// Sweep the file from its start.
 		if old.revision != 0 || rec.Deleted && rec.Revision < l.Compacted {
 			l.sweep.next, l.sweep.running = position{}, true
 		}
@@ -142,16 +163,17 @@ func (l *loader) addRecord(rec state.Record) error {
 	return l.spill(l.store.options.FlushBytes)
 }
 
-// loadPart adds a staged part of a replay. Their table follows that of the records, so parts are
-// appended in the same way.
+// loadPart adds a part. A keyspace that follows a source may get a large change in several parts,
+// which it stores until the last has come. The table of parts follows the table of records in the
+// file, so parts are appended in the same way as records.
 func (l *loader) loadPart(index int64, body []byte) error {
 	l.key = partKey(l.key[:0], index)
 	l.records.Add(l.key, body)
 	return l.spill(l.store.options.FlushBytes)
 }
 
-// spill moves the layer to the scratch index, and the gathered records to the file, if they have
-// grown too large for limit.
+// spill frees memory. It moves the layer to the scratch index if the layer exceeds layerShare times
+// limit bytes, and then calls writeRecords.
 func (l *loader) spill(limit int64) (err error) {
 	// A restore is never rolled back change by change, so the undo list need not grow.
 	l.undo = l.undo[:0]
@@ -167,7 +189,8 @@ func (l *loader) spill(limit int64) (err error) {
 	return l.writeRecords(limit)
 }
 
-// writeRecords appends the gathered records to the file if they exceed limit, or fill a step.
+// writeRecords appends the gathered records to the file if they exceed limit bytes, or have reached
+// both recordsStep and minStepRecords.
 func (l *loader) writeRecords(limit int64) (err error) {
 	size := l.records.Bytes()
 	if size > limit || size > recordsStep && len(l.records.Entries) >= minStepRecords {

@@ -8,8 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Unmet lists where a cluster falls short of its zones and settings (catalog.Wishes). Groups are by
-// rising id.
+// Unmet lists the groups that are not safe from the loss of a zone, or that cannot be placed as
+// their settings (catalog.Wishes) ask. Each list of groups is sorted by id.
 type Unmet struct {
 	// AtRisk has, for each zone, the groups that would lose their majority if the zone failed. It
 	// is empty unless there are two zones or more.
@@ -17,17 +17,20 @@ type Unmet struct {
 	// Voters and ReadReplicas have the groups that cannot get their configured number of voters or
 	// read replicas, because there are too few nodes.
 	Voters, ReadReplicas []wire.GroupID
-	// LeaderZones has the groups in whose leader zones no eligible node is up.
+	// LeaderZones has the groups whose settings confine the leader to certain zones, while no node
+	// in those zones is both up and eligible for replicas.
 	LeaderZones []wire.GroupID
 }
 
-// Unmet checks v against its zones and settings. It does not list a setting that moves under way
-// will meet, but it lists a risk until the risk has passed.
+// Unmet checks the cluster v against its zones and settings. A setting is listed only if the
+// available nodes cannot meet it, and not while replicas are merely still moving. AtRisk goes by
+// the present voters instead, so it lists a group until the move that ends the risk is complete.
 func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
-	if !v.Upgraded { // only an upgraded cluster has zones and settings
+	if !v.Upgraded { // the catalog's older format has no zones and settings
 		return u
 	}
 	p := newPlanner(v, c)
+	// up are the nodes that are reachable and may be given replicas.
 	up := slices.DeleteFunc(slices.Clone(p.nodeTable), func(node nodeLoad) bool {
 		return !node.eligible || node.down
 	})
@@ -47,8 +50,12 @@ func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
 		}
 	}
 
+	// p.data are all live groups but group 0. g.want is the number of voters that the planner aims
+	// at, given the nodes that there are.
 	for i := range p.data {
 		g := &p.data[i]
+		// Too few voters are reported only if an operator has set their number, for the group or
+		// for the cluster. 0 means that it is not set.
 		configured := g.Wishes.Replication > 0 || v.Wishes().Replication > 0
 		if configured && g.want < int(v.ReplicationOf(g.Group)) {
 			u.Voters = append(u.Voters, g.ID)
@@ -70,6 +77,7 @@ func (p *planner) fatalZones(ids []wire.NodeID) (zones []string) {
 		if node == nil || slices.Contains(zones, node.zone) {
 			continue
 		}
+		// Count the voters as if node's whole zone were down.
 		without := voters.Count(ids, func(n wire.NodeID) voters.Facts {
 			other := p.nodeTable.find(n)
 			return voters.Facts{Down: other != nil && node.sharesZone(other)}

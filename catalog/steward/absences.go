@@ -11,8 +11,18 @@ import (
 )
 
 // Absences tracks since when each node has been unreachable from this one, and derives from that
-// which nodes are due for replacement (placement.Conditions). Its zero value is ready for use. It
-// is not safe for concurrent use.
+// the placement.Conditions that the planner needs. Its zero value is ready for use. It is not safe
+// for concurrent use.
+//
+// A node that stays unreachable goes through three stages:
+//   - It is down immediately.
+//   - It is absent after absentAfter, and then loses its vote in group 0.
+//   - It is overdue after the cluster's replace-after time, and then its voters are replaced.
+//
+// Many nodes, or a whole zone, that are down together are in a shared outage. They are exempt from
+// replacement (placement.Conditions.Held), because the cause is probably temporary. A node that
+// returns from such an outage before the others is early. The planner avoids moving replicas to an
+// early node while the others are awaited.
 type Absences struct {
 	down map[wire.NodeID]absence
 	// early has the nodes that are back from an outage while other nodes of that outage are
@@ -21,8 +31,9 @@ type Absences struct {
 }
 
 type absence struct {
-	// since is when the node was first found unreachable. The time until its replacement runs from
-	// counted, which is later than since if the node was exempt from replacement for a while.
+	// since is when the node was first found unreachable. counted is when the clock for its
+	// replacement started. The two are equal, unless handleRestarts has moved counted forward by
+	// the time that the node spent in a shared outage.
 	since, counted time.Time
 }
 
@@ -33,7 +44,8 @@ type earlyRestart struct {
 }
 
 // Observe updates a, and returns the conditions at the time now. While this node reaches no quorum
-// of group 0, it may itself be cut off, so that time does not count against any other node.
+// of group 0, it may be the one that is cut off. Such a period does not count as an absence of any
+// other node.
 func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) placement.Conditions {
 	c := placement.Conditions{Down: placement.Down(v, alive)}
 	meta, _ := v.FindGroup(wire.MetadataGroup)
@@ -77,11 +89,11 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 
 // handleRestarts forgets the absences of the nodes that are back.
 //
-// Nodes that are down together are exempt from replacement (placement.Conditions.Held). They never
-// come back at the same moment, and the first to return ends the exemption of the others. So the
-// time for which they were down together is taken off the others' time until replacement. That time
-// is not simply reset, because a neighbour in a crash loop would then put off the replacement of a
-// dead node forever.
+// The nodes of a shared outage never come back at the same moment, and the first to return may end
+// the exemption of the others. After a long outage, the others would then be replaced immediately.
+// So the length of the shared outage is not counted as their downtime. Their clocks are not simply
+// reset, because a neighbour in a crash loop would then put off the replacement of a dead node
+// forever.
 func (a *Absences) handleRestarts(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) {
 	before := placement.Conditions{Down: slices.Sorted(maps.Keys(a.down))}
 	if !slices.ContainsFunc(before.Down, alive) {
@@ -126,9 +138,9 @@ func (s *Steward) fullNodes() []wire.NodeID {
 }
 
 // reportOverdue calls Config.Overdue for each node that has newly become overdue.
-func (s *Steward) reportOverdue(before, now []wire.NodeID) {
-	for _, n := range now {
-		if s.cfg.Overdue != nil && !slices.Contains(before, n) {
+func (s *Steward) reportOverdue(wasOverdue, isOverdue []wire.NodeID) {
+	for _, n := range isOverdue {
+		if s.cfg.Overdue != nil && !slices.Contains(wasOverdue, n) {
 			s.cfg.Overdue(n)
 		}
 	}

@@ -24,6 +24,8 @@ func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.Node
 	defer leaveChooser()
 
 	var made wire.GroupID
+	// The first function makes the change to propose from a view of the catalog. The second gets
+	// the result, whose Value is the id of the new group.
 	err := a.decideAndProposeResult(ctx, func(v *catalog.View) (catalog.Change, error) {
 		if len(voters) == 0 {
 			return a.s.newGroup(v, kind)
@@ -88,8 +90,11 @@ func (a *Admin) CreateGroups(ctx context.Context, kind string, n int) ([]wire.Gr
 	return made, err
 }
 
-// sharedChooser lets overlapping calls that create groups share a chooser. Otherwise each would
-// count all groups, and choose the same nodes.
+// sharedChooser lets overlapping calls that create groups share a placement.Chooser. A chooser
+// counts the replicas on each node once, and then picks nodes for one new group after another,
+// adding each pick to its counts. With a chooser of its own, each call would repeat the counting.
+// It would also miss the picks of the other calls, which are not in the catalog yet, and so choose
+// the same nodes.
 type sharedChooser struct {
 	mu      sync.Mutex
 	calls   int
@@ -122,10 +127,13 @@ func (b *sharedChooser) next(v *catalog.View, c placement.Conditions, kind strin
 	return b.chooser.Next(kind)
 }
 
-// newGroup chooses the members of a new group, and refuses a group that could elect no leader. But
-// if this node does not even reach a majority of group 0, it may itself be cut off. Then it does
-// not refuse, and lets the proposal succeed or fail.
+// newGroup chooses the members of a new group. It refuses the group if a majority of the chosen
+// voters is down, since the group could elect no leader. But if this node does not even reach a
+// majority of group 0, it may be the one that is cut off. Then it does not refuse, and lets the
+// proposal succeed or fail.
 func (s *Steward) newGroup(v *catalog.View, kind string) (catalog.CreateGroup, error) {
+	// The chooser avoids nodes that are unreachable (Down), have no disk space (Full), or have
+	// little of it left (Tight).
 	conditions := placement.Conditions{
 		Down:  placement.Down(v, s.alive()),
 		Full:  s.fullNodes(),
@@ -133,6 +141,7 @@ func (s *Steward) newGroup(v *catalog.View, kind string) (catalog.CreateGroup, e
 	}
 	c := s.chooser.next(v, conditions, kind)
 	meta, _ := v.FindGroup(wire.MetadataGroup)
+	// Decides reports whether a majority of the given nodes is up.
 	if len(c.Voters) > 0 && !conditions.Decides(c.Voters) && conditions.Decides(meta.Members.Voters) {
 		return c, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(
 			"too few nodes are available for a quorum of %d voters: start nodes %v, or end a drain",

@@ -15,10 +15,19 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// compareUsers compares users, roles and whether Auth is on. No API shows passwords, so the Auth
-// revision stands in for them.
+// compareUsers compares users, roles and whether Auth is on, between the source and the keyspace
+// that follows it (the copy). It returns the first difference, or nil.
+//
+// No API shows passwords, so the Auth revision stands in for them. The source raises that revision
+// with each change of users or roles, and the link remembers the revision at which they were last
+// copied. Some releases of etcd cannot be asked for it, and source.Auth.Known is then false.
+//
+// The copy gets its users in the background, so it may merely lag behind the source. compareAccess
+// rules that out before it reports a difference. If it cannot, it returns errRaced, and
+// confirmedWithRetry repeats the comparison.
 func (c *comparer) compareUsers(ctx context.Context) (*Difference, error) {
 	return c.confirmedWithRetry(ctx, "users and roles", func(ctx context.Context) (d *Difference, err error) {
+		// Keep the background copying of users from running during the comparison.
 		if err := c.r.users.gate.Acquire(ctx, 1); err != nil {
 			return nil, err
 		}
@@ -31,8 +40,9 @@ func (c *comparer) compareUsers(ctx context.Context) (*Difference, error) {
 	})
 }
 
-// compareAccess copies the users again if they differ. It reports a difference only if that does
-// not help, and the source's Auth revision has stayed the same throughout.
+// compareAccess compares once, with one member of the source. If it finds a difference, it copies
+// the users again. It reports the difference only if that does not help, and the source's Auth
+// revision has stayed the same throughout.
 func (c *comparer) compareAccess(ctx context.Context, member *source.Client) (*Difference, error) {
 	auth, err := member.Auth(ctx)
 	if err != nil {
@@ -50,8 +60,10 @@ func (c *comparer) compareAccess(ctx context.Context, member *source.Client) (*D
 		c.notef("etcd 3.4, and 3.5 without Auth, cannot be asked whether a password has changed, so passwords were not compared; a switch copies them again")
 	}
 
-	// etcd's Auth revision begins at 1, and a keyspace's at 0, so the two count as equal.
+	// etcd's Auth revision begins at 1, and a keyspace's at 0, so 0 and 1 count as equal. A
+	// revision that is not known cannot differ.
 	sameRevision := !auth.Known || max(auth.Revision, 1) == max(c.r.link().AuthRevision, 1)
+	// Stop on an error, or if both the users and the revisions are equal.
 	if d, err := c.r.accessDifference(ctx, auth, theirs); err != nil || d == nil && sameRevision {
 		return nil, err
 	}

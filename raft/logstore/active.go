@@ -20,8 +20,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// activeSegment is the segment that this process writes: a bbolt file with its journal. The journal
-// is a second file, used as a ring, in which a write is durable after one sync.
+// activeSegment is the segment that this process writes. The log is a series of segments, and each
+// is a bbolt file. The active one also has a journal: a second file, used as a ring, in which a
+// write is durable after one sync.
 //
 // Each commit is one blob with a sequence number. As a rule, a blob is made durable in the journal,
 // and then waits in memory, in the backlog. From time to time one transaction flushes the whole
@@ -30,9 +31,13 @@ import (
 //	sequence:  ... next-2  next-1 | next  next+1 ...
 //	                 in bbolt     | in the backlog and in the journal
 //
+// The committing goroutine is the one that is inside the store's commit, and calls begin or append.
+// A flush may run beside it, in the background.
+//
 // Invariants:
 //
-//   - The journal keeps each blob of the backlog, so the journal's size bounds that memory.
+//   - The journal keeps each blob of the backlog, so the journal's size bounds the
+//     backlog's memory.
 //   - Only the holder of txToken writes to bbolt.
 type activeSegment struct {
 	num           uint32
@@ -44,8 +49,8 @@ type activeSegment struct {
 	file          *os.File        // the journal's
 	journalWriter *journal.Writer // belongs to the committing goroutine
 
-	// txToken is the lock for write transactions: it holds a token while one runs. queued is set
-	// while a background flush is running or about to start.
+	// txToken is the lock for write transactions. Sending to it locks, and receiving unlocks.
+	// queued is set while a background flush is running or about to start.
 	txToken chan struct{}
 	queued  atomic.Bool
 
@@ -68,8 +73,8 @@ type backlog struct {
 	// fileBytes is how much of its file bbolt uses. journalBytes is the length of the journal, as
 	// of its last record.
 	fileBytes, journalBytes int64
-	// err is the outcome of the last transaction. After an error other than wire.ErrNoSpace, no
-	// transaction follows.
+	// err is the error of the last write transaction, or nil. After an error other than
+	// wire.ErrNoSpace, no transaction follows.
 	err error
 }
 
@@ -92,9 +97,9 @@ func (a *activeSegment) close() error {
 	return errors.Join(a.db.Close(), a.boltFile.Close(), a.file.Close())
 }
 
-// checkMeta fails if neither meta page is readable. Call it before each transaction: bbolt would
-// panic with its locks held, and every later call would hang. One page is enough, because a
-// transaction may be writing the other.
+// checkMeta fails if neither of bbolt's two meta pages, which hold the root of its tree, is
+// readable. Call it before each transaction: bbolt would panic with its locks held, and every later
+// call would hang. One valid page is enough, because a transaction may be writing the other.
 func (a *activeSegment) checkMeta() (err error) {
 	// readErr is an I/O error, as opposed to a page that was read and is invalid.
 	var readErr error
@@ -131,7 +136,8 @@ func (f journalFile) Sync() error {
 	return f.files.syncData(f.File)
 }
 
-// begin writes the segment's state records and its first blob, straight to bbolt.
+// begin writes the segment's first blob straight to bbolt. In the same transaction it calls state,
+// which writes the present state of all groups.
 func (a *activeSegment) begin(seq uint64, blob []byte, state func(*bolt.Tx) error) error {
 	a.mu.Lock()
 	a.mu.next = seq
@@ -142,16 +148,18 @@ func (a *activeSegment) begin(seq uint64, blob []byte, state func(*bolt.Tx) erro
 // append makes blob durable, as a rule in the journal. If the blob is large or the journal is full,
 // append writes it to bbolt and waits for that. After wire.ErrNoSpace nothing was written.
 //
-// If treeSuspect is set, a scrub may have found bbolt's tree damaged. A transaction could then halt
-// the store, so even a large blob goes to the journal if it fits.
+// treeSuspect says that a background check (a scrub) may have found bbolt's tree damaged. A
+// transaction could then fail and halt the store, so even a large blob goes to the journal if
+// it fits.
 func (a *activeSegment) append(seq uint64, blob []byte, treeSuspect bool) error {
 	// A large blob goes straight to bbolt, unless the journal has never had a record (cursor.Seq is
 	// 0). The journal needs one synced record. If the bbolt file goes missing, that record tells
 	// the next start that the file was in use (see checkOrphanJournal). The trace that
 	// bypassJournal leaves would not do, because it is not synced.
 	if len(blob) >= directBytes && !treeSuspect && a.backlog().cursor.Seq != 0 {
-		// If bbolt lacks space, go on to the journal, which may still have some. A blob with the
-		// votes of many groups depends on that.
+		// If bbolt lacks disk space, go on to the journal, which may still have some. Elections on
+		// a full disk depend on that, because the votes of many groups together can make a
+		// large blob.
 		if err := a.bypassJournal(seq, blob); !errors.Is(err, wire.ErrNoSpace) {
 			return err
 		}
@@ -170,8 +178,9 @@ func (a *activeSegment) append(seq uint64, blob []byte, treeSuspect bool) error 
 	return err
 }
 
-// bypassJournal writes the backlog and blob straight to bbolt. The journal gets only a trace of
-// blob, by which a start notices if the bbolt file was replaced with an older copy.
+// bypassJournal writes the backlog and blob straight to bbolt. The journal gets only a trace: an
+// unsynced mark that blob seq has existed. If the bbolt file is replaced with an older copy, the
+// next start finds the trace without the blob, and so notices the loss.
 func (a *activeSegment) bypassJournal(seq uint64, blob []byte) error {
 	if err := a.flush(txExtras{blob: blob}); err != nil {
 		return err
@@ -204,10 +213,12 @@ func (a *activeSegment) toJournal(seq uint64, blob []byte) error {
 
 // txExtras is what a transaction writes besides the backlog.
 type txExtras struct {
+	// state, if set, writes the state of all groups. Only a segment's first transaction has it.
 	state func(*bolt.Tx) error
 	// blob follows the backlog and is not in the journal. Only the committing goroutine may set it.
 	blob []byte
-	// final says that no blob will follow.
+	// final says that no blob will follow in this segment. The end record notes that, so that a
+	// start does not need the journal.
 	final bool
 }
 
@@ -295,7 +306,8 @@ func (a *activeSegment) transact(fill func(*bolt.Tx) error) (size int64, err err
 	id := tx.ID()
 	commitErr := a.files.commit(tx)
 
-	// A new read transaction shows whether the commit has written its meta page.
+	// Each commit raises the transaction id in the meta page. If a new read transaction still sees
+	// an id below that of tx, the commit has not written its meta page.
 	untouched := false
 	viewErr := a.view("meta", func(now *bolt.Tx) error {
 		size = now.Size()

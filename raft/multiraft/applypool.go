@@ -9,10 +9,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// applyPool is the queue between the workers, which run the Raft cores, and the appliers, which run
-// the state machines. Each group has its own queue of jobs. A group with jobs stands once in a
-// lane, which is a queue of groups. Any applier may run it, but only one at a time. A slow machine
-// therefore occupies one applier, and the pool adds another for the other groups.
+// applyPool is the queue between the workers, which run the Raft cores, and the appliers, which are
+// the goroutines that run the state machines.
+//
+// A job is a piece of work for one group's machine, such as a batch of committed entries, a read or
+// a snapshot. It takes this way:
+//  1. put appends it to the group's own queue of jobs.
+//  2. put also appends the group to a lane, which is a queue of groups. A group is in a lane at
+//     most once, and is not in it while it is being run.
+//  3. An applier takes the first group of the lane, and runs all the jobs that the group has then.
+//  4. If more jobs have arrived meanwhile, the group goes to the end of the lane.
+//
+// So any applier may run a group, but only one at a time. A slow machine occupies one applier, and
+// the goroutine grow starts another for the other groups.
 //
 // An engine that was not started is driven by a simulator (Stepper). It has no applier goroutines,
 // and all its groups use the data lane.
@@ -22,8 +31,8 @@ type applyPool struct {
 
 	mu struct {
 		sync.Mutex
-		// In a started engine group 0 has a lane of its own, so that no machine of the embedder can
-		// delay it.
+		// In a started engine, the metadata lane is for group 0 alone, so that no machine of the
+		// embedding program can delay group 0. All other groups use the data lane.
 		data, metadata applyLane
 		closed         bool
 	}
@@ -43,8 +52,12 @@ type applyState struct {
 	// Anyone may read it.
 	lastCommand atomic.Uint64
 	parked      []*read // reads that wait for their index to be applied, by rising index
-	deferred    deferredWork
-	frozen      chan struct{} // closed when the last FreezeBeside has ended; nil before the first
+	// deferred holds a batch for which the machine had no disk space, and the jobs behind it. They
+	// are retried at each tick.
+	deferred deferredWork
+	// frozen is closed when the latest snapshot that is taken in the background (FreezeBeside) has
+	// ended. It is nil before the first.
+	frozen chan struct{}
 }
 
 func newApplyPool(e *Engine) *applyPool {
@@ -54,25 +67,29 @@ func newApplyPool(e *Engine) *applyPool {
 	return p
 }
 
-// submit queues job; its waiters are refused after close.
+// submit queues job. If the pool is closed, the callers that wait for the job get an error instead.
 func (p *applyPool) submit(job applyJob) {
 	if !p.put(job.g, &job) {
 		job.refuse(job.g.stoppedError())
 	}
 }
 
-// submitLast has an applier call do after g's earlier jobs. g must have a fault, so that later jobs
-// are refused. It returns false after close.
+// submitLast queues the final job of a replica that is being removed: an applier calls do after g's
+// earlier jobs. g.fault must be set already, so that later jobs are refused. submitLast returns
+// false after close.
 func (p *applyPool) submitLast(g *group, do func()) bool {
 	return p.put(g, &applyJob{g: g, last: do})
 }
 
-// read queues r for an applier, and returns false after close. A read of a ConcurrentQuerier needs
-// no applier if its index is applied already. It is finished immediately, without an answer, and
-// its caller then runs the query.
+// read queues r for an applier, and returns false after close.
+//
+// r.concurrent says that the machine is a ConcurrentQuerier, which any goroutine may query. Such a
+// read needs no applier if its index is applied already. It is finished immediately with a nil
+// answer, which tells the waiting caller to query the machine itself.
 func (p *applyPool) read(r *read) bool {
 	if r.concurrent && uint64(r.index) <= r.g.applied.Load() {
-		// Tell the worker that this caller may soon send its next request.
+		// The caller may soon send its next request. Tell the worker, which waits a moment for such
+		// requests in order to batch them.
 		r.g.w.inbox.callers.Expect(1)
 		r.finish(nil, nil)
 		return true
@@ -80,8 +97,8 @@ func (p *applyPool) read(r *read) bool {
 	return p.put(r.g, &applyJob{g: r.g, read: r})
 }
 
-// put queues job and returns false after close. A nil job just runs g again, to notice a fault or
-// to retry a deferred batch.
+// put queues job and returns false after close. A nil job just has an applier run g again, so that
+// it notices g.fault or retries the deferred batch.
 func (p *applyPool) put(g *group, job *applyJob) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -169,8 +186,8 @@ func (p *applyPool) close() {
 	p.mu.metadata.cond.Broadcast()
 }
 
-// abandon fails g's waiting requests after close. If an applier is still inside the machine, it
-// keeps the requests that it holds.
+// abandon fails g's waiting requests after close. The deferred jobs and the parked reads belong to
+// the applier that runs g, so they are left alone if an applier is still inside the machine.
 func (p *applyPool) abandon(g *group) {
 	p.mu.Lock()
 	queue, running := g.apply.queue, g.apply.running
@@ -193,15 +210,16 @@ func (s *applyState) park(r *read) {
 		s.pruneAt = int32(2 * len(s.parked))
 	}
 	at := len(s.parked)
-	// This is rare, because reads usually arrive in the order of their indexes.
+	// Insert r before the reads with a higher index. There rarely are any, because reads usually
+	// arrive in the order of their indexes.
 	if at > 0 && s.parked[at-1].index > r.index {
 		at = s.reached(r.index)
 	}
 	s.parked = slices.Insert(s.parked, at, r)
 }
 
-// reached returns how many of the parked reads can be answered once the machine has applied that
-// index. They are the first ones.
+// reached returns how many of the parked reads have an index of at most applied. Those reads are at
+// the front of s.parked.
 func (s *applyState) reached(applied wire.Index) int {
 	return sort.Search(len(s.parked), func(i int) bool { return s.parked[i].index > applied })
 }

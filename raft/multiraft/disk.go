@@ -7,12 +7,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// watchDisk runs at each tick, and counts the ticks for which this worker has waited for a write to
-// the log. After an election timeout it hands the leadership of its groups to other nodes. A core
-// with a pending write steps down automatically; the hand-over also moves idle groups, before a
-// request needs them.
+// watchDisk runs at each tick, and notices when the log hangs. This file handles three troubles of
+// the log:
+//   - It hangs (is stalled) if a worker has waited an election timeout for a write.
+//   - It is slow if writes complete, but keep taking too long (watchSlowness).
+//   - It has halted if a write has failed with an unknown outcome (Engine.halt). That is permanent.
+//
+// When the log begins to hang, watchDisk hands the leadership of this worker's groups to other
+// nodes. A leader with a pending write would step down automatically. The hand-over also moves the
+// idle groups, before a request needs them.
 func (w *worker) watchDisk() {
+	// Show the engine's health checks that the worker itself does not hang.
 	w.ticked.Store(w.e.ticks.Load())
+	// outstanding counts the worker's batches that are on their way to the disk. stallTicks is also
+	// reset whenever one of them becomes durable.
 	w.stallTicks++
 	if w.outstanding == 0 {
 		w.stallTicks = 0
@@ -37,9 +45,9 @@ func (w *worker) watchDisk() {
 	}
 }
 
-// halt stops everything after a commit with an unknown outcome: what is in memory and what is on
-// disk may differ now, so no group may vote, acknowledge or lead from here. Called by the
-// log writer.
+// halt stops all groups after a write to the log whose outcome is unknown. What is in memory and
+// what is on disk may differ now, so no replica on this node may vote, acknowledge or lead any
+// more. The log writer calls it.
 func (e *Engine) halt(err error) {
 	if e.halted.Swap(true) {
 		return
@@ -62,8 +70,9 @@ func (w *worker) halt() {
 	w.batch.reset()
 }
 
-// sendTimeoutNow sends MsgTimeoutNow to the best follower if g is led here, even if that follower
-// lags. This is safe with a halted log, because the message claims nothing about the log.
+// sendTimeoutNow asks the best follower to start an election immediately, if g is led here. It does
+// so even if that follower lags. This is safe with a halted log, because MsgTimeoutNow claims
+// nothing about the log.
 func (w *worker) sendTimeoutNow(g *group) {
 	v := g.view.Load()
 	if g.core == nil || v.role != raft.Leader {
@@ -94,14 +103,15 @@ func (e *Engine) Err() error {
 }
 
 // A score decides whether the log counts as slow. A write is slow if it takes longer than an
-// election timeout divided by slowShare. Each tick that finds a slow write in progress adds
-// slowWeight to the score, and any other tick subtracts one. The log becomes slow when the score
-// reaches the number of ticks in slowElections election timeouts. It stays slow until the score is
-// back at zero.
+// election timeout divided by slowShare, and longer than a tick. Each tick that finds a slow write
+// in progress adds slowWeight to the score, and a tick without one subtracts 1. The log becomes
+// slow when the score reaches the number of ticks in slowElections election timeouts. It stays slow
+// until the score is back at zero.
 //
-// With the default timeouts, one write of 700 ms after another makes the log slow in about three
-// seconds, and it stays so for eight seconds after the last slow one. A single write never makes it
-// slow: beyond an election timeout it counts as a hang.
+// With the default timeouts, a series of writes that take 700 ms each makes the log slow in about
+// three seconds. It stays so for eight seconds after the last slow write. A single write never
+// makes the log slow, because it stops adding to the score after an election timeout, when it
+// counts as a hang.
 const (
 	slowShare     = 5
 	slowWeight    = 4
@@ -114,7 +124,8 @@ type logSlowness struct {
 	slow  atomic.Bool
 }
 
-// watchSlowness checks the write in progress. The ticker calls it.
+// watchSlowness updates the score, once per tick. e.log.hangs(d) returns an error if the write in
+// progress has taken longer than d.
 func (e *Engine) watchSlowness() {
 	slowness := &e.slowness
 	limit := slowElections * e.cfg.electionTicks()
@@ -135,14 +146,16 @@ func (e *Engine) watchSlowness() {
 	}
 }
 
-// probeSlowDisk keeps a slow log busy, by having group 0 store its commit index again. An idle disk
-// would otherwise pass for a fast one. The node would get its leaderships back, be slow at their
-// first writes, and hand them over again.
+// probeSlowDisk keeps a slow log busy. Whenever no write is in progress (inStore), it has group 0
+// store its commit index again, which is a harmless write. An idle disk would otherwise pass for a
+// fast one. The node would get its leaderships back, be slow at their first writes, and hand them
+// over again.
 func (w *worker) probeSlowDisk(g *group) {
 	if g.id == wire.MetadataGroup && g.localCondition() == Slow && !w.e.log.inStore.Load() {
 		g.core.StoreCommit()
 	}
 }
 
-// DiskSlow reports whether the log is persistently slow. The replicas here are then Slow at best.
+// DiskSlow reports whether the log is persistently slow. The Condition of every replica here is
+// then Slow or worse.
 func (e *Engine) DiskSlow() bool { return e.slowness.slow.Load() }

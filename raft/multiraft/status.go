@@ -12,7 +12,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// GroupStatus is one replica as of its worker's last turn.
+// GroupStatus describes this node's replica of one group. "Here" means on this node.
+//
+// Only the replica's worker may touch its Raft core. In each pass of its loop (a turn) the worker
+// publishes what it sees there, and a status is put together from those values. So a status is as
+// old as the worker's last turn.
+//
+// A replica is out of service after a fault, for example when it is quarantined. A replica sleeps
+// while its group is idle, and then neither ticks nor sends messages.
 type GroupStatus struct {
 	ID   wire.GroupID
 	Role raft.Role
@@ -34,14 +41,14 @@ type GroupStatus struct {
 	SteadyTicks int
 	// Snapshot is the index of the newest snapshot here, 0 for none.
 	Snapshot wire.Index
-	// Refusing are the peers that answered last that they do not serve the group, sorted;
-	// immutable.
+	// Refusing are the peers whose latest answer was that they do not serve the group. The slice is
+	// sorted and immutable.
 	Refusing []wire.NodeID
 	// Unfit are the followers that decline the leadership, if the group is led here; immutable.
 	Unfit []wire.NodeID
-	// Behind are the members that await a snapshot, or lack an entry that the leader applied some
-	// election timeouts or 64 MiB of log ago. Every replica knows whether it is behind itself, and
-	// a leader also knows which followers' logs are. The slice is immutable.
+	// Behind are the members that await a snapshot, or lack an old entry. An entry is old if the
+	// leader applied it several election timeouts ago, or 64 MiB of log ago. A follower can list
+	// only itself. A leader also lists the followers whose logs are behind. The slice is immutable.
 	Behind []wire.NodeID
 	// WaitingBytes is the size of the commands and requests that wait here.
 	WaitingBytes int64
@@ -71,8 +78,10 @@ func (e *Engine) Status() []GroupStatus {
 }
 
 // Awake is Status without the replicas that sleep, and spends no time on those. It includes every
-// replica that is quarantined, stuck or leaderless, or whose indexes move. A full log wakes only
-// leaders, for a moment; DiskErr reports it.
+// replica that is quarantined, stuck or leaderless, or whose indexes move.
+//
+// Awake does not reliably show that the log is out of disk space, because that wakes only the
+// leaders, and only for a moment. Use DiskErr for that.
 func (e *Engine) Awake() []GroupStatus {
 	var all []GroupStatus
 	stuck := e.calls.stuckNow() // a stale read can get stuck in the machine of a sleeping replica
@@ -83,7 +92,8 @@ func (e *Engine) Awake() []GroupStatus {
 	}
 	for key := range e.awake.Range {
 		g := key.(*group)
-		// Skip a replica that was removed or replaced and is still in the set.
+		// Skip a replica that was listed above as stuck. Also skip one that was removed or replaced
+		// and is still in the set, for which lookup returns something else than g.
 		if _, listed := stuck[g.id]; !listed && e.lookup(g.id) == g {
 			all = append(all, g.status())
 		}
@@ -106,7 +116,7 @@ func (e *Engine) GroupStatus(id wire.GroupID) (GroupStatus, bool) {
 }
 
 func (g *group) status() GroupStatus {
-	v, since := g.view.Load(), g.leaderSince.Load()
+	v, leaderSinceTick := g.view.Load(), g.leaderSince.Load()
 	applied := wire.Index(g.applied.Load()) // read before commit, so that Commit >= Applied
 	s := GroupStatus{
 		ID:           g.id,
@@ -116,7 +126,7 @@ func (g *group) status() GroupStatus {
 		Applied:      applied,
 		Commit:       wire.Index(g.commit.Load()),
 		Members:      v.members,
-		SteadyTicks:  int(g.e.ticks.Load() - since),
+		SteadyTicks:  int(g.e.ticks.Load() - leaderSinceTick),
 		Voters:       v.members.Voters,
 		Learners:     v.members.Learners,
 		Outgoing:     v.members.Outgoing,
@@ -126,8 +136,10 @@ func (g *group) status() GroupStatus {
 	s.Condition = g.condition()
 	if fault := g.fault.Load(); fault != nil {
 		s.Err, s.Asleep = fault, false
-		// A recent heartbeat shows that the group goes on under a leader. heard is 0 if none
-		// has come.
+		// LeftBehind is set if a heartbeat has recently reached the faulty replica. A leader
+		// without a majority soon steps down, so heartbeats show that the group goes on. heard is
+		// the tick of the last heartbeat since the fault, or 0 if none has come. "Recently" is
+		// outvotedElections election timeouts.
 		heard := g.lastHeartbeatTick.Load()
 		recently := uint32(outvotedElections * g.e.cfg.electionTicks())
 		s.LeftBehind = heard != 0 && uint32(g.e.ticks.Load())-heard <= recently
@@ -150,7 +162,8 @@ func (g *group) status() GroupStatus {
 func (g *group) watchProgress() {
 	applied := g.applied.Load()
 	entriesWait := false
-	// The sum changes if an entry was applied, or the machine has reported progress within a call.
+	// progressed is a counter that a machine may raise during a long call. So the sum changes if an
+	// entry was applied, or if the machine is still at work on one.
 	progress := applied + g.progressed()
 	if g.view.Load().role == raft.Leader && progress == g.lastProgress {
 		_, last := g.e.cfg.Log.Bounds(g.id)
@@ -164,8 +177,8 @@ func (g *group) watchProgress() {
 	}
 }
 
-// whyStuck returns why a group led here makes no progress, or nil. With a healthy majority, no
-// entry takes two election timeouts.
+// whyStuck returns why a group led here makes no progress, or nil. With a healthy majority, an
+// entry is applied in less than two election timeouts, so a longer wait counts as stuck.
 func (g *group) whyStuck() error {
 	idleTicks := g.noProgressTicks.Load()
 	switch {
@@ -180,13 +193,14 @@ func (g *group) whyStuck() error {
 	return nil
 }
 
-// Feed names the groups whose status has changed, so that its reader need not list them all. It is
-// safe for concurrent use.
+// Feed collects the ids of the groups whose status has changed, so that its reader need not list
+// all groups. It is safe for concurrent use.
 //
-// A group is named when its replica is added or removed, and when Role, Leader, Term, Members,
-// Snapshot, Refusing, Behind, Err or Asleep of its GroupStatus changes. That happens before the
-// event is emitted. If it is awake, it is also named within a tick of a change of its Condition.
-// For the other fields, see Engine.Awake.
+// A group is added to the feed when its replica is added or removed, and when Role, Leader, Term,
+// Members, Snapshot, Refusing, Behind, Err or Asleep of its GroupStatus changes. The feed has the
+// id before the engine emits its Event for that change. A group that is awake is also added within
+// a tick of a change of its Condition. The other fields are not tracked: poll Engine.Awake
+// for them.
 type Feed struct {
 	e       *Engine
 	changed chan struct{}
@@ -194,7 +208,7 @@ type Feed struct {
 	ids     map[wire.GroupID]struct{}
 }
 
-// Follow returns a new feed. Its first Take names every group.
+// Follow returns a new feed. Its first Take returns every group.
 func (e *Engine) Follow() *Feed {
 	f := &Feed{e: e, changed: make(chan struct{}, 1)}
 	e.feeds.Store(f, nil)
@@ -230,7 +244,7 @@ func (f *Feed) add(id wire.GroupID) {
 	f.ids[id] = struct{}{}
 }
 
-// changed names g in every feed. Call it after the change is visible in g.status.
+// changed adds g to every feed. Call it after the change is visible in g.status.
 func (g *group) changed() {
 	for f := range g.e.feeds.Range {
 		f.(*Feed).add(g.id)

@@ -24,10 +24,17 @@ const scrapeMemory = 2 << 20
 // metrics serves /metrics: the figures of the client's keyspace under etcd's names, so that alerts
 // and dashboards made for etcd work. It wakes no sleeping group. docs/reference/keyspaces.md lists
 // the names.
+//
+// A scrape is handled as a call, like any request of etcd's API. It finds its keyspace, and counts
+// against that keyspace's limits on requests, memory and CPU. The figures come from three places: a
+// replica of the keyspace (addReplica), this node (addNode), and the counters of the clients' calls
+// (addTraffic). They are gathered anew for each scrape, in a series.
 func (s *Server) metrics(w http.ResponseWriter, r *http.Request) {
 	c := s.httpCall(r)
+	// Answer even if this node knows no leader, whatever the client has asked for.
 	c.needsLeader = false
 	if err := c.serveMetrics(w, r); err != nil {
+		// Put the refusal into the audit log, unless the call is there already.
 		if !c.audited {
 			c.auditRefusal(scrapeAction, err)
 		}
@@ -37,6 +44,7 @@ func (s *Server) metrics(w http.ResponseWriter, r *http.Request) {
 }
 
 func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) {
+	// Find the keyspace and the caller, by a password or else as for any other call.
 	if name, password, given := r.BasicAuth(); given {
 		c.keyspace, err = c.chooseByPassword(name, password)
 	} else {
@@ -45,6 +53,7 @@ func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) 
 	if err != nil {
 		return err
 	}
+	// Count the scrape among the requests in progress of its connection and its keyspace.
 	if !c.requests().take(1) {
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	}
@@ -53,13 +62,16 @@ func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) 
 	c.memory = c.keyspace.tenant.Memory.Reservation()
 	defer c.memory.Close()
 	defer c.releaseResponse()
-	if c.conn.isAnonymous() { // as in etcd, other callers need no login
+	// A client without a certificate must be a user of the keyspace, if Auth is on. As in etcd, a
+	// client with a certificate needs no login.
+	if c.conn.isAnonymous() {
 		if _, err := c.permit(mvccwire.NeedUser, nil, nil); err != nil {
 			return err
 		}
 	}
 
-	// The caller is let in. Read the figures as the keyspace's owner, who needs no rights.
+	// The caller is let in. A nil caller stands for the keyspace's owner, whose rights are not
+	// checked, so the figures can be read whatever rights the real caller has.
 	c.caller = nil
 	var all series
 	c.addReplica(&all)
@@ -67,8 +79,9 @@ func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) 
 		return err
 	}
 
-	// Take a turn in the lane for lists, so that a tenant which scrapes in a loop gets no more of
-	// the processors than one which lists.
+	// The lane is the queue in which the keyspace's large reads (lists) wait for their share of the
+	// CPUs. Wait there too, so that a tenant which scrapes in a loop gets no more CPU time than one
+	// which lists.
 	lane := &c.keyspace.tenant.Share.Lists
 	if err := lane.Enter(c.ctx, 1); err != nil {
 		return err
@@ -83,9 +96,9 @@ func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) 
 	return nil
 }
 
-// addReplica adds the metrics that come from a replica: the local one, or else another. If none
-// answers soon, the keyspace has no leader as far as this node can tell, and its sizes are left
-// out. The scrape must still succeed, because that is when its alerts are needed.
+// addReplica adds the metrics that come from a replica: the local one, or else one on another node.
+// If no replica answers soon, it reports that the keyspace has no leader, and leaves out the other
+// metrics. It returns no error, because alerts need the scrape most when the keyspace is down.
 func (c *call) addReplica(all *series) {
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.leaderWait())
 	defer cancel()
@@ -104,10 +117,13 @@ func (c *call) addReplica(all *series) {
 		float64(position.Commit))
 	all.gauge("etcd_server_proposals_applied_total", "The last applied index of the keyspace's log.",
 		float64(position.Applied))
+	// ask is a copy of the call with the short timeout. As a diagnostic call, it accepts even the
+	// state of a replica that is cut off from its group.
 	ask := c.withContext(ctx)
 	ask.isDiagnostic = true
 	defer ask.releaseResponse()
 
+	// true asks for a stale read, which needs no leader.
 	summary, err := ask.summary(true)
 	if err != nil {
 		return
@@ -160,7 +176,8 @@ func (c *call) addTraffic(all *series) {
 		float64(t.failed.Load()))
 	for _, m := range c.server.methods {
 		known, called := t.methods.Load(m)
-		// etcd's dashboard shows the number of watch and lease streams, even if it is 0.
+		// Leave out a method that was never called, unless its client sends a stream. etcd's
+		// dashboard shows the number of watch and lease streams, even if it is 0.
 		if !called && !m.clientStreams {
 			continue
 		} else if !called {
@@ -201,7 +218,8 @@ func oneIf(b bool) float64 {
 	return 0
 }
 
-// series are the values of one scrape. The labels of its methods are pairs of a name and a value.
+// series are the values of one scrape. In gauge, counter and histogram, the labels argument
+// alternates between a label's name and its value.
 type series []prometheus.Metric
 
 func (s *series) gauge(name, help string, value float64, labels ...string) {

@@ -19,9 +19,16 @@ const (
 	maxKeyBytes = 200
 )
 
-// ClusterMissing returns the protections, such as the backup, that the cluster v loses on path, a
-// kind of restore. They are recorded in the catalog, so that status reports them until they
-// are back.
+// ClusterMissing returns the protections that the cluster v loses in the kind of restore that
+// path names.
+//
+// A restore does not carry over every property, that is, everything that an operator has
+// configured. The tables property.Cluster and property.Tenant (for keyspaces) say which properties
+// each kind of restore drops. A protection is a property whose loss must not go unnoticed, such as
+// the backup. It is marked by having a Back: the command that brings the property back.
+//
+// The caller records the result in the catalog. Reports turns those entries into messages, which
+// status shows until the operator brings the property back or dismisses the message.
 func ClusterMissing(path property.Path, v *catalog.View) (missing []catalog.Missing) {
 	for _, p := range property.Cluster.Dropped(path, partsOf(v)...) {
 		if p.Back != "" {
@@ -105,8 +112,9 @@ func Reports(v *catalog.View) (reports []Report) {
 		}
 	}
 
-	// Make one report for all keyspaces that miss the same property. If there are several, the
-	// advice keeps the placeholder NAME.
+	// Make one report for all keyspaces that miss the same property. If there are several, no
+	// single name fits into the advice, so the placeholder NAME is passed in the place of the
+	// keyspace.
 	for _, p := range property.Tenant {
 		var names []string
 		for _, m := range byProperty[p.Name] {
@@ -121,11 +129,12 @@ func Reports(v *catalog.View) (reports []Report) {
 	return reports
 }
 
-// report describes m, a missing property p of the owner whose. p.Back is the command that brings
-// the property back, and p.Dismiss the command that silences the report. Both are templates, in
-// which NAME stands for the keyspace and VALUE for m.Value.
-func report(p *property.Property, whose phrase.Phrase, m catalog.Missing) Report {
-	text := phrase.Of("missing since a restore: the %s of %s", p.Name, whose)
+// report describes the missing property p. m is its entry in the catalog, and owner names the
+// cluster or the keyspaces that miss it. p.Back is the command that brings the property back, and
+// p.Dismiss the command that silences the report. Both are templates, in which NAME stands for the
+// keyspace and VALUE for m.Value.
+func report(p *property.Property, owner phrase.Phrase, m catalog.Missing) Report {
+	text := phrase.Of("missing since a restore: the %s of %s", p.Name, owner)
 	// targets are the arguments of the advice. A value that the command does not take is shown in
 	// the text instead.
 	var targets []string
@@ -143,8 +152,8 @@ func report(p *property.Property, whose phrase.Phrase, m catalog.Missing) Report
 	return Report{text, phrase.Next(p.Name, next, targets...)}
 }
 
-// keyspaceList returns a phrase that names the keyspaces in the given order. Its long form is the
-// text of Keyspaces.
+// keyspaceList returns a phrase that names the keyspaces in the given order. A phrase has a long
+// and a short wording. The long wording is the text of Keyspaces.
 func keyspaceList(names []string) phrase.Phrase {
 	p := phrase.Keyspaces(names)
 	p.Long = Keyspaces(names)

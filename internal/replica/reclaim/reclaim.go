@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// lowSpaceBytes is the free space below which a node gives back what it can do without,
-	// whatever it hosts. It is twice the reserve of the snapshots.
+	// lowSpaceBytes is the free space below which a node frees what it can do without, even if it
+	// hosts no keyspace. It is twice the 128 MiB that the snapshot store leaves free for the log.
 	lowSpaceBytes = 256 << 20
 	// A node checks its free space every reclaimInterval. After work it sleeps reclaimBackoffFactor
 	// times as long as that took, up to maxReclaimBackoff.
@@ -60,20 +60,30 @@ type Engine interface {
 }
 
 // Reclaimer frees the disk space of one node. All fields are required.
+//
+// While space is short, each round of Run does two things:
+//  1. dropDead removes what is of no use any more. A log entry is dead if its group has discarded
+//     it, as after a snapshot, but it still takes space in a file that all groups share.
+//  2. shrinkKeyspaces takes snapshots ahead of time, which makes more entries dead. A snapshot is
+//     either a full copy of the keyspace, or a reference to the keyspace's own file. A reference
+//     takes no space.
+//
+// Every few minutes, whatever the free space, tidy does a lighter cleanup.
 type Reclaimer struct {
 	// Dir is the directory of Log.
 	Dir       string
 	Log       *logstore.Store
 	Snapshots *snapshotstream.Store
-	Reader    *snapshotstream.Shelf
-	Engine    Engine
+	// Reader tells the index and the size of a group's newest snapshot.
+	Reader *snapshotstream.Shelf
+	Engine Engine
 	// SizesIfLowOnSpace is hooks.Admission.ShortOfRoom: the sizes of the keyspaces if disk space is
 	// low, and otherwise nil.
 	SizesIfLowOnSpace func() (sizes map[wire.GroupID]int64)
 	// Advance makes a group apply one more entry. It is hooks.IncomingAdmission.Advance.
 	Advance func(context.Context, wire.GroupID) error
-	// Reverted returns an error if the data directory went back in time. Nothing is removed from
-	// it then.
+	// Reverted returns an error if the data directory was replaced with an older copy of itself.
+	// Nothing is removed from the directory then.
 	Reverted func() error
 	// Deleted reports whether the catalog has a group as deleted.
 	Deleted func(wire.GroupID) bool
@@ -102,8 +112,8 @@ func (r *Reclaimer) Run(ctx context.Context) {
 	}
 }
 
-// tidy forgets deleted groups, and shrinks the log unless it is busy. written is the number of
-// bytes written to the log since the last call.
+// tidy frees the snapshot store's records of deleted groups, and shrinks the log unless it is busy.
+// written is the number of bytes written to the log since the last call.
 func (r *Reclaimer) tidy(ctx context.Context, written uint64) {
 	r.Snapshots.Forget(r.Deleted)
 	// Shrink does one step, and reports whether to go on.
@@ -115,6 +125,8 @@ func (r *Reclaimer) tidy(ctx context.Context, written uint64) {
 func (r *Reclaimer) dropDead(ctx context.Context) {
 	for _, id := range r.Snapshots.Groups() {
 		if s, found := r.Log.State(id); found && s.Err == nil {
+			// s.First is the first index in the group's log. A snapshot below s.First-1 is useless,
+			// because the entries that follow it are gone. Trim always keeps the newest snapshot.
 			r.Snapshots.Trim(id, s.First-1)
 		}
 	}
@@ -124,17 +136,17 @@ func (r *Reclaimer) dropDead(ctx context.Context) {
 }
 
 // shrinkKeyspaces takes a new snapshot of each keyspace whose snapshot and log are much larger than
-// its present size, as after a compaction. It takes one snapshot at a time, because space is
-// reserved for only one.
+// its present size, as after a compaction. It takes one snapshot at a time, because the node keeps
+// enough disk space free for only one.
 func (r *Reclaimer) shrinkKeyspaces(ctx context.Context, sizes map[wire.GroupID]int64) {
 	began := time.Now()
 	for id, size := range sizes { // in random order, so that none is always last
 		if ctx.Err() != nil || time.Since(began) > snapshotTimeout {
 			return
 		}
-		// A new snapshot replaces the present snapshot file and the log. It takes the keyspace's
-		// size itself, unless it is only a reference to the keyspace's file.
-		file, fileBytes, _ := r.Reader.Newest(id)
+		// The saving is the size of the present snapshot file and of the group's log, less the size
+		// of the new snapshot. A full copy is as large as the keyspace.
+		newest, fileBytes, _ := r.Reader.Newest(id)
 		saving := fileBytes + r.Log.LiveBytes(id)
 		useReference := r.Engine.WouldRefer(id, size)
 		if !useReference { // a reference takes no space
@@ -147,7 +159,7 @@ func (r *Reclaimer) shrinkKeyspaces(ctx context.Context, sizes map[wire.GroupID]
 		timed, cancel := context.WithTimeout(ctx, snapshotTimeout+time.Duration(size/slowestSnapshot)*time.Second)
 		// A snapshot that only refers to the keyspace's file replaces a full copy only if an entry
 		// was applied since the copy. An idle keyspace applies none, so make it apply one.
-		if s, _ := r.Engine.GroupStatus(id); useReference && s.Applied == file.Index {
+		if s, _ := r.Engine.GroupStatus(id); useReference && s.Applied == newest.Index {
 			_ = r.Advance(timed, id) // the next round tries again
 		}
 		_, _ = r.Engine.MakeAnySnapshot(timed, id) // the engine logs a failure

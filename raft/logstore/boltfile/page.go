@@ -18,7 +18,7 @@ import (
 type Page struct {
 	p      *File
 	id     uint64
-	start  int64 // in the file
+	start  int64 // the page's offset in the file
 	length int64
 	// buf holds at least the beginning of the page. The rest is read on demand.
 	buf    []byte
@@ -57,7 +57,8 @@ func (f *File) page(id uint64, buf []byte) (Page, error) {
 	return pg, pg.header()
 }
 
-// header reads kind and count of a page.
+// header reads the kind and the number of elements from the page's header. It fails if the page is
+// neither a branch nor a leaf, or if that many elements do not fit into it.
 func (pg *Page) header() error {
 	order := binary.NativeEndian
 	flags := order.Uint16(pg.buf[8:])
@@ -230,10 +231,13 @@ func (pg *Page) bucketRoot(e element) (Page, error) {
 	return inline, inline.header()
 }
 
-// blob locates the value of element e of pg, and returns the page and element that hold it. A large
-// value may be stored in a nested bucket of its own. If e is a bucket, the value is therefore the
-// one under the key own in that bucket.
-func (pg Page) blob(e element, own []byte) (Page, element, error) {
+// blob locates the value of element e of the leaf pg, and returns the page and element that
+// hold it.
+//
+// The log stores a small value (a blob) directly in its element. It stores a large value in a
+// nested bucket, as that bucket's only entry, under the key innerKey. So if e is a bucket, blob
+// looks up innerKey in it.
+func (pg Page) blob(e element, innerKey []byte) (Page, element, error) {
 	if !e.bucket {
 		return pg, e, nil
 	}
@@ -241,7 +245,7 @@ func (pg Page) blob(e element, own []byte) (Page, element, error) {
 	if err != nil {
 		return Page{}, element{}, err
 	}
-	leaf, inner, found, err := root.lookup(own)
+	leaf, inner, found, err := root.lookup(innerKey)
 	if err == nil && (!found || inner.bucket) {
 		err = pg.p.corrupt(pageKey(root.id), "bucket without a blob")
 	}

@@ -11,17 +11,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// pagesBucket is the bbolt bucket for Access.RevokedNames, which is a list of pages of revocations
-// (not bbolt's pages). Each page is a record whose key is the first name in the page. So a
-// revocation writes one page, however many there are.
+// pagesBucket is the bbolt bucket for Access.RevokedNames, the names of keyspaces whose
+// certificates are revoked.
 //
-// The record keyPages is the bucket's seal: it holds the number of pages and the sum of their
-// checksums, which exposes a missing or outdated page. A file that has never had a page has neither
-// the bucket nor the seal.
+// That list grows with each tenant that leaves, so it is not stored in one record. It is cut into
+// pages, each with a sorted run of names. (They have nothing to do with bbolt's own pages.) Each
+// page is a record whose key is the first name in the page. So a revocation rewrites only one page,
+// however long the list is.
+//
+// Each record has a checksum, but that cannot show that a record is missing or outdated. So the
+// main bucket has a seal under the key keyPages: the number of pages and the sum of their
+// checksums. It is written in the same transaction as the pages. A file that has never had a page
+// has neither this bucket nor the seal.
 var pagesBucket = []byte("revoked names")
 
-// marshalRow returns the record of g in tableBucket. It leaves out the revoked names, which are
-// stored in pagesBucket.
+// marshalRow returns the record of g in tableBucket, which has one record (a row) for each group.
+// It leaves out the revoked names, which are stored in pagesBucket.
 func marshalRow(g Group) []byte {
 	g.Access.RevokedNames = nil
 	return codec.Marshal(&g)
@@ -30,8 +35,9 @@ func marshalRow(g Group) []byte {
 // pageUpdate has the pages that one transaction removes and writes.
 type pageUpdate struct{ dropped, added RevokedNames }
 
-// withPages extends u by the pages that differ between the views was and now, and by their new
-// seal. old describes the file, which holds was.
+// withPages extends u, which is what one transaction will write, by the pages that differ between
+// the views was and now, and by the new seal. The file holds the view was, and old has its records
+// and checksums.
 func (u update) withPages(old stored, was, now *View) update {
 	pages := now.ClusterAccess().RevokedNames
 	if len(pages) == 0 && old.records[keyPages] == nil {
@@ -93,8 +99,8 @@ func (s *stored) loadPages(tx *bbolt.Tx) (pages RevokedNames, _ error) {
 		if err != nil {
 			return nil, err
 		}
-		// If a branch page of bbolt is damaged, a lookup misses the record, and the next write
-		// would store it twice.
+		// The cursor has found this record, but a lookup by key may still miss it, if an inner node
+		// of bbolt's tree is damaged. The next write would then store the record twice.
 		if !bytes.Equal(b.Get(k), v) {
 			return nil, &CorruptionError{Key: string(k), Reason: "the record is not found by its key"}
 		}

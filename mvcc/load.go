@@ -11,12 +11,23 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// load builds the first view, after a clean stop and after a crash alike. It removes a new file
-// that was never installed, and takes the state from the newest intact header. If the file is
-// missing, the machine begins empty. If it is damaged or another keyspace's, it is set aside first.
-// The caller holds Store.createMu.
+// load reads the keyspace's file and builds the machine's first view, which is the immutable state
+// that readers see. It does the same after a clean stop and after a crash. The caller holds
+// Store.createMu.
+//
+// It first removes what an unfinished rewrite or restore has left at newPath. Then it takes the
+// state from the newest intact header of the file. The machine begins empty in three cases:
+//
+//   - The file is missing.
+//   - The file is damaged. It is set aside first.
+//   - The file is foreign: its header names another cluster or group as its owner (fileOwner). It
+//     is set aside too.
+//
+// An I/O error does not prove damage. load then marks the file as suspect and fails, and the next
+// call checks whether the error persists.
 func (m *Machine) load() error {
 	s, own := m.store, &fileOwner{m.store.cluster, m.group}
+	// The operator has told this node not to open the keyspace (--leave-closed).
 	if s.options.Guard.LeftClosed(m.group) {
 		return guard.ErrLeftClosed
 	}
@@ -51,8 +62,9 @@ func (m *Machine) load() error {
 		v = &view{head: head{Head: state.Head{Revision: 1, Compacted: -1}, owner: own}}
 	}
 
-	// Give the view this owner if the file names none, or lacks the cluster. The view then differs
-	// from m.stored, so the next flush writes the owner. Attach triggers that flush.
+	// m.stored is the head that the file has. Make own the view's owner if the file names no owner,
+	// or if the file names no cluster although the store knows its own. The view then differs from
+	// m.stored, so the next flush writes the owner. Attach triggers that flush.
 	m.stored = v.head
 	if v.owner == nil || *v.owner != *own && own.cluster != (fileOwner{}).cluster {
 		v.owner, m.ownerMissing = own, true
@@ -60,9 +72,11 @@ func (m *Machine) load() error {
 
 	m.view.Store(v)
 
-	// Begin with the largest flush size, so that applying the log again waits for no flush.
+	// The machine gathers more changes before a flush the more garbage it expects. Expect the most,
+	// so that the log can be applied again without waiting for a flush.
 	m.expectGarbage(math.Inf(1))
-	// Tick must visit the machine if a flush, a rewrite or a sweep is outstanding.
+	// Tick must visit the machine if work is outstanding: a flush, a rewrite to drop garbage, or
+	// the sweep that removes compacted history from the file.
 	m.active = m.unflushed() || m.hasMuchGarbage() || !m.view.Load().sweep.reached(m.stored.Compacted)
 	s.setSuspect(m.group, nil)
 	return nil

@@ -26,12 +26,13 @@ func (a *Admin) KeyspaceAccess(ctx context.Context, name string) (catalog.Access
 }
 
 // TrustAuthorities makes a keyspace accept the client certificates of further CAs at the etcd port.
-// pki.ParseAuthorities reads them from a file. The call is safe to repeat. It is refused with
+// pki.ParseAuthorities reads the CAs from a file. The call is safe to repeat. It is refused with
 // CodeConflict while a node may run version 0.2 or older, and such nodes cannot take part
 // afterwards.
 //
-// Clients that name no keyspace land in this one only if no other has trusted their CA before.
-// MoveClients changes that.
+// A client need not name a keyspace. It is then served by the keyspace that its CA is bound to,
+// which is the first one that has trusted the CA. So this call takes no clients away from another
+// keyspace. MoveClients does.
 func (a *Admin) TrustAuthorities(ctx context.Context, name string, cas ...*x509.Certificate) error {
 	if len(cas) == 0 || len(cas) > catalog.MaxAuthorities {
 		return badRequest("%d CAs were given, but a keyspace can trust 1 to %d", len(cas), catalog.MaxAuthorities)
@@ -44,8 +45,8 @@ func (a *Admin) TrustAuthorities(ctx context.Context, name string, cas ...*x509.
 		added = append(added, catalog.Authority(c.Raw))
 	}
 	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
-		// bindBeforeTrust runs before the change is proposed. It keeps the clients that name no
-		// keyspace where they land today.
+		// bindBeforeTrust runs before the change is proposed. It stores which keyspace serves each
+		// CA's clients if they name none, so that the new trust does not move them.
 		return catalog.Trust{ID: g.ID, Authorities: added}, a.bindBeforeTrust(ctx, name, cas)
 	}, property.Trust)
 }
@@ -75,18 +76,22 @@ func (a *Admin) DistrustAuthorities(ctx context.Context, name string, fingerprin
 		return badRequest("%d CAs: a keyspace trusts %d at most", len(fingerprints), catalog.MaxAuthorities)
 	}
 	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
+		// Issuers are the other clusters whose certificates the keyspace accepts. Distrust removes
+		// their CAs too.
 		if len(g.Access.Authorities)+len(g.Access.Issuers) == 0 {
 			return nil, nil
 		}
-		// pinClients runs before the change is proposed, so that the change does not move clients
-		// to another keyspace.
+		// pinClients runs before the change is proposed. Another keyspace may trust the same CAs.
+		// pinClients keeps it from serving this keyspace's clients once the trust here is
+		// withdrawn.
 		return catalog.Distrust{ID: g.ID, Fingerprints: fingerprints}, a.pinClients(ctx, g.ID)
 	}, property.Trust)
 }
 
 // SetKeyspaceOpen says whether callers without a certificate may use a keyspace while it has Auth
-// off. Only ports that accept such callers are concerned. Opening is refused like TrustAuthorities,
-// and closing drops connections like DistrustAuthorities.
+// off. Only ports that accept such callers are concerned. Opening is refused with CodeConflict
+// while a node may run version 0.2 or older. After closing, each node drops the connections
+// concerned when it learns of the change.
 func (a *Admin) SetKeyspaceOpen(ctx context.Context, name string, open bool) error {
 	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
 		if g.Access.Open == open {
@@ -96,10 +101,14 @@ func (a *Admin) SetKeyspaceOpen(ctx context.Context, name string, open bool) err
 	}, property.Open)
 }
 
-// changeAccess proposes the change that decide returns for a keyspace. If decide returns nil,
-// nothing is proposed, so the upgrade level does not rise and older versions can still take part.
-// settles names the properties that this call sets; they stop counting as missing after a restore
-// (catalog.Missing).
+// changeAccess proposes the change that decide returns for a keyspace.
+//
+// decide returns nil if there is nothing to change, and nothing is proposed then. That matters
+// because even a change without effect would raise the cluster's upgrade level, which shuts out
+// older versions.
+//
+// settles names the properties that this call sets. If a restore has not brought such a property
+// back, the status reports it as missing (catalog.Missing). A successful call ends that report.
 func (a *Admin) changeAccess(
 	ctx context.Context,
 	name string,
@@ -129,6 +138,7 @@ func (a *Admin) changeAccess(
 	case r.Outcome == catalog.RefusedUnknown:
 		return &wire.Error{Code: wire.CodeUnknownGroup, Detail: name, Cause: ErrNoKeyspace}
 	case r.Value == catalog.MaxAuthorities:
+		// If a change is refused for exceeding a limit, r.Value is that limit.
 		return badRequest("a keyspace trusts %d CAs at most: distrust some first", catalog.MaxAuthorities)
 	case r.Value == catalog.MaxTrustBytes:
 		return badRequest("the CAs of all keyspaces may have %d MiB together: distrust some first",

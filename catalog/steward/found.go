@@ -15,16 +15,16 @@ import (
 // errAlreadyCreated cancels an import because another one has created the group meanwhile.
 var errAlreadyCreated = errors.New("the group has been founded")
 
-// FoundGroup returns the group of the given kind, and first bootstraps it from an application's
-// existing state if the cluster has none. The kind is a name in Config.Kinds that is used for this
-// group alone. write writes the state as the machine's Restore reads it. A node that does not have
-// the state passes nil, and waits until another one has bootstrapped the group.
+// FoundGroup returns the group of the given kind. If the cluster has none, FoundGroup first creates
+// (founds) it from an application's existing state. The kind is a name in Config.Kinds that is used
+// for this group alone. write writes the state as the machine's Restore reads it. A node that does
+// not have the state passes nil, and waits until another node has created the group.
 //
 // Call it on every node at every start, once the node is ready. If the group exists, write is not
 // called. After an error or a crash there is the whole group or none, so the call can be repeated.
-// If several nodes offer a state at once, one of them is taken. When the call succeeds, the state
-// no longer depends on one disk, unless the group is to have a single voter. Errors are those of
-// ImportGroup.
+// If several nodes offer a state at once, one of the states is taken. When the call succeeds, the
+// state no longer depends on one disk, unless the group is to have a single voter. Errors are those
+// of ImportGroup.
 func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Writer) error) (wire.GroupID, error) {
 	s := a.s
 	if kind == "" {
@@ -37,8 +37,9 @@ func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Write
 		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
 
-	// A group with several voters has been bootstrapped and copied, so return immediately. An
-	// ordinary start must wait neither for group 0 nor for a voter that is being replaced.
+	// A new group begins with one voter, and gains others only by copying its state to them. So a
+	// group with several voters is safe, and the call returns immediately. The wait below would
+	// hold up an ordinary start while group 0 is unavailable or a voter is being replaced.
 	g, exists := groupOfKind(s.cfg.Meta.View(), kind)
 	if len(g.Members.Voters) > 1 {
 		return g.ID, nil
@@ -72,9 +73,12 @@ func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Write
 	return g.ID, err
 }
 
-// bootstrapGroup imports the state, unless another import of the kind gets there first.
+// bootstrapGroup creates the group by an import: it stores the output of write on this node's disk
+// (staging), has group 0 reserve a group id, and makes the first replica from the staged state. It
+// returns errAlreadyCreated if another import of the kind gets there first.
 func (a *Admin) bootstrapGroup(ctx context.Context, kind string, write func(io.Writer) error) error {
-	// This import has no id yet, so the highest id makes it wait for all others.
+	// Wait for the imports that are under way, before any state is written. This import has no id
+	// yet, so it passes the highest one, which makes it wait for all others.
 	if err := a.s.awaitTurn(ctx, kind, wire.MaxNumber); err != nil {
 		return err
 	}
@@ -100,14 +104,16 @@ func (a *Admin) bootstrapGroup(ctx context.Context, kind string, write func(io.W
 		return stageError(err)
 	}
 
-	// The callback waits for nothing, because FoundGroup itself waits for the voters.
+	// The 0 means that the group has no time at which it is deleted. The callback waits for
+	// nothing, because FoundGroup itself waits for the voters.
 	_, err = a.importStaged(ctx, catalog.Import{Kind: kind}, 0, onlyOfKind{state}, func(wire.GroupID) error {
 		return nil
 	})
 	return err
 }
 
-// onlyOfKind marks a state that may become a group only if there is none of its kind.
+// onlyOfKind marks a state that may become a group only if there is none of its kind. An import of
+// such a state calls awaitTurn once it has its id.
 type onlyOfKind struct{ Staged }
 
 // awaitTurn makes concurrent imports of one kind take turns, so that only one creates a group. It

@@ -18,8 +18,21 @@ import (
 // leader gives.
 const longestTTL = 90
 
-// keyspaceRequest makes a client of the keyspace send one random request. Like etcd's clients, it
-// never retries.
+// keyspaceRequest makes a client of the keyspace send one random request to the node c.home. Like
+// etcd's clients, it never retries.
+//
+// The request is a read (readKeyspace) or a command (drawCommand). The results are checked against
+// two models, k.revisions and k.leases, which recordKeyspaceCommand feeds with each applied
+// command. s.failIf fails the run, in the name of a checker, if it gets an error.
+//
+// The code uses these terms of the simulator:
+//
+//   - chance takes a probability in thousandths, so chance(s.rng, 200) is true one time in five.
+//   - An operation is final if it began after the faults had ended. It is always a write, and its
+//     success proves that the group works again.
+//   - A recovery from a lost quorum may discard writes, and so forks the group's history. A host is
+//     forked if it still has the discarded history, and its answers are not checked. sameHistory
+//     returns a function that reports whether no fork has happened since the call.
 func (s *Sim) keyspaceRequest(c *client) {
 	op := c.op
 	h := s.hosts[c.home-1]
@@ -49,7 +62,7 @@ func (s *Sim) keyspaceRequest(c *client) {
 	}
 
 	command := s.drawCommand(op)
-	current := s.sameHistory(keyspaceGroup)
+	notForked := s.sameHistory(keyspaceGroup)
 	// A command is one byte for the operation, followed by its message. A leader tries to renew a
 	// lease without the log.
 	if mvccwire.Op(command[0]) == mvccwire.OpLeaseRenew && h.leadsKeyspace() != 0 {
@@ -58,7 +71,7 @@ func (s *Sim) keyspaceRequest(c *client) {
 	}
 
 	s.submit(h, "keyspace's command", keyspaceGroup, command, func(r multiraft.Result, err error) {
-		if err == nil && current() {
+		if err == nil && notForked() {
 			answer, _ := mvccwire.ReadAnswer(r.Value)
 			k.acknowledged = max(k.acknowledged, answer.Revision)
 		}
@@ -67,12 +80,13 @@ func (s *Sim) keyspaceRequest(c *client) {
 }
 
 // extendLease renews a lease at h, which believes that it leads. As in the product, a linearizable
-// query first asks whether the lease may be renewed. The lease is then extended in h's memory if
-// that is still possible, and otherwise by a command in the log.
+// query first asks whether the lease may be renewed. h then tries to extend the lease in its own
+// memory, in its queue of expiries. If the queue refuses, for example because h's term has changed,
+// the renewal is sent as a command through the log.
 func (s *Sim) extendLease(h *host, message []byte, then func(error)) {
 	asked := s.now
 	term := h.leadsKeyspace()
-	current := s.sameHistory(keyspaceGroup)
+	notForked := s.sameHistory(keyspaceGroup)
 
 	// answered holds the integer fields of the reply, by field number.
 	var answered [etcdfield.LeaseKeepAliveResponseTTL + 1]int64
@@ -90,7 +104,8 @@ func (s *Sim) extendLease(h *host, message []byte, then func(error)) {
 	s.requestThen(h, "keyspace's keep-alive", askMayRenew, func(err error) {
 		id := answered[etcdfield.LeaseKeepAliveResponseID]
 		ttl := time.Duration(answered[etcdfield.LeaseKeepAliveResponseTTL]) * time.Second
-		if err != nil || ttl == 0 || !current() {
+		// A TTL of 0 means that the lease does not exist.
+		if err != nil || ttl == 0 || !notForked() {
 			then(err)
 			return
 		}

@@ -1,9 +1,11 @@
 package watch
 
 const (
-	// responseBytes is the size from which a response takes no further revision.
+	// responseBytes is the size at which a response is full. The events of one revision are never
+	// split, so a response may exceed it.
 	responseBytes = 256 << 10
-	// maxReserved bounds the responses for which an empty queue allocates space in advance.
+	// maxReserved is the largest number of responses for which an empty queue allocates space in
+	// advance. It has nothing to do with the reservation of bytes.
 	maxReserved = 1024
 
 	// minMeteredBytes is the size from which a queue asks for a reservation of its memory. A
@@ -16,16 +18,24 @@ const (
 	runCost      = 16
 )
 
-// queue holds the responses of a stream until the caller takes them.
+// queue holds the responses of a stream until the caller takes them. A stream has many watches, and
+// each response belongs to one watch.
 //
-// It holds an event once, in events, however many watches get it. A response refers to its events
-// by runs, which are ranges of that list. Responses are numbered from 1 over the life of the
-// stream, so responses[i] has the number taken+i+1. A watch remembers the number of its last
-// response, and adds further events to it until that is sealed.
+// The queue stores an event once, in events, however many watches get it. A response refers to its
+// events by runs, which are ranges of that list. For example, a response with the events 0, 1 and 4
+// has the runs [0, 2) and [4, 5).
+//
+// Responses are numbered from 1 over the life of the stream, so responses[i] has the number
+// taken+i+1. A watch remembers the number of its last response in watch.open, and adds further
+// events to that response until it is full or sealed. A response is sealed once the caller has
+// taken it, or a progress notification has been queued behind it.
+//
+// The memory of the queue has two bounds. From maxBytes on, the queue is full. Besides, the caller
+// may supply the function reserve, which the queue asks before it grows, and which may refuse.
 type queue struct {
 	maxBytes int
 	wake     func()
-	reserve  func(bytes int, exist bool) bool // nil, or see Stream.Meter
+	reserve  func(bytes int, exist bool) bool // nil if memory is not metered; see Stream.Meter
 	// reserved is how many bytes reserve has counted since the queue was last empty.
 	reserved  int
 	responses []Response
@@ -38,8 +48,9 @@ type queue struct {
 	admitted  int64 // the last revision that Publish began to queue
 }
 
-// admit reports whether Publish may queue an event of a revision whose events take that many bytes.
-// It admits all of a revision or nothing.
+// admit reports whether Publish may queue an event of a revision. bytes is the size of all events
+// of that revision. admit decides at the first event, and then admits the others without a check,
+// so that a revision is queued whole or not at all.
 func (q *queue) admit(revision int64, bytes int) bool {
 	if q.admitted != revision && q.bytes < q.maxBytes && q.tryReserve(q.bytes+bytes, false) {
 		q.admitted = revision
@@ -47,14 +58,14 @@ func (q *queue) admit(revision int64, bytes int) bool {
 	return q.admitted == revision
 }
 
-// tryReserve makes sure that bytes are reserved for the queue in all, and reports whether it could.
-// exist says that the memory is in use already, and so cannot be refused. A short queue needs no
-// reservation.
-func (q *queue) tryReserve(bytes int, exist bool) bool {
+// tryReserve raises the queue's reservation to a total of bytes, and reports whether it could. If
+// inUse is set, the memory is allocated already, so reserve only counts it and cannot refuse. A
+// short queue needs no reservation.
+func (q *queue) tryReserve(bytes int, inUse bool) bool {
 	if q.reserve == nil || bytes < minMeteredBytes || bytes <= q.reserved {
 		return true
 	}
-	if !q.reserve(bytes-q.reserved, exist) {
+	if !q.reserve(bytes-q.reserved, inUse) {
 		return false
 	}
 	q.reserved = bytes
@@ -119,6 +130,7 @@ func (q *queue) deliver(w *watch, e *Event) {
 		r = q.openResponse(w)
 	}
 
+	// busy tells the next Tick that the watch has had an event.
 	r.Revision, w.busy = e.Revision, true
 	r.bytes += e.size()
 	// Extend the response's last run if it ends just before e, or else begin a new run.
@@ -152,6 +164,7 @@ func (q *queue) take() []Response {
 		responses[i].events = q.events
 	}
 	q.reserveExisting()
+	// A reservation lasts until the responses are taken, so the empty queue begins without one.
 	q.reserved = 0
 	q.taken += int64(len(responses))
 	q.lastCount = min(len(responses), maxReserved)

@@ -10,8 +10,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// serveReads answers the parked reads whose index the machine has applied. A read is parked at the
-// applier from when it knows its index until then.
+// serveReads answers the parked reads whose index the machine has applied.
+//
+// A read must not be answered before the state machine has applied a certain log index. Once that
+// index is known, the read is parked: it waits in g.apply.parked, which is sorted by index. The
+// applier, which runs the machine, then answers it in one of two ways:
+//
+//   - For an ordinary machine, the applier itself calls Query, between two calls of Apply (serve).
+//   - For a ConcurrentQuerier, the applier only tells the caller that the index is applied. The
+//     caller then has the query run in another goroutine (queryConcurrently).
+//
+// g.fault is the error that has put the replica out of service, or nil. Once it is set, all reads
+// fail with it.
 func (a *applier) serveReads(g *group) {
 	if n := g.apply.reached(wire.Index(g.applied.Load())); n > 0 {
 		// Tell the worker how many callers are being answered. It may wait a moment for their next
@@ -24,9 +34,10 @@ func (a *applier) serveReads(g *group) {
 	}
 }
 
-// serve answers and removes the first n parked reads. They share one guarded call of the machine
-// (callMachine), because the guard costs more than a typical query. A query that fails ends that
-// call, and the next call continues with the read after it.
+// serve answers and removes the first n parked reads. Every call of the machine goes through
+// callMachine, which catches panics and notices a call that is stuck. That costs more than a
+// typical query, so the reads share one callMachine. A query that fails ends this shared call, and
+// serve begins another for the remaining reads.
 func (a *applier) serve(g *group, n int) {
 	served := 0
 	// inQuery is set while the machine's Query runs. The assertion below uses it to check that an
@@ -44,8 +55,8 @@ func (a *applier) serve(g *group, n int) {
 			case r.cancelled():
 				r.release()
 			case r.op == opWait || r.concurrent:
-				// The caller only waits for the index. A concurrent query is then run on the
-				// caller's side.
+				// The applier has no query to run. Either the caller only waits for the index
+				// (opWait), or it goes on to queryConcurrently.
 				r.finish(nil, nil)
 			default:
 				inQuery = true
@@ -54,7 +65,7 @@ func (a *applier) serve(g *group, n int) {
 					return err
 				}
 				inQuery = false
-				a.call.age.Store(0) // each answer is progress, so the call is not stuck
+				a.call.age.Store(0) // age counts the ticks without progress
 				r.finish(bytes.Clone(value), nil)
 			}
 		}
@@ -100,8 +111,8 @@ func callConcurrentQuery(ctx context.Context, m StateMachine, request []byte) ([
 }
 
 // queryConcurrently has a ConcurrentQuerier answer r, whose index is applied. The query runs in a
-// goroutine of its own, concurrently with the applier, so that neither waits for the other. The
-// results are those of caller.wait.
+// goroutine of its own, concurrently with the applier, so that neither waits for the other. It
+// returns the answer or the failure in out. If ctx ends first, it returns cancelErr instead.
 func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, cancelErr *wire.Error) {
 	if err := g.reserveBytes(r.cost); err != nil {
 		return outcome{err: err}, nil

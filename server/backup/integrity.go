@@ -8,9 +8,22 @@ import (
 	"slices"
 )
 
-// withoutMixed sets aside the names for which the folder mixes two cluster histories up to the
-// moment m (see ErrMixed). It returns the histories of all other names, and an error for each name
-// that it has set aside.
+// withoutMixed sets aside the keyspace names that are mixed up to the moment m. It returns the
+// histories of all other names, and an error for each name that it has set aside.
+//
+// This file finds two defects of a backup that the checksums of its objects cannot show:
+//
+//   - A name is mixed if two different clusters have uploaded data for it into the same folder
+//     (ErrMixed).
+//   - A keyspace is truncated if its last objects are lost. The rest then looks like an intact,
+//     older backup. Only the keyspace's watermark reveals the loss: it is stored separately, and
+//     says how far the keyspace was uploaded.
+//
+// A history (keyspaceHistory) is all that the folder holds of one group under one name. It consists
+// of pieces, which all carry that name and group. A chain is a full copy (the base) with the
+// changes that follow it without a hole. If there are further pieces beyond a hole, chain.afterGap
+// is the first of them. A Moment is the point to restore to, and its zero value means the
+// latest state.
 func (r *Reader) withoutMixed(
 	ctx context.Context,
 	histories []*keyspaceHistory,
@@ -31,20 +44,21 @@ func (r *Reader) withoutMixed(
 	return intact, faults
 }
 
-// checkEnds compares the end of each keyspace with its watermark, which says how far it was
-// shipped. It adds a fault for a keyspace whose last objects are lost, and one warning for all that
-// are not known to be complete up to the moment.
+// checkEnds compares the end of each chain that the restore will replay with the keyspace's
+// watermark. It adds a fault for each truncated keyspace. It also adds one warning that names all
+// keyspaces which are not known to be complete up to the requested time.
 func (p *plan) checkEnds() {
 	var uncertain []string
-	// at is zero for the latest state. earliest becomes the time up to which all keyspaces are
-	// complete.
+	// at is the requested time, or zero if none was given. earliest becomes the time up to which
+	// all keyspaces are complete.
 	at, earliest := p.moment.Time, p.moment.Time
 	for _, id := range slices.Sorted(maps.Keys(p.keyspaces)) {
 		c := p.keyspaces[id].chain
 		switch until, err := p.watermarks.completeUntil(c); {
 		case c.afterGap != nil || !at.IsZero() && !at.After(until):
-			// Nothing to add: either the chain ends at a gap and not at the keyspace's end, or it
-			// is known to be complete up to the moment.
+			// There is nothing to report in two cases. If the chain ends at a hole, it is not the
+			// end of the keyspace, so the watermark says nothing about it. If at is no later than
+			// until, the chain has every write up to at.
 		case err != nil:
 			p.addFault(id, fmt.Errorf("keyspace %s ends early: %w", c.base.Name, err))
 		case !at.IsZero():
@@ -72,6 +86,7 @@ func (v *verification) mixedOrTruncated(
 	for _, name := range slices.Sorted(maps.Keys(faults)) {
 		results = append(results, Verdict{Span: Span{Name: name}, Err: faults[name]})
 	}
+	// If only the latest state is verified, keep only the last history of each name.
 	if v.latest {
 		histories = v.current(histories)
 	}
@@ -97,8 +112,10 @@ type mixtureSearch struct {
 	names     []string
 }
 
-// add takes the next history of a listing. Once the packs are sorted, a listing has the histories
-// of one name next to each other.
+// add takes the next history of a listing of the folder. When a new name begins, it checks the
+// histories of the previous name. That relies on the listing having the histories of one name next
+// to each other. It does so once the packs (objects with the recent data of many keyspaces) have
+// been sorted into the keyspaces' own folders.
 func (m *mixtureSearch) add(ctx context.Context, history *keyspaceHistory) {
 	if len(m.histories) > 0 && m.histories[0].pieces[0].Name != history.pieces[0].Name {
 		m.result(ctx)

@@ -30,6 +30,8 @@ func statusOf(err error) error {
 	}
 
 	if refusal, ok := errors.AsType[*budget.Error](err); ok {
+		// A refusal of memory is final if the call needs more than the budget can ever give.
+		// Otherwise the memory is only in use at the moment, and the client may try again.
 		if !refusal.Final() {
 			return overloadStatus(refusal)
 		}
@@ -44,13 +46,15 @@ func statusOf(err error) error {
 	return status.Error(codes.Internal, "flotilla: "+err.Error())
 }
 
-// readError returns the error for a failed read. If the cause is a refusal of memory, here or at
-// the replica's node, it returns that refusal. That is safe, because a read has no outcome that
-// could be unknown.
+// readError returns the error for a failed read. If the read was refused for lack of memory, it
+// returns that refusal instead of the error that wraps it. This is safe only for a read: for a
+// write, the wrapping error may say that the write could still have been applied.
 func readError(err error) error {
 	if refusal, ok := errors.AsType[*budget.Error](err); ok {
 		return refusal
 	}
+	// A final refusal at another node, which has the replica, arrives as CodeTooLarge with the
+	// refusal's text in Detail.
 	if e, ok := errors.AsType[*flotilla.Error](err); ok && e.Code == flotilla.CodeTooLarge && e.Detail != "" {
 		return exhausted(e.Detail)
 	}
@@ -68,6 +72,7 @@ func (e memoryError) Unwrap() error { return e.status.Err() }
 // GRPCStatus makes the error a gRPC status.
 func (e memoryError) GRPCStatus() *status.Status { return e.status }
 
+// statusOfHost is statusOf for an error of the Raft host.
 func statusOfHost(e *flotilla.Error) error {
 	code := codes.Internal
 	switch e.Code {

@@ -15,12 +15,18 @@ import (
 const (
 	// exportRetryDelay is the delay between two tries of a call.
 	exportRetryDelay = 100 * time.Millisecond
-	// exportTimeout is how long tries may fail for another reason than a busy node.
+	// exportTimeout is how long a call is retried. Time in which the holder is only busy with other
+	// exports does not count.
 	exportTimeout = 15 * time.Second
 )
 
-// Snapshot is an export of a keyspace in the format of etcd's snapshot file. A node with a replica
-// (the holder) keeps the file, and Send fetches it from there in chunks.
+// Snapshot is an export of a keyspace in the format of etcd's snapshot file. An export has
+// three steps:
+//
+//  1. Node.Snapshot asks a node with a replica, which may be this node, to make the file. That node
+//     is the holder. It answers with a ticket, a number that identifies the file there.
+//  2. Send fetches the file from the holder in chunks, and appends the checksum.
+//  3. Send tells the holder to free the file.
 type Snapshot struct {
 	// Size is the length of the database, without the checksum that follows it.
 	Size     int64
@@ -66,7 +72,8 @@ func (n *Node) Snapshot(ctx context.Context, id flotilla.GroupID) (*Snapshot, er
 		if err == nil {
 			return n.snapshotOf(handle), nil
 		}
-		entry, _ := host.View().FindGroup(id) // its replicas may be on the move
+		// An unknown group may only have moved, unless the catalog has deleted it.
+		entry, _ := host.View().FindGroup(id)
 		if entry.Deleted || !isRetryableExportError(err) {
 			return nil, err
 		}
@@ -81,7 +88,9 @@ func (n *Node) Snapshot(ctx context.Context, id flotilla.GroupID) (*Snapshot, er
 }
 
 // isRetryableExportError reports whether a request for an export that has failed with err may
-// succeed a moment later.
+// succeed a moment later. CodeUnknownGroup counts as retryable, because the replicas may be moving
+// between nodes. A failure of storage and a stopped node do not, because a short wait cures
+// neither.
 func isRetryableExportError(err error) bool {
 	e, ok := errors.AsType[*wire.Error](err)
 	return ok &&
@@ -90,8 +99,9 @@ func isRetryableExportError(err error) bool {
 		e.Code != wire.CodeStopped
 }
 
-// Send passes the file to send, which may keep the chunks, and frees it. The last chunk is the
-// checksum. If send takes longer than a minute, the file expires.
+// Send passes the file to send in chunks, and then frees the file. send may keep the chunks. The
+// last chunk is the checksum. If one call of send takes longer than a minute, the holder gives up
+// the file.
 func (s *Snapshot) Send(ctx context.Context, send func(chunk []byte) error) error {
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
@@ -114,8 +124,9 @@ func (s *Snapshot) Send(ctx context.Context, send func(chunk []byte) error) erro
 	return send(sum.Sum(nil))
 }
 
-// read fetches the chunk at an offset. It retries after passing failures, such as a change of the
-// cluster's epoch or a broken connection.
+// read fetches the chunk at an offset. It retries after transient failures, such as a change of the
+// cluster's epoch or a broken connection. CodeStorage is final: the holder has given up the file,
+// or cannot read it.
 func (s *Snapshot) read(ctx context.Context, offset int64) ([]byte, error) {
 	for since := time.Now(); ; {
 		chunk, err := exportChunkService.Call(ctx, s.host, s.holder, chunkRequest{s.ticket, offset})

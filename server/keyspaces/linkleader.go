@@ -16,15 +16,25 @@ import (
 )
 
 const (
-	// linksInterval is how long a new leader of a linked keyspace may go unnoticed.
+	// linksInterval is how often RunLinks checks which linked keyspaces this node leads.
 	linksInterval = 100 * time.Millisecond
 	// rerunDelay is the wait before the work for a link is started again in the same term.
 	rerunDelay = time.Second
 )
 
-// links tracks which of the node's replicas have a link to a source that they follow, so that
-// RunLinks spends no time on the others.
+// links tracks which of the node's replicas have a link, so that RunLinks spends no time on
+// the others.
+//
+// A link is the part of a keyspace's replicated state which says that it follows a source, such as
+// an etcd cluster. The keyspace's leader does the work for the link: it watches the source, and
+// proposes the source's writes. This file only decides when that work runs:
+//
+//  1. updateLink keeps the set linked up to date, whenever a local replica is created, restored or
+//     removed, or applies a change of its link.
+//  2. RunLinks periodically picks the linked keyspaces that this node leads. It starts one
+//     goroutine (a linkRun) for each, and cancels it when the leader's term ends.
 type links struct {
+	// signals wakes the goroutines that wait for a group's link to change.
 	signals changeSignals
 
 	mu     sync.Mutex
@@ -84,6 +94,7 @@ func (n *Node) RunLinks(run func(ctx context.Context, g flotilla.GroupID, term f
 	n.runPeriodically(linksInterval, func() {
 		terms := n.linksLed()
 		for g, r := range running {
+			// The term has changed, or g is missing from terms, which then gives 0.
 			if r.term != terms[g] {
 				r.cancel()
 			}
@@ -101,7 +112,9 @@ func (n *Node) RunLinks(run func(ctx context.Context, g flotilla.GroupID, term f
 	})
 }
 
-// linksLed returns the terms of the linked keyspaces that this node leads, and that take commands.
+// linksLed returns the current Raft term of each linked keyspace that this node leads. It leaves
+// out a keyspace whose replica is out of service, that is still being imported and so takes no
+// commands, or whose suspension pauses the link.
 func (n *Node) linksLed() map[flotilla.GroupID]flotilla.Term {
 	var linked []flotilla.GroupID
 	guard.Locked(&n.links.mu, func() { linked = slices.Collect(maps.Keys(n.links.linked)) })
@@ -109,8 +122,9 @@ func (n *Node) linksLed() map[flotilla.GroupID]flotilla.Term {
 	view := n.host.View()
 	for _, g := range linked {
 		if s, _ := n.host.Replica(g); s.Err == nil && s.Leader == n.host.NodeID() && !n.leases.importing(g) {
-			// Skip a keyspace that was replaced (it has no name, or Until says when it will be
-			// deleted). It must leave the source to its successor, even if somebody resumes it.
+			// Skip a keyspace that a restore has replaced by another. It has no name, or a
+			// temporary one that expires at the time Until. Only its successor may follow the
+			// source, even if somebody lifts the old keyspace's suspension.
 			if entry, _ := view.FindGroup(g); entry.Name != "" && entry.Until == 0 && !view.PausesLink(g) {
 				terms[g] = s.Term
 			}
@@ -131,6 +145,8 @@ func (n *Node) startLink(
 		defer close(r.done)
 		for again := true; again; again = syncutil.Sleep(ctx, rerunDelay) == nil {
 			n.guard.Try(g, "following the source", func() {
+				// ReadLink is a linearizable read, so it also waits until the local replica has
+				// applied all that earlier leaders have committed.
 				if l, _, err := n.ReadLink(ctx, g); err == nil && l.State != linkwire.None {
 					run(ctx, g, term)
 				}

@@ -9,17 +9,18 @@ import (
 )
 
 const (
-	// revisionStep is the time between two compactions by the number of revisions, as in etcd.
+	// revisionStep is the time between two compactions if the retention is only a number of
+	// revisions. etcd uses the same interval.
 	revisionStep = 5 * time.Minute
-	// revisionGrace delays the first of them. A restore or `flotilla apply` may be about to give
-	// the keyspace a setting of its own.
+	// revisionGrace delays the first compaction under such a retention. A restore or `flotilla
+	// apply` may be about to give the keyspace a different retention of its own.
 	revisionGrace = 5 * time.Second
 	// maxSteps bounds the samples within one retention, and so the memory of a timeline.
 	maxSteps = 100
 )
 
-// stepOf returns the time between two compactions of a keyspace that keeps changing. History
-// outlives its retention by that much.
+// stepOf returns the step of a retention, which is the time between two compactions of a keyspace
+// that keeps changing. History outlives its retention by up to one step.
 func stepOf(p retention.Policy) time.Duration {
 	if p.Age <= 0 {
 		return revisionStep
@@ -29,16 +30,26 @@ func stepOf(p retention.Policy) time.Duration {
 	return max(min(p.Age/10, time.Hour), p.Age/maxSteps, time.Millisecond)
 }
 
-// revisionSample says that a keyspace had reached a revision at some time. Every earlier revision
-// was outdated by then.
+// revisionSample says that a keyspace had reached a revision at some time. So no earlier revision
+// has been the current one since that time.
 type revisionSample struct {
 	at       time.Time
 	revision int64
 }
 
-// timeline tracks the age of one keyspace's history, for automatic compaction. Revisions carry no
-// time, so the timeline samples the current revision now and then. Once a sample is as old as the
-// retention, the history before its revision may be compacted.
+// timeline tracks the age of one keyspace's history, for automatic compaction.
+//
+// The retention (retention.Policy) says what to keep: every revision that was current within the
+// last Age, or a number of Revisions before the current one, or both. An Age of 0 means that only
+// the number counts.
+//
+// Revisions carry no time, so the timeline samples the current revision now and then (record). Once
+// a sample is as old as Age, the history before its revision may be compacted (due). For example,
+// with an Age of one hour, a sample is taken every 6 minutes. If the sample of 10:00 has revision
+// 500, then the keyspace is compacted at revision 500 at 11:00.
+//
+// Samples can also be stored, or sent to another replica. ages encodes them for that, and
+// mergeOlder takes them in.
 type timeline struct {
 	// samples are in the order of time. After record there is at least one, and only the first can
 	// be older than the retention.
@@ -47,7 +58,8 @@ type timeline struct {
 	// first seen.
 	policy retention.Policy
 	since  time.Time
-	// proposed is the last compaction that this node has got into the log.
+	// proposed has the revision and the time of the last compaction that this node has got into
+	// the log.
 	proposed revisionSample
 	// inherited says that the other replicas have been asked for their samples.
 	inherited bool
@@ -65,7 +77,8 @@ func (t *timeline) record(p retention.Policy, revision int64, now time.Time) {
 	if p != t.policy {
 		t.policy, t.since, t.proposed = p, now, revisionSample{}
 	}
-	// Drop the samples of revisions that a disaster has lost, because new writes get their numbers.
+	// A recovery from a disaster can set the keyspace back to an earlier revision. Drop the samples
+	// of the lost revisions, because new writes will reuse those numbers.
 	for t.newest().revision > revision {
 		t.samples = t.samples[:len(t.samples)-1]
 	}
@@ -80,7 +93,8 @@ func (t *timeline) record(p retention.Policy, revision int64, now time.Time) {
 	}
 }
 
-// due returns the revision to compact at, or 0. Call it after record.
+// due returns the revision to compact at, or 0 if no compaction is due. s has the keyspace's
+// current figures. Call it after record.
 func (t *timeline) due(s mvccwire.Summary, now time.Time) int64 {
 	p, oldest := t.policy, t.samples[0]
 	// Keep both what the age asks for and what the number of revisions asks for.
@@ -88,7 +102,8 @@ func (t *timeline) due(s mvccwire.Summary, now time.Time) int64 {
 	recently := now.Sub(t.proposed.at) < stepOf(p)
 	switch {
 	case now.Sub(oldest.at) < p.Age, revision <= max(s.Compacted, 1), s.Size == s.SizeInUse:
-		// The history is too young, or there is nothing to free.
+		// The oldest sample is too young, or the history before revision is gone already, or even a
+		// full compaction would free nothing (SizeInUse is the size that it would leave).
 		return 0
 	case recently && revision == t.proposed.revision:
 		// This compaction was just proposed and has had no effect, so the keyspace has refused it.
@@ -101,8 +116,9 @@ func (t *timeline) due(s mvccwire.Summary, now time.Time) int64 {
 	return revision
 }
 
-// revisionAge is a sample as it is stored and sent. An age needs no agreement between clocks, and a
-// delay only understates it.
+// revisionAge is a sample as it is stored and sent. It has an age instead of a time, so the clocks
+// of two nodes need not agree. A delay on the way only makes the sample seem younger, which keeps
+// history longer.
 type revisionAge struct {
 	Millis   int64 `max:"millis"`
 	Revision int64

@@ -9,10 +9,17 @@ import (
 )
 
 // SyncAndVerify syncs the file, and reads back from the disk the nodes of v that were written since
-// the last call. Commit calls it first, because the other copies of the data are deleted after a
-// commit: the log, a snapshot, or the file that this one replaces. A large write calls
-// SyncAndVerify as it goes, which keeps the commit short. After a failure SyncAndVerify calls
-// Revert. Only the file's writer may call it.
+// the last call. Only the file's writer may call it.
+//
+// Commit calls it first. After a commit the other copies of the data are deleted (the log, a
+// snapshot, or the file that this one replaces), so a write that the disk has garbled must be found
+// before. A large write also calls SyncAndVerify as it goes, which keeps the commit short. If the
+// nodes cannot be read back, SyncAndVerify calls Revert, which drops all that is not committed.
+//
+// The file is only appended to, so a node is new if it lies beyond both the committed part
+// (File.kept) and the part that was read back before (File.verified). readBack walks the new nodes
+// from the root down. It bypasses the page cache, so each read waits for the disk. To need few
+// reads, it reads ahead into buffers of the type window.
 func (v Version) SyncAndVerify() error {
 	f := v.File
 	if err := f.Sync(); err != nil || !f.pool.ReadBack {
@@ -32,15 +39,16 @@ func (v Version) SyncAndVerify() error {
 	return nil
 }
 
-// readBack verifies the new nodes in the subtree at. A node is written after its children, so below
-// an old node all are old.
+// readBack verifies the new nodes in the subtree whose root is at. It reads that root through
+// buffer. A node is written after its children, so if a node is not new, none below it is.
 func (c *check) readBack(at ref, buffer *window) error {
 	if !c.file.isNew(at) {
 		return nil
 	}
 
-	// A branch lies among its leaves in the file. If it has come from the disk with them, copy it
-	// from there instead of reading it again.
+	// A branch lies among its leaves in the file, so c.leaves, the buffer of the leaves, may hold
+	// it already. In that case copy it from there into its own buffer, where fetch finds it without
+	// another read.
 	if buffer != &c.leaves && c.leaves.has(at) {
 		buffer.segment = segment{
 			at.offset,
@@ -53,8 +61,8 @@ func (c *check) readBack(at ref, buffer *window) error {
 		return err
 	}
 
-	// All leaves share one read-ahead buffer. Each higher level needs its own, since n must
-	// stay valid.
+	// Leaves have level 0, and all of them share one buffer. Children that are branches get a new
+	// buffer, because n points into the present one and must stay valid.
 	below := &c.leaves
 	if n.level() > 1 {
 		below = new(window)
@@ -93,7 +101,7 @@ func (c *check) readRun(branch node, i int) {
 		run.size = max(run.size, uint32(min(maxRun/2, c.file.end-run.offset)))
 	}
 	defer c.file.beginRead()()
-	_, _ = w.read(c.disk, run) // fetch meets the error again
+	_, _ = w.read(c.disk, run) // if this fails, fetch repeats the read and reports the error
 }
 
 // isNew reports whether a node is neither committed nor read back yet.

@@ -141,8 +141,12 @@ func readCAs(sh *shell.Shell, path string) ([]*x509.Certificate, error) {
 	return cas, nil
 }
 
-// keyspaceTrust makes a keyspace accept the client certificates of some CAs. It first asks the
-// cluster how that would affect the clients of other keyspaces, and has the user confirm.
+// keyspaceTrust makes a keyspace accept the client certificates of some CAs.
+//
+// Several keyspaces may trust the same CA, so new trust can change what the clients of other
+// keyspaces reach. keyspaceTrust therefore first asks the cluster for a plan for each CA, whose
+// warnings describe such effects. They go into Loss.Rights. ConfirmAndRun prints them, and has the
+// user confirm before it makes the change.
 func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := shell.ReadKeyspaceNames(s, 1)[0]
 	var all []*x509.Certificate
@@ -213,6 +217,9 @@ func trust(ctx context.Context, c connect.Connection, name string, cas []*x509.C
 	return nil
 }
 
+// keyspaceForget releases the name of a deleted keyspace. Until then, the cluster refuses clients
+// that dial the host name of that keyspace. Afterwards they may reach another one, so the command
+// always asks for confirmation (Strict).
 func keyspaceForget(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := shell.ReadKeyspaceNames(s, 1)[0]
 	loss := shell.Loss{
@@ -247,32 +254,32 @@ func doneWithCAs(sh *shell.Shell, mode, name, state string, certs []*x509.Certif
 // colons that openssl prints.
 var fingerprintLike = regexp.MustCompile(`^[0-9a-f]{8,64}$`)
 
-// namedCAs returns the CAs that the argument which selects. That argument is a file, a fingerprint
-// or "all".
+// namedCAs returns the CAs that a command-line argument selects. The argument, selector, is a file,
+// a fingerprint or "all".
 //
 // It looks among trusted first. If none matches, it calls issuers, which returns the CAs of other
 // clusters whose certificates the keyspace accepts. Finding none there either is an error, because
-// a mistake must not look as if access had been taken away.
+// a mistyped argument must not look as if access had been taken away.
 func namedCAs(
 	sh *shell.Shell,
-	which string,
+	selector string,
 	trusted []*x509.Certificate,
 	issuers func() []catalog.Issuer,
 ) ([]*x509.Certificate, error) {
-	prefix := strings.ToLower(strings.ReplaceAll(which, ":", ""))
-	named := func(c *x509.Certificate) bool { return strings.HasPrefix(fingerprintOf(c), prefix) }
-	if which == "all" {
+	prefix := strings.ToLower(strings.ReplaceAll(selector, ":", ""))
+	matches := func(c *x509.Certificate) bool { return strings.HasPrefix(fingerprintOf(c), prefix) }
+	if selector == "all" {
 		return trusted, nil
 	}
 	// The argument is a fingerprint only if it looks like one and no file has that name.
-	if _, err := os.Stat(which); !fingerprintLike.MatchString(prefix) || !errors.Is(err, os.ErrNotExist) {
-		inFile, err := readCAs(sh, which)
+	if _, err := os.Stat(selector); !fingerprintLike.MatchString(prefix) || !errors.Is(err, os.ErrNotExist) {
+		inFile, err := readCAs(sh, selector)
 		if err != nil {
 			return nil, err
 		}
 		// Compare the keys, because a renewed certificate with the same key accepts the same
 		// clients.
-		named = func(c *x509.Certificate) bool {
+		matches = func(c *x509.Certificate) bool {
 			return slices.ContainsFunc(inFile, func(f *x509.Certificate) bool {
 				return slices.Equal(f.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
 			})
@@ -280,24 +287,26 @@ func namedCAs(
 	}
 
 	found := slices.DeleteFunc(slices.Clone(trusted), func(c *x509.Certificate) bool {
-		return !named(c)
+		return !matches(c)
 	})
 	if len(found) > 0 {
 		return found, nil
 	}
 
 	for _, issuer := range issuers() {
-		if ca, err := x509.ParseCertificate([]byte(issuer.CA)); err == nil && named(ca) {
+		if ca, err := x509.ParseCertificate([]byte(issuer.CA)); err == nil && matches(ca) {
 			found = append(found, ca)
 		}
 	}
 	if len(found) == 0 {
-		return nil, exit.New(exit.Precondition, fmt.Errorf("the keyspace trusts no CA that matches %s", which),
+		return nil, exit.New(exit.Precondition, fmt.Errorf("the keyspace trusts no CA that matches %s", selector),
 			"see which it trusts: flotilla keyspace access NAME")
 	}
 	return found, nil
 }
 
+// keyspaceDistrust withdraws a keyspace's trust in the CAs that the arguments select. It never asks
+// for confirmation.
 func keyspaceDistrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := shell.ReadKeyspaceNames(s, 1)[0]
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
@@ -308,8 +317,8 @@ func keyspaceDistrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 
 		var gone []*x509.Certificate
 		var fingerprints [][sha256.Size]byte
-		for _, which := range s.Args[1:] {
-			named, err := namedCAs(sh, which, access.Authorities, func() []catalog.Issuer {
+		for _, selector := range s.Args[1:] {
+			named, err := namedCAs(sh, selector, access.Authorities, func() []catalog.Issuer {
 				return issuersOf(ctx, c, name)
 			})
 			if err != nil {
@@ -381,8 +390,8 @@ func keyspaceAccess(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-// issuersOf returns the CAs of the other clusters whose certificates a keyspace accepts. A node
-// that is too old to answer has none.
+// issuersOf returns the CAs of the other clusters whose certificates a keyspace accepts. It returns
+// none if the call fails, as it does at a node of an older version.
 func issuersOf(ctx context.Context, c connect.Connection, name string) (issuers []catalog.Issuer) {
 	d, _ := ops.Describe.Call(ctx, c.Client, ops.Declaration{Keyspaces: []ops.DeclaredKeyspace{{Name: name}}})
 	for _, k := range d.Keyspaces {

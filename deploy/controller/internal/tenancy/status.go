@@ -55,7 +55,8 @@ func refuse(reason, format string, args ...any) error {
 	return &refusal{reason: reason, message: fmt.Sprintf(format, args...)}
 }
 
-// lockedOutBy returns the refusal for a failed write without which clients cannot connect.
+// lockedOutBy returns the refusal for a write to the Kubernetes API that has failed, if clients
+// cannot connect without the object that was to be written.
 func lockedOutBy(reason string, cause error) error {
 	const advice = "; remove what refuses this write, such as a ResourceQuota, and the controller tries again"
 	return &refusal{reason: reason, message: cause.Error() + advice, cause: cause}
@@ -64,8 +65,13 @@ func lockedOutBy(reason string, cause error) error {
 var errUnreachable = refuse(reasonUnreachable,
 	"the controller cannot reach flotilla, or group 0 has no quorum; the keyspace may still serve: see the controller's log and `flotilla status`")
 
-// report writes the resource's status, if it has changed. outcome is the error that the reconcile
-// ended with, or nil.
+// report writes the status of a Keyspace resource, if it has changed. It is the last step of a
+// reconcile, and outcome is the error that the reconcile ended with, or nil.
+//
+// The status has two parts. The condition Ready follows from outcome alone (readiness). The rest
+// describes the keyspaces that the resource owns (describe). A resource owns one main keyspace, and
+// one further keyspace for each of its shards. The controller notes each of them as a claim in
+// p.record, a Secret that it keeps for the resource.
 func (p *reconciliation) report(ctx context.Context, outcome error) error {
 	before := p.resource.DeepCopy()
 	status := &p.resource.Status
@@ -85,7 +91,9 @@ func (p *reconciliation) report(ctx context.Context, outcome error) error {
 		return nil
 	}
 
-	// The lock keeps this status off a later resource of the same name.
+	// The optimistic lock makes the patch fail if the resource has changed since it was read.
+	// Without it, this status could be written to a resource that was created again under the
+	// same name.
 	err := p.API.Status().Patch(ctx, p.resource, kube.MergeFromWithOptions(before, kube.MergeFromWithOptimisticLock{}))
 	if err != nil {
 		return kube.IgnoreNotFound(fmt.Errorf("write the status: %w", err))
@@ -126,8 +134,8 @@ func readiness(outcome error) metav1.Condition {
 	return c
 }
 
-// describe fills in all of the status but the condition Ready. If no replica has answered, the last
-// size and quota stay.
+// describe fills in all of the status but the condition Ready. If no replica of a keyspace has
+// answered, the status keeps the size and quota that it showed before.
 func (p *reconciliation) describe(status *v1alpha1.Status) {
 	// Remember the previous status of the main keyspace and of each shard, by keyspace name.
 	last := map[string]v1alpha1.KeyspaceStatus{status.Keyspace: status.KeyspaceStatus}
@@ -169,7 +177,8 @@ func (p *reconciliation) describe(status *v1alpha1.Status) {
 }
 
 // shownQuota formats a quota for the status. It uses binary units (8Gi), because scripts rely on
-// that form. It uses decimal units (8G) only if the spec gives this same quota in them.
+// that form. It uses decimal units (8G) only if the resource's spec, which p.wanted lists by
+// keyspace, has this same quota in decimal units.
 func (p *reconciliation) shownQuota(keyspace string, bytes int64) string {
 	format := resource.BinarySI
 	for _, w := range p.wanted() {

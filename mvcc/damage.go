@@ -14,12 +14,16 @@ import (
 	"flotilla/mvcc/internal/tree"
 )
 
-// A failed read is handled in two steps, so that a transient error costs no rebuild. The first step
-// only stops the machine, and marks the file as suspect in the Store. The node then reopens the
-// machine (flotilla.ErrReopen), and load reads the suspect node once more. If it is intact, the
-// machine continues from its file. If not, the file is set aside and the machine begins empty, so
-// the node restores its own snapshot and applies its log. Without a snapshot, it keeps reading the
-// file that was set aside, and repairs it (repair.go).
+// This file handles the failures of a keyspace's file. A failed read may be transient, and
+// rebuilding the file is expensive. So a failure is handled in two steps:
+//   - First the machine only stops, and the Store records its file as suspect. The machine's error
+//     has flotilla.ErrReopen, which asks the node to open the machine again.
+//   - When it is reopened, load reads the tree node that failed once more. If that is intact, the
+//     machine continues from its file.
+//
+// If the tree node is still damaged, the file is set aside and the machine begins empty. The host
+// then restores the machine from the replica's own snapshot, and applies its log. Without a
+// snapshot, the machine keeps reading the file that was set aside, and repairs it (repair.go).
 
 // fileError is an error of a file, in the form in which it leaves the package. It may reach a
 // tenant, so its text has no path of the server.
@@ -41,14 +45,19 @@ func (s *Store) hidePath(err error, sentinels ...error) error {
 	return &fileError{text: text, causes: append(sentinels, err)}
 }
 
-// classify turns an error of a file into one that the node acts on, and that lets a reader try
-// another replica. A lack of space or descriptors has the call repeated. Anything else has the
-// machine reopened. Errors that are not of a file pass unchanged.
+// classify turns an error of a file into a *flotilla.Error, whose code lets a reader try another
+// replica. Its cause tells the node what to do:
+//   - ErrNoSpace, for a lack of disk space or file descriptors: repeat the call later.
+//   - ErrReopen, for any other error of a file: open the machine again. If the file's content is
+//     damaged, the cause has ErrDamaged too.
+//
+// Errors that are not of a file pass unchanged.
 func (m *Machine) classify(err error) error {
 	code := flotilla.CodeStorage
 	sentinels := []error{flotilla.ErrReopen}
 	switch {
 	case err == nil || errors.As(err, new(*fileError)):
+		// There is no error, or it has been classified already.
 		return err
 	case fileutil.IsDiskFull(err) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE):
 		err = fmt.Errorf("%w: %w", flotilla.ErrNoSpace, err)
@@ -57,6 +66,7 @@ func (m *Machine) classify(err error) error {
 		code = flotilla.CodeQuarantined
 		sentinels = append(sentinels, flotilla.ErrDamaged)
 	case !errors.As(err, new(syscall.Errno)) && !errors.As(err, new(*fs.PathError)):
+		// The error does not come from the file system.
 		return err
 	}
 	return &flotilla.Error{Code: code, Group: m.group, Cause: m.store.hidePath(err, sentinels...)}
@@ -118,6 +128,8 @@ func (m *Machine) guardPanic(work string, f func() error) error {
 		return panicErr
 	}
 
+	// Stop the machine under the guard as well, because that may panic again. Notify the node only
+	// if this panic is the machine's first failure.
 	first := false
 	_ = o.Guard.Do(m.group, "closing the file", func() error {
 		m.mu.Lock()

@@ -1,10 +1,16 @@
 package mvcc
 
-// A sweep (the garbage collection of compacted history) only appends to the file, and the rewrite
-// after it needs space for a copy. On a disk that is nearly full, the sweep could use up that
-// space, so that a compaction would fill the disk permanently. On such a disk the rewrite takes the
-// place of the sweep, and leaves the compacted history out as it copies. That needs space only for
-// the data that stays.
+// After a compaction, disk space is normally freed in two steps. The sweep removes the compacted
+// history from the file's tree. The file is append-only, so the sweep makes it larger. The rewrite
+// then copies the live content to a new file, and needs space for that copy.
+//
+// On a disk that is nearly full, the sweep could use up the space that the rewrite needs, so that a
+// compaction would fill the disk permanently. On such a disk the rewrite takes the place of the
+// sweep, and leaves the compacted history out as it copies. That needs space only for the data
+// that stays.
+//
+// In this file, a goal is the compact revision up to which history is removed. m.plan has the ticks
+// at which the maintenance tasks are due, and m.stored describes the state in the file.
 
 // When disk space is low, a file is worth copying once its garbage exceeds 1/lowSpaceGarbageShare
 // of its content.
@@ -14,7 +20,8 @@ const lowSpaceGarbageShare = 4
 // While it is, files are rewritten for less garbage, so that deleting a part of a keyspace frees
 // space too.
 func (s *Store) Squeeze(lowSpace bool) {
-	// When the mode turns on, wake all machines, so that Tick looks at their garbage again.
+	// When the mode changes from off to on, wake all machines (touchLocked), so that Tick looks at
+	// their garbage again.
 	if s.lowSpace.Swap(lowSpace) || !lowSpace {
 		return
 	}
@@ -41,24 +48,29 @@ func (m *Machine) sweepByCopy(now int64) (goal int64) {
 		return 0
 	}
 
-	// Estimate the size of the copy from the share of the records that the compaction keeps.
+	// Estimate the size of the copy from the share of the file's records that the compaction keeps.
+	// All counts are bytes of records: written has all that were ever written, reclaimed those that
+	// compactions have made removable, and removed those that sweeps have removed so far.
 	live := v.data.Stored.Live
 	recordsKept := m.stored.written - m.stored.reclaimed
 	recordsInFile := max(m.stored.written-v.sweep.removed, 1)
 	keptBytes := int64(float64(live) * float64(recordsKept) / float64(recordsInFile))
 
-	// An ordinary sweep will do if a copy would free little, or if the disk has space for both a
-	// slice of the sweep, which writes at most the whole content again, and the copy after it.
+	// An ordinary sweep will do if a copy would free little. It will also do if the disk has space
+	// for twice the live content: once for a slice of the sweep, which at worst writes all of the
+	// content again, and once for the copy after it.
 	if m.fileBytes()-keptBytes <= keptBytes/lowSpaceGarbageShare || m.store.checkFreeSpace(2*live) == nil {
 		return 0
 	}
 
 	goal = plan.sweepGoal
 
-	// A copy at this goal has run out of space already, so only a later compaction can help.
+	// If a copy at this goal has run out of space already, aim at the latest compaction in the file
+	// instead, which may leave out more.
 	if goal <= plan.shortfall.goal {
 		goal = m.stored.Compacted
 	}
+	// If that is still the goal that failed, the failure may show that the estimate is too low.
 	if goal == plan.shortfall.goal {
 		keptBytes = max(keptBytes, plan.shortfall.bytes)
 	}
@@ -78,16 +90,21 @@ func (m *Machine) fileBytes() int64 {
 	return stored.Live + stored.Garbage()
 }
 
-// survivesSweep reports whether an entry of the file stays after a compaction at goal.
+// survivesSweep reports whether an entry of the file's tree stays after a compaction at goal. The
+// first byte of the entry's key names its table. Only three tables have history: that of the
+// records, which hold the values, and the two that index them by the client's key.
 func (d *draft) survivesSweep(key, value []byte, goal int64) bool {
 	switch key[0] {
 	case tableRecords:
 		return d.survives(readRecord(key, value), goal)
 	case tableKeys:
 		v := readVersion(value)
+		// This is the latest version of a key. It goes only if it is a deletion before goal.
 		return v.exists() || v.revision >= goal
-	case tableHistory: // its key may be a hash, so only the record shows which key it belongs to
+	case tableHistory:
 		v := readVersion(value)
+		// This is a replaced version of a key, which stays if its record does. Look the record up,
+		// because the entry may have only a hash of the client's key.
 		if v.revision > goal {
 			return true
 		}

@@ -23,17 +23,27 @@ const (
 	alarmCorrupt
 )
 
-// ownAlarm is the one that a keyspace raises and clears itself.
+// A keyspace may hold at most its quota of bytes. A command that does not fit is refused (admit),
+// and raises etcd's alarm NOSPACE. While that alarm is raised, every command that adds bytes is
+// refused. The keyspace clears the alarm automatically once a command has made space (updateAlarm).
+// Clients can also list, raise and clear alarms, in the name of any member (draft.alarm).
+//
+// The counters and the alarms are in head, the small part of a keyspace's state that is not in its
+// tree. A draft is the state that a command is changing.
+//
+// ownAlarm is the NOSPACE that a keyspace raises and clears itself. It names no member.
 var ownAlarm = state.Alarm{Type: alarmNoSpace}
 
-// size returns the bytes that count towards the quota: uncompacted records, leases, users
-// and roles.
+// size returns the bytes that count towards the quota: uncompacted records, leases, users and
+// roles. written counts the bytes of all records, and reclaimed those that compactions have freed.
 func (h *head) size() int64 {
 	return h.written - h.reclaimed + h.leases*leaseOverhead + h.authBytes
 }
 func (h *head) quota() int64     { return cmp.Or(h.Quota, mvccwire.DefaultQuota) }
 func (h *head) freeBytes() int64 { return h.quota() - h.size() }
 
+// summary returns the keyspace's statistics. Its SizeInUse leaves out the obsolete records that the
+// next compaction could free: replaced values, and deletions.
 func (h *head) summary() mvccwire.Summary {
 	return mvccwire.Summary{
 		Revision:     h.Revision,
@@ -79,8 +89,9 @@ func (h *head) admit(cost int64) error {
 	return nil
 }
 
-// updateAlarm raises NOSPACE after a command that did not fit, and clears it after one that has
-// made space.
+// updateAlarm runs after a command, whose error was outcome. freeBefore is what freeBytes returned
+// before the command. It raises NOSPACE if the command did not fit. It clears the keyspace's own
+// alarm if the command has freed bytes, and the keyspace is now below its quota.
 func (h *head) updateAlarm(freeBefore int64, outcome error) {
 	if outcome == mvccwire.ErrNoSpace && !h.alarmed(alarmNoSpace) {
 		h.raise(ownAlarm)
@@ -111,7 +122,8 @@ func (d *draft) alarm(action int64, a state.Alarm) error {
 		}
 		answer(a)
 	case alarmDeactivate:
-		// The keyspace's own alarm holds for every member, so it matches any member's id.
+		// A client names a member when it clears an alarm. The keyspace's own NOSPACE holds for
+		// every member, so clear that if the named member has no such alarm.
 		if d.disarm(a) || a.Type == alarmNoSpace && d.disarm(ownAlarm) {
 			answer(a)
 		}

@@ -16,25 +16,27 @@ const (
 
 // leadership is the state that only a leader has. It is zero in other roles.
 type leadership struct {
-	// recentCommit is what SetRecent was last told in this term.
+	// recentCommit is the commit index of a moment ago, as the host last gave it to SetRecent in
+	// this term. A learner that holds this index has caught up enough to be promoted.
 	recentCommit wire.Index
 	// termStart is the index of the empty entry that began the term. All entries from there on are
 	// of this term.
 	termStart wire.Index
 	// followers are all other members, by rising node id.
 	followers []progress.Follower
-	// removed lists the followers removed in this term, once per removal. The count is a node's
-	// incarnation. Appends and their replies carry it, so that a late reply of a removed replica is
-	// not credited to a new one on the same node.
+	// removed lists the followers removed in this term, once per removal. How often a node is in
+	// the list is its incarnation in the group (Follower.Life). Appends and their replies carry
+	// that number, so that a late reply of a removed replica is not credited to a new replica on
+	// the same node.
 	removed []wire.NodeID
 	// uncommitted is the sum of sizes of the entries from termStart on that are not committed.
 	uncommitted int
 	// sinceHeartbeat counts the ticks since the last heartbeats were sent.
 	sinceHeartbeat int32
-	// dirty is set if something may have to be sent. Ready checks it once, so many proposals share
-	// one append.
+	// dirty is set if something may have to be sent to the followers. Nothing is sent until the
+	// host calls Ready, so all proposals since the last Ready share one append.
 	dirty bool
-	// snapshots is the next Ready.NeedSnapshot.
+	// snapshots lists the followers that need a snapshot, for the next Ready.NeedSnapshot.
 	snapshots []SnapshotNeed
 	transfer  transfer
 
@@ -64,7 +66,9 @@ func (l *leadership) removals(n wire.NodeID) (times uint64) {
 	return times
 }
 
-// releaseUncommitted subtracts the newly committed entries in (from, to] from uncommitted.
+// releaseUncommitted subtracts the sizes of the newly committed entries in (from, to] from
+// uncommitted. These entries are still in memory, in log.tail, which begins after the index
+// tailOffset.
 func (l *leadership) releaseUncommitted(log *raftLog, from, to wire.Index) {
 	for i := max(from+1, l.termStart); i <= to; i++ {
 		l.uncommitted -= log.tail[i-log.tailOffset-1].Size()
@@ -83,8 +87,9 @@ func (c *Core) becomeLeader() {
 	c.setRole(Leader, c.self)
 	c.lead.termStart = c.log.last() + 1
 	c.syncFollowers()
-	// The leader of a rescue (rescue.go) first appends the entry that its caller gave. Nothing may
-	// be committed without that entry.
+	// A rescue forces an election in a group that has lost its quorum (rescue.go). Its leader first
+	// appends the entry that the caller of the rescue gave. Nothing may be committed without
+	// that entry.
 	if c.rescue != nil {
 		c.appendAsLeader(wire.EntryData, c.rescue.first)
 	}
@@ -146,14 +151,16 @@ func (c *Core) Propose(data []byte) (wire.Index, wire.Term, error) {
 		return 0, 0, c.deny(wire.CodeTooLarge, "proposal over the limit of an entry")
 	}
 	e := wire.Entry{Data: data}
+	// While nothing is uncommitted, accept a proposal even if it alone exceeds the limit.
 	if u := c.lead.uncommitted; u > 0 && u+e.Size() > c.cfg.MaxUncommittedBytes {
 		return 0, 0, c.deny(wire.CodeOverloaded, "too much is waiting to be committed")
 	}
 	return c.appendAsLeader(wire.EntryData, data), c.term, nil
 }
 
-// ProposeEmpty appends an empty entry. Once it is committed, the current commit index is on a
-// majority's disks. Refusals are those of Propose.
+// ProposeEmpty appends an empty entry. The appends that carry it also carry the current commit
+// index. So once the entry is committed, that index is on a majority's disks. Refusals are those of
+// Propose.
 func (c *Core) ProposeEmpty() (wire.Index, wire.Term, error) {
 	if err := c.checkCanPropose(); err != nil {
 		return 0, 0, err
@@ -231,8 +238,9 @@ func (c *Core) quorumActive() bool {
 	return c.quorumValue(1, active) == 1
 }
 
-// sendHeartbeats sends each follower the latest read round and the commit index, capped at what it
-// is known to hold.
+// sendHeartbeats sends each follower a heartbeat. It has the number of the latest read round (see
+// handleHeartbeatReply), and the commit index. That index is capped at Match, the last entry that
+// the follower is known to hold.
 func (c *Core) sendHeartbeats() {
 	c.lead.sinceHeartbeat = 0
 	for i := range c.lead.followers {
@@ -258,7 +266,9 @@ func (c *Core) handleHeartbeatReply(m wire.Message) error {
 
 	f.Heard()
 	if m.Context > f.Round() {
-		// The follower is late if a majority has answered this read round before it.
+		// This is the follower's first answer to this read round. It is late if a majority has
+		// answered the round before it. Core.Spare uses that to find heartbeats that are probably
+		// not needed.
 		f.Late = m.Context <= c.quorumValue(m.Context, (*progress.Follower).Round)
 	}
 
@@ -267,8 +277,9 @@ func (c *Core) handleHeartbeatReply(m wire.Message) error {
 	c.confirmReads()
 	f.Unfit = m.DeclinesLeadership()
 	if f.Unfit && c.lead.transfer.to == m.From && !c.unfit {
-		// The target of the leadership transfer has declined and will not campaign. Give the
-		// transfer up.
+		// The target of the leadership transfer wants to avoid the leadership (Unfit), and will not
+		// campaign. Give the transfer up. If this leader is unfit too, the target campaigns all the
+		// same, so the transfer goes on.
 		c.lead.transfer = transfer{}
 	}
 	// The follower's commit index may show that its snapshot has arrived.
@@ -280,8 +291,11 @@ func (c *Core) handleHeartbeatReply(m wire.Message) error {
 	// Alive records the reply. It reports whether appends are in flight and none was acknowledged
 	// since the last reply, so that they may be lost.
 	stalled := f.Alive()
-	// The follower lags in its commit index if that is below the last one sent to it (Told).
+	// The follower has missed a commit index if its own is below the last one sent to it (Told),
+	// although it holds those entries (Match).
 	behind := f.State() == progress.Replicate && m.Index < min(f.Told(), f.Match())
+	// An append without entries serves both cases. It carries the commit index, and its reply shows
+	// whether appends were lost.
 	if stalled || behind {
 		c.sendEmpty(f)
 	}

@@ -14,8 +14,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// markerFile marks a data directory that must be emptied and rejoin. It has one address per line,
-// the node's own first, then a line in the form of markedNode.
+// A node's data directory is superseded when the cluster does not accept it as that node's
+// directory. The node must then start over: it empties the directory, and joins the cluster again.
+// That takes three steps, between which it may crash:
+//   - MarkSuperseded writes markerFile into the directory.
+//   - At the next start, StartOver sees the file and deletes the data.
+//   - Unmark removes the file, once it is no longer needed.
+//
+// The file has what the node needs in order to join once its catalog is gone. Its first line is the
+// node's own address, and the following lines are the addresses of the other members. The last line
+// has the node's id and the cluster's name, in the format markedNode.
 const (
 	markerFile = "superseded"
 	markedNode = "node=%d@%s"
@@ -72,8 +80,9 @@ func MarkedNode(dir string) (wire.NodeID, string) {
 	return m.node, m.cluster
 }
 
-// StartOver empties paths if dir is marked, and returns the addresses from the marker file.
-// Otherwise it returns zero values. The marker file stays until Unmark, so the step is repeated
+// StartOver deletes the files and directories in paths if dir is marked. It then returns the
+// addresses from the marker file: this node's, and those of the other members. If dir is not
+// marked, it returns zero values. The marker file stays until Unmark, so the deletion is repeated
 // after a crash.
 func StartOver(dir string, paths ...string) (self string, members []string, err error) {
 	m, err := readMarker(dir)
@@ -123,8 +132,9 @@ func Unmark(dir string) error {
 	return errors.Join(err, fileutil.SyncDir(dir))
 }
 
-// CreateBase creates a joiner's log of group 0, which begins after the entry at index and term. It
-// drops all existing logs, because the cluster has admitted this directory as a new one.
+// CreateBase creates the log of group 0 on a node that joins a cluster. The log begins after the
+// entry at index and term. CreateBase drops all existing logs, because the cluster has admitted
+// this directory as a new one.
 func CreateBase(store Logs, index wire.Index, term wire.Term, members wire.Membership) error {
 	return replaceLogs(store, beginsAfter(Base{Group: wire.MetadataGroup, Index: index, Term: term}, members))
 }

@@ -10,13 +10,17 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// correctAddress changes the URLs or credentials of an existing link in two cases that the rest of
-// Follow refuses:
+// correctAddress is a step of Follow, the operation that makes a keyspace follow a source or
+// changes how it follows. A link's settings are the source's URLs, the directory of credentials,
+// and whether clients' writes are forwarded to the source (Forward). correctAddress changes the
+// settings of an existing link in two cases that the rest of Follow refuses:
 //   - The source is down, so the new settings cannot be checked.
-//   - The keyspace has switched, and its link still has to fence or watch the source.
+//   - The keyspace has switched: it has stopped following and takes writes itself. Its link still
+//     needs to reach the old source, to fence it against writes or to watch it.
 //
-// info and identifyErr are the result of identifying the source with the new settings. If handled
-// is false, neither case applies, and Follow carries on.
+// Follow has already tried to reach the source with the new settings. info is what the source said
+// about itself, and identifyErr is the error of that attempt. If handled is false, neither case
+// applies, and Follow carries on.
 //
 // Storing unchecked URLs does no harm, because the link checks the cluster id of every answer.
 func (m *Manager) correctAddress(
@@ -33,14 +37,14 @@ func (m *Manager) correctAddress(
 		[]source.Kind{source.Unreachable, source.NoLeader, source.Suspended},
 		source.KindOf(identifyErr),
 	)
-	// Leave to Follow a new keyspace, a new copy, and any error other than a source that is down.
+	// Three cases are left to Follow: the keyspace does not exist yet, the operator asks for a new
+	// copy (Anew), or the attempt has failed for another reason than a source that is down.
 	if !exists || o.Anew || identifyErr != nil && !sourceDown {
 		return none, false, nil
 	}
 
 	l, revision, err := m.node.ReadLink(ctx, id)
-	// A keyspace that has switched forwards nothing, so a different Forward is no change of
-	// its link.
+	// A keyspace that has switched forwards nothing, so ignore a requested change of Forward.
 	if !l.Follows() {
 		settings.Forward = l.Forward
 	}
@@ -48,12 +52,14 @@ func (m *Manager) correctAddress(
 	unchanged := slices.Equal(settings.Endpoints, l.Endpoints) &&
 		settings.Credentials == l.Credentials &&
 		settings.Forward == l.Forward
+		// Follow also handles a link that cannot be read, does not exist, or would not change.
 	if err != nil || l.State == linkwire.None || unchanged {
 		return none, false, nil
 	}
 
-	// The new URLs may lead to the same cluster, or to one that was restored from it for the
-	// same tenant.
+	// The new URLs still lead to the link's source if they reach the same cluster id. They also do
+	// if they reach a keyspace that was restored from the source, which has another cluster id but
+	// the same tenant id.
 	sameSource := info.ClusterID == l.ClusterID || sameTenant(info.Tenant, leaderStateOf(l).Tenant, l.ClusterID)
 	switchedFromIt := !l.Follows() && sameSource
 	if !sourceDown && !switchedFromIt {
@@ -80,8 +86,9 @@ func (m *Manager) correctAddress(
 	return flotilla.Imported{Group: id, Revision: revision, Notes: []string{note}}, true, err
 }
 
-// addressService changes a link's settings at its leader. Unlike configureService, it never has a
-// diverged copy replaced: while the source is down, that copy may be the only one.
+// addressService changes a link's settings at the keyspace's leader. configureService does that
+// too, but also has the keyspace copied anew if it has diverged from its source. addressService
+// never does, because the keyspace may have the only copy of the data while the source is down.
 var addressService = newLeaderService[linkwire.Source, peerrpc.None]("link.address")
 
 func (r *runner) serveAddress(ctx context.Context, wanted linkwire.Source) (peerrpc.None, error) {

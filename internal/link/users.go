@@ -10,30 +10,43 @@ import (
 	"flotilla/internal/tenant/fair"
 )
 
-// userMirror decides when the source's users and roles are copied. Only a snapshot has the password
-// hashes, so each copy costs the source a snapshot.
+// userMirror decides when the source's users and roles are copied to the keyspace that follows it.
+// Only a snapshot has the password hashes, so each copy costs the source a whole snapshot, and must
+// be rare.
 //
-// Normally a change of the source's Auth revision tells that a copy is due. Where that revision is
-// not known, as with etcd 3.4, the runner lists the users and roles to notice changes, and copies
-// them now and then for the passwords. The fields below serve that case.
+// Normally the source reports its Auth revision, which rises with each change of a user or role. A
+// copy is due when that revision differs from the one of the last copy.
+//
+// Some sources, such as etcd 3.4, cannot be asked for the revision (source.Auth.Known is false).
+// The link's runner then has two other means:
+//   - It asks the source for a list of its users and roles (source.Access), which is cheap. A copy
+//     is due if the list differs from the keyspace's own users and roles.
+//   - A list does not show a changed password, so the runner also copies at a fixed interval.
+//
+// The fields after gate serve these two means.
 type userMirror struct {
+	// gate lets only one call of refreshUsers run at a time.
 	gate *fair.Gate
-	// differing is the last list of users and roles that differed from the copy's, and listed is
-	// when the source was last asked for a list. Both belong to the holder of gate.
+	// differing is the source's last list of users and roles if that differed from the keyspace's,
+	// and is empty otherwise. listed is when the source was last asked for a list. Only the holder
+	// of gate may use these two.
 	differing source.Access
 	listed    time.Time
 	// copied is when this runner last took the users from a snapshot, in Unix milliseconds.
 	copied atomic.Int64
 }
 
-// reconcileUsers gives the copy the source's current users and roles. If the source has users and
-// shows no Auth revision, that always takes a snapshot.
+// reconcileUsers gives the keyspace the source's current users and roles. It passes ages of 0 to
+// refreshUsers, so no earlier list or copy counts as recent. If the source has users and shows no
+// Auth revision, it therefore always takes a snapshot.
 func (r *runner) reconcileUsers(ctx context.Context) error {
 	return r.withMember(ctx, func(ctx context.Context, member *source.Client) error {
 		return r.refreshUsers(ctx, member, 0, 0)
 	})
 }
 
+// mirrorUsers is the periodic form of refreshUsers, which spares the source frequent lists and
+// snapshots.
 func (r *runner) mirrorUsers(ctx context.Context, member *source.Client) error {
 	return r.refreshUsers(ctx, member, listUsersInterval, copyUsersInterval)
 }
@@ -50,7 +63,9 @@ func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAg
 
 	enabled := r.machine.Summary().AuthEnabled
 	listedRecently := time.Since(u.listed) < listAge
-	if enabled && listedRecently { // skip asking: it may take a failed login, which etcd logs
+	// While Auth is on, do not even ask for its state between two lists. Asking may take a failed
+	// login, which etcd logs.
+	if enabled && listedRecently {
 		return nil
 	}
 
@@ -59,8 +74,8 @@ func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAg
 	case err != nil:
 		return err
 	case auth.Enabled != enabled, auth.Known && max(auth.Revision, 1) != max(r.link().AuthRevision, 1):
-		// Auth was turned on or off, or its revision has changed. etcd's revision begins at 1, and
-		// a keyspace's at 0.
+		// Auth was turned on or off, or its revision has changed since the last copy. etcd's
+		// revision begins at 1, and a keyspace's at 0, so these two values count as equal.
 		return r.copyUsers(ctx, member, auth)
 	case auth.Known, listedRecently:
 		// Either the Auth revision shows that nothing has changed, or the next list is not due yet.
@@ -72,23 +87,25 @@ func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAg
 		return err
 	}
 
-	d, err := r.accessDifference(ctx, auth, access)
+	difference, err := r.accessDifference(ctx, auth, access)
 	if err != nil {
 		return err
 	}
 
 	// No list shows a changed password, so the users are stale once their last copy is copyAge old.
-	// The link's first snapshot counts as a copy too. Another node's clock may have noted its time,
-	// so the age can be negative.
+	// The link's first snapshot counts as a copy too, and Since, the time of the link's last change
+	// of state, stands for its time. Another node's clock may have set Since, so the age can be
+	// negative. Such an age says nothing, and counts as stale.
 	age := time.Since(time.UnixMilli(max(u.copied.Load(), r.link().Since)))
 	stale := len(access.Users) > 0 && (age >= copyAge || age < 0)
 	// From here on, access is the list to remember in u.differing: empty if nothing differs.
-	if d == nil {
+	if difference == nil {
 		access = source.Access{}
 	}
 
-	// Do not take a second snapshot for a difference that the first did not repair.
-	if stale || d != nil && !reflect.DeepEqual(access, u.differing) {
+	// Copy if the users are stale, or if they differ. But if the same list differed last time too,
+	// a snapshot has failed to repair that difference already, so do not take another for it.
+	if stale || difference != nil && !reflect.DeepEqual(access, u.differing) {
 		if err := r.copyUsers(ctx, member, auth); err != nil {
 			return err
 		}
@@ -97,7 +114,10 @@ func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAg
 	return nil
 }
 
+// copyUsers fetches a snapshot of the source, and commits its users and roles. before is the
+// source's state of Auth as it was read before the snapshot.
 func (r *runner) copyUsers(ctx context.Context, member *source.Client, before source.Auth) error {
+	// Wait for a slot, since the node fetches only a limited number of snapshots at a time.
 	if err := r.m.snapshots.Acquire(ctx, 1); err != nil {
 		return err
 	}

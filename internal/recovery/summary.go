@@ -15,12 +15,14 @@ const maxListedGroups = 10_000
 // groupList has the data groups of a node's catalog, by id.
 type groupList struct{ Groups []group }
 
+// group is a data group as one survivor knows it.
 type group struct {
 	ID   wire.GroupID
 	Name string
 	// Members are those of the catalog, or of the node's replica if they are newer.
 	Members wire.Membership
-	Lost    []wire.NodeID
+	// Lost are the members whose replicas the catalog lists as lost.
+	Lost []wire.NodeID
 }
 
 // groups lists the data groups in this node's catalog, each with the newest membership that the
@@ -38,19 +40,31 @@ func (s *Survivor) groups() (list groupList) {
 	return list
 }
 
-// summarize describes a planned or finished (done) recovery of group 0 for the operator: whose log
-// is kept, and which data groups have no quorum among the survivors. q names the lost nodes, and
-// reports has one report from each survivor.
+// summarize describes a recovery of group 0 for the operator. In a recovery, the operator declares
+// some nodes permanently lost, and the cluster goes on with the other nodes, the survivors. If
+// group 0 has lost its quorum, the most up-to-date log among the survivors is kept, and its node is
+// made leader by a forced election. Changes that only the lost nodes had are then gone.
+//
+// The summary says whose log is kept and up to which entry, and which data groups have no quorum
+// among the survivors.
+//
+// q names the lost nodes, and reports has one report from each survivor. done is false for the plan
+// of a recovery, and true after it has finished. at is the node that asks the survivors for
+// their groups.
 func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, done bool) (ops.Recovery, error) {
 	// all combines the reports. Its Node and its catalog fields are those of the survivor with the
 	// newest catalog.
 	all, survivors := merge(reports)
 	source := mostUpToDate(reports)
-	// The catalog records which nodes a recovery has shut out, but not whether that recovery had to
-	// force an election. If the record covers all nodes of q, assume that it had to, and thus that
-	// group 0 may have lost its last changes.
+	// Group 0 has kept its quorum if the operator allows for that case (WithQuorum), and the
+	// survivors are a majority of its voters. But they are also a majority after a forced election,
+	// which has removed the lost nodes. The catalog records which nodes a recovery has shut out
+	// (Recovery.Gone), but not whether it forced an election. So if that record covers all nodes of
+	// q, assume that it did, and thus that group 0 may have lost its last changes.
 	wasRescued := all.Recovery.Index > 0 && len(without(q.Nodes, all.Recovery.Gone)) == 0
 	keptQuorum := q.WithQuorum && isMajority(survivors, &all.Members) && !wasRescued
+	// Finalizes warns that the recovery raises the cluster's upgrade level: a forced election needs
+	// at least the level Numbered.
 	summary := ops.Recovery{
 		Done:       done,
 		Gone:       q.Nodes,
@@ -62,8 +76,9 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 		Unknown:    all.Unknown,
 		KeptQuorum: keptQuorum,
 	}
-	// After the recovery, the logs do not tell whose was kept. But the catalog has the index of the
-	// recovery's own entry, and what was kept ends just before that entry.
+	// After a forced election all logs are alike, so they do not show which survivor's log was
+	// kept. But the catalog has the index of the entry that the recovery appended, and the kept log
+	// ends just before that entry.
 	if done && !keptQuorum && all.Recovery.Index > 0 {
 		summary.Source = wire.NoNode
 		summary.KeptUpTo = all.Recovery.Index - 1
@@ -90,7 +105,8 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 
 	// Go through the groups of the newest catalog, by rising id, and see which still have a quorum.
 	for _, g := range lists[all.Node].Groups {
-		// Only keyspaces have names. Ids from FirstFree on were given out after the recovery.
+		// Find the last keyspace that was created before the recovery. Only keyspaces have names.
+		// FirstFree is the first id that was given out after the recovery, or 0 if there is none.
 		if g.Name != "" && (summary.FirstFree == 0 || g.ID < summary.FirstFree) {
 			summary.NewestKeyspace = g.Name
 		}

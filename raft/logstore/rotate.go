@@ -19,13 +19,18 @@ type prepareResult struct {
 	err  error
 }
 
-// housekeeper does the slow work on segments in the background, so that commits need not wait. A
-// segment goes through these stages:
+// housekeeper does the slow work on segments in the background, so that commits need not wait. The
+// log is a series of segments. Each is a bbolt file, with a journal file that takes the writes
+// first. When the segment that takes the commits is full, the log rotates: it goes on in the next
+// segment. A segment goes through these stages:
 //
 //   - prepared: its empty files exist. This happens when the active segment is half full.
 //   - active: a commit has rotated to it, and all commits go there.
 //   - sealed: the next segment has taken over. Its journal is flushed and removed.
 //   - unlinked: it was the oldest and held no live entry, so its files are removed.
+//
+// Readers reach a segment through its source, which is the open file with a count of its users. The
+// store is one of these users, until it retires the source. The last user closes the file.
 //
 // The fields belong to the committing goroutine.
 type housekeeper struct {
@@ -123,8 +128,8 @@ func (h *housekeeper) collect(s *Store) error {
 }
 
 // rotationTarget returns the prepared segment if the coming commit should rotate to it, and
-// otherwise nil. That segment stays the spare until switchTo, because its first commit may still be
-// refused.
+// otherwise nil. The segment stays in h.prepared until switchTo, because its first commit may still
+// be refused.
 func (h *housekeeper) rotationTarget(s *Store) (*segment, error) {
 	w := &s.writer
 	if w.segment == nil {
@@ -139,8 +144,9 @@ func (h *housekeeper) rotationTarget(s *Store) (*segment, error) {
 		return nil, nil
 	}
 
-	// Take the result of the preparation if it is ready. At twice the intended size, wait for it:
-	// the active file must not outgrow bbolt's memory map.
+	// If a rotation is due, take the result of the preparation if that is ready, and otherwise let
+	// the active file grow. Once the file has twice the intended size, wait for the result: the
+	// file must not outgrow bbolt's memory map.
 	if due && (len(h.ready) > 0 || size >= 2*rotateBytes) {
 		_ = h.collect(s) // on failure keep the active file; collect has emitted an event
 	}
@@ -177,7 +183,8 @@ func (h *housekeeper) stop(s *Store) error {
 		return nil
 	}
 	err := h.prepared.source.active.close()
-	// After a halt the file stays, because it may hold the commit that failed.
+	// If the store has halted after a failed write (Fenced), the file stays. It may hold the commit
+	// that failed.
 	if s.Fenced() == nil {
 		err = errors.Join(
 			err,
@@ -216,8 +223,8 @@ func (s *Store) switchTo(next *segment) {
 	}
 }
 
-// seal flushes the rest of a segment's journal to bbolt, switches its reads from bbolt to preads,
-// and truncates the file's unused end.
+// seal flushes the rest of a segment's journal to its bbolt file, and truncates the file's unused
+// end. From then on, readers read the file directly (with pread), and not through bbolt.
 func (s *Store) seal(seg *segment, a *activeSegment) {
 	var file *sealed
 	err := a.finish()
@@ -228,7 +235,7 @@ func (s *Store) seal(seg *segment, a *activeSegment) {
 		return
 	}
 	if err == nil {
-		// Build the table of where each blob is in the file.
+		// Build the table of where each blob, the records of one commit, is in the file.
 		err = file.locate(seg.base)
 		if err != nil {
 			err = errors.Join(err, file.Close())
@@ -265,11 +272,12 @@ func cutToLength(path string, size int64) error {
 }
 
 // unlinkUnneeded removes the oldest segments that hold no live entry, and returns their number. It
-// never leaves a gap, so the rest can be replayed from its first state records.
+// stops at the first segment that is still needed. So the remaining segments have no gap, and a
+// restart can replay them in order.
 func (s *Store) unlinkUnneeded() int {
 	w := &s.writer
 	n := 0
-	// counts has the number of index spans that point into each segment. The newest segment
+	// counts says how many runs of live entries lie in each segment. The newest segment
 	// always stays.
 	for n < len(w.oldestFirst)-1 && w.counts[w.oldestFirst[n].num] == 0 {
 		n++
@@ -306,7 +314,7 @@ func (s *Store) unlink(unneeded []*segment, sources []*source) {
 			errs = append(errs, removeIfExists(s.opts.files, journalPath(seg.path)))
 		}
 	}
-	if err := errors.Join(errs...); err != nil { // the next start removes them
+	if err := errors.Join(errs...); err != nil { // the next start removes the files
 		s.opts.Events(HousekeepingFailed{What: "remove old log segments", Err: err})
 	}
 }

@@ -28,9 +28,12 @@ type Options struct {
 	// CacheBytes has no effect: the store holds only the journal's backlog in memory.
 	CacheBytes int
 	// ReserveBytes is the free disk space below which entries are refused with wire.ErrNoSpace.
-	// Those of a group that is being closed and empty ones need only half of it, those of group 0
-	// three eighths, and updates without entries a quarter. Default 64 MiB; a negative value
-	// disables the check.
+	// Some writes may use a part of this reserve, and are refused only below a fraction of it:
+	//   - a half, for empty entries and the entries of a group that is being closed;
+	//   - three eighths, for the entries of group 0;
+	//   - a quarter, for updates without entries.
+	//
+	// Default 64 MiB; a negative value disables the check.
 	ReserveBytes int64
 	// FreeBytes returns the free space of Dir. Default: what the operating system says.
 	FreeBytes func(dir string) (int64, error)
@@ -129,10 +132,12 @@ type writer struct {
 	last    uint32   // highest segment number given out
 	// counts says how many spans, which are runs of live entries, lie in each segment. oldestFirst
 	// has the segments from oldest to active.
-	counts          spanCounts
-	oldestFirst     []*segment
+	counts      spanCounts
+	oldestFirst []*segment
+	// drain is set while the live entries of the oldest segment are being copied to the active one,
+	// so that the oldest can be removed.
 	drain           *drainState
-	hasDamagedLinks bool // there may be files that were set aside
+	hasDamagedLinks bool // hard links may still preserve damaged files
 	lowSpace        bool // entries are being refused for lack of space
 	// reclaiming says that Reclaim wants the oldest file removed, however many of its entries
 	// are live.
@@ -175,7 +180,8 @@ func Open(o Options) (*Store, error) {
 	return s, nil
 }
 
-// load replays the directory, removes leftovers and has the next file prepared.
+// load reads all segments in the directory to rebuild the index (the replay). It then removes the
+// files that hold nothing of use, and has the file for the first commit prepared.
 func (s *Store) load() error {
 	r := newReplay(s.opts.files, func(c Corrupted) { s.opts.Events(c) })
 	last, err := r.replayDir(s.opts.Dir)
@@ -189,10 +195,10 @@ func (s *Store) load() error {
 	case err != nil:
 		return err
 	case r.broken != nil:
-		// The newest file is unreadable. Like damage that may concern any group, below, that fails
-		// the start.
+		// The newest file is unreadable, so any group may have lost its last writes.
 		return r.broken
 	case r.allSuspect != nil:
+		// A record is lost, and it is not known to which group it belonged.
 		return r.allSuspect
 	}
 
@@ -219,7 +225,9 @@ func (s *Store) load() error {
 		shapes:      map[wire.GroupID]Shape{},
 	}
 	s.commits.Store(s.writer.next - 1)
-	// An earlier process may have set files aside, so removeDamagedLinks must look for them.
+	// When damage quarantines a group, hard links preserve the log's files until no group is
+	// quarantined any more. An earlier process may have made such links, so removeDamagedLinks must
+	// look for them.
 	s.writer.hasDamagedLinks = true
 	if r.newlyQuarantined {
 		s.linkDamagedFiles(r.segments)
@@ -232,9 +240,10 @@ func (s *Store) load() error {
 	return nil
 }
 
-// resync makes the last writes durable before Open exposes them. A killed process may have left a
-// meta page, or the last record of a journal, only in the page cache. After a failed sync Linux
-// even marks the pages clean, so they are rewritten as well as synced.
+// resync makes the last writes durable before Open exposes them. A killed process may have left two
+// things only in the page cache: a meta page, with which bbolt commits a transaction, and the last
+// record of a journal. After a failed sync Linux even marks the pages clean, so they are rewritten
+// as well as synced.
 //
 // The directory is synced too. The removal of a bbolt file must be durable before Open removes its
 // journal.
@@ -247,6 +256,7 @@ func (s *Store) resync(segments []*segment) (err error) {
 		if newest || file.journal != nil {
 			err = s.opts.files.resync(seg.path, file.MetaAt(), boltfile.PageSize)
 		}
+		// journalled are the journal's records that the bbolt file lacks.
 		if n := len(file.journalled); err == nil && newest && n > 0 {
 			last := file.journalled[n-1]
 			err = s.opts.files.resync(journalPath(seg.path), last.Off, journal.Room(last.Len))
@@ -314,8 +324,9 @@ func (s *Store) Close() error {
 	return errors.Join(s.housekeeper.stop(s), s.finishActive(), s.closeSources(), s.lock.Close())
 }
 
-// finishActive empties the journal into bbolt, and truncates the unused end of the file. On a full
-// disk the journal stays.
+// finishActive moves the blobs of the active segment's journal into its bbolt file, and truncates
+// the unused end of that file. On a full disk the journal stays. It writes nothing if the store has
+// halted, which Fenced reports.
 func (s *Store) finishActive() error {
 	if s.writer.segment == nil || s.Fenced() != nil {
 		return nil
@@ -330,7 +341,8 @@ func (s *Store) finishActive() error {
 	return cutToLength(a.path, a.size())
 }
 
-// closeSources retires every file and waits until the last reader has released it.
+// closeSources gives up the store's own hold on the open file (source) of every segment. It waits
+// until the last reader has released each file, which closes it.
 func (s *Store) closeSources() error {
 	s.mu.Lock()
 	var sources []*source

@@ -17,8 +17,17 @@ var (
 	errNoneElected = status.Error(codes.Unknown, "election: no leader")
 )
 
-// campaign serves Campaign. An election is a lock (lock.go) whose key has a value: the candidate
-// with the oldest key under the election's name is its leader.
+// campaign serves Campaign, which returns when the caller has become the leader of an election.
+//
+// This file is etcd's Election service, with which clients choose a leader among themselves. That
+// has nothing to do with Raft's leader. An election is a lock (lock.go) whose keys have values.
+// Each candidate puts a key under the election's name, attached to a lease, and the candidate with
+// the oldest key is the leader. It stays the leader until its key is deleted, because it resigns or
+// its lease ends. The value of its key is what it announces to the observers.
+//
+// The calls are carried out as ordinary transactions on these keys (transact). Requests with the
+// same fields share a reader: readCampaign also reads those of Leader and Observe, and readProclaim
+// that of Resign.
 func (c *call) campaign(request []byte) (encoded, error) {
 	r, err := readCampaign(request)
 	if err != nil {
@@ -71,7 +80,8 @@ func (c *call) elected(request []byte) (encoded, error) {
 	return c.responseWith(result.revision, etcdfield.LeaderResponseKv, kv), err
 }
 
-// observe serves Observe: it streams the values of one leader after the other.
+// observe serves Observe: it streams the leader's key each time that its value changes, and goes on
+// with the next leader when the key is deleted.
 func (c *call) observe() error {
 	request, err := c.recvRequest()
 	if err != nil {
@@ -89,8 +99,9 @@ func (c *call) observe() error {
 func (c *call) observeOne(name []byte) error {
 	keyRange := oldestLockKey(name)
 	result, err := c.transact(nil, rangeOp(keyRange))
-	// Check the right as for a watch. That makes the stream end if it relies on the keyspace being
-	// open, and the keyspace is closed.
+	// An anonymous caller may be admitted only because the operator has opened the keyspace to
+	// everyone. permit records such an admission, as it does for a watch, so that the stream ends
+	// if the operator closes the keyspace.
 	if err == nil && c.conn.isAnonymous() {
 		_, err = c.permit(mvccwire.NeedRead, keyRange.Key, keyRange.RangeEnd)
 	}
@@ -98,6 +109,7 @@ func (c *call) observeOne(name []byte) error {
 		return err
 	}
 
+	// leader is the key of the present leader, or empty while there is none.
 	var leader string
 	if len(result.found) > 0 {
 		leader = string(result.found[0].Key)
@@ -113,8 +125,8 @@ func (c *call) observeOne(name []byte) error {
 	request := watch.Request{Key: keyRange.Key, End: keyRange.RangeEnd, Start: result.revision + 1}
 	return c.watchUntil(request, func(e watch.Event) (bool, error) {
 		switch {
-		// Ignore the other candidates. While there is no leader, the first key that is put
-		// becomes it.
+		// Ignore the keys of the other candidates. While there is no leader, this case does not
+		// apply, and the first key that is put becomes the leader's below.
 		case leader != "" && leader != string(e.Key):
 			return false, nil
 		case e.Deleted:

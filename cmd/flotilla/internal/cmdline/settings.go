@@ -39,8 +39,13 @@ type Setting struct {
 	overridden []string // values on the command line that a later one replaced
 }
 
-// Settings are the resolved flags and arguments of one command. The typed readers collect errors,
-// so that one run reports all of them: read everything, then ask Err.
+// Settings are the resolved flags and arguments of one command. Each flag takes its value from the
+// first of these that has one: the command line, the environment, the configuration file, and the
+// default.
+//
+// The values are kept as text. Methods such as Number, Duration and On parse them. These methods
+// return no error, but record it, so that one run reports all mistakes. So a command reads all its
+// settings first, and then calls Err.
 type Settings struct {
 	// Command is the command's path, like "kv put".
 	Command string
@@ -66,7 +71,9 @@ func Text(name, value, usage string) cli.Flag {
 	return f
 }
 
-// Toggle declares a flag without a value.
+// Toggle declares a flag without a value. The help names its environment variable, unless the flag
+// is in the list dangerous: such a flag overrides a safety check or gives up data, and the
+// environment cannot turn it on.
 func Toggle(name, usage string) cli.Flag {
 	if !slices.Contains(dangerous, name) {
 		usage += " [$" + EnvName(name) + "]"
@@ -119,7 +126,8 @@ func resolve(c *cli.Context) (*Settings, error) {
 		return nil, err
 	}
 
-	// Run has taken the flags off the command line, and passes them in the context.
+	// Run, the package's entry point, has taken the flags off the command line itself. It passes
+	// their values in the context.
 	given, _ := c.Context.Value(typedFlagsKey{}).(typedFlags)
 	var file configFile
 	if f := flagNamed(c.Command.Flags, "config"); f != nil {
@@ -219,6 +227,7 @@ func (s *Settings) Warn(text string) { fmt.Fprintln(s.context.App.ErrWriter, "fl
 // Warnings describes the input that the command ignores: overridden values of flags, and variables
 // that no command reads.
 func (s *Settings) Warnings() []string {
+	// Only these two commands read a node's configuration. They also warn about etcd's variables.
 	ofNode := s.Command == "serve" || s.Command == "config print"
 	warnings := strayVariables(s.context.App, os.Environ(), ofNode)
 	if ofNode {

@@ -96,13 +96,22 @@ func readLinkSource(s *cmdline.Settings) func(ops.Source) ops.Source {
 }
 
 // keyspaceFollow creates a keyspace that follows a source, or changes the link of an existing one.
+// It reads the present link, applies the given flags to its settings, and sends the result to the
+// cluster. If that would discard data or change who may write, it first asks for confirmation.
+//
+// The link's state decides what the command means:
+//   - While the keyspace follows, it changes the settings.
+//   - If the keyspace has diverged from its source, it replaces the data by a new copy.
+//   - If the keyspace has switched, the link only keeps the old source fenced, and the command
+//     changes how it reaches that source. But if another keyspace has in turn taken over from this
+//     one, --from makes this one follow again.
 func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := shell.ReadKeyspaceNames(s, 1)[0]
 	withFlags := readLinkSource(s)
 	quota := shell.ReadQuota(s)
 	yes := s.On("yes")
-	// Ignore FLOTILLA_ANEW. It is meant for "backup configure --anew", and must not discard a
-	// copy here.
+	// Ignore a value that is inherited from the environment. FLOTILLA_ANEW is meant for "backup
+	// configure --anew", and must not discard a copy here.
 	anew := s.On("anew") && !s.Inherited(s.Find("anew"))
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		// Start from the present link. was is zero if the keyspace does not exist yet (ErrNotFound)
@@ -117,7 +126,9 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			Quota:    quota,
 			Anew:     anew,
 		}
-		// A keyspace that has switched follows nothing, but may get new credentials for its fence.
+		// A keyspace is not a follower if it has no link (State is empty), or has switched. Without
+		// --from, the command refuses such a keyspace, except to give a switched one new
+		// credentials, with which it keeps its old source fenced.
 		exists := err == nil
 		notFollower := was.State == "" || switched && !s.Given("credentials")
 		switch {
@@ -133,13 +144,16 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		}
 
 		var followed ops.Followed
+		// loss is what the confirmation shows: Rights says who gains or loses access, and Costs
+		// which data is given up.
 		loss := shell.Loss{
 			Question: "Go on?",
 			Rights:   effectsOfForwarding(name, was, q.Source),
 			Yes:      yes,
 		}
-		// Say if certificates of an earlier keyspace of this name still open it. Leave out the
-		// advice to revoke them, because clients that return to this site need them.
+		// Warn if the certificates of a deleted keyspace of this name would open the new one.
+		// ForReturningClients leaves out the advice to revoke them, because clients that move back
+		// from the source to this cluster need them.
 		for _, warning := range c.ReusedNames(sh, yes, name) {
 			loss.Rights = append(loss.Rights, ops.ForReturningClients(warning))
 		}
@@ -161,9 +175,8 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		if err != nil {
 			return err
 		}
-		// The keyspace had switched before this command. It may since have been fenced itself, and
-		// the command may then have made it a follower again. Ask which it is, to print the
-		// right result.
+		// If the keyspace had switched before this command, it either still has, or the command has
+		// made it a follower again. Ask which it is, to print the right result.
 		if switched {
 			now, err := ops.ShowLink.Call(c.BaseCtx, c, ops.KeyspaceRequest{Keyspace: name})
 			switched = err != nil || now.State == was.State

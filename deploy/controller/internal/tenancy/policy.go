@@ -16,8 +16,10 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// policy is what the operator allows the namespaces. It is immutable.
+// policy is what the cluster's operator allows each namespace of Kubernetes to ask for in its
+// resources. It comes from a YAML file (parsePolicy), and is immutable.
 type policy struct {
+	// fallback applies to each namespace that is not in namespaces.
 	fallback   namespaceLimits
 	namespaces map[string]namespaceLimits
 }
@@ -25,14 +27,16 @@ type policy struct {
 // namespaceLimits is what one namespace may have.
 type namespaceLimits struct {
 	keyspaces int
-	// storageBytes bounds the sum of quota times replicas.
+	// storageBytes bounds the sum, over the namespace's keyspaces, of quota times replicas.
 	storageBytes int64
 	// quotaBytes bounds the quota of one keyspace, unless it is 0.
 	quotaBytes int64
-	// adopt has the names that spec.existingKeyspace may give.
+	// adopt has the names of the existing keyspaces that a resource may take over, by naming one in
+	// spec.existingKeyspace.
 	adopt []string
-	// reclaim lets a resource adopt a keyspace that has its derived name and no record, as after
-	// the loss of Kubernetes.
+	// reclaim lets a resource take back a keyspace that the controller has no record of, if the
+	// keyspace has the name that is derived from the resource. That is needed when the Kubernetes
+	// cluster was lost, and the controller's records with it.
 	reclaim bool
 	// trust has the fingerprints of the CAs that spec.trust may give.
 	trust []string
@@ -48,7 +52,8 @@ type policyEntry struct {
 	Trust     []string        `json:"trust"`
 }
 
-// readPolicy returns the built-in limits if path is empty.
+// readPolicy reads the policy from the file at path. It returns the built-in limits if path
+// is empty.
 func readPolicy(path string) (p policy, err error) {
 	var text string
 	if path != "" {
@@ -108,7 +113,7 @@ func (e policyEntry) over(base namespaceLimits) (namespaceLimits, error) {
 		if size.CmpInt64(math.MaxInt64) < 0 { // a huge size stands for no limit
 			base.storageBytes = size.Value()
 		}
-		base.quotaBytes = 0 // the inherited quota was chosen for other storage
+		base.quotaBytes = 0 // an inherited quota was chosen to suit the inherited storage
 	}
 
 	if e.Quota != "" {

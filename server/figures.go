@@ -72,11 +72,11 @@ func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
 	return &st
 }
 
-// httpStatus is the answer to /v1/status: a status, plus what a reader cannot derive from it once
-// the parameters have cut its lists short.
+// httpStatus is the answer to /v1/status. The request's parameters may cut the status's lists
+// short. The other fields have what the client could then no longer work out from those lists.
 type httpStatus struct {
 	protocol.Status
-	// Overview is nil without ?causes.
+	// Overview groups the findings by their causes. It is nil without the parameter ?causes.
 	*causes.Overview
 	// Matches counts the keyspaces that ?name has kept.
 	Matches int `json:"keyspaces_matched,omitzero"`
@@ -101,9 +101,9 @@ func groupNamesIn(st *protocol.Status) (names map[wire.GroupID]string) {
 }
 
 // chooseKeyspaces applies the parameters of /v1/status to a list, which it does not change. It
-// filters by ?name, orders by ?sort, skips ?offset entries and keeps ?keyspaces of them. Without
-// ?sort, a limited list has the troubled keyspaces first. matches is how many passed the filter,
-// and 0 without ?name.
+// filters by ?name, orders by ?sort, skips ?offset entries and keeps as many as ?keyspaces says.
+// With ?keyspaces but without ?sort, the keyspaces that need attention come first. matches is how
+// many passed the filter, and 0 without ?name.
 func chooseKeyspaces(
 	list []protocol.KeyspaceStatus,
 	query url.Values,
@@ -147,8 +147,8 @@ func chooseKeyspaces(
 	return list[:min(len(list), int(limit))], matches, nil
 }
 
-// narrowToKeyspace returns st with only the keyspace of this name and its group, or with none. The
-// keyspace has its history.
+// narrowToKeyspace returns st with only the keyspace of this name and its group. Both lists are
+// empty if there is no such keyspace. It also fills in the keyspace's History.
 func (s *Server) narrowToKeyspace(ctx context.Context, st protocol.Status, name string) protocol.Status {
 	i := slices.IndexFunc(st.Keyspaces, func(k protocol.KeyspaceStatus) bool {
 		return k.Name == name

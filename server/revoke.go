@@ -25,9 +25,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file denies access at the native port and at HTTP to callers whose certificate is revoked. A
-// node that has been cut off from the cluster for too long cannot know of new revocations, so it
-// stops serving data (ADR 0025).
+// This file denies access at the native port and at HTTP to callers whose certificate is revoked,
+// and has the operations that manage revocations.
+//
+// Revocations are stored in the catalog, and each node checks certificates against its own copy. A
+// node that is cut off from the cluster cannot know of new revocations. So s.contact keeps
+// confirming that the catalog is current. If that has failed for too long, the node has "lost
+// contact", and stops serving data (ADR 0025).
 
 // watchAccess begins the work that keeps a node's ports from serving callers who have lost
 // their access.
@@ -44,6 +48,8 @@ func (s *Server) watchAccess(host *flotilla.Host) {
 			return err
 		},
 	}
+	// A node is provisional if it has started without group 0. It must not gain a new grace period
+	// with each restart.
 	s.contact.Provisional = host.Provisional
 	s.tasks.Go(func() { s.contact.Run(s.ctx) })
 	s.tasks.Go(func() {
@@ -97,7 +103,7 @@ func leafOf(state *tls.ConnectionState) *x509.Certificate {
 	return state.PeerCertificates[0]
 }
 
-// permitCertificate refuses an HTTP request whose certificate was revoked, or has ended since the
+// permitCertificate refuses an HTTP request whose certificate was revoked, or has expired since the
 // handshake.
 func (s *Server) permitCertificate(r *http.Request) *wire.Error {
 	leaf := leafOf(r.TLS)
@@ -120,9 +126,11 @@ func (s *Server) requireContact() *wire.Error {
 	return nil
 }
 
-// needsContact reports whether q is refused at a node that is cut off (Server.requireContact). An
-// operator needs the status of such a node, and an administrator may have to rescue its data. A
-// change of the cluster fails there anyway.
+// needsContact reports whether q is refused at a node that has lost contact
+// (Server.requireContact). Two kinds of requests are exempt. An operator needs the status of such a
+// node, including the operations for StatusReaders. And an administrator, who has all rights, may
+// have to rescue its data. Exempting an administrator's changes of the cluster does no harm,
+// because they fail there anyway.
 func (c *clientConn) needsContact(q *protocol.Request) bool {
 	switch q.Kind {
 	case protocol.KindStatus, protocol.KindReport, protocol.KindSurvey, protocol.KindRoutes:
@@ -172,8 +180,8 @@ func repeatRevocation(ctx context.Context, t *task, q ops.RevocationRequest) (op
 	return ops.None{}, t.host().Admin().RepeatRevocation(ctx, r)
 }
 
-// revokesItself reports whether t would revoke the certificate that has asked for it. Its holder
-// would not even get the answer.
+// revokesItself reports whether t would revoke the certificate of its own caller, who would then
+// not even get the answer.
 func (t *task) revokesItself() bool {
 	if t.admin.Op != protocol.OpRevoke || t.conn.leaf == nil {
 		return false
@@ -185,8 +193,8 @@ func (t *task) revokesItself() bool {
 func listRevocations(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	var list []catalog.Revocation
 	var err error
-	// The text "only NAME..." allows the revocations of deleted keyspaces to be left out, except
-	// for those named.
+	// If the request's text is "only NAME...", the revocations of deleted keyspaces may be left
+	// out, except for the named ones.
 	if words := strings.Fields(t.admin.Text); len(words) > 0 && words[0] == "only" {
 		list, err = t.host().Admin().RevocationsInUse(ctx, words[1:]...)
 	} else {
@@ -219,8 +227,9 @@ func listRevokedNames(ctx context.Context, t *task, q ops.RevokedNamesRequest) (
 	}, nil
 }
 
-// confirmCatalog needs a leader of group 0. Without one, the newest change may be known only to
-// nodes that are out of reach.
+// confirmCatalog brings this node's catalog up to date, and returns the nodes that do not confirm
+// that theirs is as new. It insists on a leader of group 0 (Strict). Without one, the newest change
+// may be known only to nodes that are out of reach.
 func confirmCatalog(ctx context.Context, t *task, _ ops.None) (ops.Confirmation, error) {
 	if err := t.conn.server.contact.CatchUp(catalogsync.Strict(ctx)); err != nil {
 		return ops.Confirmation{}, err
@@ -230,12 +239,14 @@ func confirmCatalog(ctx context.Context, t *task, _ ops.None) (ops.Confirmation,
 	return ops.Confirmation{Unconfirmed: catalogsync.Unconfirmed(ctx, t.host(), t.host().View())}, nil
 }
 
-// accessFindings names the keyspaces that are suspended, and what a restore has not brought back.
-// It also says if the node has stopped serving because it has lost contact with the cluster.
+// accessFindings names the keyspaces that are suspended, and the protections that a restore of the
+// cluster has not brought back (carry.Reports). It also says if the node has stopped serving
+// because it has lost contact with the cluster.
 func (s *Server) accessFindings(self wire.NodeID) (list []protocol.Finding) {
 	var suspended []string
 	for g := range s.view().Live() {
-		// Skip the keyspaces that a restore has set aside, which are always suspended.
+		// Skip the keyspaces that a restore has set aside, which have a time of deletion in Until.
+		// It is normal for them to be suspended.
 		if g.Access.Suspended && g.Until == 0 {
 			suspended = append(suspended, g.Name)
 		}

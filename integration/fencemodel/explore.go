@@ -15,8 +15,17 @@ import (
 // order of steps within these bounds.
 //
 // The model has three nodes and the committed log of group 0. A "bump" is the entry with which a
-// new leader raises the epoch. Each node has a disk with the entries that it has applied, and a
-// fence in memory that admits or refuses frames by the epochs in their stamps.
+// new leader raises the epoch. Each node has a disk, with its applied index and the epoch at that
+// index. It also has a fence in memory.
+//
+// Every frame between nodes carries a stamp with two epochs of its sender: the highest that it has
+// heard of (Observed), and the one that it has applied (Applied). A fence admits a frame only if
+// Observed is at least the receiver's applied epoch. It grants "authority", which a forwarded
+// request needs, only if Applied is too.
+//
+// A state of the model holds each node's fence as a plain stamp, so that states can be compared.
+// s.fence makes a real fence from that stamp, with the product's own Code. A step works on that
+// fence, and stores its new stamp.
 type World struct {
 	// Terms is the number of elections of group 0, Entries the number of its committed entries, and
 	// Crashes the number of restarts.
@@ -157,7 +166,8 @@ func (x *walk) save(n int) {
 			after.Epoch, s.log[i-1].term, command.Term)
 	}
 
-	// There are three successors: a crash in the transaction, a crash after it, and no crash.
+	// There are three successors: a crash in the transaction, a crash after it, and no crash. With
+	// true as its last argument, Save returns what a crash at the worst moment leaves on disk.
 	torn := s
 	torn.nodes[n].disk = x.code.Save(before, command, true)
 	x.crash(torn, n, "node %v crashes while it saves entry %d", before, command.Index)
@@ -171,7 +181,8 @@ func (x *walk) save(n int) {
 
 func (x *walk) restart(n int) { x.crash(x.at, n, "node %v crashes", x.at.nodes[n].disk) }
 
-// crash starts node n again from its disk in s.
+// crash adds the successor in which node n of s crashes, and starts again from its disk. It does
+// nothing if the World's crashes are used up.
 func (x *walk) crash(s state, n int, format string, args ...any) {
 	if s.crashes == x.Crashes {
 		return
@@ -259,7 +270,7 @@ func (x *walk) checkResync(n int) {
 // happen. A forger goes on forging. The leader's log has all entries, so the leader may be the node
 // that has applied least or the one that has applied most.
 func (x *walk) quiesce() {
-	// The nodes are sorted by their applied index.
+	// The nodes are sorted by their applied index, so those two are the first and the last.
 	for _, lead := range []int{0, nodes - 1} {
 		x.follow(x.at, lead)
 	}
@@ -273,6 +284,8 @@ func (x *walk) follow(s state, leader int) {
 		fences[n] = s.fence(x.code, n)
 	}
 
+	// Allow two rounds for each entry, because a node whose frame is refused learns the epoch in
+	// one round, and is admitted in the next. Two more rounds follow the last entry.
 	for range 2 + 2*x.Entries {
 		for n, f := range fences {
 			if x.Forger {

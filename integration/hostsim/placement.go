@@ -12,13 +12,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Placement is the part of a plan about zones, dead nodes and skewed load. It needs Managed.
+// Placement is the part of a plan about zones, dead nodes and skewed load. A plan is the set of
+// parameters of one run. These apply only if the plan is Managed, which means that stewards place
+// the groups as in the product.
+//
+// This file gives the simulated stewards the inputs for that: the nodes' zones, which nodes are
+// down, and the load that each node reports. A steward keeps the last two in its conditions
+// (placement.Conditions), from which the leader of group 0 plans where the replicas should be.
+//
+// chance(r, n) is true n times in a thousand. pick draws one of its arguments, between draws a
+// duration from a range, and fault does the same but often returns 0 for "never".
 type Placement struct {
 	// Zones is the number of zones, though some nodes may be in none. With 0, the cluster behaves
 	// as one of version 0.2, and the other fields are unused.
 	Zones int
-	// ReplaceAfter is the setting of that name. It is short enough for many crashes and partitions
-	// to count as a dead node.
+	// ReplaceAfter is the cluster's setting for how long a node may be down before its replicas are
+	// replaced. It is so short here that many crashes and partitions outlast it.
 	ReplaceAfter time.Duration
 	// ZoneCrashInterval, SettingInterval and LoadInterval are the mean times between crashes of a
 	// whole zone, between changes of a node's zone or of the leader zones, and between changes of
@@ -40,8 +49,8 @@ func (p *Plan) drawPlacement() {
 	p.LoadInterval = between(r, 40*time.Second, 3*time.Minute)
 }
 
-// load is what the nodes report as their load. The clients' own requests are too few and come in
-// bursts, so it is synthetic.
+// load is what the nodes report as their load. It is made up, because the simulated clients'
+// requests are too few, and come in bursts.
 type load struct {
 	weights map[wire.GroupID]placement.Weight
 	// lowSpace is the node whose disk is nearly full, or NoNode.
@@ -128,6 +137,7 @@ func (s *Sim) reading(h *host) placement.Reading {
 	for _, st := range h.engine().Status() {
 		w := s.load.weights[st.ID]
 		sizes[st.ID] = w.Bytes
+		// The planner assumes that a replica may take three times its size on disk.
 		freeBytes -= 3 * w.Bytes
 		if h.leads(st.ID) {
 			work[st.ID] = w.Work
@@ -136,14 +146,16 @@ func (s *Sim) reading(h *host) placement.Reading {
 	return placement.NewReading(freeBytes, work, sizes)
 }
 
-// collectLoad has h, if it leads group 0, collect the load of all nodes and weigh it. It schedules
-// the next round. The calls to the other nodes take no time. As in the product, each call also
-// tells the node the leader's last results: which nodes are short of disk space (Tight), and which
-// moves it has made for load (Shifts).
+// collectLoad has h, if it leads group 0, collect the load of all nodes and weigh it, which turns
+// the readings into the planner's input. It schedules the next round. The calls to the other nodes
+// take no time. As in the product, each call also tells the node the leader's last results: which
+// nodes are short of disk space (Tight), and how many replicas and leaderships each has gained or
+// lost in moves for load (Shifts).
 func (s *Sim) collectLoad(h *host) {
 	h.after(steward.WeighEvery, func() { s.collectLoad(h) })
 	readings := map[wire.NodeID]placement.Reading{}
 	own := &h.steward.conditions
+	// complete says that h leads, and that every node that it has asked has answered.
 	complete := h.leads(wire.MetadataGroup)
 	for _, other := range s.hosts {
 		switch {
@@ -164,11 +176,14 @@ func (s *Sim) collectLoad(h *host) {
 	if h.leads(wire.MetadataGroup) {
 		own.Tight = tight
 	}
+	// balanced is the last version of the topology that needed no moves. Reset it, so that the
+	// steward plans again. weighed tells the steward that there is new load to evaluate.
 	h.steward.balanced = 0
 	h.steward.weighed = own.Load != nil
 }
 
-// observeConditions adds the absent nodes and the load to o, as the product's steward does.
+// observeConditions adds the absent nodes and the load to o, as the product's steward does. If the
+// absent nodes have changed, it resets o.Balanced, so that the placement is planned again.
 func (s *Sim) observeConditions(h *host, o *steward.Observation) {
 	if s.plan.Zones == 0 {
 		return

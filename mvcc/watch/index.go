@@ -5,9 +5,16 @@ import (
 	"math/rand/v2"
 )
 
-// index finds the watches of a key. It is an interval tree: a treap in the order of first keys, in
-// which each node knows the highest end below it. Its shape is random, so no choice of keys
-// degrades it. No result depends on the shape.
+// index finds the watches whose range contains a key.
+//
+// It is an interval tree. Each node is one watch, with the range from w.key up to w.end. The tree
+// is a binary search tree, ordered by w.key, and by the watch's serial number if keys are equal.
+// Each node also has the highest end in its subtree (maxEnd), so a search can skip subtrees that
+// end too early.
+//
+// The tree is balanced as a treap: each node has a random priority, and no child has a higher one
+// than its parent. So its shape is random, and no choice of keys degrades it. No result depends on
+// the shape.
 type index struct{ root *node }
 
 type node struct {
@@ -72,6 +79,7 @@ func (n *node) split(w *watch) (low, high *node) {
 	}
 }
 
+// join merges two trees into one. All watches of low must come before all watches of high.
 func join(low, high *node) *node {
 	switch {
 	case low == nil || high == nil:
@@ -85,6 +93,7 @@ func join(low, high *node) *node {
 	}
 }
 
+// without returns the tree with w removed. The tree must contain w.
 func (n *node) without(w *watch) *node {
 	switch {
 	case n.watch == w:

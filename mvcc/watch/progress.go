@@ -9,21 +9,30 @@ import (
 // share those answers.
 const maxPendingProgress = 16
 
-// RequestProgress asks for a notification to all watches. It comes when each has had its events up
-// to now.Revision. As in etcd, none comes if the stream has no watch, or one that starts after the
-// current revision.
+// RequestProgress asks for a progress notification to all watches of the stream. It is sent when
+// each watch has had its events up to now.Revision. As in etcd, none is sent if the stream has no
+// watch, or has one that starts after the current revision.
+//
+// A progress notification is a response without events. It tells the client that it has had all
+// events up to a revision. One that is sent under the watch id NoID applies to all watches of
+// the stream.
+//
+// The hub hands each new revision of the keyspace to the "live" watches. A watch that is behind
+// reads the history instead, and gets no notification until it is live again. s.wanted is the
+// lowest revision with which the pending requests may be answered.
 func (s *Stream) RequestProgress(now Position) {
 	s.pendingProgress = min(s.pendingProgress+1, maxPendingProgress)
 	s.wanted = max(s.wanted, now.Revision)
 	s.answerProgress()
 }
 
-// Tick ends a progress interval. It notifies the watches that asked for it and had no event in the
-// interval.
+// Tick ends a progress interval. It notifies the watches that asked for periodic notifications
+// (ProgressNotify) and had no event in the interval, which w.busy records.
 func (s *Stream) Tick() {
 	for _, id := range slices.Sorted(maps.Keys(s.watches)) {
 		w := s.watches[id]
-		// A client would take a notification under NoID for one to all its watches.
+		// Skip a watch whose own id equals NoID. The client would apply its notification to all
+		// watches of the stream.
 		if w.ProgressNotify && !w.busy && w.isCurrent() && id != NoID {
 			s.pushProgress(id, s.hub.revision)
 		}
@@ -31,9 +40,12 @@ func (s *Stream) Tick() {
 	}
 }
 
-// isCurrent reports whether w stands exactly at the hub's revision: the hub feeds it, it has had no
-// later event, and it does not start in the future. A client resumes after the revision of a
-// notification, so one that is too high makes a gap, and one that is too low a repetition.
+// isCurrent reports whether w stands exactly at the hub's revision. It must be live, must have had
+// no event after that revision, and must not start after it. w.next is the lowest revision that w
+// still takes.
+//
+// After a reconnect, a client resumes after the revision of its last notification. A revision that
+// is too high would make it miss events, and one that is too low would make it get events twice.
 func (w *watch) isCurrent() bool {
 	h := w.stream.hub
 	return w.in == &h.live && w.next-1 <= h.revision && w.start <= h.revision

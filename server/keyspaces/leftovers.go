@@ -13,9 +13,10 @@ import (
 // still needed.
 const leftoversInterval = time.Second
 
-// dropLeftovers removes the damaged files that were set aside for keyspaces whose replica here is
-// intact again, or that have left this node. A file that nothing has replaced stays, because it may
-// be the last copy.
+// dropLeftovers removes the leftovers that are no longer needed. When a keyspace's replica is
+// rebuilt after damage, its old file is not deleted but set aside as a leftover, because it may be
+// the last copy of the data. It can go once the new replica here has caught up, or once the
+// keyspace has left this node.
 func (n *Node) dropLeftovers() {
 	for _, id := range n.store.Leftovers() {
 		var replacement *mvcc.Machine
@@ -42,7 +43,8 @@ func (n *Node) dropLeftovers() {
 }
 
 // Close closes the machine. If the replica ends only to be rebuilt, as after damage to its log,
-// Close sets its file aside instead. dropLeftovers removes the file later.
+// Close sets its file aside instead. It also does so while the node has no host yet, because it
+// cannot consult the catalog then. dropLeftovers removes the file later.
 func (m machine) Close() error {
 	if !m.node.hasHost.Load() || m.node.expectsReplica(m.group) {
 		return m.SetAside()
@@ -50,8 +52,8 @@ func (m machine) Close() error {
 	return m.Machine.Close()
 }
 
-// expectsReplica reports whether this node is to get a replica of a keyspace, as it is while a
-// damaged one is rebuilt from its peers.
+// expectsReplica reports whether the catalog has this node as a member of a keyspace, or wants it
+// to be one. If the node has no replica then, it will get one, as when a damaged one is rebuilt.
 func (n *Node) expectsReplica(id flotilla.GroupID) bool {
 	g, found := n.host.View().FindGroup(id)
 	self := n.host.NodeID()

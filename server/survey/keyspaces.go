@@ -13,11 +13,22 @@ import (
 )
 
 // nearlyFull is the share of its quota from which a keyspace gets a warning. The alert rules and
-// the page use the same.
+// the status page use the same threshold.
 const nearlyFull = 0.8
 
-// mergeKeyspaces gives the view the keyspaces of the newest catalog that lists any. Reports are
-// matched by group, because a name may have been reused. The groups must be merged already.
+// mergeKeyspaces fills in the keyspaces of the view, which is the status of the whole cluster, from
+// the reports that the nodes give of themselves. The groups must be merged already.
+//
+// The list of keyspaces comes from the node with the newest catalog, among those that list any. The
+// other reports are matched to it by group, because a name may have been reused. Each keyspace gets
+// one row, whose parts come from different places:
+//
+//   - The clients' watches and usage are the sums over all nodes.
+//   - The figures of the contents, such as size and revision, come from the best replica. That is
+//     the leader, or else the one with the highest revision. Measured says that a report has such
+//     figures.
+//   - The state is that of the keyspace's group, such as ok or leaderless. A node reports a state
+//     of its own only if the keyspace refuses writes, and noteRefusal then puts that in its place.
 func (m *merger) mergeKeyspaces() {
 	var newest *protocol.Status
 	for _, id := range m.reporters {
@@ -46,9 +57,8 @@ func (m *merger) mergeKeyspaces() {
 		}
 	}
 
-	// Add up the clients' usage over all nodes, and take the other figures from the best replica.
-	// For each keyspace, led says that the figures are its leader's, and reported has the state
-	// that came with them.
+	// For each row, led says that its figures are the leader's, and reported has the state that
+	// came with the figures. disksFull says that any node has reported full disks.
 	led := make([]bool, len(list))
 	disksFull := make([]bool, len(list))
 	reported := make([]string, len(list))
@@ -71,8 +81,8 @@ func (m *merger) mergeKeyspaces() {
 				sum.Backup = k.Backup
 			}
 
-			// The leader's figures come first, because a replica that catches up counts old writes
-			// as new.
+			// The leader's figures are preferred, because a replica that catches up counts old
+			// writes as new ones in its rate.
 			leads := groupIn(m.view, k.Group).Leader == id
 			// Take this replica's figures if it leads or has a higher revision, unless the row has
 			// the leader's already. k replaces the row, so first copy the merged state and the sums
@@ -99,8 +109,9 @@ func (m *merger) mergeKeyspaces() {
 	m.view.KeyspaceTotals.Count += max(newest.KeyspaceTotals.Count-int64(len(newest.Keyspaces)), 0)
 }
 
-// noteRefusal gives k the state in which its nodes refuse writes, if they report one. A keyspace
-// without a leader keeps its state, and then only the finding keyspace_fenced shows a fence.
+// noteRefusal gives k the state in which it refuses writes, if a node has reported one. A keyspace
+// without a leader keeps the state that says so. If it is also fenced, because another keyspace has
+// taken over from it, only the finding keyspace_fenced shows that.
 func (m *merger) noteRefusal(k *protocol.KeyspaceStatus, state string) {
 	if state != "" && serving.HasLeader(k.State) {
 		k.State = state

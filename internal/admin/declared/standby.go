@@ -34,9 +34,17 @@ func (s *Standby) stored() catalog.Standby {
 
 var standbyField = fieldRef{field: "standby"}
 
-// addStandby adds the file's standby declaration to the plan, and checks the plan against the
-// keyspaces that the standby copies. The cluster is asked to read its source only if f has a
-// declaration, or if the plan changes a keyspace that the stored declaration covers.
+// addStandby adds the standby's part to the plan, which lists the changes that bring the cluster in
+// line with the file f.
+//
+// A standby is a cluster that keeps copies of the keyspaces of another cluster, its source. Its
+// declaration names the source and the keyspaces to copy. A file may set the declaration, remove it
+// by giving an empty one, or leave it alone by giving none (f.Standby is nil).
+//
+// addStandby also checks the plan's other changes against the copies, because the standby would
+// undo a change to a copy. For that it asks the cluster to compare itself with the source, and gets
+// an ops.StandbyPlan. It asks only if f has a declaration, or if the plan changes a keyspace that
+// the stored declaration covers.
 func (p *Plan) addStandby(ctx context.Context, c ops.Sender, f *File, d *ops.Description) (err error) {
 	// d is the cluster's present state, and d.Standby its stored declaration.
 	changesCopy := slices.ContainsFunc(p.Changes, func(c Change) bool {
@@ -50,7 +58,8 @@ func (p *Plan) addStandby(ctx context.Context, c ops.Sender, f *File, d *ops.Des
 		p.removeStandby(d)
 		return nil
 	case f.Standby == nil || isStored(f.Standby.stored(), d.Standby):
-		// Unlike PlanStandby, this works with a read-only certificate.
+		// The declaration stays as it is, so ShowStandby is enough. Unlike PlanStandby, it works
+		// with a read-only certificate.
 		s, err = ops.ShowStandby.Call(ctx, c, ops.StandbyRequest{})
 	default:
 		s, err = ops.PlanStandby.Call(ctx, c, f.Standby.stored())
@@ -87,8 +96,9 @@ func isStored(given, stored catalog.Standby) bool {
 	return given.Equal(stored)
 }
 
-// removeStandby plans to take the declaration away. If a restore has left the declaration missing,
-// it stores the empty one, which says that none is wanted.
+// removeStandby plans to take the declaration away. A restore of the cluster may have left the
+// declaration out, which StandbyMissing says. removeStandby then stores the empty one, to confirm
+// that none is wanted.
 func (p *Plan) removeStandby(d *ops.Description) {
 	if !d.Standby.IsZero() {
 		p.Costs = append(
@@ -102,8 +112,9 @@ func (p *Plan) removeStandby(d *ops.Description) {
 	}
 }
 
-// declareStandby plans to store the declaration. It refuses a new source that cannot be read, but
-// lets the patterns of keyspaces change while the source is down.
+// declareStandby plans to store the declaration, s.Declared. If the source cannot be read
+// (s.Failure), it refuses a change of the source's addresses or credentials. The patterns of
+// keyspaces may change even then.
 func (p *Plan) declareStandby(check *checker, s ops.StandbyPlan, d *ops.Description) {
 	was := d.Standby
 	p.Standby = &s
@@ -120,6 +131,8 @@ func (p *Plan) declareStandby(check *checker, s ops.StandbyPlan, d *ops.Descript
 	if change.From == change.To {
 		change.To = "the same source, which was rebuilt or restored"
 	}
+	// Accepting a rebuilt or restored source makes the copies in s.Update take over its access
+	// rules. p.Rights lists such changes of access for the operator.
 	if was.Life != 0 && was.Life != s.Declared.Life && len(s.Update) > 0 {
 		p.Rights = append(
 			p.Rights,
@@ -152,7 +165,9 @@ func (p *Plan) checkCopies(check *checker, s ops.StandbyPlan) {
 		isCopy[name] = true
 	}
 
-	// Creating such a keyspace is refused in a file, and only gets a notice in a single command.
+	// To create a keyspace under a copy's name is refused if a file asks for it. A single command,
+	// which is planned as if it were a file, only gets a notice. Any other change to an existing
+	// copy would be undone by the standby.
 	var undone, inTheWay []string
 	for _, c := range p.Changes {
 		if isCopy[c.Keyspace] && c.Creates() && check.file.origin != fromFile {

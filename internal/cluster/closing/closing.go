@@ -49,6 +49,7 @@ func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) 
 		return none, &wire.Error{Code: wire.CodeBadRequest, Group: id}
 	}
 	err := c.Engine.CloseGroup(ctx, id)
+	// askToClose recognizes a replica that has lost its state by CodeConflict.
 	if errors.Is(err, multiraft.ErrNoState) {
 		return none, &wire.Error{
 			Code:   wire.CodeConflict,
@@ -56,7 +57,8 @@ func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) 
 			Detail: "the replica waits for the state of a peer",
 		}
 	}
-	// The fault is transient, but CodeQuarantined would tell the caller that it is permanent.
+	// Passing says that the replica's fault is transient. CodeQuarantined would tell the caller
+	// that it is permanent, so use another code.
 	if multiraft.Passing(err) && wire.CodeOf(err) == wire.CodeQuarantined {
 		return none, &wire.Error{
 			Code:   wire.CodeStorage,
@@ -70,11 +72,15 @@ func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) 
 // Close closes group id, and returns nil once the catalog may delete it. It implements
 // steward.Config.Close.
 //
-// A leader of an earlier version cannot close its group, so it is asked to hand over to a voter
-// that can. If there is none, the group is deleted unclosed once that leader has stayed the leader
-// for an election timeout, which shows that it has a majority. A group is also deleted unclosed if
-// so many voters are out of service permanently that the others are no majority, or if no member
-// has a state left to serve.
+// Only the group's leader can close it, and this node may not know the leader. So Close asks all
+// members, in rounds, until one succeeds or the time is up. In two cases it gives up on closing,
+// and lets the group be deleted unclosed:
+//
+//   - The leader is an "old leader", which runs an earlier version that cannot close a group. It is
+//     first asked to hand over to a voter that can. If there is none, Close waits until the old
+//     leader has led for an election timeout, which shows that it has a majority.
+//   - The group is "dead", and can never take a write again. Either so many voters are permanently
+//     out of service that the others are no majority, or no member has a state left.
 func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 	timeout := closeElections * c.ElectionTimeout
 	if deadline, ok := ctx.Deadline(); ok {
@@ -85,25 +91,26 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	// Ask the members in rounds. uncertain and stateless collect what any round has seen, for the
-	// error. leaderlessAt is the last time at which no leader of an earlier version was seen.
+	// uncertain and stateless are set if any round has had them, and choose the error at the end.
+	// noOldLeaderAt is the last time at which a round has found no old leader.
 	uncertain := false
 	stateless := false
-	leaderlessAt := time.Now()
+	noOldLeaderAt := time.Now()
 	for delay := time.Millisecond; ; delay = min(2*delay, c.Heartbeat) {
 		round := c.askToClose(ctx, id)
 		uncertain = uncertain || round.uncertain
 		stateless = stateless || round.stateless
 		switch entry, _ := c.View().FindGroup(id); {
 		case round.closed || round.dead || entry.Deleted || c.View().Swept(id):
-			// A swept group was deleted, and its tombstone has been garbage-collected.
+			// Swept means that the group was deleted so long ago that the catalog has dropped
+			// its entry.
 			return nil
 		case round.oldLeader == wire.NoNode:
-			leaderlessAt = time.Now()
+			noOldLeaderAt = time.Now()
 		case round.capableVoter != wire.NoNode:
 			// Ignore an error: the next round shows who leads.
 			_ = c.Engine.TransferLeaderAt(ctx, round.oldLeader, id, round.capableVoter)
-		case time.Since(leaderlessAt) > c.ElectionTimeout:
+		case time.Since(noOldLeaderAt) > c.ElectionTimeout:
 			// The old leader has kept its majority, and no voter can take over. Delete the group
 			// unclosed.
 			return nil
@@ -141,8 +148,8 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 // closeRound is what the members of a group have answered to a request to close it.
 type closeRound struct {
 	closed bool
-	// dead says that the voters which are out of service leave no majority, or that no member is
-	// left to repair the others.
+	// dead says that the group can never take a write again. Either the voters that are out of
+	// service leave no majority, or every member is out of service or without a state.
 	dead bool
 	// stateless says that a member is out of service until a peer sends it a state.
 	stateless bool
@@ -158,7 +165,8 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 	ctx, cancel := context.WithTimeout(ctx, 2*c.ElectionTimeout)
 	defer cancel()
 	entry, _ := c.View().FindGroup(id)
-	// Ask the reported members and the wanted voters, since the catalog may lag behind a move.
+	// Ask both the members that the group has reported to the catalog, and the voters that the
+	// catalog wants it to have. The report may lag behind a move.
 	members := slices.Compact(slices.Sorted(slices.Values(slices.Concat(entry.Members.Members(), entry.Voters))))
 	voting := entry.Members.Voters
 	outOfService := map[wire.NodeID]bool{}
@@ -178,8 +186,9 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 		case code == wire.CodeUnknownOutcome:
 			round.uncertain = true
 		case code == wire.CodeNotLeader && entry.Members.IsVoter(a.Node):
+			// This voter has understood the request, so it could close the group if it led.
 			round.capableVoter = max(round.capableVoter, a.Node)
-		case code == wire.CodeUnreachable: // it is down, or its version lacks the service
+		case code == wire.CodeUnreachable: // it is down, or too old: ask whether it leads
 			probes.Go(func() {
 				if c.Engine.LeadsAt(ctx, a.Node, id) == nil {
 					syncutil.StoreMax(&oldLeader, uint64(a.Node))

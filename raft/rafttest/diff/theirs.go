@@ -14,8 +14,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// theirs is one RawNode of the reference, etcd's raft, with its simulated disk. It uses
-// asynchronous storage writes, since our core works that way. It is also the RawNode's Storage.
+// theirs is one RawNode of the reference, etcd's raft, with its simulated disk. It is also the
+// RawNode's Storage.
+//
+// It uses asynchronous storage writes, since our core works that way. The RawNode asks for a write
+// with a MsgStorageAppend, which carries the responses to send once the write is durable. write
+// queues that message in pending, with the number of the simulation's step. sync later makes it
+// durable, and sends the responses. A crash loses the pending writes.
+//
+// The embedded replicaLog holds the log in our types, both as written (log) and as on disk
+// (durable). A "reset" is the replacement of the log by a snapshot.
+//
+// A departure is a deliberate difference between our core and the reference (see departures.go).
+// This file makes the reference behave like our core in two of them, and counts each use with
+// countDeparture.
 type theirs struct {
 	replicaLog
 	id      wire.NodeID
@@ -23,7 +35,8 @@ type theirs struct {
 	disk    []*pb.Entry // the durable log, in the reference's types
 	conf    *pb.ConfState
 	applied wire.Index
-	// confBefore is the membership at replicaLog.before, to which a crash goes back.
+	// confBefore is the membership from before the first reset that is not durable yet. A crash
+	// goes back to it.
 	confBefore     *pb.ConfState
 	pending        []theirWrite
 	countDeparture func(departure)
@@ -182,8 +195,8 @@ func (t *theirs) hold(votes []*pb.Message, out *output) {
 	}
 }
 
-// write handles a MsgStorageAppend. Replies to pre-votes, including the node's own, promise
-// nothing, so they are sent without waiting for the disk.
+// write queues a MsgStorageAppend. Its responses wait for the disk, except for replies to
+// pre-votes, including the node's own. Those promise nothing, so they are sent immediately.
 func (t *theirs) write(stepNum int, m *pb.Message, out *output) {
 	if s := m.GetSnapshot(); s != nil {
 		snap := snapshotFromTheirs(s)
@@ -221,8 +234,8 @@ func (t *theirs) apply(m *pb.Message) {
 }
 
 // applyChange makes a membership change take effect. The reference enters a joint configuration for
-// every set of several changes. Our core does not if at most one voter moves (departure
-// simple-set), so the reference is given such changes one by one.
+// every set of several changes. Our core does so only if the set adds or removes more than one
+// voter (departure simple-set). So the reference is given the changes of any other set one by one.
 func (t *theirs) applyChange(cc *pb.ConfChangeV2) {
 	changes := cc.GetChanges()
 	// Count the changes that add or remove a voter.
@@ -248,6 +261,7 @@ func (t *theirs) sync(stepNum int, out *output) {
 	for len(t.pending) > 0 && t.pending[0].stepNum <= stepNum {
 		w := t.pending[0]
 		t.pending = t.pending[1:]
+		// The message has a term only if it writes a new hard state.
 		if w.message.Term != nil {
 			t.hard = wire.HardState{
 				Term:   wire.Term(w.message.GetTerm()),

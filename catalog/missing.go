@@ -14,6 +14,9 @@ import (
 // Missing records that a restore has not brought back a property, such as the backup or a
 // suspension. Status reports it until an operator sets that property, to any value.
 // docs/reference/properties.md has the names.
+//
+// All records are in one sorted list, which is stored in the catalog's entry for group 0 (called
+// meta below). Only a cluster at the format level of release 0.5 or later may have them.
 type Missing struct {
 	// Keyspace is empty for a property of the cluster. It is a name rather than a group id, so that
 	// it can be recorded before the keyspace exists.
@@ -46,12 +49,14 @@ func WithMissing(list []Missing, added ...Missing) []Missing {
 	return list
 }
 
-// Missing returns the sorted records that currently apply. A record that a keyspace's keys are
-// missing applies only while no keyspace has that name. A record of any other property of a
-// keyspace applies only while the keyspace exists.
+// Missing returns the sorted records that currently apply.
+//
+// The property named property.Keys stands for a keyspace's data, so its record says that the whole
+// keyspace is missing. That record applies only while no keyspace has the name. A record of any
+// other property of a keyspace applies only while the keyspace exists.
 func (s *View) Missing() []Missing {
 	meta, _ := s.FindGroup(wire.MetadataGroup)
-	// Drop the records that do not apply.
+	// without drops the records for which the function returns true: those that do not apply.
 	return without(meta.Missing, func(m Missing) bool {
 		_, exists := s.Keyspace(m.Keyspace)
 		switch {
@@ -65,8 +70,10 @@ func (s *View) Missing() []Missing {
 	})
 }
 
-// SetMissing first removes the records that match an element of Back by Keyspace and Name, and then
-// adds the records in Missing. If they exceed the catalog's limit, the outcome is RefusedInvalid.
+// SetMissing changes the list of Missing records. Back names the properties that are back: their
+// records, matched by Keyspace and Name, are removed first. Then the records in Missing are added.
+// The outcome is RefusedInvalid if the records would exceed the catalog's limit, or the cluster's
+// format level is too low for them.
 type SetMissing struct {
 	Back, Missing []Missing `max:"missing"`
 }

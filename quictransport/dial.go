@@ -18,7 +18,8 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// start starts the dialling goroutine, unless it runs; the transport's mutex is held.
+// start starts the dialling goroutine (keepConnected), unless it runs. The caller holds the
+// transport's mutex.
 func (p *peer) start() {
 	// Do nothing if the goroutine runs, the address is unknown, or this node has withdrawn from the
 	// cluster.
@@ -31,7 +32,7 @@ func (p *peer) start() {
 	p.t.wg.Go(func() { p.keepConnected(ctx, wake) })
 }
 
-// stop ends the dialling goroutine; the transport's mutex is held.
+// stop ends the dialling goroutine. The caller holds the transport's mutex.
 func (p *peer) stop() {
 	if p.cancel != nil {
 		p.cancel()
@@ -39,10 +40,12 @@ func (p *peer) stop() {
 	}
 }
 
-// Redial closes the connections to all peers. For the duration of Limits.Silence, it then dials
-// each peer without waiting for the peer to dial first. A node calls Redial to learn whether its
-// peers still accept it, because a peer that does not would never dial. It may be called
-// before Start.
+// Redial closes the connections to all peers, and dials them again. A node calls it after a restart
+// or a pause, to learn whether its peers still accept it. It may be called before Start.
+//
+// Normally the node with the higher id lets the other dial first. But a peer that does not accept
+// this node would never dial. So for the duration of Limits.Silence, the timeout for a silent peer,
+// this node dials without waiting.
 func (t *Transport) Redial() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -50,13 +53,15 @@ func (t *Transport) Redial() {
 	for _, p := range t.peers {
 		p.stop()
 		p.disconnect(&CloseError{Reason: ReasonSilence, Text: "this node was paused"})
+		// handler is nil before Start.
 		if t.handler != nil && !t.closing {
 			p.start()
 		}
 	}
 }
 
-// waitsForPeer reports whether the peer is given the time to dial first.
+// waitsForPeer reports whether this node lets the peer dial first. It does if it has the higher id,
+// except for a while after Redial.
 func (p *peer) waitsForPeer() bool {
 	p.t.mu.Lock()
 	defer p.t.mu.Unlock()
@@ -64,8 +69,14 @@ func (p *peer) waitsForPeer() bool {
 }
 
 // keepConnected is the peer's dialling goroutine. It sleeps while the peer is connected, and
-// otherwise dials with back-off. Of two nodes, the one with the lower id dials immediately, and the
-// other only after dialTimeout.
+// otherwise dials with back-off. wake is signalled when the peer's connection or address changes.
+//
+// Two nodes need only one connection, which either may dial. So that they rarely dial both, the one
+// with the lower id dials immediately, and the other first waits for dialTimeout.
+//
+// A dialled connection is not used immediately. The two sides first exchange prefaces, which are
+// their opening messages. Only then is the connection "put to use": it becomes p.conn, and its
+// ready channel is closed.
 func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 	var (
 		backoff        time.Duration
@@ -109,7 +120,7 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 		if err == nil {
 			select {
 			case <-c.ready:
-			case <-c.ctx.Done(): // drop reports the reason
+			case <-c.ctx.Done(): // the connection's own cleanup reports why it ended
 			case <-ctx.Done():
 			}
 		} else {
@@ -236,8 +247,9 @@ func closeDuplicate(qc *quic.Conn) {
 	closeWithReason(qc, ReasonDuplicate, "another address answered first")
 }
 
-// exemptLocked frees a peer's address from the limit on handshakes in progress: a node dials from
-// the socket it listens on.
+// exemptLocked adds a peer's address to those that are exempt from the limit on incoming
+// handshakes. It is called with an address that this node dials. A node dials from the socket that
+// it listens on, so the peer's own dials will come from that address. The caller holds the mutex.
 func (t *Transport) exemptLocked(addr netip.AddrPort) {
 	key := unmapAddr(addr)
 	known := *t.peerAddrs.Load()

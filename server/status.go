@@ -24,18 +24,24 @@ import (
 // one rarely uses it up.
 const reportTimeout = 2 * time.Second
 
-// resurveyDelay is the delay before a survey that met an unsettled group is repeated. Routine
-// changes end sooner, and are not faults.
+// resurveyDelay is the delay before a survey is repeated because it met something that may be
+// transient, such as a hand-over of leadership. Such routine changes end within this delay, and are
+// not faults.
 const resurveyDelay = 200 * time.Millisecond
 
-// settleTime is how long a survey is repeated while it has a new finding that a join or a restart
-// may raise for a moment. Together with reportTimeout, it stays below the time that clients give a
-// request.
+// settleTime bounds how long a survey is repeated because of transientFindings. Together with
+// reportTimeout, it stays below the time that clients give a request.
 const settleTime = 1500 * time.Millisecond
 
-// reporter is a Host that takes part in surveys. A report is what one node knows, with its
-// findings: the problems that an operator should see. A survey merges the reports of all reachable
-// nodes. For any other Host, its plain status is used in place of both.
+// reporter is a Host that takes part in surveys.
+//
+// A report is what one node knows, with its findings: the problems that an operator should see. A
+// survey merges the reports of all reachable nodes into one status of the cluster. Its Verdict is
+// the overall health, which follows from the findings. So that a routine change does not look like
+// a fault, a survey that meets one is repeated for a short time.
+//
+// If the Host is no reporter, its plain status is used as both report and survey. A plain status
+// has no Verdict.
 type reporter interface {
 	// report returns the status with all that the node knows without asking others.
 	report() *protocol.Status
@@ -46,12 +52,13 @@ type reporter interface {
 // surveys lets concurrent requests share a survey. A request never gets a survey that began before
 // the request arrived.
 type surveys struct {
+	// begun counts the surveys that were ever started, and waiting the calls that are inside share.
 	begun   atomic.Uint64
 	waiting atomic.Int64
 	mu      sync.Mutex // held during a survey
 	last    *protocol.Status
-	// confirmed has the transientFindings with which the last survey ended. They have proved to
-	// last, so they do not delay further surveys.
+	// confirmed has the transientFindings with which the last survey ended. They have outlasted its
+	// repetitions, so later surveys are not repeated for them.
 	confirmed []string
 }
 
@@ -96,12 +103,15 @@ func (s *Server) report() *protocol.Status {
 	}
 	if s.cfg.Findings != nil {
 		given := slices.Clone(s.cfg.Findings())
+		// The embedding program may have edited the text of a finding to hide something. Drop the
+		// structured facts of such a finding, which would still show it.
 		emit.DropStaleFacts(given)
 		st.Findings = append(st.Findings, given...)
 	}
 
 	st.Findings = slices.Concat(st.Findings, s.accessFindings(st.Node), s.auditFindings(st.Node))
 	st.Verdict = survey.Verdict(st.Findings)
+	// Add the number and the latency of this node's writes in each recent second.
 	for _, x := range s.metrics.written.Before(time.Now()) {
 		st.Traffic = append(st.Traffic, protocol.Second{
 			Writes:    uint64(x.Count),
@@ -121,8 +131,8 @@ func (s *Server) survey() *protocol.Status {
 
 	return s.surveys.share(func() *protocol.Status {
 		began, view := time.Now(), s.collect(host)
-		// If a group is in the middle of a routine change, look once more, unless the first round
-		// was slow.
+		// If a group is in the middle of a routine change, look once more. Do not if the first
+		// round was slow, because a second one might take the request beyond the client's timeout.
 		if slices.ContainsFunc(view.Groups, unsettled) &&
 			time.Since(began) < reportTimeout/4 &&
 			syncutil.Sleep(s.ctx, resurveyDelay) == nil {
@@ -154,6 +164,8 @@ func transientFindings(st *protocol.Status) (codes []string) {
 		case findings.LinkDown.Code, findings.ReplicaLagging.Code:
 			codes = append(codes, f.Code)
 		case findings.NodeDown.Code:
+			// A node that is just joining votes in no group yet. If a voter is down, the finding is
+			// not treated as transient.
 			if !voterDown(st) {
 				codes = append(codes, f.Code)
 			}
@@ -162,8 +174,9 @@ func transientFindings(st *protocol.Status) (codes []string) {
 	return codes
 }
 
-// unsettled reports whether g may be handing its leadership over, or may be so new that voters have
-// yet to start.
+// unsettled reports whether g may be in a routine change. A group that is electing may be handing
+// its leadership over. A group that lacks voters and has an empty replica may just have been
+// created.
 func unsettled(g protocol.GroupStatus) bool {
 	empty := func(r protocol.ReplicaStatus) bool { return r.State == protocol.ReplicaEmpty }
 	// g.Short is how many working voters the group lacks.
@@ -226,16 +239,16 @@ func gather(
 //	sort, offset   page through the keyspaces
 //	keyspace=NAME  keeps only that keyspace and its group, and adds its history
 func (s *Server) status(w http.ResponseWriter, r *http.Request) *wire.Error {
-	query, view := r.URL.Query(), s.survey
+	query, getStatus := r.URL.Query(), s.survey
 	limit, err := strconv.ParseUint(query.Get("groups"), 10, 31)
 	if query.Has("groups") && err != nil {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: "groups is the number of groups to list"}
 	}
 	if query.Has("local") {
-		view = s.plainStatus
+		getStatus = s.plainStatus
 	}
 
-	st := httpStatus{Status: *view()}
+	st := httpStatus{Status: *getStatus()}
 	if query.Has("causes") && st.Verdict != "" {
 		whole := st.Status
 		whole.Keyspaces = s.withSuspensions(whole.Keyspaces)

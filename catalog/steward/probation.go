@@ -8,9 +8,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// probation finds the peers that keep failing. Each leadership that such a node gets ends in an
-// election, and each new leader resets the TTLs of the leases. So a peer that has failed twice must
-// stay up for a while before this node hands it a leadership.
+// probation finds the peers that keep failing. If such a node leads a group, its next failure
+// causes an election, and the new leader resets the TTLs of the leases. So a peer that has failed
+// twice is on probation: it must stay up for a while before this node hands it a leadership.
+//
+// A failure is a lost connection or a restart. A restart shows as a new incarnation, which counts a
+// node's starts. The periods are multiples of the peer timeout: from firstProbation times after the
+// second failure, up to maxProbation times.
 //
 // Every node judges by what it sees itself, so probation works without group 0. It is safe for
 // concurrent use.
@@ -24,11 +28,13 @@ type peerHistory struct {
 	incarnation wire.Incarnation
 	up          bool
 	upSince     time.Time
-	// mayBeLocal says that this node has reached no peer at all since it lost this one. The failure
-	// may then have been its own.
+	// mayBeLocal says that, while this peer was down, there was a moment when this node reached no
+	// peer at all. This node may then have been the one that was cut off, so the outage does not
+	// count against the peer.
 	mayBeLocal bool
 	// failures counts the restarts and lost connections since the peer last stayed up for long.
 	failures int
+	// flapping says that the peer is up and on probation.
 	flapping bool
 }
 
@@ -93,8 +99,8 @@ func (peer *peerHistory) probationPeriod(peerTimeout time.Duration) time.Duratio
 	return min((firstProbation*peerTimeout)<<min(peer.failures-2, enoughDoublings), maxProbation*peerTimeout)
 }
 
-// Flapping returns the peers that are on probation after three failures or more, sorted. Two may
-// well be an operator's restarts.
+// Flapping returns the peers that are on probation after three failures or more, sorted. It leaves
+// out a peer with only two failures, because those may well be restarts by an operator.
 func (s *Steward) Flapping() (nodes []wire.NodeID) {
 	s.probation.mu.Lock()
 	defer s.probation.mu.Unlock()

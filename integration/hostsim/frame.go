@@ -28,7 +28,7 @@ const (
 
 var frameNames = [...]string{frameRequest: "request", frameReply: "reply to", frameCancel: "cancel"}
 
-// The lanes of a connection.
+// The lanes of a connection. A lane is an independent stream, for one kind of traffic.
 const (
 	laneControl = iota
 	laneAppend
@@ -40,9 +40,14 @@ const (
 // frame is one write on a simulated connection between two hosts. Sim.write stamps and sends it,
 // and Sim.arrive delivers it.
 //
-// The stamp holds the sender's epochs, by which the receiver's fence refuses frames of a sender
-// that is out of date. As in the product, a frame is stamped when it is written, not when it
-// is queued.
+// The stamp holds the sender's epochs, which count the leaderships of group 0. The receiver's fence
+// refuses a frame whose stamp is out of date, and answers with a notice. As in the product, a frame
+// is stamped when it is written, not when it is queued.
+//
+// A link is the network between two hosts. It has at most one connection at a time, and each of its
+// directions can be cut. The run's plan gives the rates of faults, per thousand, and s.rate turns
+// them off once the cluster heals. s.failIf fails the run if a checker returns an error. s.trace
+// records the events of the run.
 type frame struct {
 	from, to *host
 	kind     frameKind
@@ -50,7 +55,9 @@ type frame struct {
 	link     *link
 	conn     int // the number of the connection
 	// generation identifies the sender's data directory.
-	generation   wire.Generation
+	generation wire.Generation
+	// registration is what the sender's catalog says about the receiver. It can prove that the
+	// sender's catalog is the newer one.
 	registration wire.Registration
 	// start identifies the sender's process, and has its count of log commits when the frame
 	// was made.
@@ -84,6 +91,7 @@ func (p *port) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {
 	case !l.up:
 		return &wire.Error{Code: wire.CodeUnreachable}
 	case chance(s.rng, s.rate(s.plan.Full)):
+		// Pretend that the lane's queue is full.
 		return &wire.Error{Code: wire.CodeOverloaded}
 	}
 
@@ -100,6 +108,7 @@ func (p *port) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {
 	}
 	if lane == wire.LaneAppend {
 		f.lane = laneAppend
+		// Let appends wait in their lane, so that they are stamped later than they were sent.
 		if s.plan.QueueMax > 0 {
 			p.h.after(between(s.rng, 0, s.plan.QueueMax), func() { s.write(p.h, f) })
 			return nil
@@ -132,6 +141,8 @@ func (s *Sim) write(h *host, f *frame) {
 	}
 	f.stamp = h.fence.Stamp()
 	s.stats.Frames++
+	// Check the stamp, unless the host was lost in a disaster and is no part of the recovered
+	// cluster.
 	if !h.lost() {
 		s.failIf("epochs", s.checks.epochs.Stamped(h.id, f.stamp))
 	}
@@ -187,6 +198,7 @@ func (s *Sim) arrive(h *host, f *frame) {
 	connEnded := f.conn != l.conn && (s.plan.Ordered || f.kind != frameMessages)
 	switch {
 	case !h.up || connEnded || cut && f.kind == frameMessages:
+		// The receiver is down, the connection has ended, or Raft messages meet a cut.
 		s.stats.Lost++
 		s.tracef("lost %v", f)
 		return
@@ -218,6 +230,9 @@ func (s *Sim) arrive(h *host, f *frame) {
 
 	switch f.kind {
 	case frameMessages:
+		// Check that the fence has admitted no stamp below h.known, the epoch that h has applied.
+		// false says that the sender need not have applied that epoch itself, since these are only
+		// Raft messages.
 		s.failIf("fence", s.checks.fence.Reached(h.id, h.known, f.stamp, false))
 		s.checkSender(h, f)
 		if f.conn == l.conn {
@@ -227,8 +242,8 @@ func (s *Sim) arrive(h *host, f *frame) {
 		}
 		h.engine().HandleMessages(f.from.id, f.msgs)
 	case frameRefused:
-		// h has learned the new epoch from the notice's stamp. Send a refused forward again. Raft
-		// repeats its own messages.
+		// h has learned the new epoch from the notice's stamp. If the refused frame belongs to a
+		// forwarded request, send it again. Raft repeats its own messages.
 		if f.refused.lane == laneForward {
 			s.write(h, f.refused)
 		}

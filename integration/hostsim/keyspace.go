@@ -18,8 +18,9 @@ import (
 const (
 	// keyspaceGroup is the group that Plan.Keyspace turns into a keyspace.
 	keyspaceGroup wire.GroupID = 1
-	// One in keyspaceSeeds seeds has a keyspace, because its files make a run slower. The first
-	// pinnedSeeds have none: tests and planted faults rely on their runs.
+	// One in keyspaceSeeds seeds has a keyspace. It is not more, because a keyspace's real files
+	// make a run slower. The first pinnedSeeds seeds have none, because tests and planted faults
+	// rely on the exact course of their runs.
 	keyspaceSeeds, pinnedSeeds = 8, 30
 	// expirySlack is how late a lease may expire without faults: time for one proposal that gets no
 	// answer, and for the next.
@@ -28,6 +29,14 @@ const (
 
 // keyspace is a run's model of its keyspace (a group that speaks etcd's API), with the state of its
 // clients. Each process's own part is a keyspaceNode.
+//
+// A run simulates a cluster from one seed, which determines its Plan. It first injects faults. Then
+// the cluster heals: the faults stop, and everything must catch up. The keyspace's replicas are the
+// product's real machines, on real files. The model (revisions and leases) says what they should
+// hold, and s.failIf fails the run if a check returns an error.
+//
+// h.persisted is what a host's machines leave to its next process after a crash. chance(s.rng,
+// s.rate(n)) is true n times in a thousand, and never during healing.
 type keyspace struct {
 	dir       string // temporary; holds a directory for each process
 	revisions check.Revisions
@@ -39,7 +48,8 @@ type keyspace struct {
 	acknowledged, lastLease int64
 	watchers                [3]keyWatcher
 	elected                 map[wire.Term]time.Duration // when each term's leader was elected
-	// steady is the time since which the healed keyspace has had its current leader, or 0.
+	// steady is the time of the first check during healing that followed the latest election. It is
+	// 0 until that check. A lease can be overdue only if counted from then.
 	steady time.Duration
 }
 
@@ -47,12 +57,14 @@ type keyspace struct {
 type keyspaceNode struct {
 	dir    string
 	store  *mvcc.Store
-	frozen multiraft.Frozen // the latest frozen state, which keeps its file open
+	frozen multiraft.Frozen // the state that was last frozen for a snapshot; it keeps its file open
+	// queue orders the leases by when they expire.
 	queue  *expiry.Queue
 	unread bool       // the machine's leases have yet to be loaded into the queue
 	hub    *watch.Hub // nil before the first watch
 }
 
+// drawKeyspace decides from the seed whether the run has a keyspace.
 func (p *Plan) drawKeyspace() {
 	if p.Seed > pinnedSeeds && p.Seed%keyspaceSeeds == 0 {
 		p.Keyspace, p.Durable = true, true
@@ -100,7 +112,8 @@ func (s *Sim) closeKeyspace() {
 }
 
 // openStore opens the keyspace's store of a new process, on a copy of the files that the last
-// process left. The originals stay, because a stale or reverted directory may need them.
+// process left. The originals stay, because the simulator may later put the host back on an earlier
+// data directory.
 func (s *Sim) openStore(h *host) {
 	if s.keyspace == nil {
 		return
@@ -113,7 +126,8 @@ func (s *Sim) openStore(h *host) {
 
 	node := &keyspaceNode{dir: dir, queue: expiry.New()}
 	node.store, err = mvcc.Open(dir, mvcc.Options{
-		NoSync:     true,
+		NoSync: true,
+		// Flush very often, often, or at the default size (0).
 		FlushBytes: int64(pick(s.rng, 512, 16<<10, 0)),
 		FreeSpace:  func(string) (int64, error) { return 1 << 40, nil },
 		Damaged:    func(_ wire.GroupID, err error) { s.failIf("machines", err) },
@@ -154,7 +168,9 @@ func (h *host) newKeyspaceMachine() *machine {
 	must(err)
 	state := made.(*mvcc.Machine)
 	m := &machine{h: h, group: keyspaceGroup, state: state, at: state.Applied()}
+	// Tell the checkers how many commands the state in the files includes.
 	m.count = h.s.checks.machines.CountTo(keyspaceGroup, m.at)
+	// The last process had applied more than it had flushed, and the crash has lost that.
 	if m.at < h.persisted[keyspaceGroup].at {
 		h.s.stats.Unflushed++
 	}
@@ -175,6 +191,8 @@ func (s *Sim) tickKeyspace(h *host) {
 		return
 	}
 	h.keyspace.store.Tick()
+	// A forked host was lost in a disaster, and the others have recovered the group without it. Its
+	// history is not the model's.
 	if !h.forked(keyspaceGroup) {
 		s.expireLeases(h)
 		s.serveWatches(h)
@@ -228,9 +246,9 @@ func (s *Sim) expireLeases(h *host) {
 	}
 }
 
-// keyspaceUnhealed returns what the keyspace of a healed cluster has yet to do, or "". All leases
-// must expire, and all events must be delivered. After that it checks that every replica holds the
-// keys of the model.
+// keyspaceUnhealed says what the keyspace has yet to do before the cluster counts as healed, or
+// returns "" if nothing is left. All leases must expire, and all events must be delivered. Once
+// they are, it checks that every replica holds the keys of the model.
 func (s *Sim) keyspaceUnhealed() string {
 	k := s.keyspace
 	if k == nil {

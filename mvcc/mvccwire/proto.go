@@ -14,8 +14,12 @@ const (
 	typeFixed32 = 5
 )
 
-// Fields walks over the varint and bytes fields of a protobuf message. It skips those of fixed
-// size, and refuses groups.
+// Fields walks over the varint and bytes fields of a protobuf message. Set Rest to the message, and
+// call Next until it returns false. After each call, Number is the field's number, and Int or Bytes
+// its value.
+//
+// Fields skips the fields of fixed size. It treats protobuf's deprecated wire types for groups as
+// malformed.
 type Fields struct {
 	Rest   []byte // what is not read yet
 	Number int
@@ -76,8 +80,8 @@ func (f *Fields) take(n uint64) []byte {
 	return b
 }
 
-// Decode stores each field of message in ints or blobs, at its number. It skips numbers beyond
-// their lengths.
+// Decode stores each varint field of message in ints, and each bytes field in blobs. The field's
+// number is the index. A field whose number is beyond the end of its slice is skipped.
 func Decode(message []byte, ints []int64, blobs [][]byte) error {
 	f := Fields{Rest: message}
 	for f.Next() {

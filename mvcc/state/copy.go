@@ -13,30 +13,37 @@ import (
 // alarmNoSpace is the type of etcd's alarm NOSPACE.
 const alarmNoSpace = 1
 
-// Bump copies a stream, with its revision raised by n > 0 and compacted there.
+// Bump copies a stream, with its revision raised by n > 0 and compacted at the new revision.
 func Bump(to io.Writer, from io.Reader, n int64) error {
 	return Copy(to, from, func(h *Head) error { return h.Bump(n) })
 }
 
-// Bump raises the revision by n > 0, and compacts there. Keys keep their revisions. The records
-// that the compaction makes obsolete stay in the stream, and the replica that restores it
-// garbage-collects them.
+// Bump raises the revision by n > 0, and compacts at the new revision. Keys keep their revisions.
+// The records that the compaction makes obsolete stay in the stream, and the replica that restores
+// it garbage-collects them.
 func (h *Head) Bump(n int64) error {
 	if n < 1 || n > maxRevision-h.Revision {
 		return invalid("revision %d cannot rise by %d", h.Revision, n)
 	}
 	h.Revision += n
 	h.Compacted = h.Revision
-	// The compaction may have made space. If not, the next put raises the alarm again.
+	// Clear the NOSPACE alarm that the keyspace has raised itself, since the compaction may have
+	// made space. If it has not, the next put raises the alarm again.
 	h.Alarms = slices.DeleteFunc(slices.Clone(h.Alarms), func(a Alarm) bool {
 		return a == Alarm{Type: alarmNoSpace}
 	})
 	return nil
 }
 
-// Copy copies a stream, and lets edit change its head. If edit lowers the revision, the later
-// records are left out. Copy also inserts the leases in added, which must rise by id and be new to
-// the stream. They get the next stamps.
+// Copy copies a stream, and lets edit change its head.
+//
+// A stream is the serialized state of a keyspace. It begins with a head, which has the revisions
+// and settings. The leases follow by rising id, and after them the records, each of which is one
+// change of one key. If edit lowers the revision, the records after that revision are left out.
+//
+// Copy also inserts the leases in added, which must rise by id and be new to the stream. Each gets
+// the next stamp. A stamp is a sequence number of the keyspace's grants and renewals, and
+// Head.Stamp is the last one given.
 func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) error {
 	r, err := NewReader(from)
 	if err != nil {
@@ -73,7 +80,9 @@ func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) 
 		return w.Record(rec)
 	}
 
-	// Copy staged parts only if the link, which counts them, is unchanged.
+	// A keyspace that follows a source may hold parts of a large change that is not complete yet.
+	// Head.Link, the state of that following, counts these parts. So copy them only if edit has
+	// left Link unchanged.
 	if h.Link == r.Head().Link {
 		r.OnPart(func(index int64, body []byte) error {
 			addThrough(math.MaxInt64)
@@ -88,17 +97,17 @@ func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) 
 	return w.Close()
 }
 
-// LostLeases returns the leases that had keys at a revision and that the stream no longer has, by
-// rising id and with the given TTL. A copy at that revision needs them, or those keys would
-// never expire.
+// LostLeases returns the leases that had keys at the given revision, but have ended since, so that
+// the stream lacks them. They are sorted by id, and all get the TTL ttl. A Copy that goes back to
+// that revision must add them, or their keys would never expire.
 func LostLeases(from io.Reader, revision, ttl int64) (lost []Lease, _ error) {
 	r, err := NewReader(from)
 	if err != nil {
 		return nil, err
 	}
 
-	// There may be millions of leases, and keys may be long. So the ids are in a sorted list, and a
-	// key is known by its hash.
+	// Save memory, because there may be millions of leases, and keys may be long. The ids of the
+	// stream's leases are in a sorted list rather than a map, and a key is known by its hash.
 	var ids []int64
 	orphans := map[[sha256.Size]byte]int64{} // keys whose lease is gone, with that lease's id
 	err = r.Each(func(l Lease) error {
@@ -107,9 +116,10 @@ func LostLeases(from io.Reader, revision, ttl int64) (lost []Lease, _ error) {
 	}, func(rec Record) error {
 		kv, err := mvccwire.ReadKeyValue(rec.KV)
 		// Records come in order, so the last one of a key up to revision decides.
-		switch _, known := slices.BinarySearch(ids, kv.Lease); {
+		switch _, leaseExists := slices.BinarySearch(ids, kv.Lease); {
 		case err != nil || rec.Revision > revision:
-		case rec.Deleted || kv.Lease == 0 || known:
+			// Ignore a later record. An error is returned below.
+		case rec.Deleted || kv.Lease == 0 || leaseExists:
 			delete(orphans, sha256.Sum256(kv.Key))
 		default:
 			orphans[sha256.Sum256(kv.Key)] = kv.Lease

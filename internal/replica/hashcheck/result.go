@@ -20,10 +20,11 @@ const (
 	// disputed: hashes differ and none has a majority. The members that did not vote may yet
 	// make one.
 	disputed
-	// deadlocked: voters differ so that no hash can have a majority, whatever the others have.
+	// deadlocked: the hashes differ so much that none can get a majority, even with the members
+	// that did not vote.
 	deadlocked
 
-	// results is the number of results.
+	// results is the number of the values above.
 	results
 )
 
@@ -48,7 +49,8 @@ func evaluate(own vote, votes []vote, members *wire.Membership) checkResult {
 		holders[sum]++
 	}
 
-	// A majority is still possible if one hash would have it with the members that did not vote.
+	// Look for a hash that has a majority. Failing that, a majority is still possible if some hash
+	// would have one together with the members that did not vote. For those members, sums gives "".
 	majorityPossible := false
 	for sum, n := range holders {
 		if n >= 2 && isMajority(members, func(id wire.NodeID) bool { return sums[id] == sum }) {

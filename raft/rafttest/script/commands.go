@@ -11,7 +11,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// command is one command of the transcripts' language, with its default level of output.
+// command is one command of a transcript. A transcript is a test of one Raft group, written as a
+// text of commands and their expected output. Messages wait in a simulated network, as packets,
+// until a command delivers or drops them.
+//
+// run carries the command out. It reads its plain words by position: a.node(i) is word i as a node
+// id, and a.count(i, def) is word i as a number, or def if it is absent. a.number("key", def) and
+// a.nodes("key") read an argument of the form key=value. After a step, runAutomatic lets the nodes
+// persist and apply, unless they are set to manual.
+//
+// shows says how many of the resulting events the command prints by default.
 type command struct {
 	run   func(*Script, arguments)
 	shows level
@@ -165,6 +174,8 @@ func (s *Script) cmdNodes(a arguments) {
 
 func (s *Script) add(id wire.NodeID) {
 	s.manualDisk[id] = !s.auto
+	// The second argument is the node's random seed. It is fixed, so that a transcript always has
+	// the same output.
 	s.cluster.Add(id, uint64(id)*1000)
 }
 
@@ -187,21 +198,23 @@ func (s *Script) cmdTick(a arguments) {
 
 func (s *Script) cmdTimeout(a arguments) {
 	n := a.node(0)
+	// A randomized election timeout is at most twice ElectionTicks.
 	for range 2 * s.config.ElectionTicks {
-		before, term := s.sent, s.cluster.Status(n).Term
+		lastPacket, term := s.sent, s.cluster.Status(n).Term
 		s.cluster.Call(n, (*raft.Core).Tick)
 		s.runAutomatic()
-		if s.votesRequestedSince(before) || s.cluster.Status(n).Term > term {
+		if s.votesRequestedSince(lastPacket) || s.cluster.Status(n).Term > term {
 			return
 		}
 	}
 	fmt.Fprintf(&s.out, "%s does not campaign\n", n)
 }
 
-// votesRequestedSince reports whether anybody has asked for votes since packet before.
-func (s *Script) votesRequestedSince(before int) bool {
+// votesRequestedSince reports whether the network holds a request for a vote that was sent after
+// the packet with the number lastPacket.
+func (s *Script) votesRequestedSince(lastPacket int) bool {
 	return slices.ContainsFunc(s.net, func(p packet) bool {
-		return p.number > before && (p.m.Type == wire.MsgPreVote || p.m.Type == wire.MsgVote)
+		return p.number > lastPacket && (p.m.Type == wire.MsgPreVote || p.m.Type == wire.MsgVote)
 	})
 }
 
@@ -267,7 +280,8 @@ func (s *Script) cmdChange(a arguments) {
 	}
 }
 
-// propose asks node n for an entry and reports whether it was accepted. A refusal always shows.
+// propose calls ask on the core of node n, and reports whether the core has accepted the entry. It
+// always prints a refusal, and prints an acceptance if show is set.
 func (s *Script) propose(n wire.NodeID, show bool, ask func(*raft.Core) (wire.Index, wire.Term, error)) bool {
 	var e wire.Entry
 	var err error

@@ -42,6 +42,11 @@ func offlineSaveCommand(sh *shell.Shell) *cli.Command {
 
 // offlineSave builds an archive from the data directories of stopped nodes. If writes may be
 // missing, it prints the report and saves nothing, unless a flag accepts the loss.
+//
+// salvage.Save does the work. For each group it takes a snapshot, or the keyspace's own file
+// (Config.Kept), and applies the log to it. Its report gives each group a verdict on whether the
+// result is complete. A voter of the group is "absent" if none of the directories has an intact log
+// of it, so it may have had entries that the archive lacks.
 func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	mode := shell.ReadOutput(s, sh)
 	// The logs are replayed into temporary state machines, whose files lie beside the archive.
@@ -82,7 +87,8 @@ func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	p.End()
 	switch flags := overrideFlags(err); {
 	case flags != "":
-		// The refusal matters more than a failed print.
+		// Save has refused because of a loss that flags could accept. Print the report, which shows
+		// the loss. The refusal matters more than a failed print.
 		_ = printSalvage(sh, mode, cfg.Archive, &report)
 		return exit.Named(
 			exit.Refused,
@@ -102,9 +108,12 @@ func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	})
 }
 
-// overrideHint returns the advice that precedes the flags from overrideFlags. It suggests adding
-// directories only if an absent voter's directory was not read. A voter also counts as absent if
-// its directory was read but its log is damaged, and then adding directories does not help.
+// overrideHint returns advice that ends in "repeat with". The caller appends the flags from
+// overrideFlags.
+//
+// The advice is to add directories only if the directory of an absent voter was not read (r.Nodes
+// has those that were). A voter is also absent if its directory was read but its log is damaged,
+// and then adding directories does not help.
 func overrideHint(r *salvage.Report) string {
 	if r.Unreadable {
 		return "a file is unreadable, perhaps only temporarily: check its disk, and save again with the directories of all voters; " +
@@ -152,6 +161,8 @@ func classifySalvageError(err error) error {
 	case exit.HasCause[*catalog.CorruptionError](err):
 		return exit.New(exit.Corrupt, err, "a directory cannot be used without its catalog: leave it out of --data")
 	case exit.Classify(exit.ClassifyFileError(err)).Code == exit.Internal:
+		// The error is of no known kind. It may come from a state machine that this program does
+		// not have.
 		return exit.New(exit.Internal, err, "if a program with its own state machine wrote the directories, call salvage.Save from that program")
 	}
 	return exit.ClassifyFileError(err)
@@ -163,6 +174,8 @@ func printSalvage(sh *shell.Shell, mode, path string, r *salvage.Report) error {
 		checksum = hex.EncodeToString(r.Sum[:])
 	}
 
+	// Columns appends the column "keyspace" only if named is set, that is, if some group is a
+	// keyspace.
 	named := slices.ContainsFunc(r.Groups, func(g salvage.Group) bool { return g.Keyspace != "" })
 	t := shell.NewTable(shell.Columns(named, []string{
 		"group", "verdict", "index", "committed", "voters", "absent", "from", "written",
@@ -203,6 +216,7 @@ func printSalvage(sh *shell.Shell, mode, path string, r *salvage.Report) error {
 // describeMissing says in words what a saved group does not have. g.Index is the last entry that
 // was saved, and g.Committed the last that is known to be committed.
 func describeMissing(g *salvage.Group) string {
+	// Parts of the state were intact in no directory, so keys are lost as well.
 	if g.Damaged {
 		damage := fmt.Sprintf("%d keys and what the notes name", len(g.LostKeys))
 		if g.Index < g.Committed {

@@ -115,8 +115,8 @@ type result struct {
 }
 
 // eachKeyspace runs do for each name, several at a time, and prints each success as "keyspace NAME
-// is STATE". A name that is taken or missing does not stop the others. After any other failure it
-// starts no more calls.
+// is STATE". A failure because the name is already taken, or does not exist, does not stop the
+// other names. After any other failure it starts no more calls.
 func eachKeyspace(
 	c connect.Connection,
 	sh *shell.Shell,
@@ -158,7 +158,8 @@ func eachKeyspace(
 	}
 
 	_ = running.Wait() // Its error is already in failures.
-	// Warn of nodes that have not confirmed the change, since they may still admit the clients.
+	// A keyspace was deleted, suspended or closed. Warn of nodes that have not confirmed the
+	// change, since they may still admit its clients.
 	if accessRemoved {
 		c.WarnUnconfirmed(sh)
 	}
@@ -167,6 +168,8 @@ func eachKeyspace(
 	slices.SortStableFunc(failures, func(a, b error) int {
 		return connect.Severity(b) - connect.Severity(a)
 	})
+	// Merge the failures that have the same message. names now holds those that the loop has not
+	// reached.
 	failures = connect.GroupFailures(failures)
 	if len(names) > 0 {
 		failures = append(failures, fmt.Errorf("%d more were not tried, from %s on", len(names), names[0]))
@@ -182,15 +185,20 @@ func keyspaceCreate(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	names := shell.ReadKeyspaceNames(s, len(s.Args))
 	quota := shell.ReadQuota(s)
 	yes := s.On("yes")
+	// In "create a 8GiB", the second word is probably meant as a quota.
 	if i := slices.IndexFunc(names, sizeLike.MatchString); i >= 0 && len(names) > 1 {
 		s.Refuse("%s reads as a size: use --quota SIZE, or create a keyspace of this name by itself", names[i])
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		// Ask the cluster what the creation would entail, as "flotilla apply" does. The plan has
+		// costs, which need the user's consent, and notices, which only inform. LossOf turns it
+		// into a shell.Loss, the content of a confirmation prompt.
 		plan := c.Review(declared.ReviewCreation, describe(declared.Keyspace{Quota: s.Text("quota")}, names...))
 		loss := connect.LossOf(plan, "Create "+shell.FormatList(names)+"?", yes)
-		// If nobody is asked, print only the notices. The plan's other warnings are about earlier
-		// keyspaces of these names, and createAll prints those with each keyspace's result.
+		// With --yes or without a terminal there is no prompt, so print only the notices. The
+		// plan's other warnings are about earlier keyspaces of these names, and createAll prints
+		// those with each keyspace's result.
 		if loss.Yes || !sh.Interactive {
 			loss = shell.Loss{Costs: plan.Notices, Yes: true}
 		}
@@ -235,7 +243,8 @@ func createAll(c connect.Connection, sh *shell.Shell, names []string, quota int6
 }
 
 // quotaUnset returns the error for a keyspace that was created, but whose quota could not be set.
-// It reports an unknown outcome, because any other class would say that nothing was changed.
+// It has the code for an unknown outcome, because any other code would tell the caller that nothing
+// was changed.
 func quotaUnset(name string, err error) error {
 	p := protocol.ProblemOf(&wire.Error{Code: wire.CodeUnknownOutcome})
 	p.Message = "it was created, but may have the default quota: " + err.Error()
@@ -272,16 +281,18 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		// loss is the content of the confirmation prompt. Strict makes it require --yes without a
+		// terminal.
 		loss := shell.Loss{
 			Question: "Delete " + shell.FormatList(names) + ", with all keys, for good?",
 			Strict:   true,
 			Yes:      yes,
 		}
-		// Deletions describe the data. Costs say what becomes of the source, if a keyspace
-		// follows one.
+		// Deletions say how much data each keyspace holds. If a keyspace follows another etcd, its
+		// source, Costs say what becomes of that source.
 		loss.Deletions, loss.Costs = c.Content(names...)
-		// Scripts written for 0.3 treat any output on stderr as an error, so do not print the
-		// deletions for them.
+		// Scripts written for release 0.3 treat any output on stderr as an error. With --yes and
+		// JSON output the caller is such a script, so do not print the deletions.
 		if yes && c.Mode == "json" {
 			loss.Deletions = nil
 		}

@@ -10,12 +10,21 @@ import (
 )
 
 // Recovery records the occasions on which group 0 permanently lost a majority of its voters, and
-// the surviving nodes went on without them (ADR 0032). If that has never happened, only Gone may be
-// set, by ShutOut.
+// the surviving nodes went on without them (ADR 0032).
+//
+// The lost nodes were a majority, so they may have committed changes that no survivor has seen: a
+// higher epoch, new groups, new routes. A lost node may also come back. The command Recover
+// therefore does three things. It removes the lost nodes and lists them in Gone, so that every node
+// refuses them. It moves each counter far beyond any value that they can have used, so that no
+// number gets two meanings. And it records a Fork, which says where the two histories have parted.
+//
+// If there has never been a recovery, all fields are zero except perhaps Gone, which ShutOut
+// also sets.
 type Recovery struct {
-	// Index is the log index of the last recovery's first Recover command.
+	// Index is the log index of the Recover command that began the last recovery. A recovery that
+	// is interrupted and repeated has more than one such command.
 	Index wire.Index
-	// Epoch is the epoch that this command has set. The lost nodes know only lower epochs.
+	// Epoch is the epoch that the command at Index has set. The lost nodes know only lower epochs.
 	Epoch epoch.Epoch `max:"number"`
 	// FirstFree is the lowest id that a new group can get.
 	FirstFree wire.GroupID `max:"spent"`
@@ -33,8 +42,9 @@ type Fork struct {
 	Epoch epoch.Epoch `max:"number"`
 	// Shared is the last index of group 0 that is certain to be in both histories.
 	Shared wire.Index
-	// The free ids in [FirstSkipped, FirstFree) were skipped, because the lost nodes may have given
-	// them to groups. They count as unknown and never as deleted, so no node removes their files.
+	// The group ids in [FirstSkipped, FirstFree) were skipped, because the lost nodes may have
+	// given them to groups that the survivors' catalog does not know. Such groups count as unknown
+	// and never as deleted, so no node removes their files.
 	FirstSkipped, FirstFree wire.GroupID `max:"spent"`
 }
 
@@ -46,8 +56,9 @@ func (r *Recovery) equal(o *Recovery) bool {
 		slices.Equal(r.Forks, o.Forks)
 }
 
-// skipped reports whether id is in a range that a recovery has skipped. An older group with an
-// explicit id may be there too.
+// skipped reports whether id is in a range that a recovery has skipped. That does not prove that
+// there is no such group, because one may have been created with that explicit id before the
+// recovery.
 func (s *View) skipped(id wire.GroupID) bool {
 	return slices.ContainsFunc(s.Recovery().Forks, func(f Fork) bool {
 		return f.FirstSkipped <= id && id < f.FirstFree
@@ -63,20 +74,21 @@ func (s *View) Recovery() Recovery {
 }
 
 // Recover is the first command after group 0 has lost its majority permanently. It removes the lost
-// nodes, and moves each counter far beyond what they can have used. Result.Value is the epoch
-// after it.
+// nodes, which are listed in Gone, and moves each counter far beyond what they can have used.
+// Result.Value is the epoch after it.
 //
-// It also takes the cluster to upgrade level 4, which nothing else could do without a majority. So
-// every survivor must know that level.
+// It also takes the cluster to upgrade level 4 (level.Numbered), because the usual command for that
+// cannot be committed without a majority. So every survivor must run a version that knows
+// that level.
 type Recover struct {
 	Gone []wire.NodeID
 	// Observed is the highest epoch that a survivor has heard of.
 	Observed epoch.Epoch `max:"spent"`
 	// Unknown are the groups that a survivor has a replica of, and did not find in its catalog.
 	Unknown []wire.GroupID
-	// Applied is the highest index that a survivor has applied. The recovery also keeps the entries
-	// after it, but those may be from a deposed leader, and the lost nodes may have committed
-	// others in their place.
+	// Applied is the highest index of group 0 that a survivor has applied, and becomes Fork.Shared.
+	// The recovery also keeps the entries after it. But those may be from a deposed leader, and the
+	// lost nodes may have committed others in their place.
 	Applied wire.Index
 }
 
@@ -88,8 +100,8 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 	// its lost nodes are removed already.
 	repeated := s.Recovery().Index != 0
 	for _, id := range c.Gone {
-		// A node is unknown if it joined by a change that is lost. List it, so that it can be
-		// removed.
+		// The catalog does not know a lost node if the change by which it joined was lost too. Add
+		// it with a dummy address, so that it can be marked as removed.
 		if _, found := s.Topology.Find(id); !found {
 			ListNode{ID: id, Addr: "unknown:0"}.apply(s, term)
 		}
@@ -103,7 +115,7 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 	s.Epoch = max(s.Epoch+recoveryEpochJump, c.Observed+1)
 	s.Topology.Version += recoveryTopologyJump
 	s.Routing.Version += recoveryRoutingJump
-	s.Tokens = nil // a lost change may have spent any of them
+	s.Tokens = nil // a lost change may have used up any of these join tokens
 
 	meta, _ := s.FindGroup(wire.MetadataGroup)
 	recovery := &meta.Recovery
@@ -114,9 +126,9 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 		recovery.Index, recovery.Epoch = s.index, s.Epoch
 	}
 
-	// Skip the group ids that the lost nodes may have given out: jump from the highest id that a
-	// survivor has seen. Ids in the upper half of the range are ignored, so that enough ids remain
-	// after the jump.
+	// Skip the group ids that the lost nodes may have given out, by jumping ahead from the highest
+	// id that a survivor has seen. An id above half of maxUsedID is ignored, because a jump from
+	// there might leave too few ids for new groups.
 	highest := free
 	for _, id := range c.Unknown {
 		_, found := s.FindGroup(id)

@@ -10,6 +10,13 @@ import (
 
 // Level is an upgrade level: it says which commands and formats a cluster may write, and so which
 // versions can take part in it. docs/upgrading.md lists the levels.
+//
+// A node that cannot read a command takes its replica of group 0 out of service. So a command that
+// needs a higher level is proposed only after the level has been raised, and the level is raised
+// only once every node has confirmed that it knows it. There are two commands for that. Upgrade
+// takes the cluster to level 3 (level.LastAutomatic), when a feature of that level is first used.
+// RaiseLevel takes it to any higher level, when the operator asks for that or a new cluster is
+// founded.
 type Level = level.Level
 
 // Level returns the cluster's upgrade level, which never falls. The level is stored in two fields:
@@ -33,10 +40,10 @@ func (s *View) setLevel(l Level) {
 	}
 }
 
-// Require returns an error if the feature described by what needs a level that the cluster has not
-// reached, and that only the operator can raise it to. The error has CodeConflict and names the
-// command that raises the level. Levels up to level.LastAutomatic are not refused here, since their
-// first use raises the cluster.
+// Require checks that a feature may be used. needed is the feature's level, and what describes the
+// feature for the error. The error has CodeConflict, and names the command with which the operator
+// raises the level. Levels up to level.LastAutomatic are never refused here, since their first use
+// raises the cluster's level automatically.
 func (s *View) Require(needed Level, what string) error {
 	if needed <= max(s.Level(), level.LastAutomatic) {
 		return nil
@@ -45,6 +52,7 @@ func (s *View) Require(needed Level, what string) error {
 }
 
 // LevelOf returns the level that the cluster must have before c is proposed, and words that name c.
+// It is the higher of the level of the command's type and that of the fields which are set in c.
 // Older versions cannot read a command of a higher level, and would take group 0 out of service.
 func LevelOf(c Change) (needed Level, what string) {
 	name := reflect.Indirect(reflect.ValueOf(c)).Type().Name()
@@ -58,9 +66,10 @@ func LevelOf(c Change) (needed Level, what string) {
 	return max(needed, level.OfFields(c)), "the change " + name
 }
 
-// Doubtful returns the nodes that may block an upgrade by being too old: those for which fit is
-// false. It leaves out those that apply no log: removed nodes, and nodes that an operator has only
-// announced, which are checked when they join.
+// Doubtful returns the nodes that may be too old for an upgrade: those for which fit is false. It
+// leaves out the nodes that do not apply group 0's log. Those are the removed nodes, and the nodes
+// that an operator has announced but that have not joined yet (mustJoin), whose version is checked
+// when they join.
 func (s *View) Doubtful(fit func(Node) bool) (ids []wire.NodeID) {
 	for _, n := range s.Topology.Nodes {
 		mustJoin := n.State == NodeListed && !s.Eligible(n)
@@ -71,9 +80,10 @@ func (s *View) Doubtful(fit func(Node) bool) (ids []wire.NodeID) {
 	return ids
 }
 
-// Upgrade takes the cluster to level 3. Each node must have registered as upgraded or be among
-// Seen, the nodes that have confirmed it to the proposer directly. Otherwise the outcome is
-// RefusedVersion, and Result.Value is such a node.
+// Upgrade takes the cluster to level 3. Each node must be known to run a version with that level:
+// either it has registered such a version in the catalog (Node.Upgraded), or it is among Seen, the
+// nodes that have confirmed it to the proposer directly. Otherwise the outcome is RefusedVersion,
+// and Result.Value is a node that has done neither.
 type Upgrade struct{ Seen []wire.NodeID }
 
 // Append implements Change.
@@ -92,14 +102,15 @@ func (c Upgrade) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, 0}
 }
 
-// RaiseLevel takes the cluster to a level above 3. Each node must have registered a program that
-// knows that level. Otherwise the outcome is RefusedVersion, and Result.Value is such a node.
+// RaiseLevel takes the cluster to the level To, which is above 3. Each node must have registered a
+// program that knows that level. Otherwise the outcome is RefusedVersion, and Result.Value is a
+// node that has not.
 type RaiseLevel struct {
 	To Level `max:"level"`
-	// Founders are the initial members that have confirmed directly to the proposer that they know
-	// level To. They count only while no node has registered, and so no node has served. After
-	// that, a command with Founders is Unchanged, because only the operator may raise the level of
-	// a running cluster.
+	// Founders lets a new cluster begin at a high level. It lists the initial members that have
+	// confirmed directly to the proposer that they know level To. They count only while no node has
+	// registered, and so no node has served. After that, a command with Founders is Unchanged,
+	// because only the operator may raise the level of a running cluster.
 	Founders []wire.NodeID
 }
 

@@ -16,26 +16,38 @@ const (
 	maxCachedCounts = 64
 )
 
-// countCache bounds the memory of a node's cached range counts (count.go), which let a paged list
-// avoid counting its whole range for each page. Each machine keeps its own in a countList. Unlike
-// cached tree nodes, they stay while a keyspace is idle: they are a thousand times smaller, and a
-// client may take long over a page.
+// countCache bounds the memory of a node's cached range counts.
+//
+// With each page of a list, etcd's API returns the count of all remaining keys. A rangeCount
+// (count.go) saves scanning the whole range for each page. It has a sample of the range's keys,
+// called milestones, and for each the number of keys from there to the end. A range is identified
+// by its end alone, because each page begins at another key.
+//
+// Each machine keeps its cached counts in a countList, and this one countCache of the node evicts
+// from all of those lists. A draft, which is a request's working copy of the keyspace, reads its
+// machine's list through a countSnapshot, and adds to it with keep.
+//
+// Unlike cached tree nodes, the counts stay while a keyspace is idle: they are a thousand times
+// smaller, and a client may take long over a page.
 type countCache struct {
 	maxBytes int64
-	gap      int64        // milestoneKeys, except in tests
-	uses     atomic.Int64 // orders the uses of cached counts
+	// the usual number of keys between milestones: milestoneKeys, except in tests
+	gap  int64
+	uses atomic.Int64 // a counter that serves as the clock for cachedCount.used
 
 	mu    sync.Mutex // held while any countList changes; no other lock is taken under it
 	bytes int64
 	lists map[*countList]bool // those that are not empty
 }
 
-// countList has the cached counts of one machine. All of them come from views that were published
-// since its last Restore.
+// countList has the cached counts of one machine. A Restore replaces the keyspace's history, and so
+// clears the list.
 type countList struct {
 	kept  atomic.Pointer[[]*cachedCount] // replaced, never changed in place
 	bytes int64
-	// generation counts the calls of clear. Changing it needs both Machine.mu and countCache.mu.
+	// generation counts the calls of clear. keep compares it with the snapshot's, to reject a count
+	// that was made from the history before a Restore. Changing it needs both Machine.mu and
+	// countCache.mu.
 	generation int64
 }
 
@@ -77,11 +89,13 @@ func (c *countCache) clear(list *countList) {
 	c.setLocked(list, nil)
 }
 
-// keep caches count, and evicts others if the cache is then too full. If count's milestones are in
-// the cache already, known is their entry.
+// keep caches count, and evicts others if the cache is then too full. known is the cached entry
+// whose milestones count has taken over unchanged, or nil.
 func (snap *countSnapshot) keep(count rangeCount, known *cachedCount) {
 	c, list := snap.cache, snap.countList
-	// If the entry would not change, only mark it as used.
+	// The milestones are the same, so only the flag past could differ. It says that the count has
+	// served a read at an older revision, as the later pages of a list are. If it is the same too,
+	// only mark the entry as used.
 	if known != nil && known.past == count.past {
 		known.used.Store(c.uses.Add(1))
 		return
@@ -94,10 +108,10 @@ func (snap *countSnapshot) keep(count rangeCount, known *cachedCount) {
 		return
 	}
 
-	// Drop the entries of the same range that the new one replaces. One is an entry of the same
-	// revision. The other is an entry that, like the new one, has served only reads of the newest
-	// revision (past is false). Otherwise a client that counts after each write would push out the
-	// cached counts of paged lists that are under way.
+	// The new entry replaces an old one of the same range in two cases. The first is that both have
+	// the same revision. The second is that both have served only reads of the newest revision
+	// (past is false). Without the second rule, a client that counts after each write would fill
+	// the list, and push out the counts of paged lists that are under way.
 	others := slices.DeleteFunc(slices.Clone(list.entries()), func(old *cachedCount) bool {
 		return old.end == entry.end && (old.revision == entry.revision || !old.past && !entry.past)
 	})
@@ -113,7 +127,8 @@ func (snap *countSnapshot) keep(count rangeCount, known *cachedCount) {
 // fit returns an entry for count, with its milestones thinned until it is small enough. It returns
 // nil if even a single milestone is too large.
 func (c *countCache) fit(count rangeCount) *cachedCount {
-	// The first round only drops milestones that are closer than half the usual gap.
+	// Double the gap between milestones in each round. The first round drops only those that are
+	// closer than half the usual gap.
 	for gap := c.gap / 2; ; gap *= 2 {
 		count = count.thinned(gap)
 		if size := count.memory(); size <= c.maxBytes/countCacheShare {
@@ -126,9 +141,10 @@ func (c *countCache) fit(count rangeCount) *cachedCount {
 	}
 }
 
-// victimLocked chooses the list to evict from: the larger of list and a random one, so that one
-// keyspace cannot push out all others. It spares list if that has only the few entries that paged
-// reads need, because the other lists may belong to keyspaces that nobody reads any more.
+// victimLocked chooses the list to evict from, after an entry was added to list. It takes the
+// larger of list and a random other one, so that one keyspace cannot push out all others. But if
+// list has only the few entries that paged reads need, it takes the other one even if that is
+// smaller, because that one may belong to a keyspace that nobody reads any more.
 func (c *countCache) victimLocked(list *countList) *countList {
 	const few = 4
 	// Go's order of map iteration supplies the random choice.

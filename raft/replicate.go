@@ -7,8 +7,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// replicate sends every follower what it lacks, as far as its window allows. It runs once per
-// Ready: all proposals of a turn travel in one append, and nothing is sent twice.
+// replicate sends every follower the entries that it lacks. It runs once per Ready, and only if
+// something may have to be sent (dirty). So all proposals of a turn travel in one append, and
+// nothing is sent twice.
+//
+// What a follower is sent depends on its state (progress.Follower):
+//
+//   - In Probe, the leader does not know up to where their logs agree. It sends one append, the
+//     probe, and waits for the reply. After a refusal, nextProbe goes further back.
+//   - In Replicate, the leader sends appends without waiting. The follower's window limits how much
+//     may be unacknowledged.
+//   - In Snapshot, the follower needs entries that are compacted, and gets no appends.
+//
+// A follower's Match is the last index that its log is known to share with the leader's, and its
+// Next is the next index to send.
 func (c *Core) replicate() {
 	if !c.lead.dirty {
 		return
@@ -27,8 +39,8 @@ func (c *Core) replicate() {
 func (c *Core) replicateTo(f *progress.Follower) {
 	switch {
 	case f.Probing() && f.Again():
-		// The first probe got no answer. Repeat it without entries, because the first one's entries
-		// may still be waiting for a slow disk.
+		// An earlier probe of this index got no answer. Repeat it without entries, because the
+		// follower may have received the earlier entries and still be writing them to a slow disk.
 		c.sendEmpty(f)
 		return
 	case f.Probing():
@@ -46,16 +58,17 @@ func (c *Core) replicateTo(f *progress.Follower) {
 	// last commit index that it was sent (Told).
 	if f.State() == progress.Replicate && f.Told() < min(c.commit, f.Next()-1) {
 		notice := newMessage(f.Node(), wire.MsgAppend)
-		// A commit notice is an empty append that needs no reply. Only a follower that has said
-		// that it understands them (QuietNotices) gets the flag.
+		// A commit notice is an empty append that needs no reply. Older releases do not know the
+		// flag that marks it, so it is set only if the follower has said that it accepts it
+		// (QuietNotices). Any other follower gets an ordinary empty append.
 		notice.SetCommitNotice(f.QuietNotices)
 		c.sendEmptyAs(f, notice)
 	}
 }
 
-// sendAppend sends f the entries after Next, at most maxBytes of them but one in any case. It
-// reports whether it did; if not, the follower needs a snapshot or has no space in its window for
-// the next entry.
+// sendAppend sends f the entries from Next on, up to maxBytes of them but at least one. It reports
+// whether it has sent an append. If not, the follower needs a snapshot or has no space in its
+// window for the next entry.
 func (c *Core) sendAppend(f *progress.Follower, maxBytes int) bool {
 	prev := f.Next() - 1
 	term, err := c.log.term(prev)
@@ -83,8 +96,9 @@ func (c *Core) sendAppend(f *progress.Follower, maxBytes int) bool {
 
 	last := prev + wire.Index(len(entries))
 	m := newMessage(f.Node(), wire.MsgAppend)
-	// Life is the follower's incarnation: how often its node was removed from the group in this
-	// term. Its reply repeats the number.
+	// Life counts how often the follower's node was removed from the group in this term. The reply
+	// repeats the number, so that a reply from a replica that was removed meanwhile can be
+	// recognized.
 	m.Context = f.Life()
 	m.Index, m.LogTerm = prev, term
 	m.Entries = entries
@@ -133,10 +147,11 @@ func (c *Core) handleAppendReply(m wire.Message) error {
 		return nil // a removed replica's reply says nothing about its replacement
 	}
 	if !m.Refused() && m.Index > c.log.last() {
-		// The follower acknowledges entries that we lack. That can be innocent: a follower
-		// acknowledges all that it knows to be committed, and a pre-vote can tell it of a later
-		// leader's commits without raising its term. It counts as proof of divergence only once we
-		// have committed an entry of our own term.
+		// The follower acknowledges entries that this leader lacks. That can be innocent if this
+		// leader has been deposed without knowing it. A follower acknowledges all that it knows to
+		// be committed, and a pre-vote can tell it of a later leader's commits without raising its
+		// term. So the reply counts as proof that the logs have diverged only once this leader has
+		// committed an entry of its own term, which begins at termStart.
 		const what = "acknowledges what was never sent"
 		if c.commit < c.lead.termStart {
 			return refuse(&m, ErrMalformed, what)
@@ -164,13 +179,16 @@ func (c *Core) handleAppendReply(m wire.Message) error {
 	return nil
 }
 
-// nextProbe chooses the next probe after a refusal: our last entry whose index and term are not
-// above the follower's hint. It never goes below the follower's match index.
+// nextProbe chooses the next probe after a refusal. In the refusal m, Index is the refused probe.
+// Hint and HintTerm are the index and term of the follower's last entry that may still agree with
+// this log. The next probe is the last entry here whose index and term are not above those. It
+// never goes below the follower's match index.
 func (c *Core) nextProbe(f *progress.Follower, m *wire.Message) error {
 	if m.Index == 0 {
 		return refuse(m, ErrMalformed, "refuses the beginning of the log")
 	}
-	// The logs agree up to lo, or our log begins there. They cannot agree beyond hi.
+	// Search between lo and hi. lo is the last index at which the logs are known to agree, or the
+	// index just before this log's first entry if that is higher. The logs cannot agree beyond hi.
 	lo := max(f.Match(), c.log.first()-1)
 	hi := min(m.Hint, m.Index-1, c.log.last())
 	candidate := lo
@@ -190,14 +208,16 @@ func (c *Core) nextProbe(f *progress.Follower, m *wire.Message) error {
 	return nil
 }
 
-// caughtUp reports whether f is a responsive learner that holds nearly the whole log, including an
-// entry of this term.
+// caughtUp reports whether f is a learner that holds nearly the whole log, including an entry of
+// this term, and that was heard within the last election timeout.
 func (c *Core) caughtUp(f *progress.Follower) bool {
 	return f.Kind() == learner && f.State() == progress.Replicate && f.Match() >= c.lead.termStart &&
 		c.isNearlyCaughtUp(f) && f.Quiet() < c.cfg.ElectionTicks
 }
 
-// isNearlyCaughtUp reports whether f lacks only the last few entries, or those of the last moment.
+// isNearlyCaughtUp reports whether f lacks at most the last promotableDistance entries, or has all
+// that was committed a moment ago (recentCommit, which is 0 if unknown). The second rule lets a
+// learner catch up with a busy group, whose log grows by more than that distance during one sync.
 func (c *Core) isNearlyCaughtUp(f *progress.Follower) bool {
 	return f.Match()+promotableDistance >= c.log.last() || c.lead.recentCommit != 0 && f.Match() >= c.lead.recentCommit
 }

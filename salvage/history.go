@@ -16,12 +16,20 @@ import (
 // batchBytes bounds the entries that are in memory at a time.
 const batchBytes = 1 << 20
 
-// history is the recipe for a group's latest state: a base, which is a saved state, and then ranges
-// of log entries to apply to it. The base and the ranges may come from different directories:
+// history is the recipe for a group's latest state, put together from the data directories of
+// stopped nodes. It consists of a base, which is a saved state, and ranges of log entries to apply
+// to that base. The base and the ranges may come from different directories:
 //
 //	snapshot in A    log in A    log in B          log in B
 //	(up to 100)      101..180    181..200          201..203
 //	base             committed   committed         tail: a new leader would commit it
+//
+// trace builds it in three steps. It chooses a base with the methods named startAt. It follows the
+// logs as far as any of them is committed. Last it adds the tail, which is the entries that are not
+// known to be committed, from the log that would win an election.
+//
+// There are three kinds of bases: a snapshot, a node's catalog (for group 0), and a disk state,
+// which is the file in which a Durable machine keeps its own state.
 type history struct {
 	group    wire.GroupID
 	replicas []*replica // the intact logs
@@ -35,7 +43,8 @@ type history struct {
 	// partial is the newest state that could be repaired only in part.
 	partial *diskState
 
-	// index and term are those of the last entry; from and written say where it was found.
+	// index and term are those of the last entry that the history has reached so far. from is the
+	// directory in which that entry was found, and written is when its file was last written.
 	index   wire.Index
 	term    wire.Term
 	from    string
@@ -80,20 +89,23 @@ func (j *job) trace(ctx context.Context, g wire.GroupID) (*history, error) {
 		j.startAtCatalog(h)
 	}
 
-	// Notes[notesFrom:notesTo] are the notes of the last followCommitted.
+	// Notes[notesFrom:notesTo] are the notes that the latest call of followCommitted has added to
+	// the report.
 	notesFrom := len(j.report.Notes)
 	j.followCommitted(h)
 	notesTo := len(j.report.Notes)
 
-	// A machine's own state may reach further than the snapshots and logs. Try those states, from
-	// the most to the least trustworthy.
+	// A disk state may reach further than the snapshots and logs. Try the disk states from the most
+	// to the least trustworthy: the intact ones, the intact ones that are marked Doubtful, the
+	// damaged ones that can be repaired completely, and last the one that can be repaired only in
+	// part. Each function reports whether it has replaced the base.
 	trusted := func(h *history) bool { return j.startAtDiskState(ctx, h, false) }
 	doubtful := func(h *history) bool { return j.startAtDiskState(ctx, h, true) }
 	repaired := func(h *history) bool { return j.startAtRepaired(ctx, h) }
 	for _, start := range []func(*history) bool{trusted, doubtful, repaired, j.startAtPartial} {
 		if start(h) {
-			// The logs that were left out may continue the new base. So withdraw the notes about
-			// them, and follow them again.
+			// The logs that could not continue the old base may continue the new one. So withdraw
+			// the notes that call them unused, and follow the logs again.
 			j.report.Notes = slices.Delete(j.report.Notes, notesFrom, notesTo)
 			notesFrom = len(j.report.Notes)
 			j.followCommitted(h)
@@ -178,12 +190,14 @@ func (j *job) startAtCatalog(h *history) {
 			return
 		}
 	}
-	// A catalog does not store its entry's term. Without the term no log can be shown to
-	// continue it.
+	// A catalog stores the index of its last applied entry, but not the term, and no log has told
+	// the term either. Without the term, no uncommitted tail can be shown to continue the catalog.
 	h.term, h.cut = 0, true
 }
 
-// checkAgreement refuses files that hold different committed entries at one index.
+// checkAgreement refuses files that hold different committed entries at one index. It compares each
+// log with the snapshot's last entry, and with the last committed entry of every other log. By
+// Raft's rules, two logs that agree on one entry agree on all before it.
 func (h *history) checkAgreement() error {
 	for _, r := range h.replicas {
 		if err := r.checkEntry(h.from, h.index, h.term); err != nil {
@@ -213,8 +227,8 @@ func (h *history) extents() string {
 	return strings.Join(all, ", ")
 }
 
-// checkEntry returns ErrMismatch if r has committed another entry at index than the one of that
-// term, which is committed in dir.
+// checkEntry is given an entry, by its index and term, that is committed in the directory dir. It
+// returns ErrMismatch if r has committed an entry of another term at that index.
 func (r *replica) checkEntry(dir string, index wire.Index, term wire.Term) error {
 	if own, known := r.term(index); known && index <= r.commit && own != term {
 		return fmt.Errorf("%w: committed entry %d is of term %d in %s and of term %d in %s",

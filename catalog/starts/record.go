@@ -2,9 +2,17 @@
 // reverted virtual machine, a clone.
 //
 // Such a directory has forgotten votes and entries that other nodes count on, and nothing inside it
-// looks wrong. So every node keeps its own starts, and the latest point at which it has seen each
-// peer. When two nodes connect, each sends the other that point. A directory whose own history
-// lacks the point is reverted, and takes no further part.
+// looks wrong. Only its peers can expose it, by remembering how far it had come.
+//
+// A point in a directory's history is a wire.Start. Its Generation identifies the directory, its
+// Incarnation counts the process starts from there, and its Boot is a random number that the
+// process has drawn. Its Commits counts the writes that the node's log has made durable, which has
+// nothing to do with Raft's commit index.
+//
+// Every node keeps its own starts, and the latest point at which it has seen each peer. When two
+// nodes connect, each sends the other that point. A directory whose own history lacks the point is
+// reverted, and takes no further part. For example, a peer has seen start 5 at 900 commits, but the
+// directory's start 5 ends at 700.
 //
 // Record holds the rules and does no I/O. File keeps a Record in a data directory.
 // docs/internals/adr/0009-reverted-directories.md has the reasons and the limits.
@@ -38,8 +46,9 @@ type Record struct {
 	reverted string
 }
 
-// Begin adds the start of a new process. If the catalog or the log alone was rolled back, Err says
-// so afterwards.
+// Begin adds the start of a new process. now.Incarnation comes from the catalog and now.Commits
+// from the log. If either is behind the last recorded start, that file alone was rolled back, and
+// Err says so afterwards.
 func (r *Record) Begin(now wire.Start) {
 	switch last := r.Own(); {
 	case last.Generation != now.Generation:
@@ -70,7 +79,8 @@ func (r *Record) Reached(commits uint64) {
 }
 
 // Check compares this directory's history with the point at which peer has seen it, and returns
-// Err. The caller calls Reached first: the peer may have heard of the very last commit.
+// Err. The caller must call Reached first, because the peer may have heard of the very last commit,
+// and would otherwise seem to be ahead.
 func (r *Record) Check(peer wire.NodeID, seen wire.Start) error {
 	if seen.Generation != r.Own().Generation || seen.Incarnation == 0 {
 		return r.Err() // the peer knows no start of this directory
@@ -81,7 +91,8 @@ func (r *Record) Check(peer wire.NodeID, seen wire.Start) error {
 		return s.Incarnation == seen.Incarnation && s.Boot == seen.Boot
 	})
 	if len(r.own) == maxOwn && seen.Incarnation < r.own[0].Incarnation {
-		i = 0 // that start is forgotten, but it cannot have more commits than a later start
+		// that start is forgotten, so compare with the oldest kept one, which has no fewer commits
+		i = 0
 	}
 
 	switch {
@@ -115,7 +126,8 @@ func (r *Record) Err() error {
 func (r *Record) Seen(peer wire.NodeID) wire.Start { return r.peers[peer] }
 
 // Note records that peer was seen at s, unless a later point of the same directory is known. It
-// reports whether s is a different process from the one seen before.
+// reports whether s is a new process of the peer: one from another directory, or a later start from
+// the same one.
 func (r *Record) Note(peer wire.NodeID, s wire.Start) (another bool) {
 	was := r.peers[peer]
 	another = s.Generation != was.Generation || s.Incarnation > was.Incarnation

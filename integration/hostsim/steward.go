@@ -20,15 +20,18 @@ const settledElections = 3
 // In one of bulkSeeds runs, the steward places groups in bulk, as it does in a large cluster.
 const bulkSeeds = 3
 
-// stewardState is what a process keeps between calls of steward.Decide.
+// stewardState is what a simulated process keeps between calls of steward.Decide.
 //
-// The steward brings a node's replicas in line with the catalog. Its decisions are the product's.
-// This file imitates the rest: observe gathers the input, and runTask carries out the
-// resulting tasks.
+// The steward brings a node's replicas in line with the catalog. The simulation uses the product's
+// own steward.Decide, which turns an Observation into a Decision with tasks. This file imitates the
+// code around it: observe gathers the Observation, and runTask carries out a task. A task is a list
+// of actions, and each action reports its outcome to a callback, since nothing in the simulation
+// may block.
 //
 // schedule tracks the running tasks and their retries. agenda lists the groups that need another
-// look, and feed reports the groups whose status in the engine has changed. balanced is handed from
-// each Decision to the next Observation.
+// look, and feed reports the groups whose status in the engine has changed. balanced is the latest
+// version of the topology that needed no new placements. It is handed from each Decision to the
+// next Observation, so that this version is not planned again, and 0 forces a new plan.
 type stewardState struct {
 	schedule *steward.Schedule
 	balanced uint64
@@ -36,8 +39,8 @@ type stewardState struct {
 	feed     *multiraft.Feed
 	imports  map[uint64]bool // tokens of the running imports
 
-	// These hold the steward's view of the other nodes and of the load. weighed becomes
-	// Observation.Weighed.
+	// These hold the steward's view of the other nodes and of the load. weighed says that the nodes
+	// have reported a new load, which no Decision has evaluated yet.
 	absences   steward.Absences
 	scales     placement.Scales
 	conditions placement.Conditions
@@ -111,8 +114,9 @@ func (s *Sim) observe(h *host) *steward.Observation {
 		})
 	}
 
-	// Without these fields the steward never cancels an interrupted import. The sabotage leaves
-	// them out to prove that the checkers notice.
+	// Without these fields the steward never cancels an interrupted import. A sabotage is a
+	// deliberate fault, which proves that the checkers notice it, and this one leaves the
+	// fields out.
 	if s.plan.sabotage != abandonedImport {
 		o.Importing = func(token uint64) bool { return h.steward.imports[token] }
 		o.Strays = h.orphanedSnapshots()
@@ -177,6 +181,9 @@ func (s *Sim) perform(h *host, g wire.GroupID, a steward.Action, then func(catal
 			s.placeAll(h, a, ended)
 		})
 	case steward.Relieve:
+		// Relieve is a PlaceAll that moves replicas because of load or disk space. Afterwards,
+		// record the differences between the nodes that it has intended (Shifts), and force a
+		// new plan.
 		s.stats.MovedForLoad += len(a.Commands)
 		s.perform(h, g, a.PlaceAll, func(_ catalog.Result, err error) {
 			h.steward.conditions.Shifts = a.Relief.Shifts(&h.catalog)
@@ -189,10 +196,11 @@ func (s *Sim) perform(h *host, g wire.GroupID, a steward.Action, then func(catal
 }
 
 // placeAll proposes all commands of a bulk plan concurrently, and calls done when all are answered.
-// Unlike the product it may forward a placement, which then arrives late.
+// If h has lost the leadership of group 0, a command is forwarded to the new leader and arrives
+// late. The product does not forward these commands.
 func (s *Sim) placeAll(h *host, a steward.PlaceAll, done func(error)) {
 	var failed error
-	open := 1 // one for this function, so that done cannot run before the loop ends
+	open := 1 // open counts the unanswered commands, plus one until the loop ends
 	answered := func(_ catalog.Result, err error) {
 		failed = errors.Join(failed, err)
 		open--
@@ -220,7 +228,10 @@ func (s *Sim) requestThen(h *host, what string, ask func(done func(error)) *mult
 	})
 }
 
-// submit proposes a command to group g at h, and checks that it was applied if it is acknowledged.
+// submit proposes a command to group g at h. If the command is acknowledged, the checkers verify
+// that it was applied. That check is skipped where a recovery may have discarded the command: if h
+// is a lost node whose history has parted from the survivors' (forked), or if such a recovery has
+// happened since the call (current).
 func (s *Sim) submit(h *host, what string, g wire.GroupID, command []byte, then func(multiraft.Result, error)) {
 	var result multiraft.Result
 	current := s.sameHistory(g)
@@ -255,15 +266,17 @@ func (s *Sim) propose(h *host, c catalog.Change, then func(catalog.Result, error
 	})
 }
 
-// endReplica removes h's replica of a group, if it has one, and tells the checkers. They ignore a
-// node that runs from an obsolete (replaced or reverted) directory.
+// endReplica removes h's replica of a group, if it has one, and tells the checkers. Some checkers
+// are not told if the node runs from an obsolete directory, which is one that was replaced or
+// reverted.
 func (s *Sim) endReplica(h *host, g wire.GroupID, done func(error)) {
 	h.stepper.RemoveGroup(g, func(err error) {
 		if err == nil && h.watchers[g] != nil {
 			s.stats.Ended++
 			s.traceAndHash("node %d has ended its replica of group %d", h.id, g)
 			h.watchers[g], h.machines[g] = nil, nil
-			// The replica with the damaged snapshots is gone. Group 0 stands for none here.
+			// h.broken is the data group whose snapshots on this disk were all damaged. That
+			// replica is gone, so reset the field. Group 0 stands for no group here.
 			if h.broken == g {
 				h.broken = wire.MetadataGroup
 			}

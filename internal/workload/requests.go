@@ -17,8 +17,8 @@ import (
 // anySize lifts gRPC's limit on the size of an answer.
 var anySize = []grpc.CallOption{grpc.MaxCallRecvMsgSize(math.MaxInt32)}
 
-// call calls a method of a generated client, such as pb.KVClient.Put, over the tenant's next
-// connection.
+// call calls a method of a generated gRPC client, such as pb.KVClient.Put, over the tenant's next
+// connection. stub makes that client from a connection.
 func call[C, Q, R any](
 	ctx context.Context,
 	t *tenant,
@@ -34,6 +34,15 @@ func call[C, Q, R any](
 
 // send makes one request, and returns the kind that was sent. That can differ from r.Kind: a Delete
 // becomes a Create if there is no key to delete, and a KeepAlive may become a Grant.
+//
+// A tenant is the simulated user of one keyspace, and t.mix describes its load. Its keys are
+// numbered. Those below t.mix.Keys are the stored keys, which exist from the start and are never
+// deleted. Create adds keys with higher numbers, and Delete removes only those. The keys are
+// divided among t.mix.Resources prefixes, like the objects of Kubernetes, and a List or a Count
+// reads one prefix.
+//
+// The tenant remembers the last acknowledged version of each key (t.known), and checks the answers
+// against it. t.wrong reports an answer that contradicts it.
 func (t *tenant) send(ctx context.Context, r *Request) (_ Kind, err error) {
 	size := cmp.Or(r.Bytes, t.mix.ValueBytes)
 	switch r.Kind {
@@ -42,8 +51,8 @@ func (t *tenant) send(ctx context.Context, r *Request) (_ Kind, err error) {
 	case Get:
 		err = t.get(ctx, r)
 	case Update:
-		// A prime stride scatters the updates, and comes back to a key only after all others. So
-		// conflicts are rare.
+		// Step through the keys with a large prime stride. That scatters the updates, and comes
+		// back to a key only after all others, so two updates seldom conflict.
 		const stride = 2654435761
 		keys := int64(t.mix.Keys)
 		n := t.updates.Add(1) % keys * stride % keys
@@ -54,7 +63,7 @@ func (t *tenant) send(ctx context.Context, r *Request) (_ Kind, err error) {
 		}
 		fallthrough
 	case Create:
-		// Created keys are numbered on from the stored ones.
+		// The first created key gets the number after the last stored key.
 		return Create, t.write(ctx, Create, t.mix.Keys+int(t.creates.Add(1))-1, size)
 	case List:
 		from, to := t.bounds(rand.IntN(t.mix.Resources))
@@ -86,7 +95,9 @@ func (t *tenant) send(ctx context.Context, r *Request) (_ Kind, err error) {
 	return r.Kind, err
 }
 
-// write changes key n, and records the outcome.
+// write changes key n, and records the outcome. It first charges the write to the tenant's
+// allowance for growth (spend). A write that fails may have taken effect all the same, so the key
+// is then marked as uncertain.
 func (t *tenant) write(ctx context.Context, kind Kind, n, size int) error {
 	if err := t.spend(1, size); err != nil {
 		return err
@@ -107,8 +118,9 @@ func (t *tenant) write(ctx context.Context, kind Kind, n, size int) error {
 }
 
 // change sends one write and returns the key's new revision. Except for a Put, the write is
-// conditional on the key having the revision expected. An Update that finds a later revision has
-// raced with another client, and tries again. Any other mismatch is a wrong answer.
+// conditional on the key's revision being equal to expected, where 0 means that the key does not
+// exist. An Update that finds a later revision has raced with another client, and tries again. Any
+// other mismatch is a wrong answer.
 func (t *tenant) change(ctx context.Context, kind Kind, key, value []byte, expected int64) (int64, error) {
 	if kind == Put {
 		r, err := call(ctx, t, pb.NewKVClient, pb.KVClient.Put, &pb.PutRequest{Key: key, Value: value})
@@ -182,8 +194,8 @@ func (t *tenant) get(ctx context.Context, q *Request) error {
 	}
 }
 
-// list reads all pages at the revision of the first, and compares the number of their keys with
-// its count.
+// list reads all pages of a range, at the revision of the first page. It checks that the pages
+// together have as many keys as the first page's Count has announced.
 func (t *tenant) list(ctx context.Context, request *pb.RangeRequest) error {
 	var counted, listed int64
 	err := pages(ctx, t.read, request, func(page *pb.RangeResponse) error {
@@ -227,7 +239,8 @@ func (t *tenant) compact(ctx context.Context) error {
 	t.mu.Unlock()
 	_, err := call(ctx, t, pb.NewKVClient, pb.KVClient.Compact, &pb.CompactionRequest{Revision: revision})
 	if errors.Is(rpctypes.Error(err), rpctypes.ErrCompacted) {
-		return nil // nothing was written since, or the server compacts automatically
+		// nothing was written since the previous call, or the server compacts automatically
+		return nil
 	}
 	return err
 }

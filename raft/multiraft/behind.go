@@ -7,21 +7,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A replica is behind if it lacks its group's required index. That is the only definition: status,
-// readiness, promotions, removals and hand-overs all follow it. An entry is required if the leader
-// has applied it, and one of these holds:
+// This file decides when a replica is behind. A healthy follower always lacks the very latest
+// entries, so those must not count. The leader therefore keeps a required index, which trails its
+// own applied index, and a replica is behind if it lacks that index. That is the only definition:
+// status, readiness, promotions, removals and hand-overs all follow it.
+//
+// An entry is required if the leader has applied it, and one of these holds:
 //
 //   - The leader applied it long enough ago. The age is checked every behindElections election
 //     timeouts, so the delay is between one and two such periods.
-//   - behindBytes of log follow it.
-//   - It has left the leader's log, and a follower lacks it. That follower awaits a snapshot.
+//   - At least behindBytes of log follow it.
+//   - It has been compacted out of the leader's log, and a follower lacks it. That follower awaits
+//     a snapshot.
 //
-// The leader compares the index with the logs of its followers. It also sends it with heartbeats
-// and appends, and each follower compares it with its own machine. A command that is slow on all
-// replicas puts none behind, because the leader has not applied it either.
+// The leader compares the required index with the match index of each follower, which is how far
+// that follower's log is known to agree. It also sends the required index with heartbeats and
+// appends, and each follower compares it with what its own machine has applied. A command that is
+// slow on all replicas puts none behind, because the leader has not applied it either.
 
-// requiredTracker computes the required index. Followers maintain it too, because they may lead
-// next. Owner: the worker.
+// requiredTracker holds the required index. Followers maintain it too, because they may lead next.
+// Only the group's worker uses it.
 type requiredTracker struct {
 	index wire.Index
 	// next is the applied index at the start of the current period. It becomes required at the end
@@ -34,30 +39,39 @@ type requiredTracker struct {
 func (g *group) tickRequiredIndex() {
 	required := &g.required
 	applied := g.snaps.applied
-	// The rule of age. requiredTicks counts the ticks of the current period.
+	// Apply the first rule, about the age of entries. requiredTicks counts the ticks of the
+	// current period.
 	g.sleep.requiredTicks++
 	if int(g.sleep.requiredTicks) >= behindElections*g.e.cfg.electionTicks() {
 		required.index = max(required.index, required.next)
 		required.next = applied
 		g.sleep.requiredTicks = 0
 	}
-	// The two rules about the log, which only the leader applies.
+	// Only the leader applies the other two rules. log.before returns an index that at least
+	// behindBytes of log follow.
 	if g.view.Load().role == raft.Leader {
 		byLog := max(g.snaps.log.before(behindBytes), g.compactedPastFollower())
 		required.index = max(required.index, min(applied, byLog))
-		// handedOut is the last entry that was passed on to be applied.
+		// Tell the core the last committed entry that was handed out to be applied. Until the next
+		// tick, a learner that has this entry counts as caught up, however many entries have
+		// come since.
 		g.core.SetRecent(g.handedOut)
 	}
 	g.publishBehind()
-	// Compact once no snapshot is being sent and no member is behind.
+	// followerCatchingUp has held back the compaction of the log, so that a follower can continue
+	// from its snapshot. Ask for the compaction once no snapshot is being sent and no member
+	// is behind.
 	if s := &g.snaps; s.followerCatchingUp && len(s.sends)+len(g.unhealthyPeers().behind) == 0 {
 		s.followerCatchingUp, s.compact = false, true
 	}
 }
 
-// compactedPastFollower returns the last index that has left the leader's log if a follower lacks
-// it, or else 0. The core asks for a snapshot only after the follower has answered, and by then a
-// node that has just started would have called itself ready.
+// compactedPastFollower returns the last compacted index of the leader's log if some follower lacks
+// it, or else 0.
+//
+// It does not wait until the core asks for a snapshot for that follower. The core does so only
+// after the follower has answered, and by then a node that has just started would have called
+// itself ready.
 func (g *group) compactedPastFollower() wire.Index {
 	for _, match := range g.core.Matches() {
 		// A follower that has all applied entries cannot lack a compacted one.
@@ -78,7 +92,8 @@ func (g *group) membersBehind() (nodes []wire.NodeID) {
 	if g.isBehind() {
 		nodes = append(nodes, g.e.cfg.Self)
 	}
-	// A new leader knows nothing of a follower's log until the follower has answered.
+	// A new leader has a match index of 0 for a follower until the follower has answered. During
+	// its first election timeout, such a follower does not count as behind.
 	newLeader := g.e.ticks.Load()-g.leaderSince.Load() < int64(g.e.cfg.electionTicks())
 	for node, match := range g.core.Matches() {
 		if match < g.required.index && (match != 0 || !newLeader) {
@@ -99,8 +114,9 @@ func carriesRequiredIndex(m *wire.Message) bool {
 	return m.Type == wire.MsgHeartbeat || m.Type == wire.MsgAppend
 }
 
-// attachRequiredIndex writes the required index into a leader's message, and whether the snapshot
-// for its receiver is urgent.
+// attachRequiredIndex writes the required index into a leader's message. It also marks the message
+// if a snapshot is being sent to its receiver and has become urgent, because the log has grown too
+// much meanwhile (yield.go). markUrgent records the same for this node.
 func (g *group) attachRequiredIndex(m *wire.Message) {
 	// In heartbeats and appends, the field Hint carries the required index.
 	m.Hint = g.required.index
@@ -112,7 +128,8 @@ func (g *group) attachRequiredIndex(m *wire.Message) {
 
 // receiveRequiredIndex reads what attachRequiredIndex has written from a message that the core has
 // accepted. It runs before the sender is published as the leader, so a status that names a leader
-// also says whether the replica is behind. Leaders before release 0.4 send no required index.
+// also says whether the replica is behind. A Hint of 0 is ignored, because leaders before release
+// 0.4 send no required index.
 func (g *group) receiveRequiredIndex(m *wire.Message) {
 	if m.Term < g.view.Load().term {
 		return

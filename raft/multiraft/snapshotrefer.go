@@ -8,14 +8,19 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// A machine on disk has made its state durable when Freeze returns, so the log can be compacted
-// without a copy of that state. For a large state, the engine then stores only a reference to it,
-// from which transfers and exports read. docs/internals/adr/0028 has the reasons.
+// A snapshot is normally a file with a copy of a machine's state, which the engine writes so that
+// it can compact the log. A machine on disk has made its state durable when Freeze returns, so the
+// log can be compacted without such a copy. For a large state, the engine then stores only a
+// reference: a snapshotstream.Source that reads the frozen state from the machine's own file.
+// Transfers to followers and exports read from it. docs/internals/adr/0028 has the reasons.
 //
-// A reference is no second copy, so it cannot rebuild a damaged machine. That takes the state of a
-// peer (ErrNoState), and a group with one voter always gets a file. A reference also lapses when
-// the machine replaces its file. The log may still be compacted up to a lapsed reference, because
-// the new file has that state too. A transfer or an export then asks for a new one, which is cheap.
+// A reference is no second copy, so it cannot rebuild a damaged machine. Such a machine needs the
+// state of a peer (ErrNoState). A group with one voter has no peer to rely on, so it always gets a
+// snapshot file.
+//
+// A reference lapses, which means that it cannot be read any more, when the machine replaces its
+// file. The log may still be compacted up to a lapsed reference, because the new file has that
+// state too. A transfer or an export then asks for a new reference, which is cheap.
 
 // referable is a Frozen whose state stays readable after Close, until the machine replaces
 // its file.
@@ -24,14 +29,15 @@ type referable interface {
 }
 
 // referenceStore is a SnapshotStore that also keeps references, as the file-based one
-// (snapshotstream.Shelf) does. Its Newest knows only of files, and its Referred only of a reference
-// that is newer than those.
+// (snapshotstream.Shelf) does. Its method Newest returns only snapshot files. Referred returns the
+// group's reference, but only if that is newer than the files.
 type referenceStore interface {
 	Refer(g wire.GroupID, s wire.Snapshot, source snapshotstream.Source)
 	Referred(g wire.GroupID) (wire.Snapshot, snapshotstream.Source)
 }
 
-// mayRefer reports whether a snapshot of g may be a reference while it has these members.
+// mayRefer reports whether a snapshot of g may be a reference while g has these members. The store,
+// the group's configuration (snaps.referable) and the host (Config.MayRefer) must all allow it.
 func (g *group) mayRefer(members *wire.Membership) bool {
 	_, keepsReferences := g.e.cfg.Snapshots.(referenceStore)
 	possible := keepsReferences && g.snaps.referable && len(members.Voters) > 1
@@ -60,8 +66,10 @@ func (e *Engine) newestReadable(id wire.GroupID, fileOnly bool) wire.Snapshot {
 	return file
 }
 
-// isSmallState reports whether a state of size bytes is so small that it is always copied. The copy
-// costs little compared with the log that led to it, and lets the replica repair itself.
+// isSmallState reports whether a state of size bytes is so small that it is always copied.
+// SnapshotBytes is the amount of log after which a snapshot is due, and a small state is at most a
+// fraction of that. So the copy costs little compared with writing that log, and it lets the
+// replica repair itself.
 func (e *Engine) isSmallState(size int64) bool { return size <= e.cfg.SnapshotBytes/stateShare }
 
 // WouldRefer reports whether MakeAnySnapshot would now make a reference for group id, and so take
@@ -74,8 +82,9 @@ func (e *Engine) WouldRefer(id wire.GroupID, size int64) bool {
 // saveReference queues a job that stores a reference to frozen, if the state is large. It reports
 // whether it has queued one.
 //
-// The only work for the disk is to remove older files. So the job goes to the remover, where it
-// does not wait for the copy of another group's state.
+// The only work for the disk is to remove older snapshot files. So the job goes to e.remover, the
+// queue for removing snapshots. In the queue for saving them it could wait behind the copy of
+// another group's state.
 func (e *Engine) saveReference(g *group, state wire.Snapshot, frozen Frozen) bool {
 	r, ok := frozen.(referable)
 	if !ok {
@@ -100,7 +109,8 @@ func (e *Engine) saveReference(g *group, state wire.Snapshot, frozen Frozen) boo
 
 	e.remover.put(saverJob{
 		do: func() {
-			// A removed replica must not get a snapshot after its others were dropped.
+			// Store nothing if the replica has been stopped. If it was removed, its snapshots have
+			// been dropped, and this one would be left behind.
 			err := e.stopReason(g)
 			if err == nil {
 				e.cfg.Snapshots.(referenceStore).Refer(g.id, state, source)

@@ -34,9 +34,17 @@ const (
 	importSpaceTimeout = 2 * time.Second
 )
 
-// incomingSnapshots has the space that is reserved for the snapshots that are being received. If
-// each were checked alone, those of a node that has lost all its files could fill the disk
-// together, and leave no space to build a file from any of them.
+// incomingSnapshots has the disk space that is reserved for the snapshots that this node is
+// receiving.
+//
+// A replica that is new or far behind gets a snapshot from its leader, and builds the keyspace's
+// file from it. For a while the disk must hold both. So before a transfer, AdmitSnapshot estimates
+// the size of the file, and reserves space for the snapshot and the file. The reservation ends when
+// the file is built, or when it expires.
+//
+// It would not do to check each snapshot alone against the free space. A node that has lost all its
+// files receives many snapshots together. They could fill the disk, and leave no space to build a
+// file from any of them.
 type incomingSnapshots struct {
 	mu       sync.Mutex
 	reserved map[flotilla.GroupID]diskReservation
@@ -104,7 +112,8 @@ func (n *Node) AdmitReplica(size int64) error {
 		return err
 	}
 	// This is only a check. The reservation goes into a throwaway set, so it holds no space and
-	// ignores the snapshots that are being received.
+	// ignores the snapshots that are being received. newKeyspace is a placeholder for the
+	// group's id.
 	return new(incomingSnapshots).admit(n.tempFiles.dir, volumes, newKeyspace, diskReservation{
 		Footprint: mvcc.Footprint{Size: size, File: size},
 	})
@@ -130,22 +139,23 @@ func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) 
 		return err
 	}
 
-	// Assume at first that the file is as large as the snapshot. That is good enough if even the
-	// worst case fits on the volume that holds the files.
+	// Assume at first that the file is as large as the snapshot. That estimate is good enough if
+	// even the worst case fits on the volume that holds the keyspaces' files (v.files). The worst
+	// case is the snapshot, the largest possible build, and the margin snapshotReserve.
 	footprint := mvcc.Footprint{Size: size, File: size}
 	lacksWorstCase := func(v volume) bool {
 		return v.files && v.free < snapshotReserve+size+maxBuildFactor*size
 	}
 	if n.hasHost.Load() && slices.ContainsFunc(volumes, lacksWorstCase) {
-		// The worst case does not fit, so get a better estimate. The size of the file depends on
-		// how much of the snapshot is keys. The length of the snapshot does not tell that, but any
-		// other replica can.
+		// The worst case does not fit, so get a better estimate. The file is about the snapshot
+		// plus the key index, whose size depends on how much of the data is keys. The length of the
+		// snapshot does not tell that, so ask the other replicas for the size of their key index.
 		peers := slices.DeleteFunc(n.membersOf(g), func(id flotilla.NodeID) bool {
 			return id == n.host.NodeID()
 		})
 		addKeyIndex := func(_ flotilla.NodeID, indexBytes uint64) (done bool) {
-			// The key index is on disk twice during the build, so it is at most half of the
-			// worst case.
+			// Do not believe more than the worst case allows. The key index is on disk twice during
+			// the build, so it is at most half of that.
 			footprint.Index = int64(min(indexBytes, uint64(maxBuildFactor/2*size)))
 			footprint.File += footprint.Index
 			// Stop at the first peer that has a key index.
@@ -157,8 +167,8 @@ func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) 
 }
 
 // Advance adds an entry without effect to the log of keyspace g, and waits until it is applied
-// here. That moves the replica past a snapshot that it has received, so that the host can get rid
-// of that snapshot.
+// here. The host calls it to free disk space. It can get rid of a snapshot that it has received
+// only after the replica has moved past that snapshot's index.
 func (n *Node) Advance(ctx context.Context, g flotilla.GroupID) (err error) {
 	defer n.guard.Recover(g, "freeing disk space", &err)
 	if !n.hasHost.Load() {

@@ -11,8 +11,19 @@ import (
 	"flotilla/server/survey"
 )
 
-// effect describes what one state of a group, such as leaderless, means for its clients. kind is
-// the finding that reports the groups in that state. Each sentence has a singular and a
+// effect describes what one state of a group, such as leaderless, means for its clients.
+//
+// This file connects troubled groups to their causes. A finding is one symptom in the status, such
+// as "these groups have no leader". A cause is what lies behind several findings, such as "node 3
+// is down". A draft is a cause that is still being assembled, and the faults of nodes have their
+// drafts already. To fold a finding is to list it under a cause. folder.take removes the findings
+// of a kind from those that have no cause yet, and folder.explain finds the draft that accounts for
+// a kind of finding on one of the given nodes.
+//
+// Each group that is not ok is added to the draft that explains its state. The status then says,
+// for example, "node 3 is down, so 2 keyspaces take no writes".
+//
+// kind is the finding that reports the groups in this state. Each sentence has a singular and a
 // plural form.
 type effect struct {
 	state string
@@ -50,9 +61,9 @@ var effects = []effect{
 	},
 }
 
-// affected is an extra key in draft.groups, whose other keys are states of groups. Under it are all
-// troubled groups that have a replica with the draft's fault, even if their state has
-// another cause.
+// affected is an extra key in draft.groups. The other keys are states of groups, and list the
+// groups that are in that state because of the draft. This key lists every troubled group that has
+// a replica with the draft's fault, even if the group's state has another cause.
 const affected = "affected"
 
 // kindOfReplica has the finding that reports a replica in each state.
@@ -65,8 +76,8 @@ var kindOfReplica = map[string]*findings.Kind{
 	protocol.ReplicaLagging:      findings.ReplicaLagging,
 }
 
-// foldGroups finds the cause of each group that is in trouble, among the drafts (the causes found
-// so far). It then folds the findings about groups, that is, lists them under those causes.
+// foldGroups assigns each group that is in trouble to its cause, and then folds the findings about
+// groups under those causes.
 func (f *folder) foldGroups() {
 	// A new cluster that waits for its founders has no working groups yet, and that cause covers
 	// them all.
@@ -102,14 +113,15 @@ func (f *folder) foldGroups() {
 	for _, e := range effects {
 		f.foldState(e, unexplained[e.state])
 	}
-	// Whatever has stopped the metadata group also explains the finding that the catalog has no
-	// majority.
+	// The cause that has stopped the writes of group 0 also explains the finding that the catalog
+	// has no majority.
 	if d := f.find(func(d *draft) bool { return slices.ContainsFunc(d.stopped(), isMetadata) }); d != nil {
 		d.fold(f.take(findings.CatalogWithoutMajority)...)
 	}
 
-	// If the replicas that are out of service are exactly those of the groups without a quorum, the
-	// two findings have one cause.
+	// Two causes are merged here: "groups lack a quorum because replicas are out of service", and
+	// "replicas are out of service". If both concern exactly the same groups, the first takes over
+	// the detail and the findings of the second.
 	majorityOut := f.ofKind(findings.MajorityOutOfService)
 	replicas := f.ofKind(findings.ReplicaOutOfService)
 	if majorityOut != nil && replicas != nil && slices.Equal(majorityOut.stopped(), replicas.groups[affected]) {
@@ -125,8 +137,9 @@ func endsWith(list []*protocol.GroupStatus, g *protocol.GroupStatus) bool {
 	return len(list) > 0 && list[len(list)-1] == g
 }
 
-// foldState folds the finding about the groups in one state under their cause. The groups for which
-// no cause was found become a cause of their own.
+// foldState folds the finding about the groups in the state of e. If all of those groups are
+// explained, it goes under the first cause that explains one. Otherwise the unexplained groups
+// become a cause of their own, which gets the finding.
 func (f *folder) foldState(e effect, unexplained []*protocol.GroupStatus) {
 	explained := f.find(func(d *draft) bool { return len(d.groups[e.state]) > 0 })
 	if len(unexplained) == 0 {
@@ -149,12 +162,13 @@ func (f *folder) foldState(e effect, unexplained []*protocol.GroupStatus) {
 
 	switch {
 	case e.state == protocol.GroupLeaderless && explained != nil:
-		// Some leaderless groups have a cause, and the next step of the finding is meant for those.
-		// The unexplained groups need a step of their own.
+		// Some leaderless groups have a cause, and the finding's advice (Next) is meant for those.
+		// The unexplained groups need advice of their own.
 		d.Next = "check the logs of their nodes, and the network between them"
 	case e.state != protocol.GroupShort:
-		// Keep the finding's step. The cases below are for under-replicated groups: either all of
-		// them are being moved, or some node is being drained.
+		// Keep the finding's advice. The two cases below replace it, and apply only to
+		// under-replicated groups: the first if all of them are being moved, and the second if some
+		// node is being drained.
 	case !slices.ContainsFunc(unexplained, func(g *protocol.GroupStatus) bool { return !g.Moving }):
 		d.Next = "wait until the new replicas have caught up, and stop no node meanwhile"
 	case slices.ContainsFunc(f.st.Nodes, func(n protocol.NodeStatus) bool {
@@ -164,8 +178,8 @@ func (f *folder) foldState(e effect, unexplained []*protocol.GroupStatus) {
 	}
 }
 
-// replicasOf returns the replicas of g. A status that is too large for its frame lacks the
-// replicas, and then only those on nodes that are down are known.
+// replicasOf returns the replicas of g. A status that would be too large to send is sent without
+// the replicas. In that case replicasOf returns only the voters on nodes that were not reached.
 func (f *folder) replicasOf(g *protocol.GroupStatus) []protocol.ReplicaStatus {
 	if len(g.Replicas) > 0 {
 		return g.Replicas
@@ -219,8 +233,8 @@ func (f *folder) causeOf(g *protocol.GroupStatus, replicas []protocol.ReplicaSta
 		switch d := blame(down, out); {
 		case survey.MajorityRemoved(f.st, g):
 			return f.ofKind(findings.MajorityRemoved)
-		// The replicas that are out of service are enough to lose the quorum, and no fault of their
-		// nodes explains them.
+		// The replicas that are out of service are enough to lose the quorum, and the only cause
+		// known for them is the general one. No fault of their nodes explains them.
 		case !quorumWithout(out) &&
 			f.ofKind(findings.MajorityOutOfService) != nil &&
 			blame(out) == f.ofKind(findings.ReplicaOutOfService):
@@ -230,6 +244,8 @@ func (f *folder) causeOf(g *protocol.GroupStatus, replicas []protocol.ReplicaSta
 			// would not help, so the group stays unexplained.
 			return nil
 		case !quorumWithout(down, out, empty):
+			// The voters that are down or out of service make the difference, so their fault is
+			// the cause.
 			return d
 		}
 		// Enough voters are up, so look for a broken link between them.

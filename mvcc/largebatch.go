@@ -12,14 +12,19 @@ import (
 // errOverflow ends the attempt to apply a batch in memory. ApplyMetered then calls applyLarge.
 var errOverflow = errors.New("the changes of a batch do not fit in memory")
 
-// overflow is the part of a draft that bounds the memory which the changes of a batch take. The
-// length of the commands says nothing about that memory: a few bytes delete a million keys, or
-// repeat a large value with ignore_value.
+// overflow bounds the memory that the changes of a batch of commands take. The length of the
+// commands says nothing about that memory: a few bytes delete a million keys, or repeat a large
+// value with ignore_value.
+//
+// overflow is a part of a draft, the working copy of the keyspace to which a batch is applied. A
+// draft's data consists of the keyspace's file (data.Stored) and of a layer in memory with the
+// changes that are not in the file yet (data.Recent). The draft's undo list can revert the current
+// command's changes to the layer. The Meter is the caller's account of memory.
 //
 // A batch is applied in at most two attempts:
 //
-//  1. The first keeps all changes in the draft's layer, in memory. If the layer outgrows limit, or
-//     the Meter has no memory for it, the attempt ends with errOverflow and the draft is dropped.
+//  1. The first keeps all changes in the layer. If the layer outgrows limit, or the Meter has no
+//     memory for it, the attempt ends with errOverflow and the draft is dropped.
 //  2. The second, in applyLarge, spills the layer each time that happens: it merges the layer into
 //     the file without a commit, and goes on with an empty one. One commit at the end makes the
 //     whole batch durable, so the file never shows a part of it.
@@ -44,8 +49,8 @@ type overflow struct {
 // that stays below it makes no call.
 const stageStep = 64 << 10
 
-// A batch may keep Options.FlushBytes/minSpillPart of changes in memory, however short memory is.
-// That is little because hundreds of keyspaces may apply at the same time.
+// A batch may keep Options.FlushBytes/minSpillPart of changes in memory, even if the Meter has no
+// memory left. That allowance is small, because hundreds of keyspaces may apply at the same time.
 const minSpillPart = 8
 
 // stage tells the meter that a change of about that many bytes is going to be made. If the meter
@@ -69,9 +74,10 @@ func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, e
 		return nil, err
 	}
 
-	// Finish a rewrite that is under way, because its copy of the file would miss this batch.
+	// A rewrite copies the file's live data to a new file, slice by slice. Finish one that is under
+	// way, because its copy would miss this batch.
 	for m.rewrite != nil {
-		_ = m.rewriteSlice() // a failure ends it too, and Tick begins another
+		_ = m.rewriteSlice() // a failure also ends the rewrite, and Tick begins another
 	}
 
 	// A keyspace that has never been flushed needs an empty file to spill to.
@@ -84,12 +90,13 @@ func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, e
 		}
 	}
 
-	// If this batch has filled the disk before, fail early until there is more space. The node
-	// retries with each tick, and each attempt would fill the disk again and stop the log of all
-	// other keyspaces.
+	// If this batch has filled the disk before, largeNeeds is the space that it needs at least.
+	// Fail early until that much is free. The node retries with each tick, and each attempt would
+	// fill the disk again and stop the log of all other keyspaces.
 	if err := m.store.checkFreeSpace(m.plan.largeNeeds); err != nil {
 		return nil, m.classify(err)
 	}
+	// The last argument lets the batch spill to the file.
 	return m.applyBatch(batch, meter, true)
 }
 
@@ -141,7 +148,8 @@ func (d *draft) spillLayer() {
 		err = stored.SyncAndVerify()
 	}
 
-	// Keep the state from before the current command for a rollback, since its undo list ends here.
+	// The undo list applies only to this layer, and is emptied below. So keep the data from before
+	// the current command, in case that command is refused.
 	o.before = new(d.beforeCommand())
 	o.written += layer.Bytes
 	o.last = layer.Bytes

@@ -12,9 +12,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Refounding is the plan for bootstrapping a new cluster from an archive of a saved one, whose
-// settings, groups and routing it keeps. The plan is the same at each node. Plan.Groups and
-// Plan.Replication are not used; they are taken from Old.
+// Refounding is the plan for bootstrapping a new cluster from an archive of a saved one. The new
+// cluster keeps the saved cluster's settings, groups and routing, but has its own nodes, id
+// and logs.
+//
+// Each new node computes the initial catalog separately, with Of. So the plan must be the same at
+// each node. The cluster's id is derived from the plan, so that nodes with different plans refuse
+// each other. Package property lists which fields of the catalog a restore keeps, and its method
+// Carry copies those.
+//
+// The embedded Plan names the new cluster and its nodes. Plan.Groups and Plan.Replication are not
+// used; they are taken from Old.
 type Refounding struct {
 	Plan
 	// Old is group 0's state of the saved cluster. Archive is the archive's checksum.
@@ -26,7 +34,8 @@ type Refounding struct {
 	Epoch epoch.Epoch
 	// BumpRevision is what was added to the revision of each keyspace.
 	BumpRevision int64
-	// BumpTime is the time in Unix microseconds by which the revisions were raised further, or 0.
+	// BumpTime is 0, or a time in Unix microseconds. If it is set, each keyspace's revision was
+	// raised to at least the revision that a restore derives from the clock at that time.
 	BumpTime int64
 	// Standbys is the number of keyspaces that go on following a source. Missing lists the
 	// properties of keyspaces that the restore does not bring back.
@@ -35,8 +44,9 @@ type Refounding struct {
 }
 
 // versionMargin is added to the saved versions of topology and routing. The old cluster may have
-// gone on after the save, and clients ignore versions below one that they have seen. They also
-// recognize a restored cluster by this lead.
+// gone on after the save, and clients ignore versions below one that they have seen. Ordinary
+// changes do not raise a version this far, so a version above the margin also shows that a cluster
+// was restored.
 const versionMargin = 1_000_000
 
 // IsNew reports whether v belongs to a cluster that was bootstrapped empty and has not served yet.
@@ -50,8 +60,7 @@ func IsRestored(v *catalog.View) bool { return v.Routing.Version >= versionMargi
 // Of returns the initial catalog of node self. Only the Identity differs between nodes; its
 // Generation is random.
 //
-// Package property says what it takes from the old cluster. Deleted groups stay deleted, because
-// clients may remember their ids.
+// Deleted groups stay in the catalog as deleted, because clients may remember their ids.
 func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
 	id := catalog.Identity{
 		ClusterID:   r.ClusterID(),
@@ -101,8 +110,9 @@ func (r *Refounding) Groups() []catalog.Group {
 	out := []catalog.Group{plan.meta()}
 	meta, _ := r.Old.FindGroup(wire.MetadataGroup)
 	property.Cluster.Carry(property.WholeCluster, &out[0], &meta, nil)
-	// The group ids that recoveries have skipped stay skipped. The rest of each Fork is dropped,
-	// because the nodes and the log are new.
+	// Each Fork describes an earlier recovery from lost nodes. A recovery skips a range of group
+	// ids, which the lost nodes may have used. Those ids stay skipped. The rest of a Fork is about
+	// the old nodes and the old log, so it is dropped.
 	for _, f := range meta.Recovery.Forks {
 		out[0].Recovery.Forks = append(out[0].Recovery.Forks, catalog.Fork{
 			FirstSkipped: f.FirstSkipped,
@@ -115,8 +125,9 @@ func (r *Refounding) Groups() []catalog.Group {
 		out[0].Missing = catalog.WithMissing(meta.Missing, missing...)
 	}
 
-	// If the old cluster never replaced dead nodes, store that explicitly. Otherwise the default of
-	// a new cluster would apply.
+	// ReplaceAfter returns 0 if the old cluster never replaced dead nodes. That may be only its
+	// default, because version 0.2 or older has bootstrapped it. A new cluster has another default,
+	// so store "never" explicitly. The setting needs upgrade level 3 (Upgraded).
 	if r.Old.Upgraded && r.Old.ReplaceAfter() == 0 {
 		out[0].Wishes.ReplaceAfter = catalog.Never
 	}
@@ -124,10 +135,14 @@ func (r *Refounding) Groups() []catalog.Group {
 	for i := range r.Old.Groups {
 		switch g := &r.Old.Groups[i]; {
 		case g.ID == wire.MetadataGroup:
+			// Group 0 was added above.
 		case g.Deleted:
 			out = append(out, catalog.Group{ID: g.ID, Deleted: true})
 		default:
-			// A live group gets new voters, and keeps its other properties and its tenant id.
+			// A live group gets new voters, and keeps its other properties. A keyspace (a group
+			// with a name) also keeps its tenant id, which identifies it across restores. That id
+			// may be derived from the old cluster's id, so it is stored explicitly if the
+			// level allows.
 			restored := catalog.Group{Voters: plan.voters(n)}
 			property.Tenant.Carry(property.WholeCluster, &restored, g, nil)
 			if g.Name != "" && r.Old.Level() >= level.Version05 {
@@ -151,7 +166,7 @@ type Base struct {
 const basesPerCommit = 1024
 
 // CreateBases creates one log per base in an empty store. Each begins after its base, with the
-// group's Origin as membership.
+// group's initial membership (Origin).
 func CreateBases(store Logs, groups []catalog.Group, bases []Base) error {
 	origins := map[wire.GroupID]wire.Membership{}
 	for i := range groups {

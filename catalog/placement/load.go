@@ -8,17 +8,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Weight is the measured load of one group. It does not depend on where the group is, so moving a
-// group does not change the reason for the move.
+// Weight is the measured load of one group: its requests and its size. It is the same wherever the
+// group's replicas are. So a move does not change the figures on which it was planned.
 //
-// Each node regularly reports a Reading to the leader of group 0. Scales turns these into a Load
-// with a Weight for each group, and Conditions.Relieve rebalances by it.
+// Each node regularly reports a Reading to the leader of group 0, with the state of its disk and
+// the load of its replicas. The readings of all nodes at one time are a round. Scales turns the
+// latest rounds into a Load, which has a Weight for each group. Conditions.Relieve then plans moves
+// by that Load.
 type Weight struct {
 	// Work is its requests in a minute.
 	Work int64
 	// Bytes is the size of one replica.
 	Bytes int64
-	// Busy says that requests have come steadily for a while. So the group is awake.
+	// Busy says that requests have come in each of the latest rounds, so often that the group does
+	// not go to sleep.
 	Busy bool
 }
 
@@ -39,7 +42,8 @@ type Disk struct {
 	Held int64
 }
 
-// Filling reports whether the node is to shed replicas, because its disk may soon be full.
+// Filling reports whether the node has less free space than minFree. Its disk may then soon be
+// full, so replicas are to be moved away from it.
 func (d Disk) Filling() bool { return d.headroom() < 0 }
 
 // lowOnSpace reports whether the node is so close to filling that it gets no replica which could go
@@ -81,7 +85,8 @@ func NewReading(freeBytes int64, work, sizes map[wire.GroupID]int64) Reading {
 		r.Held += size
 	}
 
-	// A node that is low on space reports smaller replicas too, so that these can be moved away.
+	// Sizes below minSize are not reported. A node that is low on space reports smaller replicas
+	// too, so that these can be moved away.
 	minSize := int64(minBytes)
 	if r.lowOnSpace() {
 		minSize = minShedBytes
@@ -116,7 +121,8 @@ type rounds [medianRounds]int64
 
 // medianWeight returns the Weight of a group with these rounds of work and this size.
 func (r rounds) medianWeight(bytes int64) Weight {
-	// r is a copy, so it may be sorted once the latest rounds have been looked at.
+	// The group is busy if it had enough work in each of the latest steadyRounds rounds. Decide
+	// that before sorting r for the median. r is a copy, so the caller keeps its order.
 	busy := slices.Min(r[:steadyRounds]) >= minGroupWork
 	slices.Sort(r[:])
 	return Weight{Work: r[medianRounds/2], Bytes: bytes, Busy: busy}

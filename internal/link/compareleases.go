@@ -13,9 +13,16 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// compareLeases compares the copy's leases with the source's. Leases come and go between two polls,
-// and an id can return with another TTL, so most differences are normal and are simply corrected.
-// Only one is reported: a lease that the source has lost while its keys still exist.
+// compareLeases compares the leases of the copy, which is the keyspace here, with those of the
+// source that it follows.
+//
+// Leases are not in the source's stream of events, so the copy learns of them by polling. Leases
+// come and go between two polls, and an id can return with another TTL. So most differences are
+// normal, and are simply corrected: reconcileLeases adds and drops leases, and walkLeases
+// corrects TTLs.
+//
+// Only one kind of difference is reported: a lease that the source has lost while its keys still
+// exist there, called an orphan. confirmedWithRetry reports it only if it shows twice.
 func (c *comparer) compareLeases(ctx context.Context) (*Difference, error) {
 	return c.confirmedWithRetry(ctx, "leases", func(ctx context.Context) (d *Difference, err error) {
 		if err := c.r.reconcileLeases(ctx); err != nil {
@@ -30,10 +37,12 @@ func (c *comparer) compareLeases(ctx context.Context) (*Difference, error) {
 }
 
 // walkLeases goes through the copy's leases in pages. It corrects the TTLs of the leases that the
-// source has too, and passes each of the others to findOrphan.
+// source has too, and passes each of the others to findOrphan. member is a client for one member of
+// the source.
 func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Difference, error) {
-	// ids is sorted. listed is a revision that the source had reached before it made the list.
-	ids, listed, err := member.Leases(ctx)
+	// ids are the source's leases, sorted. listedAfter is a revision that the source had reached
+	// before it made the list.
+	ids, listedAfter, err := member.Leases(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -54,7 +63,7 @@ func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Diff
 			from = ours.ID + 1
 			if _, found := slices.BinarySearch(ids, ours.ID); found {
 				common = append(common, linkwire.Lease{ID: ours.ID, TTL: ours.TTL})
-			} else if d, err := c.findOrphan(ctx, member, ours.ID, listed); d != nil || err != nil {
+			} else if d, err := c.findOrphan(ctx, member, ours.ID, listedAfter); d != nil || err != nil {
 				return d, err
 			}
 		}
@@ -67,7 +76,8 @@ func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Diff
 			return nil, err
 		}
 		c.result.Leases += len(common)
-		// from overflows after the highest possible id
+		// A full page may be followed by another, unless it ended with the highest possible id. In
+		// that case from has overflowed to MinInt64.
 		more = len(page) == leaseBatch && from != math.MinInt64
 	}
 	return nil, nil
@@ -75,6 +85,8 @@ func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Diff
 
 // correctTTLs gives these leases of the copy the TTLs that they have at the source.
 func (c *comparer) correctTTLs(ctx context.Context, member *source.Client, ours []linkwire.Lease) error {
+	// The gate keeps out the regular poll of the leases, so that an older answer of the source
+	// never undoes a newer one.
 	if err := c.r.leases.gate.Acquire(ctx, 1); err != nil {
 		return err
 	}
@@ -83,19 +95,21 @@ func (c *comparer) correctTTLs(ctx context.Context, member *source.Client, ours 
 }
 
 // findOrphan examines a lease that the copy has, but that was missing from the source's list. The
-// source made the list after revision listed. One of the lease's keys at the source tells why:
-//   - The key is gone: the lease was revoked.
-//   - The key is newer than listed: the lease was granted after the list was made.
-//   - The key is older and still names the lease: the source has lost the lease. This is a
+// source made the list after revision listedAfter. findOrphan takes one key that the lease has in
+// the copy, and reads that key at the source:
+//   - The key is gone, or has another lease: the lease may simply have been revoked.
+//   - The key was written after listedAfter: the lease may have been granted after the list
+//     was made.
+//   - The key is older and still names the lease: the source has lost the lease. Only this is a
 //     difference.
-func (c *comparer) findOrphan(ctx context.Context, member *source.Client, id, listed int64) (*Difference, error) {
+func (c *comparer) findOrphan(ctx context.Context, member *source.Client, id, listedAfter int64) (*Difference, error) {
 	var ours pb.LeaseTimeToLiveResponse
 	err := c.r.callCopy(ctx, mvccwire.OpLeaseInfo, &pb.LeaseTimeToLiveRequest{ID: id, Keys: true}, &ours)
 	if err != nil || len(ours.Keys) == 0 {
 		return nil, err
 	}
 	theirs, err := member.Range(ctx, &pb.RangeRequest{Key: ours.Keys[0]})
-	if err != nil || len(theirs.Kvs) == 0 || theirs.Kvs[0].Lease != id || theirs.Kvs[0].ModRevision > listed {
+	if err != nil || len(theirs.Kvs) == 0 || theirs.Kvs[0].Lease != id || theirs.Kvs[0].ModRevision > listedAfter {
 		return nil, err
 	}
 	return keyDiffers(

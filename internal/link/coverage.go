@@ -13,13 +13,19 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// coverage says how many of the source's voting members the link's URLs lead to. It matters when
-// the source seems lost: nodes dial no other address, so members without a URL may be running and
-// taking writes while every URL is dead. The zero value stands for a source whose members are
-// not known.
+// coverage says how many of the source's voting members the link's URLs (its endpoints) lead to.
+// The source is the cluster that a keyspace follows.
 //
-// A member counts as named once it has served a read at one of the URLs. The address that it
-// advertises proves nothing, since no node may be able to reach it.
+// It matters when the source seems lost. Nodes dial only the link's URLs, so members without a URL
+// may be running and taking writes while every URL is dead.
+//
+// A member is called "named" if a URL leads to it. It counts as named once it has served a read at
+// one of the URLs. The address that it advertises proves nothing, since no node may be able to
+// reach it.
+//
+// The count comes from surveys, in which the keyspace's leader asks each of the keyspace's voters
+// what it sees of the source. A lost source cannot list its members, so the leader stores the count
+// in the link beforehand. The zero value stands for a source whose members are not known.
 type coverage struct {
 	// MemberIDs and URLs are digests of the members' ids and of the endpoints for which Named was
 	// counted.
@@ -63,8 +69,8 @@ func digest(b []byte) uint64 {
 	return h.Sum64()
 }
 
-// after merges an earlier count for the same members and URLs into c, because a member stays named
-// while it is down.
+// after returns c with the higher of its own count and an earlier one, if both are for the same
+// members and URLs. A member that was named earlier stays named while it is down.
 func (c coverage) after(earlier coverage) coverage {
 	if c.MemberIDs == earlier.MemberIDs && c.URLs == earlier.URLs {
 		c.Named = max(c.Named, earlier.Named)
@@ -85,16 +91,16 @@ func (c coverage) at(endpoints []string) coverage {
 func (c coverage) complete() bool { return c.Named >= min(c.Members, enoughMembers) }
 
 // meetsEveryQuorum reports whether the source cannot take writes without one of the named members.
-// That is so if at least half of the members are named, since the others are then no majority. As
-// in complete, enoughMembers named members always suffice.
+// That is so if at least half of the members are named, since the others are then no majority. For
+// a large source, enoughMembers named members are accepted instead, as in complete.
 func (c coverage) meetsEveryQuorum() bool { return c.Named >= min((c.Members+1)/2, enoughMembers) }
 
 func (c coverage) String() string {
 	return fmt.Sprintf("the URLs lead to only %d of the source's %d voting members", c.Named, c.Members)
 }
 
-// answered adds to set the ids of the members that have served a voter, now or earlier, and
-// returns set.
+// answered adds to set the ids of the source's members that have served a read to one of the
+// keyspace's voters, in this survey or earlier. It returns set.
 func (s surveyResult) answered(set map[uint64]bool) map[uint64]bool {
 	for _, v := range s.views {
 		for _, a := range v.Answers {
@@ -118,8 +124,8 @@ func (s surveyResult) remembered() coverage {
 }
 
 // knownCoverage returns the coverage of a source that cannot be asked for its members. It prefers
-// the coverage stored in the link. Until the upgrade is finalized none is stored, and the voters'
-// memory is used.
+// the coverage stored in the link. None is stored until the upgrade to version 0.5 is finalized,
+// and the members that the voters remember are used instead.
 func (r *runner) knownCoverage(s surveyResult) coverage {
 	if stored := leaderStateOf(r.link()).Coverage; stored.Members > 0 {
 		return stored.at(s.endpoints)
@@ -148,7 +154,13 @@ func (m *Manager) firstCoverage(ctx context.Context, s linkwire.Source, clusterI
 }
 
 // storeCoverage stores c in the link for later leaders. If that fails, the next survey tries again.
-// It does nothing during a copy, because any change of the link's settings would discard the copy.
+//
+// It does nothing in these cases:
+//   - c is stored already.
+//   - The link is in another state than Following.
+//   - A new copy of the source is being made, or is about to replace the keyspace (Successor). Any
+//     change of the link's settings would discard that copy.
+//   - The cluster's upgrade level is too low.
 func (r *runner) storeCoverage(ctx context.Context, c coverage) {
 	l := r.link()
 	if c == leaderStateOf(l).Coverage ||

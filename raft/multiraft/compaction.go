@@ -9,10 +9,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The log of a group may have a reader outside the engine, such as a backup, which names its
-// position through Config.NeededAfter. The log keeps up to neededBytes for that reader. On a node
-// with many groups that bound shrinks, but not below minNeededBytes. That covers minutes of an
-// outage for a busy group, and hours for an ordinary one.
+// Compacting a log means dropping old entries that a snapshot covers. A log is not cut right up to
+// its snapshot, because others may still need those entries: a follower that lags, a state machine
+// that restarts, or a reader outside the engine, such as a backup. Followers and the reader are
+// each allowed a bounded number of bytes. logSizes converts such a bound into a log index, and
+// worker.compact drops the entries that nobody needs.
+//
+// The outside reader names its position through Config.NeededAfter. The log keeps up to neededBytes
+// for it. On a node with many groups that bound shrinks, but not below minNeededBytes. If the
+// reader stalls, the bound lasts minutes for a busy group, and hours for an ordinary one.
 const neededBytes, minNeededBytes = 256 << 20, 16 << 20
 
 // logSizes estimates how many bytes of log follow an index, from checkpoints at regular distances.
@@ -47,7 +52,8 @@ func (sizes *logSizes) add(index wire.Index, size, step int64) bool {
 	return true
 }
 
-// before returns the last checkpoint's index that is followed by at least bytes of log, 0 for none.
+// before returns the index of the newest checkpoint that is followed by at least bytes of log, or 0
+// if there is none. So dropping the log up to that index keeps at least that many bytes.
 func (sizes *logSizes) before(bytes int64) wire.Index {
 	at := sort.Search(len(sizes.checkpoints), func(i int) bool {
 		return sizes.total-sizes.checkpoints[i].total < bytes
@@ -87,7 +93,8 @@ func (w *worker) shareOf(full, minBytes int64) int64 {
 
 // tail returns the size in bytes of the tail, which is the newest part of the log and survives a
 // compaction. It is Config.TailBytes, and shrinks on a node with many groups. It shrinks less for a
-// large state (s.bytes), because a snapshot of that is costly to send.
+// large state, because a follower that falls behind the tail needs a snapshot, which is then costly
+// to send. s.bytes is the size of the state.
 func (w *worker) tail(s *snapshots) int64 {
 	return w.shareOf(w.e.cfg.TailBytes, max(minTailBytes, s.bytes/stateShare))
 }
@@ -95,7 +102,8 @@ func (w *worker) tail(s *snapshots) int64 {
 // beforeTail returns the last index that is not part of the tail.
 func (w *worker) beforeTail(s *snapshots) wire.Index {
 	index := s.log.before(w.tail(s))
-	// In a log that grows slowly, entries also leave the tail by their age.
+	// In a log that grows slowly, entries also leave the tail by their age. agedOut is the last
+	// index that has done so.
 	if s.age != nil {
 		return max(index, s.age.agedOut)
 	}
@@ -127,12 +135,15 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 	s := &g.snaps
 	s.refresh(w.e, g) // a damaged snapshot may have been set aside
 	if s.newest > g.handedOut {
-		// The newest snapshot was received and is not installed yet. If it proves damaged, the
-		// older snapshot needs the log.
+		// The newest snapshot is ahead of all that the state machine has been given (handedOut). So
+		// it came from a peer, and is not installed yet. If it proves damaged, the older snapshot
+		// needs the log.
 		return
 	}
 
-	// to is the last index to drop, and followerBytes is the most that is kept for followers.
+	// to is the last index to drop. It must be covered by the snapshot, known to the core as
+	// applied, and durable in the state machine. followerBytes is the most that is kept for
+	// followers.
 	to := min(s.newest, s.applied, wire.Index(g.durableApplied.Load()))
 	followerBytes := max(s.bytes, minTailBytes)
 	if !lowSpace {
@@ -143,7 +154,8 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 		followerBytes = max(followerBytes, w.shareOf(neededBytes, minNeededBytes))
 	}
 
-	// No follower or transfer can hold back the entries up to this index.
+	// The entries up to floor lie beyond followerBytes, so they are not kept for any follower.
+	// Above floor, each snapshot transfer keeps the entries after its minIndex.
 	floor := s.log.before(followerBytes)
 	for _, send := range s.sends {
 		to = min(to, max(send.minIndex, floor))
@@ -154,7 +166,8 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 
 	compacted := core.Compact(to, floor)
 	s.log.forget(compacted)
-	// The rest is kept for a follower. That follower may fall silent, so try again later.
+	// The core has kept the entries after compacted for a follower that lacks them. It keeps them
+	// only while that follower responds, so try again later.
 	if compacted < to {
 		// compactIn is the number of ticks until the next try.
 		s.compactIn = uint8(min(w.e.cfg.electionTicks(), math.MaxUint8))
@@ -162,8 +175,9 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 	w.activate(g)
 }
 
-// limitForReader returns the last index that may be dropped while the reader of Config.NeededAfter
-// keeps its entries, within their bound.
+// limitForReader returns the last index that may be dropped as far as the outside reader
+// (Config.NeededAfter) is concerned. That is the reader's position, or a later index if the reader
+// lags by more than its bound. Without a reader there is no limit.
 func (w *worker) limitForReader(g *group) wire.Index {
 	if w.e.cfg.NeededAfter != nil {
 		if index, needed := w.e.cfg.NeededAfter(g.id); needed {

@@ -12,8 +12,12 @@ import (
 	"flotilla/server/internal/activity"
 )
 
-// tooMany returns etcd's error for a call that a limit refuses. That error is the same for all
-// limits, so the call remembers which limit it was until countingTransport.end counts the refusal.
+// tooMany returns etcd's error "too many requests" for a call that the limit by refuses.
+//
+// Refusals are counted for each limit, so that an operator sees which limit a keyspace runs into. A
+// refusal is counted when the call ends (countingTransport.end), and refusingLimit then finds the
+// limit from the call's error. But several limits share this one error, so the call remembers the
+// limit in refusedBy.
 func (c *call) tooMany(by activity.Limit) error {
 	c.refusedBy.Store(&by)
 	return rpctypes.ErrGRPCRequestTooManyRequests
@@ -27,14 +31,16 @@ func (c *call) refusingLimit(err error) activity.Limit {
 		if by := c.refusedBy.Load(); by != nil {
 			return *by
 		}
+		// An error that did not come through tooMany is put down to a full queue.
 		return activity.Queue
 	case errors.Is(err, errStalled):
+		// Too many watch streams have data that their clients do not read.
 		return activity.Bytes
 	case is(mvccwire.ErrNoSpace):
 		return activity.Space
 	case (is(mvccwire.ErrTooManyOps) || isMessageTooLarge(s)) && c.isLink():
-		// The link of another cluster sends oversized requests to find out the limits. They do not
-		// count as refusals.
+		// A link, by which another cluster follows this keyspace, sends oversized requests to find
+		// out the limits. They do not count as refusals.
 	case errors.Is(err, rpctypes.ErrGRPCRequestTooLarge), is(mvccwire.ErrTooManyOps),
 		is(mvccwire.ErrAnswerTooLarge), is(mvccwire.ErrTooMuchWork):
 		return activity.Size
@@ -52,6 +58,8 @@ func isMessageTooLarge(s *status.Status) bool {
 }
 
 // isMemoryRefusal reports whether the gRPC status err is a refusal by this node's memory budget.
+// Either other calls hold the memory now (overloadError), or the call needs more than the budget
+// can ever give (memoryError).
 func isMemoryRefusal(err error) bool {
 	overload, _ := errors.AsType[overloadError](err)
 	_, final := errors.AsType[memoryError](err)
@@ -72,8 +80,9 @@ func (c *Config) refused(meter *activity.Meter, by activity.Limit) {
 	}
 }
 
-// countIn moves the connection from the meter that has counted it so far to meter, which may be
-// nil. A connection that has ended counts nowhere.
+// countIn makes the connection count among the connections of meter, which holds one keyspace's
+// statistics. It takes the connection out of the meter that has counted it so far. If meter is nil,
+// or the connection has ended, the connection counts nowhere.
 func (c *conn) countIn(meter *activity.Meter) {
 	if c.counted.Load() == meter {
 		return

@@ -39,8 +39,9 @@ func cutKeyspace(path string) (keyspace, method string) {
 	return "", path
 }
 
-// describeSite serves ops.SiteMethod, which describes this cluster to its standby. Only
-// certificates that may read every keyspace may call it.
+// describeSite serves ops.SiteMethod, which describes this cluster to its standby. known is the
+// digest of the description that the standby already has. Only certificates that may read every
+// keyspace may call it.
 func (c *call) describeSite(known []byte) (encoded, error) {
 	if rights := c.conn.rights; rights.Scope != pki.ScopeStandby && rights.Scope != pki.ScopeCluster {
 		return nil, status.Error(codes.PermissionDenied, "flotilla: a standby needs a certificate of `flotilla cert client --role standby`, from this cluster's CA")
@@ -56,7 +57,8 @@ func (c *call) describeSite(known []byte) (encoded, error) {
 	return encoded{site.Encode()}, nil
 }
 
-// Port says what clients find at this port. It is exported for flotilla's own packages.
+// Port describes this node's etcd port as clients see it: its security, its limits and its
+// certificates. It is exported for flotilla's own packages.
 func (s *Server) Port() ops.Port {
 	p := ops.Port{Serves: true, TLS: !s.cfg.Plain, Passwords: s.cfg.Passwords || s.cfg.UnsafePlain}
 	p.RequestBytes = int64(s.cfg.Limits.RequestBytes)
@@ -64,6 +66,8 @@ func (s *Server) Port() ops.Port {
 	if s.cfg.Plain {
 		return p
 	}
+	// Clients are shown the node's certificate, unless one is configured for this port. Single
+	// keyspaces may also have server certificates of their own.
 	p.Chain, p.Names = s.host.TLS().Current().Certificate.Certificate, s.certifiedNames()
 	if s.cfg.Certificate != nil {
 		p.Chain = s.cfg.Certificate.Current().Certificate
@@ -80,9 +84,9 @@ func (c *conn) isStandby() bool { return c.rights.Scope == pki.ScopeStandby }
 // certificates.
 func standbyMayCall(m *method) bool { return m.name == pb.Lease_LeaseKeepAlive_FullMethodName }
 
-// standbyMayWrite reports whether the role standby may propose a command. It may do what it needs
-// to take over a keyspace: raise or lift the fence that stops the keyspace's writes, and renew
-// leases before that.
+// standbyMayWrite reports whether the role standby may propose a command. It may do only what it
+// needs to take over a keyspace. That is to raise or lift the fence, an alarm that stops the
+// keyspace's writes at the source, and to renew leases before it raises the fence.
 func standbyMayWrite(command []byte) bool {
 	op := mvccwire.Op(command[0])
 	return op == mvccwire.OpAlarm || op == mvccwire.OpLeaseRenew
@@ -104,8 +108,9 @@ func (c *conn) identifyByIssuer(chain []*x509.Certificate, name pki.Name, rights
 	return false
 }
 
-// lostIssuer reports whether the connection was let in by an issuer that its keyspace no longer
-// has. A later keyspace of the same name starts without any.
+// lostIssuer reports whether the connection was let in by an issuer that its keyspace does not have
+// any more. That is also so if the keyspace was deleted and created again, because a new keyspace
+// has no issuers.
 func (c *conn) lostIssuer(view *catalog.View) bool {
 	return c.credential.issuer.CA != "" && !slices.Contains(view.Issuers(c.rights.Keyspace), c.credential.issuer)
 }

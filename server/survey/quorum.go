@@ -14,8 +14,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file has the advice on a lost quorum. All findings that it causes name the same command,
-// with the same nodes.
+// This file has the advice that the cluster's status gives when groups have lost their quorum. It
+// works on m.view, the status that was merged from the nodes' reports. A finding is one problem in
+// that status, and its step is what the operator should do next.
+//
+// A node is "absent" if it is down (not Reached), or was removed from the cluster. If a group
+// cannot have a quorum without the absent nodes, the operator must either start them, or give them
+// up with `flotilla cluster recover --gone IDS`. All findings name that command with the
+// same nodes.
+//
+// A keyspace that a restore has replaced is an exception. No client uses it, so the advice is to
+// delete it.
 
 var deleteReplaced = phrase.Next("delete_replaced",
 	"no tenant is affected by this: a restore has replaced it, and clients use the restored keyspace; "+
@@ -34,9 +43,10 @@ func (m *merger) absent() (absent []wire.NodeID) {
 	return absent
 }
 
-// recoverCommand returns the command that goes on without the absent nodes. It names every member
-// that is down, because the command refuses while one is silent. A node that was removed or has
-// never started is named only if it still has a vote.
+// recoverCommand returns the command that makes the cluster go on without the absent nodes. It
+// names every member that is down, because the command fails if a member that it does not name is
+// silent. A node that was removed, or has never started (its state is "listed"), is named only if
+// it is still a voter of some group.
 func (m *merger) recoverCommand() string {
 	var gone []string
 	for _, n := range m.view.Nodes {
@@ -73,8 +83,9 @@ func (m *merger) needsRecovery(nameOf func(wire.GroupID) string) bool {
 	})
 }
 
-// adviseRecovery replaces the advice to remove the nodes that are down. A removal is refused while
-// a group needs them for its quorum.
+// adviseRecovery changes the advice of earlier findings if a recovery is needed. These findings are
+// about removing or replacing a node that is down. A removal is refused while a group needs that
+// node for its quorum, so they advise starting the node or recovering instead.
 func (m *merger) adviseRecovery(nameOf func(wire.GroupID) string) {
 	if !m.needsRecovery(nameOf) {
 		return
@@ -91,7 +102,11 @@ func (m *merger) adviseRecovery(nameOf func(wire.GroupID) string) {
 // leaderlessAdvice returns the most urgent step for the groups without a leader. It suggests a
 // recovery only if absent nodes are the cause.
 func (m *merger) leaderlessAdvice(nameOf func(wire.GroupID) string) phrase.Step {
-	// Note which causes occur: voters on nodes that are down, voters on removed nodes, or neither.
+	// Note which causes occur among the groups without a leader:
+	//   - down: the group's quorum needs nodes that are down.
+	//   - removed: its quorum needs nodes that were removed.
+	//   - unexplained: the nodes that are up would be a quorum, so the cause is something else.
+	//   - replaced: it has no quorum, but a restore has replaced it.
 	var down, removed, unexplained bool
 	var replaced []string
 	absent := m.absent()
@@ -151,6 +166,7 @@ func (m *merger) checkRemovals(nameOf func(wire.GroupID) string) {
 	for _, g := range m.view.Groups {
 		switch {
 		case g.ID == wire.MetadataGroup, g.State == protocol.GroupOK, !MajorityRemoved(m.view, &g):
+			// Skip group 0, and the groups that work or can have a quorum again.
 		case catalog.IsReplaced(nameOf(g.ID), g.ID):
 			replaced, names = append(replaced, g.ID), append(names, nameOf(g.ID))
 		default:

@@ -10,7 +10,7 @@ import (
 )
 
 // PlaceholderTTL is the TTL in seconds of a lease that the keyspace grants automatically, because a
-// replayed put names it.
+// replayed put names a lease that it does not have yet. An ItemGrant later corrects the TTL.
 const PlaceholderTTL = 61
 
 // LeaseWarning says what may have become of a lease that a source granted just before its keyspace
@@ -19,18 +19,28 @@ func LeaseWarning(lease string) string {
 	return fmt.Sprintf("%s may be missing, or have a TTL of %d s in place of its own", lease, PlaceholderTTL)
 }
 
-// A replay command (mvccwire.OpReplay) brings changes of the source into the keyspace. Its message
-// is a list of these fields, called items. They are applied in order, and either all or none.
+// A keyspace that follows a source, such as an etcd cluster, repeats (replays) the source's
+// changes. Its leader proposes them to the keyspace's log as replay commands.
+//
+// A replay command is the byte mvccwire.OpReplay, followed by protobuf fields that are called
+// items. The items are applied in order, and either all or none.
+//
+// The bulk of the data is in chunks. A chunk carries a protobuf message of one of two kinds: the
+// events of one revision, or all users and roles. A small message travels whole. A large one is cut
+// into parts, which the keyspace collects and applies together with the last. The type Encoder
+// packs these into commands.
+//
+// These are the field numbers of the items.
 const (
 	ItemTerm    = iota + 1 // see InTerm
-	ItemGrant              // a Lease
-	ItemDrop               // the id of a lease
-	ItemCompact            // a revision
-	ItemWhole              // a Chunk that is whole
-	ItemPart               // a Chunk of a larger message
+	ItemGrant              // a Lease to grant
+	ItemDrop               // the id of a lease to drop
+	ItemCompact            // a revision to compact at
+	ItemWhole              // a Chunk with a whole message
+	ItemPart               // a Chunk with a part of a message
 	ItemAmend              // see Amend
-	// ItemTime is the time of the proposal, in Unix milliseconds. It becomes Link.Since if the
-	// command makes the link diverge.
+	// ItemTime is the time of the proposal, in Unix milliseconds. If the command shows that the
+	// keyspace has diverged from its source, the link records this time as Link.Since.
 	ItemTime
 )
 
@@ -73,7 +83,8 @@ type Chunk struct {
 	// command to the log, and has no effect when the command is applied.
 	Growth int64
 
-	// Only a part has these.
+	// Only a part has these. Index counts the parts of a message from 0, and Last marks the
+	// final one.
 	Index int64
 	Sum   uint64 // see SumAfter
 	Last  bool
@@ -89,8 +100,9 @@ const (
 	chunkBody
 )
 
-// SumAfter returns the checksum of the message up to the end of p, given that of the part before.
-// It keeps the parts of two messages from being joined.
+// SumAfter returns the checksum of the message up to the end of p, given the checksum up to the end
+// of the previous part. Each part carries that value as Sum, so that parts of two different
+// messages are never joined.
 func (p Chunk) SumAfter(previous uint64) uint64 {
 	if p.Index == 0 {
 		previous = uint64(p.Revision)
@@ -167,15 +179,16 @@ func Users(sourceRevision uint64, enabled bool, users, roles [][]byte) [][]byte 
 	return e.Flush()
 }
 
-// Amend returns a command that runs the message of a Txn whatever the state of the link. Salvage
-// removes its placeholder keys with it.
+// Amend returns a command that runs an encoded Txn whatever the state of the link, so also while
+// the keyspace refuses clients' writes. Package salvage removes its placeholder keys with it.
 func Amend(txn []byte) []byte {
 	return mvccwire.AppendBytes([]byte{byte(mvccwire.OpReplay)}, ItemAmend, txn)
 }
 
 // InTerm returns a copy of a command of this package that takes effect only in a log entry of the
-// given term, unless that term is 0. Without this, a deposed leader, whose proposals are forwarded,
-// could bring back a lease or a password.
+// given term, unless that term is 0. A deposed leader's proposals are forwarded to the new leader,
+// and may carry outdated state of the source. Without the term, they could bring back a dropped
+// lease or an old password.
 func InTerm(command []byte, term uint64) []byte {
 	return mvccwire.AppendInt(slices.Clip(command), ItemTerm, int64(term))
 }
@@ -214,8 +227,8 @@ func MayJumpRevision(command []byte) bool {
 		slices.Contains([]mvccwire.Op{mvccwire.OpReplay, mvccwire.OpLink, mvccwire.OpRecover}, mvccwire.Op(command[0]))
 }
 
-// MayBump reports whether a command may raise the revision without writing a key, as a promotion
-// and a recovery do.
+// MayBump reports whether a command may raise the revision without writing a key. Two commands do
+// that: the link's step Promote, and a recovery of the keyspace.
 func MayBump(command []byte) bool {
 	if len(command) > 0 && mvccwire.Op(command[0]) == mvccwire.OpLink {
 		c, _ := ReadChange(command[1:])

@@ -15,9 +15,17 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// stream implements saved.Stream: it passes the state that the plan has chosen for each group to
-// package restore, which writes the new data directory. If a state turns out to be damaged, stream
-// updates the plan and tries the next best source.
+// stream implements saved.Stream: it passes the saved state of each group to package restore, which
+// writes the new data directory.
+//
+// A restore can have several sources (s.all): a backup, archives and data directories. What one
+// source has of one group is called an offer. The embedded plan has a choice for each group, which
+// holds that group's offers and picks the best. The catalog (s.view) comes from one of the
+// sources, s.base.
+//
+// The plan is made from what the sources list, so damage may show only when a state is opened.
+// stream then corrects the offer, and the choice picks again. A group without any usable offer is
+// left out of the new cluster.
 type stream struct {
 	*plan
 	ctx     context.Context
@@ -92,13 +100,15 @@ func (s *stream) Each(scratch string, write func(saved.Snapshot) error) error {
 }
 
 // open returns the best state of a group. Opening a state may show that it is unusable, or ends
-// earlier than its source has listed. open then corrects the offer, and chooses again. If no offer
-// is left, it returns the state of an empty group of package kv, which the caller ignores for other
-// kinds of groups.
+// earlier than its source has listed. open then corrects the offer, and chooses again.
+//
+// If no offer is left, open returns an empty state of package kv. A group of package kv is restored
+// with that state. The caller leaves out any other group.
 func (s *stream) open(c *choice) (saved.State, error) {
 	for best := c.best(); best != nil; best = c.best() {
 		state, err := best.Open(s.ctx)
 		if errors.Is(err, saved.ErrUnusable) {
+			// An offer without Open is not chosen again.
 			best.Open, best.Fault = nil, fmt.Sprintf("it is in %s, but %v", best.From, err)
 			continue
 		} else if err != nil {
@@ -106,6 +116,8 @@ func (s *stream) open(c *choice) (saved.State, error) {
 		}
 
 		s.notes = append(s.notes, state.Notes...)
+		// A Fault says why the state ends earlier than was listed. Another offer may then
+		// be better.
 		if state.Fault != "" {
 			best.Position, best.Fault = state.Position, state.Fault
 		}

@@ -14,10 +14,17 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// RevocationOf returns the revocation of one certificate, without its At.
+// RevocationOf returns the revocation of one certificate. The caller sets At, the time of the
+// revocation.
+//
+// A revocation is a record in the catalog that makes all nodes refuse certificates. Its Kind says
+// what its Name is: the serial number of a certificate that flotilla has issued, the hash of a
+// certificate from a foreign CA, or the name of a keyspace whose certificates are all revoked.
 func RevocationOf(c *x509.Certificate) catalog.Revocation {
 	r := catalog.Revocation{Until: uint64(max(c.NotAfter.Unix(), 0)), Note: c.Subject.String()}
 	r.Kind, r.Name = identify(c)
+	// RightsOf succeeds only for flotilla's own certificates. The note then names the node, or the
+	// client's rights.
 	if name, rights, err := pki.RightsOf(c); err == nil {
 		r.Node, r.Note = name.Node, rights.String()
 		if name.Role == pki.RoleNode {
@@ -30,7 +37,8 @@ func RevocationOf(c *x509.Certificate) catalog.Revocation {
 }
 
 // identify returns the Kind and Name under which c is revoked: the serial number if flotilla issued
-// c, and otherwise a hash. The hash leaves out the signature, which can be altered and stay valid.
+// c, and otherwise a hash. The hash leaves out the signature, because the holder could alter that
+// into another valid one, and so escape the revocation.
 func identify(c *x509.Certificate) (kind, name string) {
 	if _, _, err := pki.RightsOf(c); err == nil {
 		return catalog.RevokedSerial, c.SerialNumber.Text(16)
@@ -82,9 +90,10 @@ func checkRevoked(find func(kind, name string) (catalog.Revocation, bool), c *x5
 
 func date(seconds uint64) string { return time.Unix(int64(seconds), 0).UTC().Format(time.RFC3339) }
 
-// Expiry returns when a chain that has just passed a handshake expires, or zero if the chain is
-// empty. It ignores any certificate after the first that has expired already, because the handshake
-// cannot have needed it.
+// Expiry returns when a chain that has just passed a handshake expires, which is the earliest end
+// of its certificates. It is zero if the chain is empty. The client's own certificate, chain[0],
+// always counts. Any other is ignored if it has expired already, because the handshake cannot have
+// needed it.
 func Expiry(chain []*x509.Certificate) (end time.Time) {
 	for i, c := range chain {
 		if i == 0 || c.NotAfter.Before(end) && c.NotAfter.After(time.Now()) {
@@ -99,8 +108,9 @@ func ExpiredError(end time.Time) error {
 	return fmt.Errorf("the certificate expired on %s", end.UTC().Format(time.RFC3339))
 }
 
-// Abridge shortens list in place to what EncodeRevocations can hold. It first drops the revocations
-// of keyspaces that do not exist in view.
+// Abridge shortens list in place to catalog.MaxRevocations, which is what EncodeRevocations can
+// hold. It first drops revocations of keyspaces that do not exist in view, but no more than needed.
+// If that is not enough, it cuts off the end.
 func Abridge(view *catalog.View, list []catalog.Revocation) []catalog.Revocation {
 	excess := len(list) - catalog.MaxRevocations
 	list = slices.DeleteFunc(list, func(r catalog.Revocation) bool {
@@ -113,7 +123,8 @@ func Abridge(view *catalog.View, list []catalog.Revocation) []catalog.Revocation
 	return list[:min(len(list), catalog.MaxRevocations)]
 }
 
-// The limits are those of the client protocol. The catalog checks a revocation itself.
+// codec encodes revocations. Its limits on the lengths of strings are those of the client protocol.
+// The catalog makes its own checks of a revocation.
 var codec = record.Codec{Limits: record.Limits{"kind": 512, "revoked": 512, "note": 512}}
 
 // EncodeRevocations returns revocations as they travel between a client and a node.

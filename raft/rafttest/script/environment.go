@@ -10,10 +10,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file has the commands that control the cores' environment (network, disks and state
-// machines), and those that show their state. commands.go gives the syntax of each.
+// This file has the script commands that control the environment of the Raft cores (network, disks
+// and state machines), and those that show their state. The method cmdX implements the command x,
+// and commands.go gives the syntax of each.
+//
+// A message that a core sends waits in s.net as a packet, until a command delivers or drops it.
+// Such a command takes a selection, like "1->2 type=append", and a.matcher returns the test for
+// that. A core's write likewise waits in its disk's queue until it is persisted.
+//
+// a.node(i), a.word(i) and a.count(i, default) read the command's argument i, and a.number(key,
+// default) reads an argument key=value. 1<<30 stands for "no limit".
 
-// selected takes the packets of a selection out of the network.
+// selected takes the packets of a selection out of the network. With n=COUNT, it takes only the
+// first COUNT.
 func (s *Script) selected(a arguments) []packet {
 	match, left := a.matcher(), a.number("n", 1<<30)
 	return s.takePackets(func(p *packet) bool {
@@ -41,7 +50,7 @@ func (s *Script) cmdDrop(a arguments) {
 	}
 }
 
-// cmdDup puts a copy of each selected packet behind everything else.
+// cmdDup appends a copy of each selected packet to the network's queue.
 func (s *Script) cmdDup(a arguments) {
 	match := a.matcher()
 	for _, p := range s.net {
@@ -87,12 +96,15 @@ func (s *Script) cmdNet(arguments) {
 	}
 }
 
+// cmdStep hands a core a message that the script has made up.
 func (s *Script) cmdStep(a arguments) {
 	if err := s.cluster.Deliver(a.message()); err != nil {
 		fmt.Fprintf(&s.out, "%d answers: %v\n", a.number("to", 0), err)
 	}
 }
 
+// cmdCut cuts routes of the network. "cut N->M" cuts one direction, "cut N M" both, and "cut N"
+// isolates N from all nodes.
 func (s *Script) cmdCut(a arguments) {
 	if from, to, ok := strings.Cut(a.word(0), "->"); ok {
 		s.cuts[route{wire.NodeID(parseNumber(from)), wire.NodeID(parseNumber(to))}] = true
@@ -111,6 +123,8 @@ func (s *Script) cmdHeal(arguments) {
 	clear(s.cuts)
 }
 
+// cmdPersist makes a node's queued writes durable, and tells its core. cmdSync and cmdNotify do
+// these two things separately.
 func (s *Script) cmdPersist(a arguments) {
 	n := a.node(0)
 	for range a.count(1, 1<<30) {
@@ -120,6 +134,8 @@ func (s *Script) cmdPersist(a arguments) {
 	}
 }
 
+// cmdSync makes a node's next queued write durable. It keeps the token that identifies the write,
+// for cmdNotify to pass to the core.
 func (s *Script) cmdSync(a arguments) {
 	token, ok := s.cluster.Sync(a.node(0))
 	if !ok {
@@ -186,6 +202,7 @@ func (s *Script) cmdStatus(a arguments) {
 	}
 }
 
+// cmdViolated checks that the run has broken one of Raft's invariants, and marks that as expected.
 func (s *Script) cmdViolated(arguments) {
 	if s.cluster.Err() == nil {
 		s.reportError("no invariant is broken")
@@ -222,6 +239,7 @@ func (s *Script) cmdLog(a arguments) {
 			s.out.WriteString(rafttest.FormatEntry(&entries[i]))
 		}
 
+		// After the durable entries, show the writes that are still queued.
 		for i := range d.Pending() {
 			u := d.Queued(i)
 			fmt.Fprintf(&s.out, " | #%d %s", d.Token(i), rafttest.FormatUpdate(&u))

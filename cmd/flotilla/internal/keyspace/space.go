@@ -37,7 +37,8 @@ func keyspaceCompact(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	q := ops.CompactRequest{Keyspace: shell.ReadKeyspaceNames(s, 1)[0]}
 	before := "the current revision"
 	if s.Given("revision") {
-		// An unset variable must not discard all history.
+		// A script may pass --revision "$REV" with the variable unset. That must not mean the
+		// default, which discards all history.
 		if strings.TrimSpace(s.Text("revision")) == "" {
 			s.Refuse("--revision is empty: give a number, or leave it out for the current revision")
 		}
@@ -75,9 +76,12 @@ func keyspaceCompact(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	})
 }
 
-// fetchDiagnosis asks the cluster how a keyspace's space is used, and who calls it. While the node
-// is still counting prefixes, it asks again until --timeout. A failure becomes d.Space.Problem,
-// because the rest of keyspace show is still useful, for example with older nodes.
+// fetchDiagnosis asks the cluster how a keyspace's space is used, and who calls the keyspace. While
+// the node is still counting the sizes of key prefixes (Pending), it asks again until --timeout.
+//
+// If the first request fails, answered is false and d.Space.Problem has the error. The error is not
+// returned, because the rest of "keyspace show" is still useful, for example with older nodes. If a
+// later request fails, the last answer is returned.
 func fetchDiagnosis(c connect.Connection, name string) (d ops.Diagnosis, answered bool) {
 	ctx, cancel := c.OperationContext()
 	defer cancel()
@@ -95,14 +99,21 @@ func fetchDiagnosis(c connect.Connection, name string) (d ops.Diagnosis, answere
 	return d, answered
 }
 
-// shownSpace is ops.Space with the command that frees its history.
+// shownSpace is the part of "keyspace show" that says what a keyspace's size consists of. One
+// replica, on the node Node, has measured that. The size has two parts: the history is the old
+// versions of keys that a compaction would free, and the live data is what it would leave.
+// Retention is the setting by which the keyspace is compacted automatically. Prefixes breaks the
+// size down by key prefix.
+//
+// CompactCommand is a command line that frees the history, or "" if there is no history.
 type shownSpace struct {
 	ops.Space
 	CompactCommand string `json:"compact_command,omitzero"`
 }
 
 // withCompactCommand adds the command that frees the history. The command repeats the flags that
-// chose the cluster, so that it can be pasted into the same shell.
+// chose the cluster, so that it can be pasted into the same shell. It omits those that come from
+// the environment (Inherited), which that shell still has.
 func withCompactCommand(space ops.Space, name string, s *cmdline.Settings) shownSpace {
 	if space.HistoryBytes == 0 {
 		return shownSpace{Space: space}
@@ -152,7 +163,7 @@ func (s shownSpace) advice(k protocol.KeyspaceStatus) string {
 			progress.Size(s.HistoryBytes), percent(s.HistoryBytes, s.HistoryBytes+s.LiveBytes)),
 			"  "+s.CompactCommand)
 	}
-	// From 80% of the quota on, a compaction alone cannot free much.
+	// If live data alone takes 80% of the quota, a compaction cannot free much.
 	if k.QuotaBytes > 0 && s.LiveBytes >= k.QuotaBytes/5*4 {
 		lines = append(lines, "Live data alone takes "+percent(s.LiveBytes, k.QuotaBytes)+
 			" of the quota: delete keys and then compact, or raise it with `flotilla keyspace quota`.")
@@ -172,8 +183,8 @@ func (s shownSpace) prefixSection() string {
 	}
 
 	t := shell.NewTable("largest prefixes", "share", "size", "live", "history", "keys", "old versions")
-	// rest is the size outside the listed prefixes. A deeper row is a part of a row of depth 0, so
-	// only those are subtracted.
+	// rest is the size outside the listed prefixes. The rows form a tree: /a/b/ at depth 1 is a
+	// part of /a/ at depth 0. So only the rows of depth 0 are subtracted.
 	rest := prefixes.TotalBytes
 	for _, r := range prefixes.Rows {
 		t.Row(strings.Repeat("  ", int(r.Depth))+prefixText(r), about+percent(r.Bytes(), prefixes.TotalBytes),

@@ -65,7 +65,8 @@ func (h *Host) newSteward() *steward.Steward {
 	return s
 }
 
-// incarnations is steward.Config.Incarnations.
+// incarnations returns the connected peers, each with the count of its starts. The steward uses it
+// to notice a node that keeps restarting.
 func (h *Host) incarnations() map[NodeID]wire.Incarnation {
 	up := map[NodeID]wire.Incarnation{}
 	for _, p := range h.transport.Peers() {
@@ -76,11 +77,22 @@ func (h *Host) incarnations() map[NodeID]wire.Incarnation {
 	return up
 }
 
-// stewardHost is the node as the steward sees it. The steward decides what to do, and knows neither
-// the engine nor files, so that the simulator can run it too. This adapter implements its
-// interfaces: steward.Engine, steward.Importer and steward.KeyspaceHost.
+// stewardHost is the node as the steward sees it. The steward decides which replicas this node
+// should have and how their memberships should change. It knows neither the engine nor files, so
+// that the simulator can run it too. stewardHost carries its decisions out, through three
+// interfaces whose declarations describe the methods:
+//
+//   - steward.Engine lists, creates and removes replicas, and changes members and leaders.
+//   - steward.Importer makes a new group from an exported state.
+//   - steward.KeyspaceHost has what only keyspaces need.
+//
+// A replica consists of a Raft log and a state machine. A Durable machine keeps its state in files
+// of its own, which the engine does not manage. It must remove them in Close when its replica ends.
+// The node records for which groups it has written such state and so may erase it. That record is
+// called the ownership (machinestate.Ownership).
 type stewardHost struct{ *Host }
 
+// Held returns the groups that have a snapshot or a replica on this node.
 func (h stewardHost) Held() []GroupID {
 	ids := h.snapshotFiles.Groups()
 	for _, s := range h.engine.Status() {
@@ -89,6 +101,7 @@ func (h stewardHost) Held() []GroupID {
 	return ids
 }
 
+// Changed returns the groups whose replica has changed since the last call.
 func (h stewardHost) Changed() []GroupID { return h.changed.Take() }
 
 func (h stewardHost) HasSnapshot(id GroupID) bool {
@@ -122,10 +135,13 @@ const stableLeaderElections = 3
 // electionsUntilStable.
 const startingElections = 10
 
-// electionsUntilStable returns stableLeaderElections, or 1 while a large cluster starts. The node
-// that stopped first has missed the last entries, so after the start it loses the first elections
-// of the groups that prefer it. Those groups are healthy, and their leaders may hand over early.
-// One election timeout is enough for a leader to learn which followers answer.
+// electionsUntilStable returns how long a leader must have led before it is asked to hand over, in
+// election timeouts. That is stableLeaderElections, or 1 while a large cluster starts.
+//
+// When a whole cluster stops, the node that stops first misses the last entries. After the start it
+// therefore loses the first elections, even in the groups that prefer it as their leader. Those
+// groups are healthy, so their leaders may hand over early. One election timeout is enough for a
+// leader to learn which followers answer.
 func (h stewardHost) electionsUntilStable() int {
 	if placement.Large(h.catalog.View()) && time.Since(h.began) < startingElections*h.cfg.ElectionTimeout {
 		return 1
@@ -147,9 +163,12 @@ func (h stewardHost) Create(ctx context.Context, g *catalog.Group) error {
 	return h.engine.CreateGroup(ctx, c, g.Origin)
 }
 
-// newReplicaConfig returns the configuration of a new replica. If a Durable machine still has the
-// state of an earlier replica, it is closed and created again, because that state is useless
-// without its log. A machine with any other state is refused by takeOwnership.
+// newReplicaConfig returns the configuration of a new replica, which includes a new state machine.
+//
+// A Durable machine may still have the state of an earlier replica of the group. That state is
+// useless without its log, so the machine is closed, which removes the state, and created again.
+// State that this node does not own is never removed that way: groupConfig refuses such a machine
+// (takeOwnership).
 func (h stewardHost) newReplicaConfig(g *catalog.Group) (multiraft.GroupConfig, error) {
 	_, hasLog := h.store.State(g.ID)
 	if !hasLog {
@@ -159,8 +178,8 @@ func (h stewardHost) newReplicaConfig(g *catalog.Group) (multiraft.GroupConfig, 
 	}
 
 	c := h.groupConfig(g)
-	// The machine has state but there is no log, so the state is an earlier replica's. Close
-	// removes it.
+	// c.Applied is the log index that the machine's stored state has reached. If there is such
+	// state but no log, the state is an earlier replica's.
 	if !hasLog && c.Applied > 0 {
 		if m, ok := c.Machine.(io.Closer); ok {
 			if err := h.callMachine(g.ID, "Close", m.Close); err != nil {
@@ -200,6 +219,8 @@ func (h stewardHost) Remove(ctx context.Context, g GroupID) error {
 }
 
 func (h stewardHost) Change(ctx context.Context, g GroupID, set wire.ChangeSet) error {
+	// If the change leaves a keyspace with a single voter, first verify that voter's state, while
+	// peers can still repair it.
 	err := h.guard.Do(g, "a change of its members", func() error {
 		return h.repairer.PrepareLastVoter(ctx, g, set)
 	})
@@ -226,8 +247,8 @@ func (h stewardHost) Transfer(ctx context.Context, g GroupID, to NodeID) error {
 	return h.engine.TransferLeader(ctx, g, to)
 }
 
-// Knows implements steward.Importer, as do the methods below: what Admin.ImportGroup needs of
-// this node.
+// Knows returns an error unless this node can import a group of that kind. Knows, Stage and Make
+// implement steward.Importer.
 func (h stewardHost) Knows(kind string) error {
 	_, err := h.cfg.kind(kind)
 	if h.cfg.isKeyspace(kind) {
@@ -282,7 +303,8 @@ func (h stewardHost) Make(ctx context.Context, i *catalog.Import, state steward.
 	return err
 }
 
-// keyspaceHost returns steward.Config.Keyspaces.
+// keyspaceHost returns the value for steward.Config.Keyspaces, which is nil if this node hosts no
+// keyspaces.
 func (h *Host) keyspaceHost() steward.KeyspaceHost {
 	if !h.cfg.Keyspaces {
 		return nil
@@ -290,9 +312,12 @@ func (h *Host) keyspaceHost() steward.KeyspaceHost {
 	return stewardHost{h}
 }
 
-// HostsKeyspaces implements steward.KeyspaceHost, as do the methods below. What a node has
-// advertised stays true while it is down, because a version without keyspaces refuses its data
-// directory from then on.
+// HostsKeyspaces reports whether node n is known to support keyspaces. HostsKeyspaces and the
+// methods below implement steward.KeyspaceHost.
+//
+// The answer comes from the profile that n has last advertised, even if n is down. n cannot have
+// gone back to a version without keyspaces, because such a version refuses n's data directory. So
+// the profile holds as long as it stems from that directory, which the generation identifies.
 func (h stewardHost) HostsKeyspaces(n catalog.Node) bool {
 	profile, generation := h.transport.Profile(n.ID)
 	return profile.Keyspaces && (n.Generation == 0 || n.Generation == generation)
@@ -305,8 +330,8 @@ const firstLeaderElections = 3
 func (h stewardHost) AwaitLeader(ctx context.Context, id GroupID) {
 	ctx, cancel := context.WithTimeout(ctx, firstLeaderElections*h.cfg.ElectionTimeout)
 	defer cancel()
-	// Wait for the local replica first. If it were created later, it would not know the leader
-	// immediately.
+	// Wait for the local replica first. If it were created only after this call, requests would go
+	// to a replica that does not know the leader yet.
 	if g := h.Group(id); g.awaitReplica(ctx) == nil {
 		_, _ = g.WaitLeader(ctx) // the next request reports what is wrong
 	}

@@ -20,6 +20,14 @@ import (
 	"flotilla/server/audit"
 )
 
+// This file writes the server's lines of the audit log, which records who has administered the
+// cluster, exported data, or been refused. task.audit writes the line for a request of the native
+// protocol. It passes over the requests that are marked ops.Quiet: those for keys, and the
+// operations that change nothing and export no data.
+//
+// quotaText and the other functions named ...Text each describe the arguments of one administrative
+// operation for its line. The table handlers assigns them to the operations. They ignore errors of
+// parsing, because the operation fails with the same error, and the line shows that failure.
 func quotaText(t *task) string { return fmt.Sprint(t.keyspace.Quota, " bytes") }
 
 func payloadText(t *task) string { return string(t.payload) }
@@ -27,12 +35,12 @@ func payloadText(t *task) string { return string(t.payload) }
 func adminText(t *task) string { return t.admin.Text }
 
 func revocationText(t *task) string {
-	r, _ := revocationOf(t.admin) // The audit line has the error.
+	r, _ := revocationOf(t.admin)
 	return strings.TrimSpace(r.String() + " " + r.Note)
 }
 
-// restoredText names the source of a copy. That of a restore is known only to the client, which
-// reads the backup itself.
+// restoredText describes a request that fills a keyspace. For a copy of another keyspace, it names
+// the source. For a restore from a backup it cannot, because only the client reads the backup.
 func restoredText(t *task) string {
 	switch r, _ := protocol.ParseRestoring(t.payload); {
 	case r.From != "" && r.Revision != 0:
@@ -60,7 +68,7 @@ func backupText(t *task) string {
 // trustedText and distrustedText list fingerprints as `keyspace access` shows them.
 func trustedText(t *task) string {
 	var fingerprints []string
-	authorities, _ := x509.ParseCertificates(t.payload) // The audit line has the error.
+	authorities, _ := x509.ParseCertificates(t.payload)
 	for _, a := range authorities {
 		fingerprints = append(fingerprints, fmt.Sprintf("%.8x", sha256.Sum256(a.Raw)))
 	}
@@ -88,28 +96,28 @@ func auditedAs(kind protocol.Kind, op *ops.Op) ops.Op {
 }
 
 // audit writes the audit line of a task that has ended with reply or err. Every request of the
-// native protocol that is carried out passes here. The functions named ...Text above describe the
-// arguments of an operation for that line.
+// native protocol that is carried out passes here.
 func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 	s := t.conn.server
 	if s.cfg.Audit == nil {
 		return
 	}
 
-	row := auditedAs(t.kind, t.op)
-	// An export that is redirected is logged by the leader.
-	if row.Audit == ops.Quiet || row.Audit == ops.LogExport && err != nil && err.Code == wire.CodeNotLeader {
+	op := auditedAs(t.kind, t.op)
+	// Write no line for a quiet request, nor for an export that this node redirects to the leader,
+	// which logs it.
+	if op.Audit == ops.Quiet || op.Audit == ops.LogExport && err != nil && err.Code == wire.CodeNotLeader {
 		return
 	}
 
 	e := audit.Event{
 		Kind:     audit.Admin,
-		Action:   row.Name,
+		Action:   op.Name,
 		Keyspace: t.keyspace.Name,
 		Caller:   t.conn.caller(),
 		Outcome:  audit.OK,
 	}
-	if row.Audit == ops.LogExport {
+	if op.Audit == ops.LogExport {
 		e.Kind = audit.Export
 	}
 
@@ -137,6 +145,7 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 	case err != nil:
 		e.Outcome, e.Error = audit.Failed, err.Error()
 	case t.failure != nil:
+		// The operation has returned no error, but its reply describes a failure.
 		e.Outcome, e.Error = audit.Failed, t.failure.Error()
 	case reply.Kind == protocol.ReplyCommand && reply.Outcome == protocol.OutcomeInvalid:
 		// This is how a node says that it is too old for the request.
@@ -156,11 +165,13 @@ var outcomeTexts = map[protocol.Outcome]string{
 }
 
 func (c *clientConn) caller() audit.Caller {
+	// true says that the cluster's own CA has signed the certificate, so its role is trusted.
 	return audit.CallerOf("native", c.qc.RemoteAddr().String(), c.leaf, true)
 }
 
-// auditRefusal logs that the client lacks a right. The keyspace that it has named is left out, or a
-// client could make up names to escape the limit on its lines.
+// auditRefusal logs that the client lacks a right. The line has the keyspace of the client's
+// certificate, not the one that the request has named. The log limits the rate of lines for each
+// keyspace, so a client could otherwise escape that limit by making up names.
 func (c *clientConn) auditRefusal(action string, why *wire.Error) {
 	if log := c.server.cfg.Audit; log != nil {
 		log.Write(audit.Event{

@@ -18,8 +18,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// clientConn is one native connection. The goroutine of ServeClientConn decodes requests and hands
-// them to the pool; a second goroutine writes replies.
+// clientConn is one connection of the native protocol, which package client speaks over QUIC.
+//
+// ServeClientConn checks the client's certificate, and admits the connection. The client then opens
+// one stream and sends a hello with its protocol versions, and the server answers with a welcome.
+// After that, three kinds of goroutines share the work:
+//
+//   - The goroutine of ServeClientConn reads the requests, checks each (dispatch), and hands it as
+//     a task to the server's pool of workers.
+//   - A worker carries the task out, and queues the reply in out.
+//   - A second goroutine of the connection writes the queued replies to the stream.
+//
+// A refused request gets an error reply, and the connection goes on. A client that breaks the
+// protocol, or does not read its replies, is disconnected with a closeReason.
 type clientConn struct {
 	server *Server
 	qc     *quic.Conn
@@ -31,7 +42,7 @@ type clientConn struct {
 	inFlight atomic.Int64
 	// version is the protocol version agreed on in the hellos.
 	version protocol.Version
-	// exporting is set during an export, or the import of a keyspace.
+	// exporting is set while this connection runs an export, or the import of a keyspace.
 	exporting atomic.Bool
 	// upload is the import that waits for chunks, or nil.
 	upload atomic.Pointer[upload]
@@ -53,8 +64,8 @@ type closeReason struct {
 
 func (c *closeReason) Error() string { return c.text }
 
-// ServeClientConn serves one connection of protocol.ALPN until it ends. It closes it.
-// It enforces the rights of the client's certificate, so the host may set RestrictedClients.
+// ServeClientConn serves one connection of protocol.ALPN until it ends, and then closes qc. It
+// enforces the rights of the client's certificate, so the host may set RestrictedClients.
 func (s *Server) ServeClientConn(qc *quic.Conn) {
 	ctx, cancel := context.WithCancelCause(s.ctx)
 	defer cancel(nil)
@@ -71,7 +82,8 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 		c.reject(refusal.text)
 		return
 	}
-	if c.rejectIfRevoked() { // Check this first, so that a revoked client cannot displace another.
+	// Check this before enter, which may close another client's idle connection to make room.
+	if c.rejectIfRevoked() {
 		return
 	}
 	if c.leaf != nil {
@@ -96,7 +108,8 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 			text: "idle, and the node needed room for another client",
 		})
 	}
-	// Check again, because disconnectRevoked may have run just before enter.
+	// Check again. If a revocation has arrived since the first check, disconnectRevoked has missed
+	// this connection, because it sees only those that enter has admitted.
 	if c.rejectIfRevoked() {
 		return
 	}
@@ -218,11 +231,13 @@ func (c *clientConn) read(frames *protocol.FrameReader) error {
 	}
 }
 
-// dispatch hands one request to the pool, or refuses it with a typed reply. An error ends the
-// connection.
+// dispatch hands one request to the pool, or refuses it with an error reply. It returns an error
+// only if the connection must end.
 func (c *clientConn) dispatch(q *protocol.Request) error {
 	s := c.server
-	// Check this before the rights, because a newer node may allow the command to this client.
+	// Say that this node is too old for an unknown command before checking the rights. Otherwise
+	// the client would be told that it lacks a right, although a newer node may allow it the
+	// command.
 	if unknownCommand(q) {
 		return c.reply(new(tooOldReply(q.ID)))
 	}
@@ -288,5 +303,5 @@ func (c *clientConn) reply(p *protocol.Reply) error {
 		c.close(why)
 		return why
 	}
-	return nil // After ErrWriterClosed the connection is ending, which its reader notices.
+	return nil // Ignore ErrWriterClosed: the connection is ending, and read notices that.
 }

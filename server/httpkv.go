@@ -22,14 +22,20 @@ var noSuchKey = protocol.Problem{
 	Message: "no such key",
 }
 
-// keyRequest is a parsed request for one key.
+// keyRequest is a parsed HTTP request for one key. Its conditions are the headers If-Match and
+// If-None-Match. They name entity tags, and a key's entity tag is its revision.
 type keyRequest struct {
 	conditions
 	key   []byte
 	query url.Values
 }
 
-// kv serves a request for one key.
+// kv serves an HTTP request for one key of the store in package kv. GET and HEAD read the key, PUT
+// sets it, and DELETE removes it.
+//
+// Like httpGet and httpWrite, kv either writes the response itself and returns nil, or returns an
+// error for the caller to write. Both reserve memory for a large value first (bodyReservation),
+// from a budget that all downloads or all uploads share.
 func (s *Server) kv(w http.ResponseWriter, r *http.Request) *wire.Error {
 	// parameter is the only query parameter that the method accepts.
 	serve, parameter := s.httpGet, "consistency"
@@ -81,7 +87,8 @@ func parseKeyRequest(r *http.Request, parameter string) (q keyRequest, err *wire
 	}
 	q.conditions, err = parseConditions(r.Header)
 	if err != nil && (r.Method == http.MethodGet || r.Method == http.MethodHead) {
-		q.conditions, err = conditions{}, nil // a read does no harm without its condition
+		// A read ignores a malformed condition, because an unconditional read does no harm.
+		q.conditions, err = conditions{}, nil
 	}
 	return q, err
 }
@@ -136,9 +143,11 @@ func (s *Server) httpGet(w http.ResponseWriter, r *http.Request, q keyRequest) *
 	memory := bodyReservation{gate: s.downloads}
 	defer memory.release()
 
+	// With redirectsWaited, this node retries the read itself instead of redirecting the client.
 	g, query := s.groupOf(q.key), kv.AppendGet(nil, q.key)
 	it, found, err := s.get(ctx, g, redirectsWaited, query, consistency)
-	// Large answers share a memory budget, and a value's size is known only after reading it.
+	// A value's size is known only after reading it, so the memory is reserved afterwards. If none
+	// is free, wait for enough to hold the largest possible value.
 	if !memory.try(int64(len(it.Value))) {
 		it = kv.Item{} // Drop the value while waiting for memory, and read it again afterwards.
 		if err := memory.wait(ctx, maxBody); err != nil {
@@ -155,6 +164,7 @@ func (s *Server) httpGet(w http.ResponseWriter, r *http.Request, q keyRequest) *
 	case !found:
 		writeProblem(w, http.StatusNotFound, noSuchKey)
 	case q.mismatch(it.Revision):
+		// If-Match names another revision.
 		writeConflict(w, it.Revision)
 	case q.ifNoneMatch.match(it.Revision):
 		setRevision(w, it.Revision, true)
@@ -168,7 +178,8 @@ func (s *Server) httpGet(w http.ResponseWriter, r *http.Request, q keyRequest) *
 	return nil
 }
 
-// setRevision sets the revision header. If the key exists, that is also its entity tag.
+// setRevision sets the revision header. If the key exists, it also sets the revision as the
+// entity tag.
 func setRevision(w http.ResponseWriter, r kv.Revision, exists bool) {
 	text := strconv.FormatUint(uint64(r), 10)
 	w.Header().Set(revisionHeader, text)
@@ -197,8 +208,10 @@ type httpWritten struct {
 	Epoch       uint64       `json:"epoch"`
 }
 
-// httpWrite writes without a session. If the outcome is unknown, the caller must read the key to
-// find out. Its timeout starts after the body is read; the http.Server limits the reading.
+// httpWrite serves a PUT or a DELETE. HTTP has no session by which a repeated write could be
+// recognized. So if the client gets an error that leaves open whether the write was applied, it
+// must read the key to find out. The request's timeout starts after the body is read. The
+// http.Server limits the time for that reading.
 func (s *Server) httpWrite(w http.ResponseWriter, r *http.Request, q keyRequest) (err *wire.Error) {
 	c := kv.Command{Op: kv.OpDelete, Key: q.key}
 	if q.query.Has("expect_revision") {

@@ -32,13 +32,18 @@ type Source interface {
 	AppendPiece(dst, from []byte) (segment, next []byte, err error)
 }
 
-// reference is a snapshot without a file: its body is read from a Source. It lives in memory, and
-// so ends with the process.
+// reference is a snapshot without a file: its body is read from a Source. That saves copying a
+// large state which the machine has on disk anyway. A reference lives in memory, and so ends with
+// the process.
 //
-// A transfer needs the snapshot's ID first, and must be able to resume at any chunk, which needs
-// the offset of each segment. Most references are never sent, so neither is computed when a
-// reference is made. The first reader goes through the state once to learn both, and leaves them in
-// sourceIndex.
+// The body is divided in two ways. The Source hands it out in segments, whose sizes it chooses
+// itself. A transfer sends it in chunks of a fixed size, as they would lie in a snapshot file.
+// virtualFile cuts the chunks from the segments.
+//
+// Before a transfer can begin, it needs the snapshot's ID, which depends on the checksum of the
+// whole body. To resume at any chunk, it also needs the offset of each segment. Most references are
+// never sent, so neither is computed when a reference is made. The first reader goes through the
+// state once to learn both, and leaves them in sourceIndex.
 type reference struct {
 	state       State
 	source      Source
@@ -60,8 +65,8 @@ type segment struct {
 }
 
 // addReference makes the state in source the newest snapshot of its group, and removes the group's
-// older files. Of the earlier references only the one that was last sent stays, so that a broken
-// transfer can find it again.
+// older files. A group keeps at most two references: the newest in g.latest, and the one that was
+// last sent in g.sent. The latter stays so that a broken transfer can resume.
 func (s *Store) addReference(state State, source Source) {
 	g := s.group(state.Group)
 	g.latest.Store(&reference{state: state, source: source})
@@ -135,8 +140,8 @@ func (s *Store) openReference(r *reference, wait func(bytes int) error) (_ *Snap
 	}
 
 	index := r.sourceIndex.Load()
-	// If two readers come first together, both make the pass, so that neither depends on the
-	// other's timeout.
+	// If two readers find no index at the same time, both scan the source. Neither waits for the
+	// other's scan, which would end with the other's timeout.
 	if index == nil {
 		index, err = r.scanSource(s.cfg.ChunkSize, wait)
 		if err != nil {
@@ -235,7 +240,8 @@ func (f *virtualFile) from(at int64) ([]byte, error) {
 		return f.trailer[at-f.trailerAt:], nil
 	}
 
-	// In the file, each chunk takes ChunkLead+size bytes. offset is that of its data in the body.
+	// In the file, each chunk has a prefix of ChunkLead bytes and then size bytes of data. Find the
+	// chunk in which at lies. offset is where its data begins in the body, which has no prefixes.
 	offset := uint64(afterHeader / (ChunkLead + size) * size)
 	if len(f.chunk) == 0 || f.chunkAt != offset {
 		if err := f.readChunk(offset); err != nil {
@@ -246,8 +252,9 @@ func (f *virtualFile) from(at int64) ([]byte, error) {
 	return f.chunk[afterHeader%(ChunkLead+size):], nil
 }
 
-// readChunk builds the chunk that begins at an offset of the body in f.chunk, from one or more
-// segments.
+// readChunk fills f.chunk with the chunk whose data begins at an offset of the body. It leaves room
+// for the prefix, copies the data from one or more segments, and then has sealChunk fill in
+// the prefix.
 func (f *virtualFile) readChunk(offset uint64) error {
 	f.chunk = append(f.chunk[:0], make([]byte, ChunkLead)...)
 	f.chunkAt = offset

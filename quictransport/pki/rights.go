@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Scope is what a certificate reaches. The zero Scope reaches nothing.
+// Scope says which part of a cluster a certificate gives access to. The zero Scope gives none.
 type Scope uint8
 
 // The scopes.
@@ -27,15 +27,26 @@ const (
 	// grpc-proxy. While the keyspace has Auth on, a call has only the rights of its login. MayRead
 	// and MayWrite know of no login, so they report false.
 	ScopeProxy Scope = 4
-	// ScopeStandby allows what the standby of a cluster needs, all over etcd's API: reading every
-	// keyspace and the catalog's record of it, raising and lifting alarms, and renewing leases.
-	// Apart from that it is always ReadOnly. MayRead reports false, because the scope allows
-	// nothing on other ports.
+	// ScopeStandby allows what a standby, which is another cluster that follows this one, needs
+	// over etcd's API: reading every keyspace and the catalog's record of it, raising and lifting
+	// alarms, and renewing leases. It allows no other change, and always comes with ReadOnly.
+	// MayRead reports false, because the scope allows nothing on other ports.
 	ScopeStandby Scope = 5
 )
 
-// Rights say what the holder of a certificate may do. The zero value allows nothing.
-// A certificate with less than AllRights is called restricted.
+// Rights say what the holder of a certificate may do. The zero value allows nothing. A certificate
+// with less than AllRights is called restricted.
+//
+// A certificate states its rights in the path of its URI. In a restricted certificate, "/client/"
+// is followed by a role, which is one of these:
+//
+//	read-only
+//	metrics
+//	standby
+//	keyspace/NAME
+//	keyspace/NAME/read-only
+//	keyspace/NAME/proxy
+//	keyspace/NAME/read-only/proxy
 type Rights struct {
 	Scope Scope
 	// Keyspace is the keyspace's name for ScopeKeyspace and ScopeProxy, and empty otherwise.
@@ -150,6 +161,8 @@ func parseRights(u *url.URL) (Name, Rights, error) {
 	}
 
 	name := ClientName(u.Host)
+	// Assume the role "read-only" unless another matches. For an unknown role, the comparison of
+	// the URIs below fails.
 	r := Rights{Scope: ScopeCluster, ReadOnly: true}
 	if rest, ok := strings.CutPrefix(role, "keyspace/"); ok {
 		r.Scope = ScopeKeyspace
@@ -192,9 +205,11 @@ func PeerRights(cs tls.ConnectionState) (Rights, error) {
 }
 
 // restrictedUsage is the extended key usage that a restricted certificate has instead of
-// clientAuth. A listener that trusts the CA and reads no URI therefore refuses it. The number is a
-// random GUID under the arc that Microsoft keeps open for those. The standard arc for UUIDs, 2.25,
-// has components too large for crypto/x509.
+// clientAuth. So a listener that trusts the CA but does not read the URI refuses the certificate,
+// instead of granting it all rights.
+//
+// The object identifier is a random GUID, under the prefix that Microsoft keeps open for GUIDs. The
+// standard prefix for UUIDs, 2.25, would need a component that is too large for crypto/x509.
 var restrictedUsage = asn1.ObjectIdentifier{
 	1, 2, 840, 113556, 1, 8000, 2554, 61447, 17763, 2326, 17599, 40917, 9441786, 12396600,
 }

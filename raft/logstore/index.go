@@ -9,9 +9,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// span locates count consecutive entries of a group, beginning with the index first. The log is a
-// series of files, the segments. Each commit writes one blob to a segment, with one record for each
-// update. The entries of a span all lie in one record of the blob with sequence seq.
+// span says where on the disk some consecutive entries of a group are: count entries, beginning
+// with the index first.
+//
+// All groups share one log, which is a series of files, the segments. Each write to the log appends
+// one blob to a segment, and the blobs are numbered in sequence. A blob has one record for each
+// update of a group, such as new entries or a compaction. The entries of a span all lie in one
+// record, in the blob with the number seq.
+//
+// This file has the in-memory index that maps each group's entries to spans (type group).
 type span struct {
 	first   wire.Index
 	seq     uint64
@@ -76,8 +82,9 @@ type group struct {
 	spans      []span
 	// err is set if a start found the group damaged. The other fields are then meaningless.
 	err error
-	// damage is set if Scrub found that entries are lost. The group then refuses reads and, as an
-	// exception to I3, has no spans for its earlier entries. It still accepts updates.
+	// damage is set if Scrub, which verifies the segments while the log is open, has found that
+	// entries are lost. The group then refuses reads and, as an exception to I3, has no spans for
+	// its earlier entries. It still accepts updates.
 	damage error
 }
 
@@ -92,7 +99,8 @@ func (g *group) state() wire.GroupState {
 	}
 }
 
-// quarantineErr is why g is quarantined, nil when it is not.
+// quarantineErr returns why g is quarantined (out of service because of damage), or nil if it
+// is not.
 func (g *group) quarantineErr() error { return cmp.Or(g.err, g.damage) }
 
 // term returns the term of the entry at i, which must be in [first-1, last].
@@ -105,7 +113,7 @@ func (g *group) term(i wire.Index) wire.Term {
 	return g.runs[k-1].term
 }
 
-// apply makes the update of rec, found at (seg, seq), part of the index.
+// apply makes the update in rec part of the index. rec lies in blob seq of segment seg.
 func (g *group) apply(rec *record, seg uint32, seq uint64, counts spanCounts) {
 	u := &rec.update
 	if u.SetHardState {
@@ -200,8 +208,8 @@ func (g *group) clipRuns() {
 	}
 }
 
-// relocate points the index at the span at, to which entries were copied from an old segment. It
-// ignores entries that the log does not hold any more.
+// relocate records that entries were copied out of an old segment, so that it can be removed. The
+// span at is their new place. relocate ignores entries that the log does not hold any more.
 func (g *group) relocate(at span, counts spanCounts) {
 	lo, hi := max(at.first, g.first), min(at.end(), g.last+1)
 	if lo >= hi {
@@ -285,7 +293,8 @@ func (g *group) hole() (wire.Index, bool) {
 }
 
 // spansIn appends the spans that intersect [lo, hi) to dst. It stops early once their entries are
-// certain to have maxBytes, even if each has only the minimum size.
+// certain to have maxBytes together. For that it assumes the minimum size for each entry, because
+// span.bytes may be only an estimate.
 func (g *group) spansIn(dst []span, lo, hi wire.Index, maxBytes int) []span {
 	k := sort.Search(len(g.spans), func(k int) bool { return g.spans[k].end() > lo })
 	// minBytes is a lower bound on the size of the entries so far. The first span is taken in

@@ -2,14 +2,17 @@ package record
 
 import "flotilla/raft/wire"
 
-// check validates untrusted bytes before the msgpack library decodes them. A shape describes how
-// one Go type is encoded: its kind, its limit, and its fields or its element. A struct is an array
-// of its fields, of which the first s.required must be present and the rest are optional. If s.open
-// is set, unknown fields may follow.
+// check validates untrusted bytes before the msgpack library decodes them.
+//
+// A shape describes how one Go type is encoded. s.kind says what sort of value it is. s.limit is
+// the largest number or length, or the exact length for a fixed kind. A list has the shape of its
+// elements in s.element. A struct is an array of s.fields, of which the first s.required must be
+// present and the rest are optional. If s.open is set, unknown fields may follow.
 //
 // check reads one value of shape s from r, and appends it to dst in the form that the library
 // needs: with nil for each missing optional field and for each empty list. It also reports whether
-// the value is zero. Errors are recorded in r.
+// the value is the zero value of its type, which checkFields needs to know. Errors are recorded
+// in r.
 //
 // If r has not failed afterwards, every element that a count declares is there, has the right kind
 // and all its required fields, and is within its limits. So a short input cannot make the library
@@ -51,6 +54,7 @@ func (s *shape) check(dst []byte, r *wire.Reader) (_ []byte, zero bool) {
 		}
 		return dst, zero
 	}
+	// The remaining kind is a struct.
 	return s.checkFields(dst, r, s.countFields(r, 0))
 }
 
@@ -72,6 +76,8 @@ func (s *shape) countFields(r *wire.Reader, head int) int {
 		// Any number of fields may come, but each takes at least one of the remaining bytes.
 		return r.ArrayLen(r.Len()) - head
 	}
+	// With optional fields, the array may be shorter than s.fields. Without any, its length
+	// is fixed.
 	if s.required < len(s.fields) {
 		return r.ArrayLen(head+len(s.fields)) - head
 	}
@@ -79,9 +85,10 @@ func (s *shape) countFields(r *wire.Reader, head int) int {
 	return s.required
 }
 
-// checkFields checks the next n elements of r as the fields of a struct. It refuses a last optional
-// field that is zero, because a writer must leave that out. So a value has only one encoding, and
-// checksums of it agree.
+// checkFields checks the next n elements of r as the fields of a struct. A writer must leave out
+// the optional fields at the end that are zero. So checkFields refuses a struct whose last present
+// field is optional and zero. This rule gives each value only one encoding, so that equal values
+// have equal checksums.
 func (s *shape) checkFields(dst []byte, r *wire.Reader, n int) (_ []byte, zero bool) {
 	if n < s.required || n > len(s.fields) && !s.open {
 		r.Fail(s.name, wire.ErrInvalid)

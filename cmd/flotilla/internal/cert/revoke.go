@@ -53,38 +53,38 @@ func revokeCommands(sh *shell.Shell) []*cli.Command {
 	}
 }
 
-// serialLike matches a serial without its prefix. A shorter one needs "serial:", so that a mistyped
-// file such as "cafe" revokes nothing.
+// serialLike matches an argument that is taken as a serial even without the prefix "serial:". It
+// must have at least 16 hex digits, so that a mistyped file name such as "cafe" revokes nothing.
 var serialLike = regexp.MustCompile(`^(?i)[0-9a-f]{16,}$|^[0-9a-f]{2}(:[0-9a-f]{2}){7,}$`)
 
 // ReadRevocations parses arguments that each name a certificate file, a serial or keyspace:NAME.
 func ReadRevocations(args []string) (all []catalog.Revocation, _ error) {
 	const hint = "give a certificate's file, its serial from 'flotilla cert inspect', or keyspace:NAME"
-	for _, which := range args {
-		_, err := os.Stat(which)
-		missing := errors.Is(err, os.ErrNotExist)
+	for _, arg := range args {
+		_, err := os.Stat(arg)
+		noSuchFile := errors.Is(err, os.ErrNotExist)
 		// Accept "serial=HEX", which openssl prints.
-		if serial := strings.TrimPrefix(which, "serial="); missing && serialLike.MatchString(serial) {
+		if serial := strings.TrimPrefix(arg, "serial="); noSuchFile && serialLike.MatchString(serial) {
 			// 64 hex digits are a SHA-256 fingerprint. They cannot be a serial, which has at most
 			// 20 bytes.
 			if len(strings.ReplaceAll(serial, ":", "")) == 2*sha256.Size {
 				// Usagef takes the hint, and returns a function that formats the error.
-				return nil, cmdline.Usagef(hint)("%s is a SHA-256 fingerprint, not a serial", which)
+				return nil, cmdline.Usagef(hint)("%s is a SHA-256 fingerprint, not a serial", arg)
 			}
-			which = catalog.RevokedSerial + ":" + serial
+			arg = catalog.RevokedSerial + ":" + serial
 		}
 
 		// The argument is KIND:NAME only if no file has that name. Otherwise it is read as a file.
-		kind, name, prefixed := strings.Cut(which, ":")
+		kind, name, prefixed := strings.Cut(arg, ":")
 		r := catalog.Revocation{Kind: kind, Name: name}
 		switch {
-		case !missing || !prefixed:
-			if err := refuseDirectory(which); err != nil {
+		case !noSuchFile || !prefixed:
+			if err := refuseDirectory(arg); err != nil {
 				return nil, err
 			}
-			r, err = revocationInFile(which)
+			r, err = revocationInFile(arg)
 			if err != nil {
-				return nil, cmdline.Usagef(hint)("%s: %v", which, err)
+				return nil, cmdline.Usagef(hint)("%s: %v", arg, err)
 			}
 		case kind == catalog.RevokedSerial: // Accept openssl's spelling, with colons and capitals.
 			r.Name = strings.TrimLeft(strings.ToLower(strings.ReplaceAll(name, ":", "")), "0")
@@ -160,7 +160,8 @@ func certUnrevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 }
 
 // eachRevocation calls change for each revocation in turn, and prints each success. args[i] is the
-// argument that named all[i]. revoked says whether change revokes or undoes a revocation.
+// argument that named all[i]. revoked is true if change revokes, and false if it undoes a
+// revocation.
 func eachRevocation(
 	c connect.Connection,
 	sh *shell.Shell,
@@ -218,8 +219,8 @@ type revocationResult struct {
 // past tenant, and they would bury the others.
 const shownKeyspaces = 100
 
-// withLatestKeyspaces returns all in its order, but only the latest shownKeyspaces of the kind
-// keyspace.
+// withLatestKeyspaces returns the revocations to show, sorted, and how many it has left out. Of the
+// revocations of whole keyspaces it keeps only the latest shownKeyspaces. It keeps all others.
 func withLatestKeyspaces(all []catalog.Revocation) (shown []catalog.Revocation, hidden int) {
 	keyspaces := 0
 	newestFirst := slices.SortedStableFunc(slices.Values(all), func(a, b catalog.Revocation) int {

@@ -25,6 +25,10 @@ type canStopResult struct {
 	Keyspaces []string       `json:"keyspaces"`
 }
 
+// memberCanStop runs "flotilla member can-stop", which tells whether some nodes can be stopped
+// without any group losing its quorum. The nodes are given by id or by zone. The command changes
+// nothing. It fetches the cluster's status, takes those nodes out of the running ones
+// (remainingNodes), and counts the voters that each group has left (checkStop).
 func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	zones, ids := s.Items(s.Find("zone")), []wire.NodeID{}
 	if slices.ContainsFunc(s.Args, func(arg string) bool { return len(cmdline.SplitList(arg)) == 0 }) {
@@ -37,8 +41,8 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		ids = append(ids, shell.ReadNodeID(s, i))
 	}
 
-	// FLOTILLA_ZONE may be set for serve, as in a node's container, so ids win over a zone that is
-	// not on the command line.
+	// The setting zone can also come from FLOTILLA_ZONE, which a node's container sets for
+	// "flotilla serve". So if ids are given, ignore a zone that is not on the command line.
 	if len(ids) > 0 && s.Find("zone").Origin != cmdline.FromFlag {
 		zones = nil
 	}
@@ -76,7 +80,8 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 // error, because a typing mistake must not look safe.
 func nodesToStop(st client.Status, ids []wire.NodeID, zones ...string) ([]wire.NodeID, error) {
 	const next = "list the nodes: flotilla member list"
-	// Only a node that has surveyed the cluster gives a verdict.
+	// The check needs a status that covers the replicas of all nodes. Such a status has a Verdict,
+	// and that of an older version has none.
 	if st.Verdict == "" {
 		return nil, exit.New(
 			exit.Precondition,
@@ -121,10 +126,10 @@ func checkStop(st client.Status, ids []wire.NodeID) canStopResult {
 	stops := func(id wire.NodeID) bool { return slices.Contains(ids, id) }
 	remaining := remainingNodes(st, ids)
 	for _, g := range st.Groups {
-		now := slices.ContainsFunc(g.Voters, stops) && !remaining.Count(&g).SureOfQuorum()
-		soon := slices.ContainsFunc(g.WantedVoters, stops) && !remaining.CountWanted(&g).SureOfQuorum()
+		losesNow := slices.ContainsFunc(g.Voters, stops) && !remaining.Count(&g).SureOfQuorum()
+		losesAfterMove := slices.ContainsFunc(g.WantedVoters, stops) && !remaining.CountWanted(&g).SureOfQuorum()
 		// A group whose majority was removed has no quorum to lose, and waiting does not repair it.
-		if (now || soon) && !survey.MajorityRemoved(&st, &g) {
+		if (losesNow || losesAfterMove) && !survey.MajorityRemoved(&st, &g) {
 			result.Groups = append(result.Groups, g.ID)
 		}
 	}
@@ -140,8 +145,11 @@ func checkStop(st client.Status, ids []wire.NodeID) canStopResult {
 }
 
 // remainingNodes returns the nodes that run while the nodes ids are stopped. A node's entry is true
-// if it can be counted on, and false if it is in doubt. If two nodes cannot reach each other, only
-// one of them counts.
+// if it can be counted on, and false if it is in doubt. SureOfQuorum counts only the former.
+//
+// The status's findings (the problems that it reports) put a node in doubt if its disk has trouble,
+// if it is rebuilding its replicas, or if it has failed. Of two nodes that cannot reach each other,
+// only one is counted on.
 func remainingNodes(st client.Status, ids []wire.NodeID) reported.Running {
 	remaining := reported.RunningIn(&st)
 	for _, id := range ids {

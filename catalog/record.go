@@ -31,13 +31,14 @@ const (
 	keyTokens      = "tokens"
 	keyImports     = "imports"
 	keyKeyspaces   = "keyspaces" // only with View.UsesKeyspaces
-	keyPages       = "revoked"   // only in a file, and only once it has had Access.RevokedNames
+	keyPages       = "revoked"   // the seal of pagesBucket; absent until that has had a page
 	keySeal        = "seal"
 	maxRecords     = 64 // far more than a catalog has; a file with more is corrupt
 	checksumLength = 4
 )
 
-// records are the bodies of all records but the seal, by key.
+// records are the bodies of all records but the seal, by key. The seal is the record keySeal, which
+// lists all others with their checksums.
 type records map[string][]byte
 
 // checksum covers both key and body, so that a body under the wrong key is detected.
@@ -65,8 +66,8 @@ func unframe(key string, v []byte) ([]byte, error) {
 	return body, nil
 }
 
-// seal returns the body of the record that lists all others with their checksums. It exposes a
-// missing or outdated record.
+// seal returns the body of the seal for r. A record's own checksum cannot show that the record is
+// missing or outdated, but the seal does.
 func (r records) seal() []byte {
 	b := wire.AppendArray(nil, len(r))
 	for _, key := range slices.Sorted(maps.Keys(r)) {

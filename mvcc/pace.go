@@ -8,14 +8,15 @@ import (
 )
 
 const (
-	// maxPause bounds the pause before one batch while the machine has room. A put may meet two:
-	// its own, and that of the batch before.
+	// maxPause bounds the pause before one batch of commands, as long as the machine has room (see
+	// pacer). A put may wait for two pauses: that of its own batch, and that of the batch before.
 	maxPause = 200 * time.Millisecond
 	// minPause is the shortest pause that is worth a timer. Shorter ones add up.
 	minPause = time.Millisecond
 	// maxHorizon bounds the time over which the pacer spreads the remaining room. The pacer also
-	// never assumes less room than Options.FlushBytes/lastRoomPart. So if the file hangs, the room
-	// soon runs out and Apply stops, and the engine reports the replica as stuck.
+	// never assumes less room than Options.FlushBytes/lastRoomPart. Without these limits it would
+	// stretch the last bytes of room for ever while the file hangs. With them, the room soon runs
+	// out and Apply stops, and the engine reports the replica as stuck.
 	maxHorizon   = 20 * time.Second
 	lastRoomPart = 4
 	// The log gets one warning for each reportInterval in which the pauses of a keyspace add up to
@@ -24,7 +25,9 @@ const (
 	reportInterval = time.Minute
 )
 
-// chore is a kind of work on a machine's file. The pacer reports its pauses by chore.
+// chore is a kind of work on a machine's file. A flush writes the changes from memory to the file.
+// A sweep removes compacted versions, and a rewrite copies the file without its garbage. The pacer
+// reports its pauses by chore. The constant chores is the number of values.
 type chore int32
 
 const (
@@ -43,12 +46,16 @@ func (m *Machine) busyWith(c chore) (done func()) {
 
 // pacer slows a machine's writes down evenly while its file is busy.
 //
-// The room is how many more bytes of changes the machine may hold in memory (Machine.room). A round
-// is a period of work on the file, which ends when a flush frees memory or the file becomes idle.
-// The pacer makes the room last until the end of the round: a batch that takes a tenth of the room
-// delays the next batch by a tenth of the horizon. The horizon is the time that the round is
-// expected to go on. It is taken to be as long as the round has lasted so far, or as recent rounds
-// have lasted.
+// Apply makes its changes in memory, where they are called dirty, until a flush writes them to the
+// file. The room is how many more dirty bytes the machine may hold (Machine.room). When there is
+// none, Apply must wait for a flush.
+//
+// A round is a period of work on the file, which ends when a flush frees memory or the file becomes
+// idle. The horizon is the time that the round is expected to go on. It is taken to be as long as
+// the round has lasted so far, or as recent rounds have lasted, whichever is longer.
+//
+// The pacer makes the room last until the end of the round. For example, with 10 MB of room and a
+// horizon of one second, a batch of 1 MB delays the next batch by 100 ms.
 type pacer struct {
 	began, seen time.Time     // when the current round was first and last seen; zero between rounds
 	recent      time.Duration // the longest of the last rounds, halved for each round after it
@@ -63,8 +70,10 @@ type pacer struct {
 
 // Pace pauses while changes come faster than the file takes them. Without it, Apply runs at full
 // speed until the memory for changes is used up, and then stops for seconds. Call it before each
-// Apply, from the same goroutine. It is the only method that reads the clock. If Tick is late, it
-// has the file written by a goroutine of its own. It does not wait for a disk that is full.
+// Apply, from the same goroutine. It is the only method that reads the clock.
+//
+// Tick normally starts the flushes. If a flush is long overdue, Pace starts it in another
+// goroutine. Pace does not wait for a disk that is full.
 func (m *Machine) Pace() {
 	if !m.fileIsBusy() {
 		m.pacer.endRound()
@@ -78,8 +87,9 @@ func (m *Machine) Pace() {
 	p.charge(time.Now(), m.view.Load().dirty(), max(m.room(), m.store.options.FlushBytes/lastRoomPart, 1))
 	for m.fileIsBusy() {
 		// Sleep in steps of an eighth of the round's age, so that the pause ends soon after the
-		// flush does. A machine that has no room and whose flush is overdue keeps waiting. Any
-		// other waits only until its batch is due, or until a flush has freed memory.
+		// flush does. A machine that has no room and whose flush is long overdue (behind) keeps
+		// waiting. Any other waits only until its batch is due, or until a flush has freed memory.
+		// p.seen is the present time here, because charge and pause both set it.
 		step := max(min(p.seen.Sub(p.began), maxPause)/8, minPause)
 		if m.room() > 0 || !m.behind() {
 			step = min(step, p.due.Sub(p.seen))
@@ -106,8 +116,8 @@ func (p *pacer) endRound() {
 	}
 }
 
-// charge sets the time at which the next batch is due. dirty is the size of the machine's changes,
-// whose growth since the last call is the size of the last batch.
+// charge sets the time at which the next batch is due. dirty is the size of the machine's changes
+// in memory. Its growth since the last call is the size of the last batch.
 func (p *pacer) charge(now time.Time, dirty, room int64) {
 	// The round is over if a flush has freed memory, or if no batch has come for long.
 	if dirty < p.dirty || now.Sub(p.seen) > maxHorizon {

@@ -12,13 +12,19 @@ import (
 )
 
 // Freeze implements flotilla.Durable.
+//
+// This file hands out the keyspace's state as a stream, for snapshots, backups and the comparison
+// of replicas. Each way begins a draft (m.begin), which is a private view of the state at one
+// moment. Commands go on being applied, and the draft does not see them. Freeze also flushes the
+// changes in memory to the file first, because the Raft log may be discarded afterwards.
 func (m *Machine) Freeze() (flotilla.Frozen, error) {
 	m.fileMu.Lock()
 	defer m.fileMu.Unlock()
 	return m.freeze()
 }
 
-// freeze flushes, and returns the state in the file. The caller holds m.fileMu.
+// freeze flushes, and returns the state that the file then holds. The type flushed lets a snapshot
+// refer to the file, so that it need not copy the state. The caller holds m.fileMu.
 func (m *Machine) freeze() (flotilla.Frozen, error) {
 	if err := m.flush(); err != nil {
 		return nil, err
@@ -66,15 +72,16 @@ func (m *Machine) Capture() (Capture, error) {
 	return Capture{&frozen{m, d}, flotilla.Index(d.applied), d.Revision}, nil
 }
 
-// Latest returns the index and the revision that a Capture would have now. It leaves the
-// file closed.
+// Latest returns the index and the revision that a Capture would have now. It reads only memory,
+// and does not open the file.
 func (m *Machine) Latest() (index flotilla.Index, revision int64) {
 	v := m.view.Load()
 	return flotilla.Index(v.applied), v.Revision
 }
 
-// Head returns the head of the keyspace's state from memory. It is exported for flotilla's own
-// packages, which must not change its alarms.
+// Head returns the head of the keyspace's state, which has its revision, quota and alarms. It reads
+// only memory. It is exported for flotilla's own packages. The list of alarms is shared with the
+// machine, and must not be changed.
 func (m *Machine) Head() state.Head { return m.view.Load().Head }
 
 // frozen implements flotilla.Frozen with a draft, which holds its view and file until Close.
@@ -87,6 +94,7 @@ type frozen struct {
 func (f *frozen) WriteTo(w io.Writer) (int64, error) {
 	counted := byteio.CountingWriter{To: w}
 	err := f.draft.writeState(&counted)
+	// The failure is one of reading the keyspace's file, and not of writing to w.
 	if data := &f.draft.data; data.Err != nil {
 		err = f.machine.handleFileError(data.Stored.File, data.Err)
 	}
@@ -102,20 +110,29 @@ func (f *frozen) Close() error {
 	return nil
 }
 
-// writeState writes the draft's state as a stream of package state. If a read fails, the stream
-// gets no end, so no reader accepts it.
+// writeState writes the draft's state as a stream of package state. If a read of the file fails,
+// the stream gets no end marker, so no reader accepts it.
 func (d *draft) writeState(to io.Writer) error {
 	_, err := d.writeSegment(to, nil, math.MaxInt)
 	return err
 }
 
-// writeSegment writes one segment of the state's stream. The stream has the head, the users and
-// roles, the leases, the records that survive the compaction, and the staged parts.
+// writeSegment writes one segment of the state's stream. The stream has, in this order:
+//   - the head;
+//   - the users and roles;
+//   - the leases;
+//   - the records, which are the changes of keys, except those that the last compaction has
+//     dropped;
+//   - the staged parts, which hold what has arrived so far of a replay from a followed source.
 //
-// from is nil for the first segment, and otherwise the key in the map of the lease, record or part
-// to begin with. After reading limit bytes of those, writeSegment returns the key at which the next
+// All but the head are stored in one ordered map, d.data. The first byte of a key in that map names
+// its table.
+//
+// from is nil for the first segment, and otherwise the map key of the lease, record or part to
+// begin with. After reading limit bytes of those, writeSegment returns the key at which the next
 // segment begins. At the end of the state it returns nil.
 func (d *draft) writeSegment(to io.Writer, from []byte, limit int) (next []byte, err error) {
+	// Everything is read only once, so bypass the cache.
 	d.data.Once = true
 	var w *state.Writer
 	if from != nil {

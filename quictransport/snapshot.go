@@ -24,22 +24,29 @@ const snapshotUrgency = 7
 // epoch checks. One goroutine may read while another writes. SetDeadline and Reset may be called at
 // any time.
 //
+// A connection has lanes, one for each kind of traffic. On the lane for snapshots, each transfer
+// has its own QUIC stream. The sender opens it with OpenSnapshot, and writes a preface that names
+// the sender and the lane. The receiver checks the preface, and passes the stream to its handler,
+// Config.Snapshot. Both sides register their streams with the Transport, which limits the incoming
+// ones and resets all of them when it closes.
+//
 // Errors of Read and Write: io.EOF where the peer closed, os.ErrDeadlineExceeded, *ResetError when
 // either side has aborted the stream, *CloseError when the connection has ended.
 type Stream struct {
 	c        *conn
 	qs       *quic.Stream
 	incoming bool
-	// cancel ends the context of Config.Snapshot; nil for an outgoing stream.
+	// cancel ends the context that was passed to the handler Config.Snapshot. It is nil for an
+	// outgoing stream.
 	cancel context.CancelCauseFunc
 	ended  atomic.Bool
 }
 
 // ResetError says that one side aborted a stream before its end.
 type ResetError struct {
-	// Reason is why; ReasonNone when its owner was done with it.
+	// Reason is why the stream was aborted. It is ReasonNone if that side was simply done with it.
 	Reason Reason
-	// Remote is true when it was the peer.
+	// Remote is true if the peer aborted the stream.
 	Remote bool
 }
 
@@ -147,10 +154,13 @@ func (c *conn) checkPreface(qs *quic.Stream) error {
 	if p.Lane != framing.LaneSnapshot {
 		return fmt.Errorf("lane %d on a stream for snapshots: %w", p.Lane, framing.ErrBadFrame)
 	}
-	if err := c.waitForGate(c.ready); err != nil { // this stream may have overtaken the lanes
+	// This stream may have arrived before those of the other lanes, with which the peer sets up the
+	// connection. Wait until the setup is complete.
+	if err := c.waitForGate(c.ready); err != nil {
 		return err
 	}
-	// The preface must agree with hello, the one with which the peer began the connection.
+	// The preface must agree with c.hello, which is the preface with which the peer began the
+	// connection.
 	return c.hello.Confirms(&p)
 }
 
@@ -170,9 +180,9 @@ func (t *Transport) registerStream(s *Stream) Reason {
 	}
 
 	switch {
-	case t.closing: // Close may already have reset the registered streams
+	case t.closing: // Close may already have reset the registered streams, and would miss s
 		return ReasonShutdown
-	case s.c.ctx.Err() != nil: // endStreams may already have run
+	case s.c.ctx.Err() != nil: // the connection has ended, so endStreams may miss s
 		return ReasonOther
 	case s.incoming && t.cfg.Snapshot == nil:
 		return ReasonRefused
@@ -228,9 +238,10 @@ func (s *Stream) Write(p []byte) (int, error) {
 // SetDeadline sets the deadline of pending and future reads and writes. The zero time clears it.
 func (s *Stream) SetDeadline(t time.Time) error { return s.qs.SetDeadline(t) }
 
-// Close ends both directions, because a half-open stream would leak credit. Written data is still
-// delivered; unread data is discarded. Call it from the writing goroutine. It may be repeated, also
-// after Reset, and always returns nil.
+// Close ends both directions. QUIC limits the open streams of a connection, and a half-open stream
+// would keep counting against that limit. Written data is still delivered; unread data is
+// discarded. Call it from the writing goroutine. It may be repeated, also after Reset, and always
+// returns nil.
 func (s *Stream) Close() error {
 	if s.end(nil) {
 		_ = s.qs.Close()
@@ -263,7 +274,7 @@ func (s *Stream) end(cause error) bool {
 	return true
 }
 
-// streamError translates what QUIC says of a stream.
+// streamError translates an error of a QUIC stream into one of the errors that Stream lists.
 func streamError(err error) error {
 	var reset *quic.StreamError
 	switch {

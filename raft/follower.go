@@ -5,6 +5,17 @@ import (
 	"flotilla/raft/wire"
 )
 
+// This file has what a replica does with the requests of a leader or a candidate: appends,
+// heartbeats, votes and pre-votes. These things recur:
+//   - c.verified is the index up to which our log is known to equal that of the current leader. The
+//     leader's commit index is adopted only up to there.
+//   - A rebuilt replica has lost its disk, and was removed from the group and added again under the
+//     same id. It has forgotten its votes and entries, so it helps only a leader or candidate that
+//     knows of its return (mayFollow, mayVoteFor).
+//   - A handler returns an error for a bad message. If our own log fails, it calls c.fail, which
+//     stops the core.
+//   - Labels such as I8 name the core's invariants.
+
 // recordLeader records m's sender as the leader of the current term and resets the election timer.
 // A candidate knows no leader, so it becomes a follower here.
 func (c *Core) recordLeader(m *wire.Message) error {
@@ -32,7 +43,8 @@ func (c *Core) handleAppend(m wire.Message) error {
 		return nil
 	}
 
-	// The replies repeat this number, so that the leader can ignore those of an earlier replica on
+	// The Context of an append says how often the leader has removed this node in its term. The
+	// replies repeat that number, so that the leader can ignore those of an earlier replica on
 	// this node.
 	c.incarnation = m.Context
 	if err := c.skipCommitted(&m); err != nil {
@@ -58,10 +70,12 @@ func (c *Core) handleAppend(m wire.Message) error {
 	verified := m.Index + wire.Index(len(m.Entries))
 	c.verified = max(c.verified, verified)
 	c.setCommit(max(c.commit, min(m.Commit, verified)))
+	// The answer to a read may have told us a higher commit index before its entries had arrived.
 	c.commitReadIndex()
 	if m.IsCommitNotice() {
-		// A commit notice needs no answer. The entries before it have their own acknowledgement,
-		// and a heartbeat reveals if that was lost.
+		// A commit notice is an append without entries, which only announces the commit index. It
+		// needs no answer. The entries before it have their own acknowledgement, and a heartbeat
+		// reveals if that was lost.
 		return nil
 	}
 	c.acknowledge(m.From, verified)
@@ -135,7 +149,8 @@ func (c *Core) appendNew(entries []wire.Entry) error {
 	return nil
 }
 
-// truncate removes the entries from i on, and drops the held acknowledgements that cover them.
+// truncate removes the entries from i on. It also drops the acknowledgements of those entries that
+// still wait for the disk, and forgets the membership changes among the entries.
 func (c *Core) truncate(i wire.Index) error {
 	assert.That(c.role != Leader, "I3: leader truncates its log")
 	assert.That(i > c.commit, "I6: committed entries truncated")
@@ -156,9 +171,10 @@ func (c *Core) acknowledge(leader wire.NodeID, i wire.Index) {
 	c.sendAfter(m, need)
 }
 
-// rejectAppend tells the leader that our log lacks m's previous entry. The hint is our last entry
-// whose term is not above that entry's. The leader searches its log the same way, so each round
-// trip skips whole terms (thesis section 3.5, end).
+// rejectAppend tells the leader that our log lacks the entry that precedes those of m. The reply
+// has a hint of where to try next: our last entry whose term is at most that of the missing one.
+// The leader searches its log the same way, so each round trip skips whole terms (thesis section
+// 3.5, end).
 func (c *Core) rejectAppend(m wire.Message) {
 	hint, term, err := c.log.lastNotAfter(c.commit, min(m.Index, c.log.last()), m.LogTerm)
 	if err != nil {
@@ -185,8 +201,9 @@ func (c *Core) handleHeartbeat(m wire.Message) error {
 	reply.Index = c.commit
 	reply.SetDeclinesLeadership(c.unfit)
 	if c.mayFollow(&m) {
-		// Repeating the number of the leader's read round confirms that round. A rebuilt replica
-		// that may not help this leader yet leaves it out (rebuilt.go).
+		// The Context of a heartbeat is the number of the leader's round for confirming reads.
+		// Repeating it confirms that round. A rebuilt replica that may not help this leader yet
+		// leaves it out (rebuilt.go).
 		reply.Context = m.Context
 	}
 	c.send(reply)
@@ -201,6 +218,11 @@ func (c *Core) handleHeartbeat(m wire.Message) error {
 // from a leader.
 func (c *Core) handleVote(m wire.Message) error {
 	c.learnCommit(&m)
+	// Election messages also carry a commit index, since there may be no leader to tell it:
+	// learnCommit above takes the sender's, and attachCommit adds ours to a refusal.
+	//
+	// We can repeat a vote for the same candidate, or give a first one if no leader of this term
+	// is known.
 	canVote := c.vote == m.From || (c.vote == wire.NoNode && c.leader == wire.NoNode)
 	reply := newMessage(m.From, wire.MsgVoteReply)
 	// Besides Raft's rules, two more can refuse the vote. A rebuilt replica votes only for a
@@ -239,6 +261,8 @@ func (c *Core) stepPreVote(m wire.Message) error {
 	if c.outranks(&m) {
 		return nil
 	}
+	// A reply that grants the pre-vote carries the term that was asked for. A refusal carries
+	// our own.
 	if m.Term > c.term && c.mayVoteFor(&m) && c.log.upToDate(m.Index, m.LogTerm) {
 		reply.Term = m.Term
 	} else {
@@ -246,6 +270,7 @@ func (c *Core) stepPreVote(m wire.Message) error {
 		reply.SetRefused(true)
 		c.attachCommit(&reply)
 	}
+	// The token 0 stands for no write, so the reply leaves immediately.
 	c.sendAfter(reply, 0)
 	return nil
 }

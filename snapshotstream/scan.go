@@ -12,8 +12,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// stagedFile is a partly received snapshot in recv/: the part with the bytes so far, and the
-// checkpoint that says how many of them are durable.
+// stagedFile is a partly received snapshot in recv/. It consists of two files. The part has the
+// bytes received so far. The checkpoint says how many of them are durable, so that the transfer can
+// resume there.
 type stagedFile struct {
 	header                   Header
 	checkpoint               checkpoint
@@ -22,7 +23,15 @@ type stagedFile struct {
 
 // dirContents lists the snapshot files in a data directory at a start. The function plan decides
 // from it what to clean up.
+//
+// Each group has a directory for its snapshots. A snapshot file has a header, a body in chunks, and
+// a trailer. Snapshots that are being received are in the directory recv/. The scan does not read
+// the bodies.
+//
+// The scan tells damage from other errors. A damaged file is listed, so that it can be cleaned up.
+// A file that cannot be read because of an I/O error fails the scan, because it may be intact.
 type dirContents struct {
+	// snaps are the finished snapshots. A damaged one has Err set.
 	snaps   []Listed
 	temps   []string // unfinished when the process ended
 	aside   []Listed // set aside earlier as damaged; only Group and Path are set
@@ -83,7 +92,7 @@ func (s *dirContents) scanGroup(files Files, paths layout, g wire.GroupID) error
 	return nil
 }
 
-// peek reads a file's header, length and trailer.
+// peek returns a file's header, and checks the file's length and trailer.
 func peek(files Files, path string) (Header, error) {
 	f, err := files.Open(path)
 	if err != nil {
@@ -125,7 +134,8 @@ func (s *dirContents) scanReceived(files Files, paths layout) error {
 		switch base := strings.TrimSuffix(name, suffix); {
 		case suffix == importSuffix:
 			s.temps = append(s.temps, path)
-		case !isStagedName(base), suffix != partSuffix && suffix != checkpointSuffix: // not ours
+		case !isStagedName(base), suffix != partSuffix && suffix != checkpointSuffix:
+			// not made by this package
 		case !slices.Contains(names, base+partSuffix) || !slices.Contains(names, base+checkpointSuffix):
 			s.orphans = append(s.orphans, path)
 		case suffix == partSuffix:
@@ -135,6 +145,7 @@ func (s *dirContents) scanReceived(files Files, paths layout) error {
 			case unreadable(err):
 				return err
 			case usable && paths.staged(&pair.header, partSuffix) == path:
+				// The pair fits together, and has the name that its header implies.
 				s.staged = append(s.staged, pair)
 			default:
 				s.orphans = append(s.orphans, pair.partPath, pair.checkpointPath)
@@ -172,8 +183,9 @@ func (s *stagedFile) read(files Files) (bool, error) {
 	}
 
 	s.checkpoint = cp
-	// The checkpoint must be of this snapshot and lie on a chunk boundary. A sealed checkpoint must
-	// cover the whole body.
+	// The checkpoint must be of this snapshot and lie on a chunk boundary. Its state is either
+	// receiving or sealed. Sealed says that the part is complete, so such a checkpoint must cover
+	// the whole body.
 	return cp.id == s.header.ID &&
 		s.header.Boundary(cp.offset) &&
 		(cp.state == receiving || cp.offset == s.header.BodyLength), nil

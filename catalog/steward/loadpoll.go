@@ -13,9 +13,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Gauge measures the load of this node, and asks other nodes for theirs. Every WeighEvery, the
-// leader of group 0 collects a reading from each node, and rebalances by them. A Gauge is safe for
+// Gauge measures the load of this node, and asks other nodes for theirs. A Gauge is safe for
 // concurrent use.
+//
+// The steward uses it to rebalance the cluster by load, in rounds:
+//  1. Every WeighEvery, the leader of group 0 asks each node for a reading: its free disk space,
+//     and the request rate and size of each of its replicas.
+//  2. The leader combines the readings of recent rounds into the cluster's load, and notes the
+//     nodes that are low on disk space.
+//  3. If the load is uneven, the leader proposes moves of replicas and leaderships (a Relief).
+//  4. The leader tells all nodes the results: with the next request for a reading, and immediately
+//     after moves.
 type Gauge interface {
 	// TakeWork returns the requests that each group has had at this node since the last call.
 	TakeWork() map[wire.GroupID]int64
@@ -36,7 +44,8 @@ type loadRequest struct {
 	// Tight are the nodes that are low on disk space.
 	Tight []wire.NodeID
 	// Shifts say how many replicas and leaderships each node has gained or lost through
-	// rebalancing. Plans that even out those numbers leave these differences alone.
+	// rebalancing. Ordinary placement gives all nodes equal numbers of both. It allows for the
+	// shifts, or it would undo the rebalancing.
 	Shifts []placement.Shift
 	// UpdateOnly says that the request only passes on those results, and wants no reading.
 	UpdateOnly bool
@@ -52,16 +61,17 @@ var loadService = peerrpc.NewService(
 	peerrpc.Optional(peerrpc.Record[placement.Reading](&loadCodec)),
 )
 
-// loadState has what a node knows of the cluster's load.
+// loadState has what a node knows of the cluster's load. The embedded loadRequest holds the results
+// of the last round.
 type loadState struct {
 	mu sync.Mutex
 	loadRequest
-	// load is nil unless this node leads group 0. loadReported says that no rebalancing has been
-	// planned since it was measured.
+	// load is nil unless this node leads group 0. loadReported says that load is new: the steward
+	// has not yet decided whether it calls for moves.
 	load         *placement.Load
 	loadReported bool
-	// readAt is when this node last read its request counters. filling says whether its disk was
-	// filling then.
+	// readAt is when this node last read its request counters. filling says whether its disk then
+	// had too little space for the size of its replicas.
 	readAt  time.Time
 	filling bool
 	// measuring is held while this node measures its disk, so that a disk which hangs blocks only
@@ -82,7 +92,7 @@ func (state *loadState) change(do func()) {
 	do()
 }
 
-// observe adds what is known of the load to o.
+// observe adds what is known of the load to o, from which the steward decides what to do.
 func (state *loadState) observe(o *Observation) {
 	state.mu.Lock()
 	defer state.mu.Unlock()
@@ -101,8 +111,8 @@ func (s *Steward) Filling() bool {
 }
 
 // rebalance proposes one round of rebalancing moves, and sends all nodes the shifts that result
-// from them (placement.Shift). It runs under PlanKey, so no plan sees the moves without
-// their shifts.
+// from them (placement.Shift). It runs as the task with PlanKey, as all planning does, and only one
+// such task runs at a time. So no plan sees the moves without their shifts.
 func (s *Steward) rebalance(ctx context.Context, a Relieve) error {
 	err := s.placeAll(ctx, a.PlaceAll)
 	if err == nil {
@@ -170,8 +180,9 @@ func (s *Steward) askAll(
 	return loadService.Gather(ctx, gaugeCaller{s}, up, update), len(up)
 }
 
-// gaugeCaller is Gauge.Ask as a peerrpc.Caller. A call returns when its context ends, even one to
-// this node, whose disk may hang.
+// gaugeCaller is Gauge.Ask as a peerrpc.Caller. It asks in another goroutine, so that a call
+// returns when its context ends. Otherwise a call to this node itself would block while its
+// disk hangs.
 type gaugeCaller struct{ s *Steward }
 
 func (c gaugeCaller) Call(ctx context.Context, to wire.NodeID, _ string, request []byte) ([]byte, error) {
@@ -196,8 +207,8 @@ func (s *Steward) ServeWeighing(_ context.Context, from wire.NodeID, request []b
 	}
 
 	state := &s.loadState
-	// Adopt the leader's results. The leader skips its own request, which may be older than its
-	// state by now.
+	// Adopt the leader's results. The leader also asks itself, but adopts nothing then, because its
+	// state may have become newer than its request.
 	if from != s.cfg.Self {
 		state.change(func() { state.Tight, state.Shifts = update.Tight, update.Shifts })
 	}

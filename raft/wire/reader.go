@@ -11,7 +11,7 @@ import (
 var (
 	// ErrShort says that the input ends before the value does, or declares more than is left of it.
 	ErrShort = errors.New("input too short")
-	// ErrKind says that another kind of msgpack value is where one was expected.
+	// ErrKind says that the input has another kind of msgpack value than was expected.
 	ErrKind = errors.New("unexpected kind of value")
 	// ErrLimit says that a count, a length or a number lies over its limit.
 	ErrLimit = errors.New("over the limit")
@@ -97,8 +97,9 @@ func (r *Reader) failAt(off int, what string, err error) {
 	}
 }
 
-// ArrayLen reads the header of an array and returns its number of elements, at most limit and, as
-// each element takes a byte at least, at most the bytes left.
+// ArrayLen reads the header of an array and returns its number of elements. It fails if that
+// exceeds limit. It also fails if it exceeds the bytes left, because each element takes at least
+// one byte.
 func (r *Reader) ArrayLen(limit int) int {
 	off := r.off
 	n := r.length("array", codeFixArray, codeFixArrayHi, 0, codeArray16, codeArray32)
@@ -210,9 +211,10 @@ func (r *Reader) Nil() bool {
 	return true
 }
 
-// length reads a length header. A code c in [lo, hi] means length c-lo. After code8, code16 or
-// code32 follow 1, 2 or 4 bytes of length. Pass lo > hi or a code8 of 0 if the type lacks
-// that form.
+// length reads the header of a value that has a length, and returns the length. msgpack begins each
+// value with a byte, the code, and has up to four forms of such a header. A code c in [lo, hi]
+// means length c-lo. After code8, code16 or code32 follow 1, 2 or 4 bytes of length. If the type
+// lacks the first form, pass lo > hi. If it lacks the second, pass a code8 of 0.
 func (r *Reader) length(what string, lo, hi, code8, code16, code32 byte) uint64 {
 	switch c := r.code(what); {
 	case lo <= c && c <= hi:

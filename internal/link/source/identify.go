@@ -12,7 +12,8 @@ import (
 	"flotilla/internal/link/linkwire"
 )
 
-// Info describes a source.
+// Info describes a source, which is the etcd cluster or the keyspace of another flotilla cluster
+// that a link follows.
 type Info struct {
 	Flotilla bool
 	// Version is that of etcd, or the one that flotilla reports to etcd's clients.
@@ -21,7 +22,7 @@ type Info struct {
 	Revision  int64
 	// Size is that of the database, in bytes. Quota is 0 before etcd 3.6.
 	Size, Quota int64
-	// Fenced says that it has an alarm CORRUPT.
+	// Fenced says that the source has etcd's alarm CORRUPT, and so refuses writes.
 	Fenced bool
 	linkwire.Identity
 }
@@ -34,10 +35,13 @@ func (i Info) String() string {
 	return "etcd " + i.Version
 }
 
-// Identify checks that the source can be followed with these credentials. Members may be down, as
-// long as one answers. A fault of any other kind is an error, because it would otherwise show only
-// at a failover.
+// Identify checks that the source can be followed with these credentials. It tries every member
+// that the client has a URL for. Members may be down or without a leader, as long as one answers.
+// Any other fault of a member is an error, because it would otherwise show only when the client has
+// to turn to that member.
 func (c *Client) Identify(ctx context.Context) (Info, error) {
+	// The client refuses a member whose cluster id differs from the pinned one, with the error kind
+	// Replaced. If no id is pinned yet, the first member that answers pins its own.
 	wasPinned := c.cluster.id.Load() != 0
 	info, err := doValue(ctx, c, (*session).describe)
 	if err != nil {
@@ -48,11 +52,14 @@ func (c *Client) Identify(ctx context.Context) (Info, error) {
 	others, cancel := context.WithTimeout(ctx, failoverTimeout)
 	defer cancel()
 	return info, inParallel(others, len(c.members), func(ctx context.Context, i int) error {
+		// view returns a client that uses only this member.
 		_, err := c.members[i].view().Revision(ctx)
 		switch kind := KindOf(err); {
 		case kind == Unreachable, kind == NoLeader:
 			return nil
 		case kind == Replaced && !wasPinned:
+			// The id was pinned by another member during this call, so the members disagree with
+			// each other.
 			return c.members[i].errorf(Unsupported, "the URLs name members of different clusters: %w",
 				errors.Unwrap(err))
 		}
@@ -78,7 +85,8 @@ func (s *session) describe(ctx context.Context) (Info, error) {
 		)
 	}
 
-	// Like a snapshot, the list of roles needs the role root.
+	// Check for the role root, which a link needs in order to fetch a snapshot. Listing the roles
+	// needs root too, and is cheap.
 	err = s.call(ctx, pb.Auth_RoleList_FullMethodName, &pb.AuthRoleListRequest{}, &pb.AuthRoleListResponse{})
 	if err != nil {
 		return Info{}, err
@@ -102,9 +110,9 @@ func (s *session) status(ctx context.Context) (*pb.StatusResponse, error) {
 	return &status, s.call(ctx, pb.Maintenance_Status_FullMethodName, &pb.StatusRequest{}, &status)
 }
 
-// identifyServer finds out whether the server is etcd or flotilla, and refuses kine and gRPC
-// proxies. It tells them apart by their member lists, since all report a version of etcd. The
-// caller holds connection.handshakeMu.
+// identifyServer finds out whether the server is etcd or flotilla. It refuses a gRPC proxy, and
+// kine, which emulates etcd's API on an SQL database. It tells them apart by their member lists,
+// since all report a version of etcd. The caller holds connection.handshakeMu.
 func (s *session) identifyServer(ctx context.Context) error {
 	var list pb.MemberListResponse
 	if err := s.call(ctx, pb.Cluster_MemberList_FullMethodName, &pb.MemberListRequest{}, &list); err != nil {
@@ -119,8 +127,8 @@ func (s *session) identifyServer(ctx context.Context) error {
 	case list.Header == nil:
 		return s.member.errorf(Unsupported, "it is a gRPC proxy, which merges watches and caches reads: name the members of etcd themselves")
 	default:
-		// flotilla hides its cluster id from a caller who has not logged in. A read then returns
-		// the real error.
+		// This may be flotilla, which hides its cluster id from a caller who has not logged in. Try
+		// a read, which then fails with the real cause.
 		if _, err := s.revision(ctx); err != nil {
 			return err
 		}

@@ -33,7 +33,8 @@ type Rejoiner interface {
 	// Isolated reports whether no peer is connected.
 	Isolated() bool
 	// Withdraw stops the node from talking to its peers, as quictransport.Transport.Withdraw does.
-	// The channel tells when a peer has dialed the node all the same.
+	// The channel tells when a peer has dialed the node afterwards, which shows that the peers
+	// expect the node at this address.
 	Withdraw(why string) (dialed <-chan struct{})
 	// QuarantineAll takes every replica out of service until the node is opened again.
 	QuarantineAll(why error)
@@ -45,15 +46,24 @@ type Rejoiner interface {
 }
 
 // Directory acts on evidence that a node's data directory is an older copy of itself, or a clone.
-// Such a node may have forgotten votes and entries that others count on. All exported fields are
-// required, and the methods are safe for concurrent use.
+// Such a directory is called reverted. The node may have forgotten votes and entries that others
+// count on. All exported fields are required, and the methods are safe for concurrent use.
+//
+// There are three kinds of evidence, and each marks the directory as reverted in Starts:
+//   - A peer knows of a later start or commit of this node than the directory has. The transport
+//     reports that to Starts itself.
+//   - A peer is connected to another process with this node's identity, and no peer accepts this
+//     process (HandleEvent).
+//   - Most peers know the node by another data directory (watchRefusals).
+//
+// watchStarts then takes the node out of the cluster, and either has it rejoin or fails it.
 type Directory struct {
 	Self wire.NodeID
 	// Addr is where the node listens.
 	Addr            string
 	ElectionTimeout time.Duration
 	// Starts is the record of this node's process starts, which says whether the directory is
-	// reverted. The transport gives it evidence too.
+	// reverted.
 	Starts *starts.File
 	View   func() *catalog.View
 	Node   Rejoiner
@@ -70,8 +80,8 @@ func (d *Directory) Run(ctx context.Context) {
 	refusals.Wait()
 }
 
-// HandleEvent takes the evidence from an event of the transport. Event.Said is the reason for which
-// a peer has closed.
+// HandleEvent takes the evidence from an event of the transport. Event.Said is the reason that a
+// peer gave for closing the connection.
 func (d *Directory) HandleEvent(e quictransport.Event) {
 	switch {
 	case e.Said() == quictransport.ReasonGeneration:
@@ -87,8 +97,9 @@ func (d *Directory) HandleEvent(e quictransport.Event) {
 }
 
 // watchRefusals detects a data directory that was restored from a disk image taken before the node
-// last rejoined. Peers keep no record of the process starts of that old directory, so their refusal
-// to connect is the only evidence. The refusals count only while no peer accepts this process.
+// last rejoined. A node rejoins with a new directory, and its peers then keep no record of the
+// starts from the old one. So their refusal to connect is the only evidence. The refusals count
+// only while no peer accepts this process.
 func (d *Directory) watchRefusals(ctx context.Context) {
 	// refused counts the election timeouts in a row in which most peers have refused this directory
 	// and none has accepted it.

@@ -39,6 +39,13 @@ func benchKeyspacesCommand(sh *shell.Shell) *cli.Command {
 
 // benchKeyspaces runs the load against the named keyspaces. Without names, it creates temporary
 // keyspaces and deletes them afterwards.
+//
+// Each keyspace is one tenant of the run. The run uses up to three ports of the nodes:
+//   - The load goes to the port for etcd's clients (--etcd-endpoints).
+//   - Keyspaces are created and deleted, and the nodes are listed, at flotilla's own port
+//     (--endpoints).
+//   - b.meter reads the servers' CPU time and memory from the metrics at the HTTP port. Unless the
+//     user has named those ports, findNodes looks them up.
 func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	names := shell.ReadKeyspaceNames(s, len(s.Args))
 	count := int(s.Number("count", 1, 16_000))
@@ -67,8 +74,8 @@ func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	}
 
 	return b.execute(ctx, func(ctx context.Context) error {
-		// A temporary keyspace does not exist yet, but NotFound still shows that the port and the
-		// certificate are right.
+		// Try the endpoints, and accept NotFound for a temporary keyspace. It does not exist yet,
+		// but that answer still shows that the port and the certificate are right.
 		err := b.checkEndpoints(ctx, b.tenants[0], func(err error) bool {
 			return b.temporary && status.Code(err) == codes.NotFound
 		})
@@ -108,8 +115,9 @@ func (b *loadRun) addKeyspaces(s *cmdline.Settings, names []string) error {
 		return err
 	}
 
-	// A keyspace's certificate is routed to that keyspace whatever name is dialled, so the load for
-	// a temporary keyspace would hit the real one.
+	// A certificate that is valid for only one keyspace always reaches that keyspace, whatever name
+	// is dialled. Refuse it for any other name, or the load for a temporary keyspace would hit a
+	// real one.
 	if own := nodes.OnlyKeyspace; own != "" && !slices.Equal(names, []string{own}) {
 		err := fmt.Errorf("the certificate in %s is only for keyspace %s", s.Text("tls-dir"), own)
 		return exit.Named(
@@ -131,7 +139,8 @@ func (b *loadRun) addKeyspaces(s *cmdline.Settings, names []string) error {
 
 // findNodes asks the cluster for the HTTP ports of its nodes. Without them the load still runs.
 func (b *loadRun) findNodes(ctx context.Context, s *cmdline.Settings, scheme string) {
-	// Do not fall back to a "flotilla dev" in this directory, which may be another cluster.
+	// Without --endpoints, the client would connect to a "flotilla dev" that runs in this
+	// directory. That may be another cluster than the one at --etcd-endpoints.
 	if s.Given("etcd-endpoints") && !s.Given("endpoints") {
 		b.addNote("for the servers' CPU time and memory, give --endpoints or --metrics")
 		return
@@ -147,7 +156,8 @@ func (b *loadRun) findNodes(ctx context.Context, s *cmdline.Settings, scheme str
 			if n.HTTP != "" {
 				b.meter.add(scheme + "://" + n.HTTP + "/metrics")
 			} else if n.Reached || n.Replicas > 0 {
-				// List the node as unread, so that no total is printed that would lack it.
+				// The node is in use, but its metrics cannot be read. List it with an error, so
+				// that no total is printed that would lack it.
 				b.meter.servers = append(b.meter.servers, &meteredServer{
 					name: fmt.Sprint("node ", n.ID),
 					err:  errors.New("its --http is unreachable"),

@@ -20,14 +20,21 @@ import (
 // counted in bytes, which never underestimates them.
 const (
 	screenWidth, screenLines = 80, 23
-	// nodeLines are kept for the table of nodes, unless the first cause needs them.
+	// nodeLines is how many lines are reserved for the table of nodes. The first cause may take
+	// them if it needs them.
 	nodeLines = 5
-	// causeIndent is the width of the column of levels.
+	// causeIndent is the width of the column that shows a cause's level, such as "warning".
 	causeIndent = len("warning  ")
 )
 
-// screen returns the short form of a survey: the verdict, the causes, as many nodes as fit, and
-// the totals.
+// screen returns the short form of the cluster's status. From top to bottom it has:
+//   - the verdict on the cluster's health;
+//   - the causes, each of which is the common root of one or more findings;
+//   - a table of as many nodes as fit;
+//   - a footer with totals.
+//
+// The verdict and the footer get the lines that they need. The causes and then the nodes share
+// the rest.
 func screen(st *client.Status) string {
 	o := causes.Of(st)
 	head := wrap(verdictLine(st, o), "", "", 2)
@@ -48,9 +55,9 @@ func verdictLine(st *client.Status, o causes.Overview) string {
 	return fmt.Sprintf("%s: %d of %d nodes up, %s", st.Verdict, n.NodesUp, n.Nodes, serve)
 }
 
-// causeLines returns an empty line and the causes, in up to limit lines. A cause is the root of one
-// or more findings. The first cause is always shown in full, with its next step. Later causes are
-// shown in full while they fit, then in one line each, and the rest are only counted.
+// causeLines returns an empty line and the causes, in up to limit lines. The first cause is always
+// shown in full, with its next step. Later causes are shown in full while they fit, then in one
+// line each, and the rest are only counted.
 func causeLines(all []causes.Cause, limit int) []string {
 	if len(all) == 0 {
 		return nil
@@ -65,6 +72,7 @@ func causeLines(all []causes.Cause, limit int) []string {
 		if !full {
 			next = wrap(all[i].Text, levelColumn(all[i].Level), "", 1)
 		}
+		// This cause would leave no line for those after it. Use the last line to count them all.
 		if later > 0 && len(lines)+len(next) >= limit {
 			return append(lines, fmt.Sprintf("%sand %d more", levelColumn(""), later+1))
 		}
@@ -94,8 +102,8 @@ func fullCause(c causes.Cause) []string {
 	return lines
 }
 
-// wordOrCommand matches a word. A command in backquotes counts as one word if it is short enough
-// for a line, so that it can be copied in one piece.
+// wordOrCommand matches a word. A command in backquotes counts as one word if it has up to 62
+// characters and so fits an indented line. It can then be copied in one piece.
 var wordOrCommand = regexp.MustCompile("(?:`[^`]{1,62}`|\\S)+")
 
 // wrap breaks text into up to limit lines. The first begins with first, and the others with indent.
@@ -150,6 +158,8 @@ func shortNodeTable(nodes []client.NodeStatus, limit int) []string {
 		if rows < 1 {
 			return nil
 		}
+		// ordinary is the sort key. It puts the nodes that are up last, where they are cut
+		// off first.
 		ordinary := func(n client.NodeStatus) int {
 			if n.State == "up" {
 				return 1
@@ -171,6 +181,7 @@ func shortNodeTable(nodes []client.NodeStatus, limit int) []string {
 		"disk free",
 		"version",
 	)
+	// The columns node, address and state are never dropped.
 	const alwaysShown = 3
 	// Lay the table out again and again, each time narrower, until it fits.
 	columns, addressWidth := len(headings), screenWidth
@@ -188,6 +199,7 @@ func shortNodeTable(nodes []client.NodeStatus, limit int) []string {
 
 		lines := strings.Split(t.String(), "\n")
 		switch {
+		// The table fits, or cannot get any narrower.
 		case addressWidth <= len("...") ||
 			!slices.ContainsFunc(lines, func(line string) bool { return len(line) > screenWidth }):
 			return slices.Concat([]string{""}, lines, wrap(more, "", "", 1))
@@ -229,6 +241,8 @@ func footer(st *client.Status) (lines []string) {
 // backupRemark says whether there is a backup. Only leaders report on the backup, so it returns ""
 // if no keyspace has a leader.
 func backupRemark(st *client.Status) string {
+	// Count the keyspaces whose leader has reported, those with a report on their backup, and those
+	// among the latter of which nothing has reached the backup yet.
 	var led, reported, unsaved int
 	for _, k := range st.Keyspaces {
 		if serving.HasLeader(k.State) && k.Measured {

@@ -51,12 +51,18 @@ func (v Invocation) unknownFlag(args []string) error {
 	return Usagef("%s", v.flagHint(name, args))("unknown flag %s of flotilla %s", args[0], v.path())
 }
 
-// flagHint returns the hint for the unknown flag name. It tries the tables of etcd's flags before
-// it looks for a typo, because etcd's names resemble flags with another meaning:
+// flagHint returns the hint for the unknown flag name. args is the command line from that flag on.
+// The first of these that applies is the hint:
+//  1. The same subcommand of "flotilla etcd" has the flag.
+//  2. It is a flag of etcd or etcdctl, and a table (equivalents) says what to use here instead.
+//  3. It is a typo for a flag of the command.
+//
+// The tables come before typos, because etcd's names resemble flags with another meaning:
 // --listen-client-urls is nearest to --listen, which is the port for peers.
 func (v Invocation) flagHint(name string, args []string) string {
 	known := flagNames(v.cmd.Flags)
-	// If "flotilla etcd" has the same subcommand with this flag, the user probably meant that one.
+	// "flotilla kv" and "flotilla etcd" have subcommands of the same names. If the twin under etcd
+	// exists (no words are left in rest) and has this flag, the user probably meant that one.
 	if verb, isKV := strings.CutPrefix(v.path(), "kv "); isKV {
 		twin := findCommand(v.app, []string{"etcd", verb})
 		if len(twin.rest) == 0 && flagNamed(twin.cmd.Flags, name) != nil {
@@ -65,8 +71,9 @@ func (v Invocation) flagHint(name string, args []string) string {
 		}
 	}
 
-	// Commands that run a node get the advice for etcd's server flags, and clients get that for
-	// etcdctl's. v.args[1] is the top-level command.
+	// Commands that run a node get the advice for etcd's server flags. Only they have nodeFlag,
+	// except for dev. Clients get the advice for etcdctl's flags. v.args[1] is the top-level
+	// command.
 	var table equivalents
 	switch {
 	case slices.Contains(known, nodeFlag) || v.path() == "dev":
@@ -75,6 +82,7 @@ func (v Invocation) flagHint(name string, args []string) string {
 		table = slices.Concat(etcdctlCommandFlags[v.args[1]], etcdctlFlags)
 	}
 	if hint := table.answerAll(flagsIn(args), known, withDashes); hint != "" {
+		// e.ours is flotilla's flag for the same purpose, which dev may lack.
 		if e, _ := table.find(name); v.path() == "dev" && !slices.Contains(known, e.ours) {
 			return hint + "\ndev has few settings; these flags are for flotilla serve"
 		}
@@ -115,6 +123,7 @@ func (v Invocation) unknownCommand(commands []*cli.Command, words []string) erro
 	name, path := words[0], slices.Clip(v.args[1:])
 	switch {
 	case name == "watch" && (v.cmd == nil || v.cmd.Name == "kv"):
+		// v.cmd is nil if the unknown word is the first of the command line.
 		return Usagef("use a keyspace: flotilla etcd watch KEY, and write with flotilla etcd put KEY VALUE")(
 			"the keys of a keyspace can be watched, those of flotilla kv cannot")
 	case name == "lease" && (v.cmd == nil || v.cmd.Name == "kv"):
@@ -132,7 +141,8 @@ func (v Invocation) unknownCommand(commands []*cli.Command, words []string) erro
 	}
 
 	// known are the names that may be suggested for a typo. They include the subcommands of kv,
-	// which may be typed without "kv". shown are the names to list if nothing is similar.
+	// which may be typed without "kv". shown are the names to list if nothing is similar. They
+	// leave out the rare commands, which help shows only OnRequest.
 	var known, shown []string
 	for _, group := range commandGroups(v.app, v.path(), commands) {
 		for _, c := range group.items {

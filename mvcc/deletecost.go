@@ -11,11 +11,19 @@ import (
 )
 
 // DeleteCost estimates by how many bytes the file would grow, at most, if the ranges or the lease
-// that command deletes were deleted now. It stops counting above limit. A committed command must be
-// applied, so the caller uses this to keep a command that does not fit on the disk out of the log.
+// that command deletes were deleted now. It stops counting above limit.
+//
+// Deleting takes disk space, because the file is append-only and keeps the history: each deleted
+// key gets a new record, and the changed nodes of the file's tree are written again. So a short
+// command that deletes a large range can fill the disk. A committed command must be applied, so the
+// caller uses the estimate to keep such a command out of the log.
+//
+// DeleteCost finds the ranges or the lease in the command (deleteTargets), walks through their
+// keys, and adds each key to a tally (deletions).
 func (m *Machine) DeleteCost(ctx context.Context, command []byte, limit int64) (cost int64, err error) {
 	tally := deletions{index: m.Footprint().Index, spill: overfullShare * m.store.options.FlushBytes}
 	err = m.read(func(d *draft) error {
+		// Bypass the cache, since these keys are read only once.
 		d.data.Once = true
 		count := func(key []byte, leased bool) bool {
 			tally.add(key, leased)
@@ -47,7 +55,7 @@ func deleteTargets(command []byte) (spans []span, lease int64) {
 			return deletedRanges(nil, &txn), 0
 		}
 	case mvccwire.OpLeaseRevoke:
-		n, _ := parseNumbers(message) // the machine refuses a malformed one
+		n, _ := parseNumbers(message) // a malformed command deletes nothing: the machine refuses it
 		return nil, n[etcdfield.LeaseRevokeRequestID]
 	case mvccwire.OpLeaseExpire:
 		n, _ := parseNumbers(message)
@@ -74,17 +82,19 @@ func deletedRanges(spans []span, op any) []span {
 	return spans
 }
 
-// deletions adds up the bytes that deleting keys writes to the file. The index is all tables that
-// lead from keys to their records.
+// deletions adds up the bytes that deleting keys writes to the file. A record holds one change of a
+// key. The index is all tables that lead from keys to their records: that of the latest versions,
+// and that of the history.
 type deletions struct {
 	// index is the size of the file's index in bytes. A large delete merges its changes into the
 	// file each time that they reach spill bytes in memory (largebatch.go).
 	index, spill int64
 
-	keys, hashed int64 // hashed counts the keys whose history is stored under a hash
-	latest       int64 // bytes of their entries in the index
-	added        int64 // bytes of their new records and history
-	layer        int64 // bytes of their changes in memory
+	// numbers of keys; hashed counts the long ones, whose history is stored under a hash
+	keys, hashed int64
+	latest       int64 // bytes of the keys' entries in the index
+	added        int64 // bytes of the keys' new records and history entries
+	layer        int64 // bytes of the changes in memory, before they are merged into the file
 }
 
 func (d *deletions) add(key []byte, leased bool) {
@@ -93,24 +103,28 @@ func (d *deletions) add(key []byte, leased bool) {
 	d.hashed += boolToInt(len(key) > maxHistoryKey)
 	d.latest += filesize.OfKey(key)
 	d.added += int64(len(key)) + filesize.Entry + filesize.OfHistory(key)
-	// In memory, the key is in the deletion's record and in the index, and once more under
-	// its lease.
+	// In memory, the key is in the deletion's record and in the index, and a third time if it is
+	// attached to a lease.
 	d.layer += (2+boolToInt(leased))*int64(len(key)) + layerOverhead
 }
 
 // cost returns the estimate in bytes. filesize.Entry and filesize.Leaf are the sizes of an entry
-// and of a leaf of the file's tree, which is copy-on-write.
+// and of a leaf of the file's tree. The tree is copy-on-write: changing one entry writes its whole
+// leaf again, and the branches above that leaf.
 func (d *deletions) cost() int64 {
 	merges := d.layer / d.spill
 
-	// Entries of other keys are written again if they share a leaf with a deleted one.
+	// Entries of other keys are written again if they share a leaf with a deleted key. That is at
+	// most one leaf for each deleted key, and at most the rest of the index.
 	neighbours := min(max(d.index-d.latest, 0), d.keys*filesize.Leaf)
 
-	// Hashes are in no order, so each merge rewrites the history entries of the earlier merges:
-	// half of them all, on average. The cost for each key thus grows with the merges, up to a cap
-	// of one and a half leaves.
+	// History entries under a hash are scattered over their table. So each merge writes again the
+	// leaves with the entries of the earlier merges, which on average are half of all such entries.
+	// The cost for each key thus grows with the number of merges, up to a cap of one and a
+	// half leaves.
 	scattered := d.hashed * min(merges*filesize.Entry*5/4, filesize.Leaf*3/2)
-	// Each merge also writes the branches above its changes. The depth is that of a binary tree.
+	// Each merge also writes the branches above its changes. To be safe, take the depth of a
+	// binary tree.
 	depth := int64(bits.Len64(uint64(d.keys)))
 	nodeBytes := max(filesize.Leaf, d.latest/max(d.keys, 1))
 	paths := merges * depth * nodeBytes

@@ -8,7 +8,7 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// Leases returns all leases by rising id. If there are none, it leaves the file closed.
+// Leases returns all leases by rising id. If there are none, it does not open the keyspace's file.
 func (m *Machine) Leases() (leases []Lease, err error) {
 	return m.LeasesFrom(math.MinInt64, math.MaxInt)
 }
@@ -32,7 +32,16 @@ func (m *Machine) LeasesFrom(id int64, limit int) (leases []Lease, err error) {
 	return leases, nil
 }
 
+// grant carries out etcd's LeaseGrant. Like the other methods of draft in this file, it works on
+// the state that one command or query sees, and appends its response to d.out.
+//
+// A lease has an id and a TTL in seconds, and keys can be attached to it. The machine reads no
+// clock, so it never ends a lease on its own. The leader watches the time, and proposes an expiry.
+// That command could arrive just after a renewal, which must win. So each grant and renewal gives
+// the lease a new stamp, a number from a counter of the keyspace. An expiry carries the stamp that
+// the leader saw, and takes effect only if the lease still has it.
 func (d *draft) grant(id, ttl int64) error {
+	// A lease counts towards the quota.
 	if err := d.admit(leaseOverhead); err != nil {
 		return err
 	}
@@ -59,7 +68,8 @@ func (d *draft) renew(id int64) {
 	}
 }
 
-// answerRenewal answers without a TTL if the lease is unknown, as etcd does.
+// answerRenewal appends the response to a renewal, and returns the lease and whether it exists. If
+// the lease is unknown, the response has no TTL, as in etcd.
 func (d *draft) answerRenewal(id int64) (Lease, bool) {
 	l, found := d.lease(id)
 	d.out = mvccwire.AppendInt(d.out, etcdfield.LeaseKeepAliveResponseID, id)
@@ -67,8 +77,8 @@ func (d *draft) answerRenewal(id int64) (Lease, bool) {
 	return l, found
 }
 
-// restampLease stores l with a new stamp (the sequence number of a grant or renewal), so that an
-// expiry which was proposed before no longer ends it.
+// restampLease stores l with a new stamp, so that an expiry which was proposed earlier does not end
+// it. It also records the change in d.leaseEvents, from which the observers of leases learn of it.
 func (d *draft) restampLease(l Lease) {
 	d.Stamp++
 	l.Stamp = d.Stamp
@@ -76,8 +86,8 @@ func (d *draft) restampLease(l Lease) {
 	d.leaseEvents = append(d.leaseEvents, leaseEvent{Lease: l})
 }
 
-// expire revokes a lease, unless it has been renewed since the expiry was proposed. The second
-// argument is the stamp that the lease had then.
+// expire revokes a lease, unless it has been renewed since the expiry was proposed. The parameter
+// restampLease is the stamp that the lease had at that time.
 func (d *draft) expire(id int64, restampLease uint64) error {
 	if l, _ := d.lease(id); l.Stamp != restampLease {
 		return mvccwire.ErrLeaseNotFound
@@ -85,15 +95,16 @@ func (d *draft) expire(id int64, restampLease uint64) error {
 	return d.revoke(id)
 }
 
-// revoke deletes a lease's keys in their order, in one revision.
+// revoke ends a lease, and deletes the keys that are attached to it. It deletes them in key order,
+// all in one revision.
 func (d *draft) revoke(id int64) error {
 	l, found := d.lease(id)
 	if !found {
 		return mvccwire.ErrLeaseNotFound
 	}
 
-	// The draft must not change during a scan, so gather and delete the keys in slices. next is
-	// the first key of the next slice, or nil after the last.
+	// The draft must not change during a scan, so gather up to deleteSlice keys, delete them, and
+	// repeat. next is the key at which the next scan begins, or nil after the last scan.
 	var keys [][]byte
 	for next := []byte{}; next != nil && d.data.Err == nil; {
 		first := next
@@ -106,6 +117,7 @@ func (d *draft) revoke(id int64) error {
 			}
 			return next == nil
 		})
+		// A change that has only a key is a deletion.
 		for _, key := range keys {
 			d.change(d.latest(key), mvccwire.KeyValue{Key: key})
 		}

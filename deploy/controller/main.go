@@ -32,7 +32,8 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// A leader that is stopped hands its Lease over immediately. One that is killed is replaced after
+// Several pods of the controller may run, and they elect a leader through a Lease of Kubernetes. A
+// leader that is stopped hands the Lease over immediately. One that is killed is replaced after
 // leaseDuration.
 const (
 	leaseDuration = 12 * time.Second
@@ -55,6 +56,15 @@ func main() {
 	}
 }
 
+// run starts the controller, and returns when ctx ends. The controller serves one release, which is
+// one installation of the Helm chart. It has three parts:
+//   - The tenancy controller turns Keyspace resources into keyspaces and Secrets.
+//   - access checks which of the watched namespaces Kubernetes lets the controller use.
+//   - o.renewal renews the release's own certificates, such as those of the nodes and the
+//     administrator.
+//
+// With o.removeFinalizers, run only removes the release's finalizers from the resources, and
+// returns.
 func run(ctx context.Context, o *options) error {
 	scheme := runtime.NewScheme()
 	v1alpha1.AddToScheme(scheme)
@@ -119,8 +129,9 @@ func run(ctx context.Context, o *options) error {
 	}
 
 	o.renewal.release.Revoked = c.Revocations
-	// The probes do not depend on flotilla. A restart would not help, and Helm waits for this pod
-	// while the nodes still start.
+	// The health check is a mere ping, which does not depend on flotilla's nodes. Restarting the
+	// controller would not help while they are down. Also, Helm waits for this pod to be ready
+	// while the nodes are still starting.
 	err = errors.Join(c.AddTo(m), access.AddTo(m), m.Add(&o.renewal), m.AddHealthzCheck("ping", healthz.Ping))
 	if err != nil {
 		return err
@@ -133,8 +144,8 @@ func run(ctx context.Context, o *options) error {
 func cacheOptions(o *options) cache.Options {
 	all := cache.Options{DefaultTransform: cache.TransformStripManagedFields()}
 	secrets := cache.ByObject{Label: labels.SelectorFromSet(o.Release.Labels())}
-	// Watch only the served namespaces. Secrets are also watched in the release's own, which has
-	// the controller's records.
+	// If only some namespaces are served, watch only those. Secrets are also watched in the
+	// release's own namespace, where the controller keeps its records.
 	if len(o.Namespaces) > 0 {
 		all.DefaultNamespaces = map[string]cache.Config{}
 		secrets.Namespaces = map[string]cache.Config{o.Release.Namespace: {}}

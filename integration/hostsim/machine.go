@@ -12,8 +12,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// machine wraps the state machine of a data group, either kv or a keyspace, and reports its
-// commands to the checkers.
+// machine wraps the state machine of one replica of a data group, either kv or a keyspace, in a
+// simulated cluster. h is the simulated node, and h.s the simulation.
+//
+// The wrapper passes each batch of commands to the real machine, and reports the commands and their
+// results to the checkers in s.checks. Each checker guards one property, such as that all replicas
+// apply the same commands with the same results. Some checkers keep a model of what the group must
+// hold. s.failIf ends the run if a checker returns an error.
+//
+// A run can plant a deliberate fault, a sabotage, to prove that a checker notices it. A run can
+// also have a disaster, in which some nodes are declared lost and the others are recovered
+// without them.
 type machine struct {
 	h     *host
 	group wire.GroupID
@@ -31,8 +40,9 @@ var errMachine = errors.New("state machine out of order")
 func (m *machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 	s := m.h.s
 	s.watch(m.h, m.group, batch[0].Index)
-	// A node must not apply commands of a group that it has deleted. One that runs from an outdated
-	// directory cannot know that.
+	// A node must not apply commands of a group that it has deleted. A node that runs from a
+	// replaced or reverted data directory (obsolete) is exempt, because that directory may not know
+	// of the deletion.
 	if !m.h.obsolete() {
 		s.failIf("tombstones", s.checks.tombstones.Served(m.h.id, m.group))
 	}
@@ -53,7 +63,7 @@ func (m *machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 	s.failIf("snapshots", s.checks.snapshots.Applies(m.h.id, m.group, m.at, batch[0].Index))
 	s.failIf("imports", s.checks.imports.Applies(m.h.id, m.group, m.at))
 	m.at = batch[len(batch)-1].Index
-	// A durable machine saves its state after three in ten batches.
+	// A durable machine saves its state after 300 in 1000 batches.
 	defer m.persist(300)
 
 	for i := range batch {
@@ -88,6 +98,7 @@ func withoutSessions(batch []multiraft.Command) []multiraft.Command {
 // applied reports to the checkers that h has applied c as command number n of group g. fresh says
 // that no node has applied it before.
 func (s *Sim) applied(h *host, g wire.GroupID, n int, c *multiraft.Command, result []byte) (fresh bool) {
+	// The history of a lost node may rightly differ from that of the survivors.
 	if h.forked(g) {
 		return false
 	}
@@ -162,7 +173,9 @@ func (s *Sim) watch(h *host, g wire.GroupID, next wire.Index) {
 }
 
 // metadata is group 0's machine: the catalog without its file. Each call is durable, like the
-// catalog's transaction.
+// catalog's transaction. The simulation can make a transaction fail, through h.catalogOutcome. With
+// outcomeLost it fails and changes nothing. With outcomeKept it reports a failure although its
+// changes have reached the disk.
 type metadata struct{ h *host }
 
 // Apply implements multiraft.StateMachine.
@@ -211,7 +224,8 @@ func (m *metadata) Apply(batch []multiraft.Command) ([][]byte, error) {
 // advance makes next the host's catalog.
 func (m *metadata) advance(next catalog.View) {
 	h, s := m.h, m.h.s
-	// A recovery was applied, which raises the epoch by more than one.
+	// Only a recovery changes FirstFree. A recovery raises the epoch by more than one, so tell the
+	// checker to allow that leap.
 	if next.Recovery().FirstFree != h.catalog.Recovery().FirstFree {
 		s.checks.epochs.Leap(next.Epoch, next.EpochTerm)
 	}
@@ -225,8 +239,8 @@ func (m *metadata) advance(next catalog.View) {
 	}
 }
 
-// commit ends the catalog's transaction. The epoch fence advances only if the transaction is known
-// to have succeeded.
+// commit ends the catalog's transaction. The node's epoch fence gets the catalog's epoch only if
+// the transaction is known to have succeeded. h.known is that epoch.
 func (m *metadata) commit() error {
 	if m.h.catalogOutcome == outcomeKept {
 		return errMachine

@@ -17,15 +17,22 @@ import (
 var ErrNoLink = errors.New("the keyspace follows no source")
 
 // errInterrupted is what a handler returns if its runner has ended before the request had any
-// effect. The next runner then gets the request, because leaders also move in a healthy cluster,
-// and most of all right after a copy.
+// effect. The caller then sends the request to the next runner instead of failing. That is
+// worthwhile because leaderships move in a healthy cluster too, most of all right after a keyspace
+// has been copied from its source.
 var errInterrupted = errors.New("the keyspace's leader or link has changed")
 
 var leaderCodec = record.Codec{SkipUnknown: true}
 
-// leaderService is a call from any node to the runner of a keyspace, which is at the keyspace's
-// leader. Q is the request, and R the reply. The caller needs neither a replica of the keyspace nor
-// a quorum of group 0.
+// leaderService is a call from any node to the runner of a keyspace. A keyspace that follows a
+// source has a link to it, and the runner does all the work of that link. It runs at the keyspace's
+// leader, for one term. Q is the request, and R the reply. The caller needs neither a replica of
+// the keyspace nor a quorum of group 0.
+//
+// The caller sends the request to the node that it takes for the leader. A request must take effect
+// at most once, so it is sent again only if it has certainly had no effect:
+//   - It has not reached the node, or the node has no runner. callOnce retries these.
+//   - The runner has ended before it acted (errInterrupted). call retries this.
 type leaderService[Q, R any] struct {
 	service peerrpc.Service[leaderRequest[Q], leaderReply[R]]
 }
@@ -56,6 +63,8 @@ func newLeaderService[Q, R any](name string) leaderService[Q, R] {
 // serve registers handle for the service. The handler's context also ends when the runner does.
 func (s leaderService[Q, R]) serve(m *Manager, handle func(*runner, context.Context, Q) (R, error)) {
 	s.service.Serve(m.host, func(ctx context.Context, _ flotilla.NodeID, q leaderRequest[Q]) (leaderReply[R], error) {
+		// enter returns the keyspace's runner if that is on this node, and counts this call in
+		// r.calls.
 		r := m.enter(q.Group)
 		if r == nil {
 			return leaderReply[R]{}, nil
@@ -87,7 +96,8 @@ func (s leaderService[Q, R]) call(ctx context.Context, m *Manager, id flotilla.G
 }
 
 // callOnce sends the request to the keyspace's leader. It retries for up to leaderTimeout while no
-// runner gets the request, unless it finds that none is going to run.
+// runner gets the request. It gives up earlier if no runner is going to start, because the keyspace
+// has no link, has been replaced, or is suspended.
 func (s leaderService[Q, R]) callOnce(
 	ctx context.Context,
 	m *Manager,

@@ -12,12 +12,21 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// A leader may be the only node that lacks the credentials or stands behind a firewall, so it
-// decides nothing about the source from its own view. It asks each of its voters, itself included,
-// to try a linearizable read at each of the source's URLs. That is a survey.
+// A keyspace that follows a source reaches it from its leader's node. That node may be the only one
+// that lacks the credentials or stands behind a firewall. So the leader decides nothing about the
+// source from its own view, but makes a survey:
+//   - It sends a probeRequest to each voter of the keyspace, itself included.
+//   - Each voter tries a linearizable read at each of the source's URLs (the endpoints), and
+//     replies with a source.View. That has one source.Answer for each endpoint, whose Kind is empty
+//     or names the error.
+//   - The leader collects the views in a surveyResult.
+//
+// A source.Question tells the voters how to try. With UntilServed, a voter stops as soon as one
+// endpoint has served its read. With Insist, it repeats a failed read until the answer is
+// conclusive or the time is up.
 
-// probeService has a node say what it sees of a source. A node of version 0.4 lacks it, and counts
-// as a voter that does not answer.
+// probeService asks a node what it sees of a source. A node of version 0.4 lacks the service, and
+// counts as a voter that does not answer.
 var probeService = peerrpc.NewService(
 	"link.probe",
 	peerrpc.Record[probeRequest](&leaderCodec),
@@ -31,9 +40,10 @@ type probeRequest struct {
 	Question source.Question
 }
 
-// The questions of the surveys. They differ in how old an answer a voter may give from memory:
-// ConnectedWithin for a connection, ServedWithin for a successful read, and FailedWithin for a
-// failed one. A field that is left out allows no remembered answer.
+// The questions of the surveys. A voter may reuse the outcome of an earlier attempt, and the
+// questions differ in how old that outcome may be: ConnectedWithin for a connection, ServedWithin
+// for a successful read, and FailedWithin for a failed one. A field that is left out allows
+// no reuse.
 var (
 	routineQuestion = source.Question{
 		Timeout:         sourceTimeout,
@@ -47,7 +57,8 @@ var (
 		ConnectedWithin: time.Second,
 		ServedWithin:    servedMemory,
 	}
-	// successorQuestion looks for the next leader, which the source must serve right now.
+	// successorQuestion looks for a voter that could take over as the keyspace's leader. The source
+	// must serve that voter right now, so no earlier success counts.
 	successorQuestion = source.Question{
 		ConnectedWithin: time.Second,
 		FailedWithin:    failureMemory,
@@ -78,8 +89,9 @@ type access int
 
 const (
 	noAccess access = iota
-	// answered means that a member replies, but says that the source is suspended or is another
-	// cluster. That beats noAccess, because only a leader that hears this can act on it.
+	// answered means that a member of the source replies, but says that the source is suspended or
+	// is another cluster. That ranks above noAccess, because only a leader that hears this can act
+	// on it.
 	answered
 	// served means that the source has served a linearizable read.
 	served
@@ -102,6 +114,7 @@ type voterView struct {
 	source.View
 }
 
+// access returns the best access that the voter has at any endpoint.
 func (v voterView) access() (best access) {
 	for _, a := range v.Answers {
 		best = max(best, accessOf(a.Kind))
@@ -123,8 +136,8 @@ func (r *runner) voters() []flotilla.NodeID {
 	return replica.Voters
 }
 
-// survey asks nodes in parallel. With q.UntilServed, it ends soon after the source has served one
-// of them.
+// survey asks nodes in parallel what they see of the source. With q.UntilServed, it ends soon after
+// the source has served one of them.
 func (r *runner) survey(ctx context.Context, nodes []flotilla.NodeID, q source.Question) surveyResult {
 	ctx, cancel := context.WithTimeout(ctx, q.Timeout+surveySlack)
 	defer cancel()
@@ -140,7 +153,7 @@ func (r *runner) survey(ctx context.Context, nodes []flotilla.NodeID, q source.Q
 		v := voterView{a.Node, a.Reply}
 		s.views = append(s.views, v)
 		if q.UntilServed && v.access() == served {
-			// Give the other voters stragglerWait more, and then cancel their calls.
+			// Wait for the other voters for stragglerWait at most, and then cancel their calls.
 			defer time.AfterFunc(stragglerWait, cancel).Stop()
 		}
 	}

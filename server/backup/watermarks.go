@@ -16,13 +16,19 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// watermark says how far the backup of a keyspace is known to be complete (ADR 0050). Audits and
-// final flushes store watermarks in the bucket, and restores read them. The stored data alone
-// cannot tell an idle keyspace from one whose last changes were never shipped, or are lost.
+// watermark says how far the backup of a keyspace is known to be complete (ADR 0050).
+//
+// The backup of a keyspace is a chain of objects in the cluster's folder of a bucket: a base with
+// the whole state, and the changes after it. Suppose that the chain ends at 10:00. The keyspace may
+// have been idle since then. Or its later changes may never have been uploaded, or may have been
+// lost from the bucket. The chain alone cannot tell these apart, but a watermark can.
+//
+// Watermarks are stored in the bucket by audits, which check that the folder has all that a restore
+// needs, and by final flushes of the backup. A restore reads them (completeUntil).
 type watermark struct {
 	Group flotilla.GroupID
-	// The folder has had the keyspace up to the index To. No later command was acknowledged by the
-	// time Until.
+	// To is a log index of the keyspace. The folder has, at some time, had all changes up to that
+	// index. Until is a time by which no command after To had been acknowledged to a client.
 	To    flotilla.Index
 	Until int64
 	// Seen is when an audit last found every object that the keyspace's newest state needs. Until
@@ -30,11 +36,13 @@ type watermark struct {
 	Seen int64
 }
 
-// watermarks has the watermark of each keyspace. The folder may have several such objects, which
-// are merged. An audit replaces them by one.
+// watermarks has the watermark of each keyspace. The bucket may have several objects with
+// watermarks, which a reader merges. An audit replaces them by one.
 type watermarks map[flotilla.GroupID]watermark
 
-// storedWatermarks is the content of an object of watermarks. Its SHA-256 follows it.
+// storedWatermarks is the content of an object of watermarks. In the object, the SHA-256 of the
+// content follows it. Life is the id of the cluster's history that the folder belongs to, and
+// Reaches are the watermarks.
 type storedWatermarks struct {
 	Format  uint8
 	Life    wire.ClusterID
@@ -65,8 +73,9 @@ func (mark watermark) asOf(now int64) watermark {
 	return mark
 }
 
-// readWatermarks returns the merged watermarks of the folder, and the keys of their objects. An
-// object that is damaged or gone adds nothing, so less counts as complete.
+// readWatermarks returns the merged watermarks of the folder, and the keys of their objects. It
+// skips an object that is damaged or gone. That is safe, because a missing watermark never makes a
+// backup seem complete up to a later time.
 func readWatermarks(
 	ctx context.Context,
 	b bucket.Bucket,
@@ -77,6 +86,7 @@ func readWatermarks(
 		if err != nil {
 			return nil, nil, fmt.Errorf("list %s: %w", watermarksFolder(life), err)
 		}
+		// Skip foreign objects. Those with watermarks are named like packs (see putWatermarks).
 		if _, ours := packTime(o.Key); !ours {
 			continue
 		}
@@ -107,7 +117,8 @@ func readWatermarks(
 	return sum, keys, nil
 }
 
-// putWatermarks stores watermarks under a name like a pack's.
+// putWatermarks stores marks as a new object. It takes the name that a pack, an object with
+// changes, would get from this node at this time.
 func (s *Shipper) putWatermarks(ctx context.Context, t *target, marks watermarks) error {
 	body := codec.Marshal(&storedWatermarks{Format: 1, Life: t.cluster, Reaches: slices.Collect(maps.Values(marks))})
 	sum := sha256.Sum256(body)
@@ -126,9 +137,13 @@ func (s *Shipper) loadWatermarks(ctx context.Context, t *target) {
 	}
 }
 
-// completeUntil returns the time up to which the end of a chain is known to be the keyspace's
-// state. It fails if the folder once had later changes, which are then lost. The watermarks must
-// have been read before the chain was listed.
+// completeUntil returns the time up to which the state at the end of chain c is known to have been
+// the keyspace's state. That is the time of the chain's last change (c.end.Last), or the
+// watermark's Until if that is later.
+//
+// It fails if the watermark has a higher index than the chain reaches. The folder then once had
+// later changes, and has lost them. The watermarks must have been read before the chain was listed.
+// Otherwise changes that were uploaded in between would seem lost.
 func (marks watermarks) completeUntil(c chain) (time.Time, error) {
 	mark := marks[c.base.Group]
 	if mark.To > c.end.To {

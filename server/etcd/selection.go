@@ -27,13 +27,23 @@ var (
 	errTwoKeyspaces = status.Error(codes.PermissionDenied, "flotilla: the login and the certificate name different keyspaces")
 )
 
-// selectors are the facts about a call that decide its keyspace. Each name may be empty.
+// selectors are the facts about a call that decide its keyspace. etcd's API has no field for a
+// keyspace, so a client can name one in these ways:
+//   - Its certificate from this cluster's CA is limited to one keyspace (rights).
+//   - It dials a host name, or a URL with a path, that names the keyspace (host).
+//   - It logs in as USER@KEYSPACE, or sends the token of such a login (login).
+//
+// A client that names none reaches DefaultKeyspace. A client with a certificate from another CA is
+// different: it can only reach a keyspace that trusts that CA (foreign).
+//
+// Each name may be empty.
 type selectors struct {
-	// rights are those of the connection. A certificate of this cluster may name a keyspace
-	// in them.
+	// rights are what the connection's certificate allows. rights.Keyspace is set if the
+	// certificate is for one keyspace.
 	rights pki.Rights
-	// host is the keyspace that the dialled host names. hostCertified says that the client was
-	// shown that keyspace's own certificate, or has named the keyspace in the path.
+	// host is the keyspace that the dialled host names. hostCertified says that this name is
+	// certainly meant as a keyspace: the server has shown the client that keyspace's own
+	// certificate, or the client has named the keyspace in the path.
 	host          string
 	hostCertified bool
 	// login is the keyspace that a token or a login names.
@@ -53,10 +63,12 @@ type selectors struct {
 // selection is the result of selectKeyspace.
 type selection struct {
 	name string
-	// id is set only for a foreign certificate. For any other caller the keyspace may be missing,
-	// or newer than the view.
+	// id is set only for a foreign certificate. For any other caller, selectKeyspace does not look
+	// the name up, because the keyspace may be missing, or newer than this node's view of the
+	// catalog.
 	id flotilla.GroupID
-	// host is selectors.host unless that was ignored. It is set with an error too.
+	// host is selectors.host, or empty if that was ignored (hostCounts). It is set even if
+	// selectKeyspace returns an error.
 	host string
 }
 
@@ -88,19 +100,23 @@ func selectKeyspace(view *catalog.View, s selectors) (selection, error) {
 		chosen.name, chosen.id = name, id
 		return chosen, nil
 	case name != "" || len(s.trustedBy) == 0:
+		// The keyspace of that name is missing or does not trust the CA, or no keyspace trusts it.
 		return chosen, errNotTrusted
 	case len(s.trustedBy) > 1 && !s.isBound:
-		// Suggest naming a keyspace only if the CA is not bound. If it is bound, the client's own
-		// keyspace is missing, and the client must not be sent to another one that trusts the CA.
+		// The client names no keyspace, and several trust its CA, so suggest naming one. Do not
+		// suggest that if the CA is bound. The client's own keyspace is then missing, and the
+		// client must not be sent to another one that trusts the CA.
 		return chosen, errTrustedBySeveral
 	}
 	return chosen, errNoBoundKeyspace
 }
 
-// hostCounts reports whether the dialled host takes part in the choice:
+// hostCounts reports whether the dialled host takes part in the choice. The difficulty is that a
+// host name may be just the server's own name, and not that of a keyspace.
 //   - With a certificate for one keyspace, the host never counts.
-//   - If a login or a single trusting keyspace chooses, a name that was never a keyspace's is taken
-//     for the server's own name, and is ignored.
+//   - If the keyspace follows from a login, or from being the only one that trusts the client's CA,
+//     the host counts only if it is certified or is known as the name of a keyspace, present or
+//     past. Any other name is taken for the server's own.
 //   - Otherwise the host counts, so that a mistyped name fails instead of reaching another
 //     keyspace.
 func (s selectors) hostCounts(view *catalog.View) bool {

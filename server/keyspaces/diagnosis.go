@@ -32,15 +32,23 @@ type spaceReply struct {
 	Serves, Leads bool
 }
 
+// permitRequest asks a replica whether a caller has a certain right in the keyspace.
 type permitRequest struct {
 	Group flotilla.GroupID
 	// Message is the body of a mvccwire.OpPermit query, which includes the caller.
 	Message []byte
 }
 
-// Diagnose says why a keyspace is full or slow. It needs no quorum and wakes no group. If q.Keys is
-// not set, the result names no key and no file is read. It is exported for packages server and
-// server/etcd, which check the caller's rights.
+// Diagnose says why a keyspace is full or slow. The result has two parts, which are gathered in
+// parallel:
+//   - Callers says what the keyspace's clients do. Every node of the cluster is asked for its
+//     records of them.
+//   - Space says what the keyspace's size consists of. It comes from one replica (bestReplica).
+//
+// Diagnose needs no quorum and wakes no group. If q.Keys is set, the replica also reads its file to
+// find the largest key prefixes. Otherwise the result names no key.
+//
+// It is exported for packages server and server/etcd, which check the caller's rights.
 func (n *Node) Diagnose(ctx context.Context, q diagnose.Query) (d ops.Diagnosis) {
 	if !n.hasHost.Load() {
 		return ops.Diagnosis{Space: ops.Space{Problem: "the node is starting"}}
@@ -74,9 +82,10 @@ func (n *Node) space(ctx context.Context, q diagnose.Query) ops.Space {
 	return totals
 }
 
-// bestReplica returns the totals of the leader, so that they are current and all nodes share one
-// count of the prefixes. Without a leader it prefers a replica that serves, and then the most
-// advanced.
+// bestReplica asks all voters of g for their figures without the prefixes, and returns those of one
+// voter. The field Node says which. It prefers the leader, because its figures are current, and
+// because all nodes then ask the same replica to count the prefixes, which it does only once.
+// Without a leader it prefers a replica that is in service, and among equals the most advanced.
 func (n *Node) bestReplica(ctx context.Context, g flotilla.GroupID) (ops.Space, error) {
 	ctx, cancel := context.WithTimeout(ctx, replicaTimeout)
 	defer cancel()
@@ -119,6 +128,7 @@ func (n *Node) serveSpace(ctx context.Context, _ flotilla.NodeID, q spaceRequest
 	space := ops.Space{Node: n.host.NodeID()}
 	if q.Prefixes {
 		var err error
+		// Pending says that the count is still running, and that Prefixes are from an earlier one.
 		space.Prefixes, space.Pending, err = n.largestPrefixes(ctx, q.Group, m)
 		if err != nil {
 			space.Problem = "the prefixes were not counted: " + err.Error()
@@ -140,8 +150,9 @@ func (n *Node) serveSpace(ctx context.Context, _ flotilla.NodeID, q spaceRequest
 	return spaceReply{Space: space, Serves: replica.Condition.Serves(), Leads: replica.Leader == space.Node}, nil
 }
 
-// AskPermit answers a query of mvccwire.OpPermit at the replica that Diagnose reads. Unlike an
-// ordinary query, it never wakes the group. It is exported for package server/etcd.
+// AskPermit runs a query of mvccwire.OpPermit, which checks a caller's rights, at the replica that
+// Diagnose reads. Unlike an ordinary query, it never wakes the group. It is exported for package
+// server/etcd.
 func (n *Node) AskPermit(ctx context.Context, g flotilla.GroupID, query []byte) ([]byte, error) {
 	replica, err := n.bestReplica(ctx, g)
 	if err != nil {

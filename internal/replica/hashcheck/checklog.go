@@ -15,21 +15,25 @@ import (
 	"flotilla/raft/wire"
 )
 
-// checkLogFile has the CRC-32 of the rest, then the array [format, generation, checks]. The
-// generation keeps a directory that was emptied from using earlier entries.
+// The file checkLogFile stores a checkLog. It has a CRC-32 of the rest, and then the array [format,
+// generation, checks]. The generation identifies the node's data directory, and changes when the
+// node is emptied and joins again. A file of another generation is ignored, because it is about
+// other replicas.
 const (
 	checkLogFile   = "checks"
 	checkLogFormat = 1
 )
 
-// lastCheck records the last check of a replica that came to a result, or failed. A check compares
-// the hashes of a group's replicas at Index.
+// lastCheck records the last check of a replica. In a check, the replicas of a group compare the
+// hashes of their states at the log index Index. A check that ended without a result is recorded
+// too (recordAttempt).
 type lastCheck struct {
 	Group wire.GroupID
 	Index wire.Index
 	// Disputed says that the replicas differed, and that no hash had a majority.
 	Disputed bool
-	// KeptInService says that the replica was outvoted twice, but could not safely be discarded.
+	// KeptInService says that a majority of the replicas has twice had another hash than this one.
+	// Such a replica is normally discarded and rebuilt, but that was not safe.
 	KeptInService bool
 }
 

@@ -15,6 +15,13 @@ import (
 )
 
 const (
+	// A keyspace's file may be damaged in only a few places. The other replicas have the same data,
+	// so the damaged replica asks them for just the pieces that it needs, which are called chunks.
+	// A repairapi.FileRepairer knows the file's format and does the repair, in one of two ways.
+	// Patch repairs the damaged places within the file. Stitch rebuilds the file from the chunks
+	// that are intact here or at any peer. At the peer, Testify serves the chunks. This file
+	// carries their requests between the nodes, and limits the rate of reading.
+	//
 	// chunkElections is how many election timeouts a peer may take to serve one chunk. The peer may
 	// have to flush its file first.
 	chunkElections = 10
@@ -35,7 +42,9 @@ type chunkRequest struct {
 // chunkService reads a chunk of a keyspace's files, whether or not the replica is in service.
 var chunkService = peerrpc.NewService("flotilla.mend", peerrpc.Record[chunkRequest](new(record.Codec)), peerrpc.Bytes)
 
-// serveChunk answers chunkService. A replica whose state is in doubt serves nothing.
+// serveChunk answers chunkService. It refuses if a comparison of the replicas' hashes has put this
+// replica's state in doubt: the replica still serves although it differs from another (Differs), or
+// a majority has contradicted it (Outvoted).
 func (r *Repairer) serveChunk(ctx context.Context, _ wire.NodeID, q chunkRequest) ([]byte, error) {
 	switch s, here := r.cfg.Replicas.GroupStatus(q.Group); {
 	case !here || r.cfg.Files == nil:
@@ -54,13 +63,15 @@ func (r *Repairer) serveChunk(ctx context.Context, _ wire.NodeID, q chunkRequest
 	case <-ctx.Done():
 		return nil, &wire.Error{Code: wire.CodeTimeout, Group: q.Group, Cause: context.Cause(ctx)}
 	}
+	// ReplicaSince is the index at which this replica joined its group. It lets Testify ignore the
+	// files that an earlier replica has left on this node.
 	return r.cfg.Files.Testify(q.Group, r.cfg.Catalog.Entry(q.Group).ReplicaSince(r.cfg.Self), q.Request)
 }
 
 // recoverState gives the replica of group id a state from which its log continues. It tries three
 // methods, the cheapest first: patch the damaged file in place, fetch a peer's whole state, and
 // rebuild the file from the chunks that are intact anywhere. If none works, attempt says how far
-// the fetch came.
+// the fetch came, and how long to wait before the next try.
 func (r *reopener) recoverState(ctx context.Context, id wire.GroupID) (attempt failedFetch, _ error) {
 	patchTime, patchErr := r.repairFile(ctx, id, repairapi.FileRepairer.Patch)
 	if patchErr == nil {
@@ -99,7 +110,7 @@ func (r *reopener) repairFile(
 
 	job := repairapi.Job{
 		Group: id,
-		// The state must reach the entry before the first one in the log.
+		// The log can only continue a state that reaches at least the entry before its first one.
 		Least: max(first, 1) - 1,
 		Since: entry.ReplicaSince(r.cfg.Self),
 		// Collect small reads, and call the pacer once for every repairStep bytes.

@@ -75,7 +75,8 @@ func (m *Memory) Commit(batch []wire.LogUpdate) error {
 		return m.fail(f, batch)
 	}
 
-	// While syncs are held, disk is not nil and stays behind.
+	// Normally disk is nil, and a commit is durable as soon as it is visible. While HoldSyncs is in
+	// effect, disk is a separate copy that does not get the commit.
 	m.mu.visible.apply(batch)
 	if m.mu.disk != nil {
 		m.mu.unsynced++
@@ -147,7 +148,8 @@ func (l *memLog) with(u *wire.LogUpdate) *memLog {
 
 	if len(u.Entries) > 0 {
 		keep := next.entries[:u.Entries[0].Index-state.First]
-		// Older copies of the log share this memory, so superseding entries must not write to it.
+		// The new entries replace a part of the log. Older copies of the log share the memory of
+		// that part, so it must not be overwritten.
 		if len(keep) < len(next.entries) {
 			// Limiting the capacity makes the append below copy.
 			keep = keep[:len(keep):len(keep)]

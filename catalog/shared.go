@@ -6,15 +6,27 @@ import (
 	"flotilla/raft/wire"
 )
 
-// AppendShared appends group 0's part of s, which is the same on all nodes at the same Applied:
-// everything but the file's format, the identity and the incarnation.
+// A catalog has two parts. The shared part is the replicated state of group 0, which is the same on
+// all nodes that have applied the same index. The rest belongs to one node: its identity, its
+// incarnation and the format of its file. This file encodes the shared part, so that it can be sent
+// to another node, and begins a new node's catalog from it.
+//
+// The encoding is an array: a format number, and then one element for each of sharedRecords. The
+// record of keyspaces is present only if the cluster uses keyspaces. The format number depends on
+// the cluster's upgrade level:
+//
+//   - Below level 3 it is formatWithKeyspaces if that record is present, and otherwise
+//     sharedFormat.
+//   - From level 3 on (View.Upgraded), each level has one number, with or without the record.
+
+// AppendShared appends the shared part of s.
 func (s *View) AppendShared(dst []byte) []byte {
 	format := uint64(sharedFormat)
 	if s.UsesKeyspaces {
 		format = formatWithKeyspaces
 	}
-	// The encoding is an array of the format and then the records. From upgrade level 3 on, the
-	// level's format takes the place of the one chosen above.
+	// formatOr returns the level's own format number from level 3 on, and otherwise the one
+	// chosen above.
 	dst = wire.AppendUint(wire.AppendArray(dst, 1+len(s.sharedRecords())), s.formatOr(format))
 	for _, key := range s.sharedRecords() {
 		dst = s.appendRecord(dst, key)
@@ -32,9 +44,9 @@ func ReadShared(b []byte) (View, error) {
 
 	fields, format := r.ArrayLen(maxRecords), r.Uint()
 	s.setLevelByFormat(format)
-	// Below upgrade level 3, the format says whether there is a record of keyspaces. From level 3
-	// on (Upgraded), only an additional field shows it. sharedRecords includes that record once
-	// UsesKeyspaces is set.
+	// Find out whether there is a record of keyspaces. Below level 3 the format says so. From level
+	// 3 on, the sign is that the array has more elements than it needs without that record.
+	// sharedRecords leaves the record out here, and includes it once UsesKeyspaces is set.
 	s.UsesKeyspaces = format == formatWithKeyspaces || s.Upgraded && fields > 1+len(s.sharedRecords())
 	if r.Err() == nil && (format < sharedFormat || format > newestFormat()) {
 		return s, &FormatError{Found: format, Known: newestFormat()}
@@ -56,9 +68,12 @@ func ReadShared(b []byte) (View, error) {
 	return s, nil
 }
 
-// Join stores a joiner's identity and group 0's state in one transaction. If there is an identity,
-// it returns ErrBorn. If shared has not admitted id's generation, it returns ErrNotAdmitted: such a
-// state would not show which replicas this directory lacks.
+// Join begins the catalog of a node that joins a cluster. It stores the node's identity and group
+// 0's state in one transaction. If the catalog has an identity already, it returns ErrBorn.
+//
+// id.Generation identifies the node's data directory. If shared does not list the node with that
+// generation, or lists it as removed, Join returns ErrNotAdmitted. A state from before the
+// directory was admitted would not show which replicas the directory lacks.
 func (c *Catalog) Join(id Identity, shared *View) error {
 	s := *shared
 	s.Born, s.Identity, s.Incarnation = true, id, 0
@@ -72,9 +87,10 @@ func (c *Catalog) Join(id Identity, shared *View) error {
 	return c.begin("join catalog", s)
 }
 
-// Refound bootstraps a node of a restored cluster with its identity and group 0's state, in one
-// transaction. If there is an identity, it returns ErrBorn. It refuses a state with a registered
-// node or without an epoch, which was not prepared for a new cluster.
+// Refound begins the catalog of a node of a restored cluster. It stores the node's identity and
+// group 0's state in one transaction. If the catalog has an identity already, it returns ErrBorn.
+// The state must have been prepared for a new cluster: it must have an epoch, and all its nodes
+// must be merely listed, with no data directory registered yet.
 func (c *Catalog) Refound(id Identity, shared *View) error {
 	s := *shared
 	s.Born, s.Identity, s.Incarnation = true, id, 0

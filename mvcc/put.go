@@ -7,8 +7,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// applyPut carries out etcd's Put. It checks the caller's rights, the quota and the lease, in
-// that order.
+// applyPut carries out etcd's Put. It checks the caller's rights, the quota and the lease, in that
+// order. It works on a draft, which is a private working copy of the keyspace's state.
 func (d *draft) applyPut(message []byte) error {
 	p, err := parsePut(message)
 	if err != nil {
@@ -34,12 +34,17 @@ func (d *draft) checkPut(p *putRequest) error {
 	return nil
 }
 
-// busyBytes is the size of recent changes from which a keyspace counts as busy.
+// busyBytes is the size of the recent changes in memory from which a keyspace counts as busy.
 const busyBytes = 512 << 10
 
-// replaced returns the version of key that a put replaces. The lookup reads a leaf of the file's
-// tree. If the cache is full, it keeps that leaf only for a busy keyspace, because the leaves of
-// many idle keyspaces would push the tree's branches out.
+// replaced returns the latest version of key, which a put is about to replace. A version describes
+// a change of a key without its value: count is etcd's Version, and position leads to the record
+// that has the value.
+//
+// The lookup reads a leaf of the file's tree. latest keeps that leaf in the cache, which all
+// keyspaces share, and peek does not. If the cache is full, only a busy keyspace may add leaves,
+// because those of many idle keyspaces would push out the trees' branches, which every
+// lookup needs.
 func (d *draft) replaced(key []byte) version {
 	if d.data.Recent.Bytes >= busyBytes || d.data.Stored.File.CacheHasSpace() {
 		return d.latest(key)
@@ -61,7 +66,7 @@ func (d *draft) put(p *putRequest) error {
 	if old.exists() {
 		kv.CreateRevision = old.created
 	} else if p.ignoreValue || p.ignoreLease {
-		return mvccwire.ErrKeyNotFound // the same transaction has deleted it
+		return mvccwire.ErrKeyNotFound // the same transaction has deleted the key since checkPut
 	}
 
 	if p.ignoreLease {
@@ -77,8 +82,9 @@ func (d *draft) put(p *putRequest) error {
 	}
 
 	d.change(old, kv)
-	// A command of mvccwire.Exact must fit the quota with the record as stored, which includes a
-	// value kept by ignore_value. The caller rolls the change back.
+	// The first check of the quota counts only the request, which lacks a value that is kept by
+	// ignore_value. A command that was wrapped by mvccwire.Exact asks for this second check, with
+	// the record as it is stored. After the error, the caller rolls the change back.
 	if d.exact && d.head.freeBytes() < 0 {
 		return mvccwire.ErrNoSpace
 	}

@@ -10,17 +10,24 @@ import (
 )
 
 const (
-	// scrubSlice is how much of a file is read between two pauses. No view is held during a pause,
-	// so a slow scrub keeps neither layers in memory nor a replaced file on the disk.
+	// scrubSlice is how many bytes of a file are read between two pauses.
 	scrubSlice = 256 << 10
-	// scrubOpening is how many bytes opening a file and checking its headers count as. It paces a
-	// node with thousands of tiny files.
+	// scrubOpening is the number of bytes that is reported for opening a file and checking its
+	// headers. So the caller's pauses also slow the scrub of thousands of tiny files.
 	scrubOpening = 16 << 10
 )
 
-// Scrub implements flotilla.KeyspaceFiles. It reads all files to find damage early, and calls wait
-// after each slice. A machine whose file is damaged stops, as if a read had found the damage.
-// Damage that could be repaired from the page cache is only counted.
+// Scrub implements flotilla.KeyspaceFiles. It reads the files of all keyspaces in the background,
+// to find damage before a client needs the data.
+//
+// It reads each file in slices, and calls wait after each, so that the caller can set the pace.
+// Each slice begins at the key where the last one ended, in the machine's newest state (its view).
+// No view is held during a pause, so a slow scrub keeps neither old changes in memory nor a
+// replaced file on the disk.
+//
+// A machine whose file is damaged stops, as if a read had found the damage. If the page cache still
+// had the right bytes, the file is repaired from there and the machine goes on. damaged counts the
+// files of both kinds.
 func (s *Store) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error) {
 	for _, g := range s.Groups() {
 		m := s.Lookup(g)
@@ -40,16 +47,19 @@ func (s *Store) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err
 		case stop != nil:
 			return bytes, damaged, stop
 		case errors.Is(failed, flotilla.ErrDamaged), failed == nil && m.view.Load().data.Stored.File.Refreshed():
-			// Refreshed means that damage on the disk was repaired from the page cache.
+			// The file is damaged, or it was damaged and has been repaired from the page cache
+			// (Refreshed).
 			damaged++
 		case !errors.Is(failed, ErrClosed):
-			err = cmp.Or(err, failed) // the other files are still read
+			// failed may be nil; after an error the other files are still read
+			err = cmp.Or(err, failed)
 		}
 	}
 	return bytes, damaged, err
 }
 
-// scrub reads the machine's file in slices, and calls proceed with the size of each.
+// scrub reads the machine's file in slices, and calls proceed with the size of each. It stops if
+// proceed returns false.
 func (m *Machine) scrub(proceed func(bytes int64) bool) error {
 	stored := m.view.Load().data.Stored
 	if stored.File == nil {
@@ -61,8 +71,8 @@ func (m *Machine) scrub(proceed func(bytes int64) bool) error {
 	defer m.closeIdle()
 
 	var from []byte
-	// Bound the pass at twice the file's content, because a writer may add keys faster than they
-	// are read. The rest is left to the next pass.
+	// Read at most twice the bytes that the file's tree had at the start (Live), because a writer
+	// may add keys faster than they are read. The rest is left to the next scrub.
 	for left := 2*stored.Live + scrubSlice; left > 0; {
 		next, n, err := m.scrubFrom(from)
 		if err != nil || !proceed(n) || next == nil {
@@ -84,8 +94,9 @@ func (m *Machine) scrubHeader() error {
 	return nil
 }
 
-// scrubFrom checks one slice. Unlike read, it does not count as a use, so an idle keyspace
-// stays idle.
+// scrubFrom checks the slice that begins at the key from, and returns the key of the next slice, or
+// nil at the end. Unlike Machine.read, it does not count as a use of the machine, so an idle
+// keyspace stays idle.
 func (m *Machine) scrubFrom(from []byte) (next []byte, bytes int64, err error) {
 	var stored tree.Version
 	guard.Locked(&m.mu, func() {
@@ -102,7 +113,8 @@ func (m *Machine) scrubFrom(from []byte) (next []byte, bytes int64, err error) {
 	return next, bytes, m.handleFileError(stored.File, err)
 }
 
-// closeIdle closes the file of a machine that Tick does not visit.
+// closeIdle closes the file again if the machine is idle. The periodic Tick closes idle files too,
+// but it visits only active machines, so the file that the scrub has opened would stay open.
 func (m *Machine) closeIdle() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -20,11 +20,16 @@ var (
 	ErrNotAnnounced = errors.New("snapshot was not announced")
 )
 
-// The host of a replica that receives a snapshot makes these calls (snapshotstream/DESIGN.md
-// describes the whole install):
+// A replica that lacks entries which its leader has already discarded catches up from a snapshot.
+// The core never sees the snapshot's data. The host, which is the code that drives the core,
+// receives the data and has the state machine load it. The core decides whether the snapshot is
+// needed, and afterwards moves its own log and indexes to it. Meanwhile it hands out no committed
+// entries to be applied. Labels such as I18 name the invariants in doc.go.
 //
-//	Step(MsgSnapshot)   with the message that precedes the data; a reply (higher term, nothing
-//	                    lacking) is in the next Ready
+// The host makes these calls (snapshotstream/DESIGN.md describes the whole install):
+//
+//	Step(MsgSnapshot)   with the announcement, the message that precedes the data; if the sender's
+//	                    term is old or nothing is lacking, the next Ready has a reply
 //	WantsSnapshot       to ask whether the data is worth receiving
 //	BeginInstall        when the data is verified and durable; the core stops handing out
 //	                    entries and campaigning (I18)
@@ -34,8 +39,8 @@ var (
 //	                    once it is durable
 //	AbandonInstall      instead of Installed, if the machine is unchanged
 //
-// A crash in between leaves the log as it was. If a durable machine is then ahead of the log, the
-// host uses MoveTo before New.
+// A crash before that Update is durable leaves the log as it was. If a machine that keeps its state
+// on disk is then ahead of the log, the host uses MoveTo before New.
 
 // install is a snapshot on its way into this replica.
 type install struct {
@@ -46,13 +51,15 @@ type install struct {
 	snap   *wire.Snapshot
 }
 
-// handleSnapshot handles the leader's announcement of a snapshot, whose last entry is committed. If
-// our acknowledgements were lost we may hold that entry already; the reply then saves the transfer.
+// handleSnapshot handles the leader's announcement of a snapshot. m.Index and m.LogTerm identify
+// the snapshot's last entry, which is committed. If our acknowledgements were lost, we may hold
+// that entry already. We then acknowledge it, and the leader need not send the data.
 func (c *Core) handleSnapshot(m wire.Message) error {
 	if err := c.recordLeader(&m); err != nil {
 		return err
 	}
-	// The reply repeats this number, so that the leader can ignore those of an earlier replica on
+	// m.Context counts how often the leader has removed this node from the group. Our replies
+	// repeat that number, so that the leader can ignore the replies of an earlier replica on
 	// this node.
 	c.incarnation = m.Context
 	if m.Index <= c.commit {
@@ -108,8 +115,9 @@ func (c *Core) AnnounceCommitted(m wire.Message) error {
 	return c.err
 }
 
-// commitIfInLog records that the entry of term t at i is committed, and reports whether our log
-// holds it. If so, the log is correct up to i and its later entries stay.
+// commitIfInLog takes the knowledge that the entry of term t at index i is committed, and reports
+// whether our log holds that entry. If so, the log equals the leader's up to i (c.verified), the
+// commit index rises to i, and later entries stay.
 func (c *Core) commitIfInLog(i wire.Index, t wire.Term) (bool, error) {
 	inLog, err := c.log.matches(i, t)
 	if err != nil || !inLog {
@@ -177,7 +185,7 @@ func (c *Core) AbandonInstall() { c.install.active, c.install.snap = false, nil 
 func (c *Core) Installed() {
 	assert.That(c.install.active, "I18: a snapshot is installed that was never begun")
 	s := *c.install.snap
-	// This only clears the record of the install in progress.
+	// Despite its name, this only clears the record of the install in progress.
 	c.AbandonInstall()
 	if c.err != nil {
 		return
@@ -188,6 +196,8 @@ func (c *Core) Installed() {
 		"I18: a snapshot is installed behind what was handed out",
 	)
 	inLog, err := c.commitIfInLog(s.Index, s.Term)
+	// The commit index may have risen during the install. If it has reached the snapshot, the log
+	// must hold the snapshot's last entry.
 	if err == nil && !inLog && s.Index <= c.commit {
 		err = fmt.Errorf("%w: snapshot %d of term %d is not what is committed here", ErrInconsistent, s.Index, s.Term)
 	}
@@ -208,8 +218,9 @@ func (c *Core) Installed() {
 	}
 }
 
-// resetLog empties the log, so that it starts after s, and drops the held acknowledgements of its
-// entries.
+// resetLog empties the log, so that it starts after s. Acknowledgements that still wait for a write
+// are dropped, because they would confirm entries that are now discarded. So is a pending
+// compaction.
 func (c *Core) resetLog(s *wire.Snapshot) {
 	c.persist.drop((*wire.Message).IsAck)
 	// Forget all membership changes of the discarded log.
@@ -229,13 +240,13 @@ func (a *applyTracker) skipTo(i wire.Index) {
 	a.forgetThrough(i)
 }
 
-// MoveTo returns the update that moves a group's log to s. A host uses it at start if the machine
-// has loaded s but the log has not moved. term is that of the leader that announced s; hard is the
-// stored hard state.
+// MoveTo returns the update that empties a group's log and makes it begin after s. A host uses it
+// at start if the machine has loaded s, but a crash has prevented that change of the log. term is
+// that of the leader that announced s; hard is the stored hard state.
 //
 // Do not use it if the log holds the snapshot's last entry with the same term: later entries may
-// have been acknowledged, and New accepts such a log. A log with another term at that index must
-// move, however long it is.
+// have been acknowledged, and New accepts such a log. A log with another term at that index must be
+// moved, however long it is.
 func MoveTo(group wire.GroupID, hard wire.HardState, s wire.Snapshot, term wire.Term) wire.LogUpdate {
 	if term > hard.Term {
 		hard = wire.HardState{Term: term, Commit: hard.Commit}

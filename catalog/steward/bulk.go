@@ -13,17 +13,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-// precedence keeps bulk plans from overriding other commands, such as an operator's (ADR 0012). An
-// ordinary placement requires a version of the topology, and is refused if it is stale. Bulk
-// placements require none. So the leader of group 0 notes here the other commands as they enter its
-// log (Vet), and holds back the bulk placements that would conflict with them (submit).
+// precedence keeps bulk plans from overriding other commands, such as an operator's (ADR 0012).
+//
+// A placement is a command of group 0 that says on which nodes a group is wanted. An ordinary
+// placement names the version of the topology for which it was planned (IfVersion), and is refused
+// if that has changed. A bulk plan places many groups at once, and its placements name no version.
+// So a bulk placement could undo a command that entered the log after the plan was made. The leader
+// of group 0 prevents that in two ways:
+//
+//   - It drops a bulk placement if the catalog shows that the group has been placed differently
+//     since the plan was made (Outdated).
+//   - A command that is on its way through the log is not in the catalog yet. So Vet notes such
+//     commands here, and submit holds back the bulk placements that would conflict with them.
 type precedence struct {
 	mu sync.Mutex
-	// groups has the groups that another command has placed lately. Until the given time that
-	// command may not have been applied, so bulk placements of the group are held back.
+	// groups has the groups for which an ordinary placement was proposed lately. Bulk placements of
+	// such a group are held back until expire removes it, after the given time.
 	groups map[wire.GroupID]time.Time
-	// nodes is the time until which all bulk placements are held back, because a change of a node's
-	// state needs the topology's version to stand still.
+	// nodes is the time until which all bulk placements are held back, after a change of a node's
+	// state was proposed. Such a change names a version of the topology, and would be refused again
+	// and again if bulk placements kept changing that version.
 	nodes time.Time
 }
 
@@ -74,19 +83,22 @@ func (p *precedence) expire(now time.Time) {
 	})
 }
 
-// Outdated reports whether the placement of group id in v differs from that in the view on which
-// the commands were planned.
+// Outdated reports whether the placement of group id in v differs from that in a.From, the view on
+// which the bulk plan was made.
 func (a PlaceAll) Outdated(v *catalog.View, id wire.GroupID) bool {
 	was, _ := a.From.FindGroup(id)
 	g, _ := v.FindGroup(id)
 	return g.Leader != was.Leader || !slices.Equal(g.Voters, was.Voters) || !slices.Equal(g.Learners, was.Learners)
 }
 
-// placeAll proposes a bulk plan in batches. The next plan covers the groups that it leaves out.
+// placeAll proposes a bulk plan in batches. Placements that are held back are not retried here,
+// because the next plan covers their groups.
 func (s *Steward) placeAll(ctx context.Context, a PlaceAll) error {
 	for batch := range slices.Chunk(a.Commands, maxProposing) {
 		s.precedence.expire(time.Now())
-		// The barrier also applies the commands that earlier leaders have accepted.
+		// The barrier waits until the catalog shows everything that group 0 has committed. That
+		// includes the placements that expire has just forgotten, and those that earlier leaders
+		// have accepted.
 		err := s.cfg.Engine.Barrier(ctx, wire.MetadataGroup)
 		if err != nil {
 			return err

@@ -9,6 +9,21 @@ import (
 	"flotilla/internal/link/linkwire"
 )
 
+// This file ends a link between a keyspace and its source, the etcd that it has followed. A switch
+// makes the keyspace take over, and each try at a switch is an attempt. An attempt fences the
+// source: it raises the alarm CORRUPT there, which stops all writes. The link's runner, at the
+// keyspace's leader, then watches that fence, and lifts the fences of aborted attempts.
+//
+// Once the link or the keyspace is gone, nobody does either. So there is a last check in
+// both cases:
+//
+//   - Finish ends the link after a switch, and checks that the fence is still up.
+//   - Settle precedes the end of a keyspace that has not switched, and checks that no fence
+//     is left.
+//
+// Both are passed to the runner, whose reconcileFence does the check. r.ctx ends when the runner
+// stops, as when its node loses the leadership.
+
 // FinishOptions are the choices of Manager.Finish.
 type FinishOptions struct {
 	// Force ends the link although the source is not fenced, or has changes that the
@@ -58,20 +73,24 @@ func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finish
 		reply.Notes = []string{
 			"the source keeps its alarm CORRUPT, which is no longer watched: shut the source down, and do not disarm it",
 		}
+		// The fence is up. Tell the operator if somebody has lifted it earlier, so that the runner
+		// had to raise it again.
 		if lifted := r.problemSet.all()[raisingAgain]; lifted.Kind != "" {
 			reply.Notes = append(reply.Notes, lifted.Detail+"; from now on, nothing will fence it again")
 		}
-	case !errors.As(err, &breach): // no breach, only no answer: the source may be shut down
+	case !errors.As(err, &breach): // the source has not answered, and may be shut down
 		reply.Notes = []string{
 			fmt.Sprintf("the source was fenced when it last answered, but cannot be checked now: %v", err),
 		}
 	case o.Force:
+		// The fence has not held, and breach says how.
 		reply.Notes = []string{breach.Detail, "the source is no longer watched or fenced: see that it stays shut down"}
 	default:
 		return reply, conflictf("%s; to end the link all the same, use --force", breach.Detail)
 	}
 
-	// Ending the link ends the runner, which cancels ctx, perhaps before the commit is answered.
+	// The commit of the link's end stops the runner, which cancels ctx, perhaps before the commit
+	// is answered. So wait for the answer with a context that outlives ctx.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), outcomeTimeout)
 	defer cancel()
 	_, err = r.change(ctx, linkwire.Change{Step: linkwire.Finish, Attempt: l.Attempt})
@@ -86,6 +105,8 @@ func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finish
 // A keyspace without a quorum must remain deletable. So Settle returns nil unless the link, as far
 // as it can be read, shows an attempt.
 func (m *Manager) Settle(ctx context.Context, id flotilla.GroupID) error {
+	// Begin with the link as the local replica has it. If there is no replica, or it shows a
+	// keyspace that still follows, try to read the latest link.
 	l, here := m.node.LocalLink(id)
 	if !here || l.Follows() {
 		reading, cancel := context.WithTimeout(ctx, abortTimeout)
@@ -94,8 +115,8 @@ func (m *Manager) Settle(ctx context.Context, id flotilla.GroupID) error {
 			l = latest
 		}
 	}
-	// Only a follower can have left an unwanted fence: by an attempt under way, or by an aborted
-	// one whose alarm is not known to be lifted.
+	// Only a keyspace that still follows can have left an unwanted fence: by an attempt under way
+	// (Switching), or by an aborted one whose alarm is not known to be lifted (Unlifted).
 	if !l.Follows() || l.State != linkwire.Switching && len(l.Unlifted) == 0 {
 		return nil
 	}
@@ -105,6 +126,8 @@ func (m *Manager) Settle(ctx context.Context, id flotilla.GroupID) error {
 	return nil
 }
 
+// serveSettle is the runner's side of Settle. A problem with the fence is no error if the keyspace
+// has switched meanwhile, because the source is then meant to stay fenced.
 func (r *runner) serveSettle(ctx context.Context, none struct{}) (struct{}, error) {
 	switch err := r.reconcileFence(ctx); {
 	case r.ctx.Err() != nil:

@@ -10,7 +10,13 @@ import (
 
 // applyLane is a queue of runnable groups, which are those with jobs for their state machines. It
 // also counts the appliers, the goroutines that take groups from the queue and run their jobs. The
-// applyPool has one lane for group 0 and one for the data groups. The pool's lock guards both.
+// applyPool has one lane for group 0 and one for the data groups, so that slow machines cannot
+// delay group 0. The pool's lock guards both.
+//
+// A machine may block its applier for a long time, and other groups must not wait for that. So the
+// data lane begins with Config.ApplyWorkers appliers, and the goroutine grow adds more while groups
+// are kept waiting, up to Config.MaxApplyWorkers. An applier ends when the pool has enough
+// idle ones.
 type applyLane struct {
 	cond     *sync.Cond // signalled when a group is runnable, or the pool is closed
 	runnable []*group
@@ -70,10 +76,11 @@ func (p *applyPool) addApplier(l *applyLane) {
 	})
 }
 
-// replace runs when a's goroutine ends. If a machine ended it with runtime.Goexit, the group's
-// remaining jobs go back to the head of its queue, and a new applier starts.
+// replace runs when the goroutine of applier a ends. Normally it does nothing. But a machine may
+// have ended the goroutine with runtime.Goexit, in the middle of the jobs that a had taken. Then
+// the remaining jobs go back to the head of their group's queue, and a new applier starts.
 func (p *applyPool) replace(l *applyLane, a *applier) {
-	// a.calling is set only while the applier is inside a machine. If it is nil, the applier has
+	// a.calling is the group whose machine the applier is calling. If it is nil, the applier has
 	// ended normally.
 	g := a.calling
 	if g == nil {
@@ -102,10 +109,12 @@ func (p *applyPool) wakeGrower() {
 	}
 }
 
-// grow adds an applier whenever a group has waited applierTimeout for one, because the present ones
-// are then blocked in their machines. There is one exception. If the timer fired late and the queue
-// did move, the node is short of processors, not of appliers, and more of them would only delay the
-// workers.
+// grow adds an applier to the data lane whenever a group has waited applierTimeout for one, which
+// shows that all present appliers are blocked in machines.
+//
+// There is one exception. If grow's own timer fired late, and some groups were served meanwhile,
+// the appliers are not blocked: the node is short of processors. More appliers would then only take
+// processor time from the Raft workers.
 func (p *applyPool) grow() {
 	l := &p.mu.data
 	for {

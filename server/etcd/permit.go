@@ -9,21 +9,32 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// withCaller adds the identity of c's caller to a command or query. Everything that call.write and
-// call.query send to a keyspace goes through it.
+// A keyspace checks its users' rights itself, so the server passes the caller's identity along with
+// each request. Some calls, such as a watch, are carried out by the server and never reach the
+// keyspace. For those the server asks the keyspace beforehand (permit).
+//
+//   - c.caller is the caller's identity. It is nil for the keyspace's owner, whose rights are not
+//     checked.
+//   - "Auth is on" means that the keyspace checks users and roles, as after `etcdctl auth enable`.
+//   - An anonymous caller has no certificate. It gets in with a password while Auth is on, or if
+//     the operator has made the keyspace open to everybody.
+
+// withCaller adds the identity of c's caller to an encoded command or query, whose first byte is
+// its op. Everything that call.write and call.query send to a keyspace goes through it.
 func (c *call) withCaller(request []byte) []byte {
 	if c.caller == nil {
 		return request
 	}
 	caller := *c.caller
-	// Check again whether the caller depends on its password. The keyspace may have stopped being
-	// open since its stream began.
+	// NeedsAuth says that a password is the caller's only way in, so the keyspace must refuse it
+	// while Auth is off. Work that out again, because the keyspace may have stopped being open
+	// since the caller's stream began.
 	caller.NeedsAuth = caller.NeedsAuth || c.needsAuth(c.keyspace)
 	return mvccwire.RequestAs(mvccwire.Op(request[0]), caller, request[1:])
 }
 
-// loginIsUnknown reports whether answer refuses the caller's token although this node has verified
-// it. The replica may then be too far behind to know the user.
+// loginIsUnknown reports whether a replica's answer refuses the caller's token although this node
+// has verified that token. The replica may then be too far behind to know the user.
 func (c *call) loginIsUnknown(answer []byte) bool {
 	if c.caller == nil || c.caller.User == "" {
 		return false
@@ -40,13 +51,13 @@ func (c *call) asOwner(k *keyspace) *call {
 	return owner
 }
 
-// permit asks the keyspace whether the caller has a right. It is for calls that the server carries
-// out itself, such as a watch, and that the keyspace would otherwise never see. key and end give
-// the range for NeedRead. checked is false if the caller may do anything.
+// permit asks the keyspace whether the caller has a right, and returns an error if not. key and end
+// give the range for NeedRead. checked is false if no check was needed, because the caller is the
+// owner or Auth is off.
 //
-// As in etcd, a replica's own state is enough to allow a call, so that a watch needs no quorum. But
-// a refusal is confirmed with the leader, since the replica may not have applied the user or the
-// right yet.
+// The first query may be answered by a stale replica. As in etcd, that is enough to allow a call,
+// so that a watch needs no quorum. But a refusal is confirmed by a second, linearizable query,
+// since the replica may not have applied the user or the right yet.
 func (c *call) permit(need mvccwire.Need, key, end []byte) (checked bool, _ error) {
 	if c.caller == nil {
 		return false, nil
@@ -55,15 +66,17 @@ func (c *call) permit(need mvccwire.Need, key, end []byte) (checked bool, _ erro
 	state, err := c.queryAuth(query, true)
 	if isRefusalOfCaller(err) {
 		latestState, latestErr := c.queryAuth(query, false)
-		// If the leader cannot be asked, the replica's refusal stands.
+		// Use the second result if it allows or refuses the caller. Also pass on an overload, so
+		// that the client tries again. After any other error the leader could not be asked, and the
+		// replica's refusal stands.
 		if latestErr == nil || isRefusalOfCaller(latestErr) || isOverload(latestErr) {
 			state, err = latestState, latestErr
 		}
 		checked = true
 	}
-	// While Auth is off a token proves nothing, so an anonymous caller gets in only if the keyspace
-	// is open. admittedTo checks that. It also records it, so that the call ends if the operator
-	// closes the keyspace.
+	// While Auth is off (state.Enabled is false) a token proves nothing, so an anonymous caller
+	// gets in only if the keyspace is open. admittedTo checks that. It also records that the caller
+	// relies on it, so that the call ends if the operator closes the keyspace.
 	if err == nil && !state.Enabled && !c.admittedTo(c.keyspace) {
 		return true, c.loginNeeded()
 	}
@@ -98,8 +111,12 @@ type authState struct {
 	keyRevision int64
 }
 
-// queryAuth runs a query of OpPermit or OpCredentials. A replica of version 0.2 knows neither. If
-// such a replica answers, Auth cannot have been used yet, so the result says that Auth is off.
+// queryAuth runs a query of OpPermit or OpCredentials. If stale is set, a replica may answer from
+// its own state, and otherwise the read is linearizable.
+//
+// A replica of version 0.2 knows neither op, and answers ErrMalformed. While the cluster may have
+// such a replica, Auth cannot have been used yet. The result then says that Auth is off, with 1 as
+// the initial revision of the users and roles.
 func (c *call) queryAuth(query []byte, stale bool) (authState, error) {
 	mayBeOld := c.mayHaveOldNodes()
 	answer, err := answerOf(c.read(query, stale, 0))

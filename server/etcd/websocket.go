@@ -17,8 +17,9 @@ import (
 const tokenProtocol = "Bearer"
 
 // serveWebSocket serves one call of the JSON gateway over a WebSocket, with a text message for each
-// of the call's messages. The socket takes the place of a POST's body and response, so the call has
-// the same limits and checks as any other.
+// of the call's messages. It presents the call to serveJSON as an ordinary POST. The socket takes
+// the place of both the request's body and the response writer, so the call has the same limits and
+// checks as any other.
 func (s *Server) serveWebSocket(m *method, w http.ResponseWriter, r *http.Request) {
 	upgrader := websocket.Upgrader{Subprotocols: []string{tokenProtocol}, HandshakeTimeout: writeTimeout}
 	conn, err := upgrader.Upgrade(w, r, nil)
@@ -46,13 +47,14 @@ func (s *Server) serveWebSocket(m *method, w http.ResponseWriter, r *http.Reques
 // webSocket is an io.Reader of the client's messages and an http.ResponseWriter for the server's.
 // One goroutine may read while another writes, and any may set deadlines.
 type webSocket struct {
-	conn          *websocket.Conn
+	conn *websocket.Conn
+	// clientStreams says that the method takes a stream of requests, and not just one.
 	clientStreams bool
 	// cancel ends the call when the client has gone.
 	cancel context.CancelFunc
 
 	in io.Reader // the message that is being read, or nil
-	// requested says that the only message of a method without client streaming was read.
+	// requested says that the method takes only one request, and that it has been read.
 	requested bool
 
 	out           io.WriteCloser // the message that is being written, or nil
@@ -72,8 +74,9 @@ func (s *webSocket) Read(p []byte) (n int, err error) {
 		}
 
 		n, err = s.in.Read(p)
-		// One message of the WebSocket has ended. If the method takes only one, the body ends
-		// here too.
+		// One message of the WebSocket has ended. If the method takes only one, the body ends here
+		// too. The call then reads no more, so awaitClose takes over the reading, without a
+		// deadline.
 		if err == io.EOF {
 			s.in, err = nil, nil
 			s.requested = !s.clientStreams
@@ -89,8 +92,9 @@ func (s *webSocket) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// awaitClose answers pings, and notices when the client leaves a call that waits, such as Lock. It
-// ends with the connection.
+// awaitClose keeps reading from the socket after the request, and discards what it reads. Reading
+// makes the library answer pings, and shows when the client leaves a call that waits, such as Lock.
+// It ends with the connection.
 func (s *webSocket) awaitClose() {
 	defer s.cancel()
 	for {
@@ -100,7 +104,8 @@ func (s *webSocket) awaitClose() {
 	}
 }
 
-// Write adds to the current message. The newline after a stream's message ends it.
+// Write adds to the current message. The gateway writes a newline after each message of a stream,
+// so a final newline ends the message, and is not sent.
 func (s *webSocket) Write(p []byte) (n int, err error) {
 	if deadline := s.writeDeadline.Load(); deadline != nil {
 		_ = s.conn.SetWriteDeadline(*deadline) // it only records the time
@@ -133,8 +138,8 @@ func (s *webSocket) end() {
 	_ = s.conn.Close()
 }
 
-// A WebSocket has no status and no header after its handshake, and Write has sent each message that
-// is whole.
+// Header, WriteHeader and Flush do nothing. A WebSocket has no status and no header after its
+// handshake, and Write has already sent each complete message.
 func (*webSocket) Header() http.Header { return http.Header{} }
 func (*webSocket) WriteHeader(int)     {}
 func (*webSocket) Flush()              {}

@@ -10,10 +10,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// maxLag is the number of entries beyond which a replica counts as lagging. A replica also lags if
-// it or its leader reports that it is behind (multiraft.GroupStatus.Behind), but nodes of older
-// releases do not report that. Nodes report at slightly different moments, so a busy group always
-// shows some lag.
+// maxLag is the number of entries beyond which a replica counts as lagging. It is generous, because
+// nodes report at slightly different moments, so a busy group always shows some lag. Newer releases
+// also report themselves that a replica is behind (multiraft.GroupStatus.Behind), which counts too.
 const maxLag = 5000
 
 // replicaReports combines what the replicas of one group report.
@@ -22,7 +21,7 @@ type replicaReports struct {
 	// no replica has reported.
 	furthest *protocol.GroupStatus
 	term     wire.Term
-	leader   wire.NodeID // of term
+	leader   wire.NodeID // the leader of term, or NoNode
 	commit   wire.Index
 	// overdue is set if a replica has known no leader for longer than an election takes.
 	overdue bool
@@ -50,13 +49,24 @@ func (m *merger) collectReports(id wire.GroupID) (combined replicaReports) {
 	}
 
 	if self := groupIn(m.reports[combined.leader], id); self.Term == combined.term && self.Leader != combined.leader {
-		// The leader has stepped down, and its followers do not know yet.
+		// The leader's own report is from the same term, and does not name it as the leader. So it
+		// has stepped down, and its followers do not know yet.
 		combined.leader = wire.NoNode
 	}
 	return combined
 }
 
-// mergeGroup completes g, which is a copy from the report with the newest catalog.
+// mergeGroup works out the status of one group from the reports of all nodes. A report is what one
+// node says of itself and its replicas (m.reports), and m.own is that of the node that answers the
+// client. g begins as a copy from the report with the newest catalog, and is completed in
+// these steps:
+//
+//  1. collectReports finds the newest term, its leader, and the newest membership.
+//  2. replica gives each member a state, such as down, lagging or ok.
+//  3. The working voters are counted, and stateOf gives the group a state.
+//
+// groupIn looks a group up in a report. It returns an empty status, whose term is 0, if the report
+// is nil or lacks the group.
 func (m *merger) mergeGroup(g *protocol.GroupStatus) {
 	combined, own := m.collectReports(g.ID), groupIn(m.own, g.ID)
 	g.Term, g.Commit, g.Applied = combined.term, combined.commit, 0
@@ -84,7 +94,8 @@ func (m *merger) mergeGroup(g *protocol.GroupStatus) {
 		g.Leader = combined.leader
 	}
 
-	// Short is how many working voters the group lacks.
+	// VotersDue is how many working voters the group should have, which is at least as many as the
+	// catalog wants. Short is how many of those it lacks.
 	tally := voters.Count(g.Voters, factsAbout)
 	g.VotersDue = max(cmp.Or(g.VotersDue, own.VotersDue), len(g.WantedVoters))
 	g.Short = max(g.VotersDue-tally.Working, 0)
@@ -110,7 +121,8 @@ func stateOf(g *protocol.GroupStatus, combined *replicaReports) string {
 	case g.Short > 0:
 		return protocol.GroupShort
 	case slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool {
-		// Some replica is out of service, stuck or lagging, although enough voters work.
+		// replicaFindings has a kind for each state that is a problem. So some replica is out of
+		// service, stuck or lagging, although enough voters work.
 		return replicaFindings[r.State].kind != nil
 	}):
 		return protocol.GroupLagging
@@ -124,7 +136,9 @@ func (m *merger) replica(id wire.GroupID, node wire.NodeID, combined *replicaRep
 	g := groupIn(report, id)
 	r := problemIn(g, node)
 	if report == nil || report.Verdict == "" {
-		// The node says nothing about its replica, but the leader knows who refuses its messages.
+		// There is no report, or only a plain one without a verdict, so the node says nothing about
+		// its replica's problems. Use what the leader says about that replica: it knows who refuses
+		// its messages.
 		r = problemIn(groupIn(m.reports[combined.leader], id), node)
 	}
 	if g.Term != 0 {

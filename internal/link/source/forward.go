@@ -15,6 +15,14 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
+// While a keyspace follows a source, which is another cluster, it passes its clients' writes on to
+// that source. A write must not take effect twice, so this file keeps track of whether a failed
+// request can have had an effect.
+//
+// Client.do tries one member (node) of the source after another, and each try is a session. It goes
+// on to the next member only while session.sent is false. sendOnce sets that flag as soon as the
+// request has left, and clears it again only if the member's refusal proves that nothing happened.
+
 // Outcome says what has become of a forwarded request. Only Fenced and NotSent allow sending
 // it again.
 type Outcome uint8
@@ -28,7 +36,8 @@ const (
 	// Rejected means that the source has answered with an error, which is meant for the client.
 	// That does not rule out an effect: etcd can apply the write that exceeds its quota.
 	Rejected
-	// Fenced means that the alarm CORRUPT has refused it. It had no effect.
+	// Fenced means that the source has refused the request because of the alarm CORRUPT, which a
+	// switch raises to stop all writes there. The request had no effect.
 	Fenced
 	// NotSent means that no member has accepted it. It had no effect.
 	NotSent
@@ -77,23 +86,27 @@ func (c *Client) Forward(ctx context.Context, method string, request []byte) Res
 // failure on the way.
 func (c *Client) isRejection(err error, size int) bool {
 	s := statusIn(err)
-	// gRPC has the same text for a request that the server refuses and a response that this client
-	// refuses. The size in the text tells them apart.
+	// gRPC uses the same text for two cases: the server has refused the request as too large, or
+	// this client has refused the response. Only the first is a rejection. In that case the text
+	// names the size of the request. A refused response could be as large only if that size is
+	// above this client's own limit (maxMessage).
 	if KindOf(err) == TooLarge {
 		return size <= c.cluster.maxMessage() &&
 			strings.HasPrefix(s.Message(), fmt.Sprintf("%s (%d vs.", tooLargePrefix, size))
 	}
 	switch s.Code() {
 	case codes.InvalidArgument, codes.OutOfRange, codes.NotFound, codes.FailedPrecondition, codes.ResourceExhausted:
-		// Require the prefix of a real server's errors, because gRPC makes up some of these codes
-		// when a stream is reset.
+		// The error must be about the request, not about the member's health. It must also begin as
+		// the errors of etcd or flotilla do, because gRPC itself produces some of these codes when
+		// a stream is reset.
 		return !isMemberFault(err) &&
 			(strings.HasPrefix(s.Message(), etcdPrefix) || strings.HasPrefix(s.Message(), flotillaPrefix))
 	}
 	return false
 }
 
-// confirm checks that the member works and belongs to the cluster, unless it has just answered.
+// confirm checks with a read that the member works and belongs to the cluster, unless it has just
+// answered. A failed read can be repeated at another member, whereas a failed write often cannot.
 func (s *session) confirm(ctx context.Context) (err error) {
 	if last := s.conn.answered.Load(); last == nil || time.Since(*last) > confirmAfter {
 		_, err = s.revision(ctx)
@@ -114,8 +127,8 @@ func (s *session) sendOnce(ctx context.Context, method string, request any) (enc
 	defer st.close()
 
 	s.sent = true
-	// If the member is slow, let later requests begin at another one. This request must keep
-	// waiting.
+	// If the member is slow, let later requests begin at another member. This request must keep
+	// waiting, because it cannot be sent again.
 	slow := time.AfterFunc(failoverTimeout, s.markSuspect)
 	defer slow.Stop()
 	if err := st.grpc.RecvMsg(&encoded); err != nil {

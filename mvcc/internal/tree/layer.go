@@ -5,14 +5,18 @@ import (
 	"sync/atomic"
 )
 
-// Layer holds changes in memory. The zero Layer is empty. It works best if the first byte of a key
-// names one of a few tables.
+// Layer holds changes of keys in memory, on top of older layers or of the tree in the file. The
+// zero Layer is empty. Keys are grouped into tables by their first byte, so it works best with few
+// different first bytes.
 //
-// Apply makes a new state with each batch, and readers keep old ones for as long as they like.
-// Copying anything for that would cost more than the batch. So a Layer is only an address watermark
-// in a memory that all its copies share, and that keeps every change. Set adds to the memory and
-// moves this copy's watermark on. The other copies stay as they are, and may be read meanwhile
-// without a lock.
+// A keyspace gets a new state with each batch of commands that it applies, and readers keep old
+// states for as long as they like. Copying a layer's content for that would cost more than the
+// batch. So all copies of a Layer share one memory, which keeps every change, each at a higher
+// address than the one before. A Layer itself is only a watermark: it sees the changes below that
+// address. Set adds to the memory and moves this copy's watermark on. The other copies stay as they
+// are, and may be read meanwhile without a lock.
+//
+// In the memory, each key has one item, which leads to all the values that the key has had.
 //
 // One goroutine at a time may call Set, Undo or Trim on any of the copies.
 type Layer struct {
@@ -41,9 +45,9 @@ func (l *Layer) Set(key, value []byte) Undo {
 // be used afterwards.
 func (l *Layer) Undo(u Undo) { l.memory.undo(u.item) }
 
-// Trim detaches l from the changes that were made through a copy of it, if there are any. It does
-// so by copying l's content to new memory, so those changes are freed once the other copies
-// are gone.
+// Trim does nothing if l is the newest of its copies. Otherwise the shared memory has later
+// changes, which l does not see, and Trim moves l's content to a new memory of its own. Those
+// changes are then freed once the other copies are gone.
 func (l *Layer) Trim() {
 	if l.memory != nil && l.watermark != l.memory.next {
 		*l = l.rebuilt()
@@ -61,8 +65,9 @@ func (l Layer) rebuilt() (own Layer) {
 // result reads the same as l.
 func (l Layer) Since(earlier Layer) Layer { return l.AddSince(earlier, Layer{}) }
 
-// AddSince is Since, but adds the changes to the layer later. Apply waits while it runs, so it
-// sorts nothing, and looks up only the keys that may have changed.
+// AddSince is like Since, but adds the changes to the layer later, and returns that layer. The
+// keyspace cannot apply commands while it runs, so it must be quick: it sorts nothing, and looks up
+// only the keys that may have changed.
 func (l Layer) AddSince(earlier, later Layer) Layer {
 	if l == earlier || l.memory == nil {
 		return later
@@ -70,12 +75,13 @@ func (l Layer) AddSince(earlier, later Layer) Layer {
 	m := l.memory
 	for _, t := range m.tablesFrom(nil) {
 		for _, item := range t.items[:t.count.Load()] {
-			// Skip a key whose newest change is one that earlier already has.
+			// If both layers share the memory, skip a key whose newest change lies below earlier's
+			// watermark, because earlier has that change already.
 			if m == earlier.memory && address(atomic.LoadUint32(m.word(item+itemNewest))) < earlier.watermark {
 				continue
 			}
-			// Add the key unless earlier has the same value. nil, a deletion, differs from an
-			// empty value.
+			// set says whether l sees the key at all. If so, add the key unless earlier has the
+			// same value. nil, a deletion, differs from an empty value.
 			value, set := m.valueAt(item, l.watermark)
 			old, found := earlier.get(m.key(item))
 			if set && (!found || (old == nil) != (value == nil) || !bytes.Equal(old, value)) {

@@ -15,17 +15,24 @@ import (
 )
 
 const (
-	// rereadAfter is how long a key from a file is used, so that a new one needs no restart.
+	// rereadAfter is how long an S3 access key from a file is used before the file is read again.
+	// So a new key needs no restart.
 	rereadAfter = time.Minute
-	// maxCredentials bounds the size of that file.
+	// maxCredentials bounds the size of a file of credentials, in bytes.
 	maxCredentials = 64 << 10
 
 	idName, secretName, tokenName = "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"
 )
 
-// assignment matches a line that sets a part of a key, also as sh, cmd and PowerShell do. Its first
-// group is the variable's name, and its second the value, without straight or curly quotes. If the
-// value has no quotes, a comment may follow it after a space.
+// assignment matches a line that sets one of the three variables of a key, in any of these forms:
+//
+//	aws_access_key_id = VALUE
+//	export AWS_ACCESS_KEY_ID='VALUE'
+//	set "AWS_ACCESS_KEY_ID=VALUE"
+//	$env:AWS_ACCESS_KEY_ID="VALUE"
+//
+// Its first group is the variable's name, and its second the value, without straight or curly
+// quotes. If the value has no quotes, a comment may follow it after a space.
 var assignment = regexp.MustCompile(
 	`(?i)^(?:export\s+|set\s+"?|\$env:)?(` + idName + `|` + secretName + `|` + tokenName + `)` +
 		`[\s\pZ]*=[\s\pZ]*["'“”‘’]?([^\s\pZ"'“”‘’#;][^\s\pZ"'“”‘’]*)`,
@@ -51,7 +58,8 @@ func credentialsOf(source string) (*credentials.Credentials, error) {
 	}
 }
 
-// getenv drops the end of the line, which a variable often has if it was filled from a file.
+// getenv returns an environment variable without surrounding white space. A variable that was
+// filled from a file often ends with a newline.
 func getenv(name string) string { return strings.TrimSpace(os.Getenv(name)) }
 
 // keyFile supplies the key in a file.
@@ -75,8 +83,8 @@ func (f *keyFile) RetrieveWithCredContext(*credentials.CredContext) (credentials
 }
 
 // readKey reads a file in the form of ~/.aws/credentials or of a shell's variables. Of several
-// profiles it takes "default". The client has a reader of the first form, but that one runs the
-// programs which such a file names. No error quotes the file.
+// profiles it takes "default". The S3 library can read the first form too, but it would run any
+// program that the file names, so it is not used. No error quotes the file, which holds secrets.
 func readKey(path string) (credentials.Value, error) {
 	text, err := textutil.ReadFile(path, maxCredentials)
 	if err != nil {

@@ -28,26 +28,31 @@ import (
 // or keyspaces behind.
 const cleanUpTimeout = 30 * time.Second
 
-// loadRun is one run of "bench keyspaces" or "bench etcd". A tenant is one keyspace or etcd
-// under load.
+// loadRun is one run of "bench keyspaces" or "bench etcd". A tenant is one keyspace or etcd under
+// load. The tenants are either temporary keyspaces, which the run creates and deletes, or
+// existing ones.
 //
-// The tenants may hold somebody's data, so a run keeps these rules:
+// Existing tenants may hold somebody's data, so a run keeps these rules:
 //   - It writes only below a prefix that it has seen empty.
 //   - It uses only a part of the free quota.
 //   - It compacts an existing tenant only if it is told to.
 //   - However it ends, it removes what it has created, or says what is left.
+//
+// Removing the keys does not remove their history, which takes up quota until the next compaction.
+// The run tells the user so, before and after.
 type loadRun struct {
 	loadPlan
 	sh *shell.Shell
 	// noun is the word for a tenant in messages: "keyspace" or "etcd".
-	noun      string
-	tenants   []*tenant
+	noun    string
+	tenants []*tenant
+	// temporary says that the run creates its own keyspaces.
 	temporary bool
 	meter     serverMeter
 	progress  *progress.Progress
 
 	notes []string
-	// leavesHistory says that the run has begun to write to tenants that exist.
+	// leavesHistory says that the run has begun to write to existing tenants.
 	leavesHistory bool
 	// result is nil until something was measured.
 	result *loadResult
@@ -67,8 +72,8 @@ func (b *loadRun) addNote(format string, args ...any) {
 	b.notes = append(b.notes, fmt.Sprintf(format, args...))
 }
 
-// execute runs work until a signal, prints whatever was measured, and returns the error that
-// decides the exit code.
+// execute runs work until it ends or a signal comes, prints whatever was measured, and returns the
+// error that decides the exit code.
 func (b *loadRun) execute(ctx context.Context, work func(context.Context) error) error {
 	ctx, stop := shell.UntilSignal(ctx)
 	defer stop()
@@ -84,12 +89,15 @@ func (b *loadRun) execute(ctx context.Context, work func(context.Context) error)
 	signal.Notify(brokenPipe, syscall.SIGPIPE)
 	err := work(ctx)
 	signal.Stop(brokenPipe)
-	// A signal must not hide a wrong answer.
+	// After a signal, report the interruption in place of work's error. The exception is a wrong
+	// answer from a server (ErrWrong), which must not be hidden.
 	if ctx.Err() != nil && !errors.Is(err, workload.ErrWrong) {
 		err = exit.OrInterrupted(ctx, ctx.Err())
 	} else {
 		err = b.classifyError(err)
 	}
+	// Say how much history the run has left: as a note of the result, or on its own if there is
+	// no result.
 	if b.leavesHistory && b.result != nil {
 		b.addNote("%s", b.historyNote())
 	} else if b.leavesHistory {
@@ -158,6 +166,7 @@ func (b *loadRun) measure(ctx context.Context) error {
 	ownCPU := ownProcessorTime()
 	measured, stopped := b.runPhase(ctx, load, "measuring", b.duration)
 	ownCPU = ownProcessorTime() - ownCPU
+	// Even after a signal, read the servers' metrics, so that the result covers what was measured.
 	b.meter.read(context.WithoutCancel(ctx))
 	b.result = b.summarize(measured, ownCPU)
 	b.withProgress(func() string { return "checking keys and events" }, func() {
@@ -192,8 +201,9 @@ func (b *loadRun) newLoad() (*workload.Load, error) {
 			// 1, because 0 means no limit.
 			tenants[i].MaxGrowth = max(t.free/2/sharing[t.clusterID], 1)
 		}
-		// Separate etcds can have the same cluster id, so this is not refused. But two tenants in
-		// one etcd would overwrite each other's keys, so give each its own prefix.
+		// Tenants with the same cluster id are not refused, because separate etcds can have the
+		// same id. But two tenants in one etcd would overwrite each other's keys, so give each its
+		// own prefix.
 		if sharing[t.clusterID] > 1 {
 			tenants[i].Subprefix = fmt.Sprintf("%d/", i+1)
 		}
@@ -204,6 +214,7 @@ func (b *loadRun) newLoad() (*workload.Load, error) {
 	return workload.New(b.Config, tenants)
 }
 
+// runPhase plays the load for the duration d, and shows its progress under the name step.
 func (b *loadRun) runPhase(
 	ctx context.Context,
 	load *workload.Load,
@@ -250,8 +261,9 @@ func (b *loadRun) cleanUp(ctx context.Context, step string, remove func(context.
 	var consecutiveFailures atomic.Int64
 	// One failure does not stop the cleanup of the other tenants.
 	_ = b.forTenants(ctx, step, func(ctx context.Context, t *tenant) error {
-		// Give up if many keyspaces fail in a row. The cluster is probably gone, and a timeout for
-		// each of a thousand tenants would take a quarter of an hour.
+		// Skip a tenant that has nothing to remove. Also give up if many keyspaces fail in a row.
+		// They are all in one cluster, which is then probably gone, and a timeout for each of a
+		// thousand tenants would take a quarter of an hour.
 		if !t.needsCleanup || b.noun == "keyspace" && consecutiveFailures.Load() >= connect.MaxParallel {
 			return nil
 		}

@@ -23,19 +23,27 @@ import (
 	"google.golang.org/grpc"
 )
 
-// keyspaceDomain follows the name of the keyspace in the TLS server name and in :authority. A node
-// chooses the keyspace by the first label. The name is never looked up, because the node is dialled
-// by its address.
+// keyspaceDomain is appended to a keyspace's name, which gives a host name such as
+// shop.keyspace.invalid. That is sent as the TLS server name and as :authority, and a node chooses
+// the keyspace by its first label. The name is never looked up, because the node is dialled by its
+// address.
 const keyspaceDomain = ".keyspace.invalid"
 
 // maxCABundleBytes is large enough for the bundle of a system's public CAs.
 const maxCABundleBytes = 4 << 20
 
 // Nodes are the etcd ports of a cluster's nodes, and the certificates with which they are reached.
+//
+// A node has two ports for clients: a UDP port for flotilla's own protocol, and a TCP port for
+// etcd's API. The flag --endpoints normally lists the UDP addresses, and --etcd-endpoints the etcd
+// ports. But users of etcdctl write URLs of etcd ports in --endpoints, so that is accepted too
+// (readPorts). Each setting may come from the command line, an environment variable or a file.
+//
+// A command calls ReadNodes, then LoadCertificates if NeedTLS says so, and then Endpoints.
 type Nodes struct {
 	ports []port
-	// Credentials is nil until LoadCertificates is called. OnlyKeyspace is set if they are for that
-	// keyspace alone.
+	// Credentials is nil until LoadCertificates is called. If the credentials are valid for only
+	// one keyspace, OnlyKeyspace is its name.
 	Credentials  *pki.Credentials
 	OnlyKeyspace string
 	etcdCAs      *x509.CertPool // nil without --etcd-ca
@@ -49,8 +57,9 @@ type port struct {
 	etcdctlStyle bool
 }
 
-// ReadNodes reads EndpointFlags. If they name no node, it takes those of a running dev. Errors in
-// any settings so far are reported first.
+// ReadNodes reads the settings of EndpointFlags. If they name no node, it takes the nodes of a
+// running "flotilla dev". If s has recorded an invalid setting, even an earlier one, that is
+// the error.
 func ReadNodes(s *cmdline.Settings) (*Nodes, error) {
 	ports := readPorts(s)
 	err := s.Err()
@@ -78,8 +87,8 @@ func (n *Nodes) Endpoints(keyspace string, options ...grpc.DialOption) (all []*E
 	return all
 }
 
-// hasURLs reports whether --endpoints is written as for etcdctl. A node's UDP address has no
-// scheme, so those are etcd ports.
+// hasURLs reports whether --endpoints holds URLs, as for etcdctl. A node's UDP address is written
+// without a scheme, so URLs must be etcd ports.
 func hasURLs(s *cmdline.Settings) bool { return strings.Contains(s.Text("endpoints"), "://") }
 
 // namingHost returns the first host name among the URLs in --endpoints, or "". With etcdctl, the
@@ -172,8 +181,8 @@ func (n *Nodes) LoadCertificates(dir, caFile, keyspace string) (err error) {
 		return err
 	}
 
-	// A node routes a keyspace's certificate to that keyspace whatever name is dialled, so it would
-	// not refuse another --keyspace.
+	// Refuse here if --keyspace differs from the keyspace of the certificate. The node would not
+	// refuse: it serves the certificate's keyspace whatever name is dialled.
 	if own := n.Credentials.Rights.Keyspace; own != "" {
 		if keyspace != "" && keyspace != own {
 			err := fmt.Errorf("the certificate in %s is for keyspace %s, not for %s", dir, own, keyspace)

@@ -15,7 +15,8 @@ type Backup struct {
 	// Endpoint is the URL of the S3 server, and Region its region. Either may be empty.
 	Endpoint string `max:"text" json:"endpoint,omitzero"`
 	Region   string `max:"text" json:"region,omitzero"`
-	// Credentials is the path of a file at each node, the word "metadata", or empty for each node's
+	// Credentials says where the nodes get their credentials for S3. It is the path of a file at
+	// each node, the word "metadata" for the cloud's metadata service, or empty for each node's
 	// environment.
 	Credentials string `max:"text" json:"credentials,omitzero"`
 	// Recipients are the age public keys to which the backup is encrypted. If there are none, it is
@@ -58,8 +59,8 @@ func (s *View) Backup() Backup {
 	return Backup{}
 }
 
-// SetBackup replaces View.Backup. It is refused before View.Upgraded is set, and must not be
-// proposed before then.
+// SetBackup replaces View.Backup. It is refused until the cluster has reached upgrade level 3
+// (View.Upgraded), and must not be proposed before then.
 type SetBackup struct{ Backup Backup }
 
 // Append implements Change.

@@ -25,7 +25,7 @@ type Receiver struct {
 	g                    *group
 	header               Header
 	part, checkpointFile File
-	written              uint64 // of the body: where the next chunk goes
+	written              uint64 // the offset in the body at which the next chunk goes
 	widened              uint64 // the minimum window, 0 before Widen
 }
 
@@ -59,10 +59,13 @@ func (r *Receiver) Durable() uint64 {
 	return 0
 }
 
-// Chunk verifies and writes the next chunk. After each Window it syncs the part and advances the
-// checkpoint. Errors: *CorruptError for the first corrupt transfer of the snapshot,
-// *QuarantinedError for the second; ErrTakenOver; *fileutil.LowSpaceError; file system errors. Call
-// Close after an error. Earlier chunks are kept, except after a quarantine or a failed sync.
+// Chunk verifies and writes the next chunk. record is the chunk as it was sent: ChunkLead bytes of
+// framing, and then the data. After each Window, Chunk syncs the part and advances the checkpoint.
+//
+// Errors: *CorruptError for the first corrupt transfer of the snapshot, and *QuarantinedError for
+// the second, after which the snapshot is refused for a while; ErrTakenOver;
+// *fileutil.LowSpaceError; file system errors. Call Close after an error. Earlier chunks are kept,
+// except after a quarantine or a failed sync.
 func (r *Receiver) Chunk(record []byte) error {
 	return r.do("chunk", func(st *staging) error {
 		if r.written == r.header.BodyLength {
@@ -75,6 +78,7 @@ func (r *Receiver) Chunk(record []byte) error {
 			return r.recordCorruption(err)
 		}
 
+		// header.at converts an offset in the body to an offset in the file.
 		if _, err := r.part.WriteAt(record, r.header.at(r.written)); err != nil {
 			return err
 		}
@@ -134,8 +138,8 @@ func (r *Receiver) FinishPaced(trailer []byte, onRead func(bytes int)) (Header, 
 		return Header{}, err
 	}
 
-	// Verifying takes long, so it runs without the group's lock. A session that takes over
-	// meanwhile wins.
+	// Verifying takes long, so it runs without the group's lock. If another session takes over
+	// meanwhile, do returns ErrTakenOver below.
 	verifyErr := verify(pacedReader{from: fromDisk(part, &r.header), onRead: onRead}, &r.header)
 	err = r.do("install", func(st *staging) error {
 		if verifyErr != nil {
@@ -209,7 +213,8 @@ func (r *Receiver) fail(st *staging, verifyErr error) error {
 	return errors.Join(err, r.s.unstage(r.g))
 }
 
-// recordCorruption counts a corruption against the snapshot. The second one deletes the part.
+// recordCorruption counts a corrupt transfer of the snapshot, and returns the error for the caller.
+// The second one in a row quarantines the snapshot, and deletes the part.
 func (r *Receiver) recordCorruption(cause error) error {
 	if r.g.addCorruption(&r.header, cause) <= corruptionsAllowed {
 		return cause

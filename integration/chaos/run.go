@@ -57,8 +57,24 @@ var errRejected = errors.New("rejected")
 // finishTimeout bounds the reading back, and the checks of the last histories.
 const finishTimeout = 3 * time.Minute
 
-// run is the state of one chaos run. One goroutine takes the steps of the schedule, and starts a
-// goroutine for each fault of a step. Fields without a lock of their own change only between steps.
+// run is the state of one chaos run. This program, the driver, starts a cluster of real processes
+// and a load of clients. It then takes the steps of a schedule. Each step injects some faults, and
+// waits for the cluster to heal. At the end the load reads everything back, and the recorded
+// histories are judged.
+//
+// Besides the load, the driver has clients of its own:
+//
+//   - tenants creates and deletes keyspaces during the faults.
+//   - churn keeps the nodes' storage busy.
+//   - bulk writes one large keyspace.
+//   - recording writes a keyspace against which restores from the backup are compared.
+//   - standby follows a keyspace at a second site, and takes over from it.
+//
+// exits tracks which exits of nodes the faults explain, and observer what the driver knows of the
+// running cluster. sizes and record collect figures for the report.
+//
+// One goroutine takes the steps, and starts a goroutine for each fault of a step. Fields without a
+// lock of their own change only between steps.
 type run struct {
 	options
 	dir         string
@@ -93,7 +109,7 @@ type run struct {
 	record    record
 	// background has the goroutines that last until the run's context ends.
 	background sync.WaitGroup
-	// surveys counts the surveys, so that the nodes can take turns.
+	// surveys counts the requests for the cluster's status, so that the nodes can be asked in turn.
 	surveys atomic.Int64
 	// logsRead is how many bytes of each node's log have been searched for bad news. The key is the
 	// node's host number, which is unique across both sites.
@@ -111,7 +127,8 @@ func newRun(o options, dir string) *run {
 	}
 }
 
-// execute does the whole run, and returns the exit code.
+// execute does the whole run, and returns the exit code. A rejection by any judge cancels the run's
+// context.
 func (r *run) execute(outer context.Context, isolation network.Isolation) (int, error) {
 	ctx, cancel := context.WithCancel(outer)
 	defer cancel()
@@ -204,6 +221,7 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 		}
 	}
 
+	// A run may plant a bug in the nodes, to show that a judge finds it.
 	cfg.Env = r.plantedEnv
 	// The nodes begin with the released version, if one was built for an upgrade.
 	cfg.InitialProgram = cluster.Program{Path: filepath.Join(work, releaseFile), Version: r.from}
@@ -323,8 +341,9 @@ func (r *run) startLoad(ctx context.Context) error {
 	if r.rate == 0 && r.oldVersion() != "0.1" {
 		cfg.Workloads = []load.Workload{load.Steady}
 	}
-	// Faults other than those of processes and the network act on files and keyspaces. The churn
-	// writer and the tenants supply those.
+	// Faults other than those of processes and the network need files and keyspaces to act on. The
+	// driver's own clients supply those, so they run even with --rate 0. They need the present
+	// version of flotilla on all nodes.
 	needsFiles := slices.ContainsFunc(r.Kinds, func(k schedule.Kind) bool {
 		return k.Family() != "process" && k.Family() != "network"
 	})
@@ -373,10 +392,13 @@ func loadNodes(site *cluster.Cluster) func() []load.Node {
 	}
 }
 
-// sample records a request of the load for the report. An operation counts toward the gaps in
-// service only if it has a Group, and only the writes of the steady writers get one. The other
-// clients make pauses of their own, and the gaps of the tenant that moves between the sites depend
-// on when the driver moves it.
+// sample records a request of the load for the report.
+//
+// The report shows the gaps in service of each group, and counts an operation towards them only if
+// it has a Group. Only the writes of the steady writers get one, because those clients never pause.
+// The other clients make pauses of their own, which would look like gaps. The writer of the tenant
+// that moves between the sites (load.Moving) is left out too, because its gaps depend on when the
+// driver moves it. The observer is told of its writes nonetheless.
 func (r *run) sample(s load.Sample) {
 	op := report.Op{
 		Start:  s.Begin.Sub(r.began),

@@ -8,6 +8,14 @@ import (
 
 // link is the network between two hosts. Each direction can be cut. It carries at most one
 // connection.
+//
+// The connection does not follow a fault immediately, because real hosts take time to notice. So
+// usable says whether a connection can be open now, and up says whether the hosts believe that it
+// is. After each change, review schedules connect, which later brings up in line with usable and
+// tells both engines.
+//
+// forwards are the requests that one host has forwarded to the other, and transfers are the
+// snapshots under way. Both end with the connection.
 type link struct {
 	a, b *host   // a has the lower id
 	cut  [2]bool // from a to b, from b to a
@@ -47,6 +55,8 @@ func (l *link) usable(halfOpen bool) bool {
 	a, b := l.a, l.b
 	known := a.accepts(b.id, b.catalog.Identity.Generation, b.catalog.Registration(a.id)) &&
 		b.accepts(a.id, a.catalog.Identity.Generation, a.catalog.Registration(b.id))
+		// The sabotage blindGeneration is a planted bug, with which hosts accept any data
+		// directory.
 	return a.up && b.up && !a.paused() && !b.paused() && !cut && (known || a.s.plan.sabotage == blindGeneration)
 }
 
@@ -123,7 +133,8 @@ func (s *Sim) disconnect(l *link, why wire.PeerEvent) {
 	s.review(l)
 }
 
-// peer delivers a peer event to both ends of a link.
+// peer tells the engines at both ends of a link that the other end is up or down. runIn skips a
+// host that is down, and waits for one that is paused.
 func (s *Sim) peer(l *link, what wire.PeerEvent) {
 	for _, h := range [...]*host{l.a, l.b} {
 		h.runIn(h.incarnation, func() { h.engine().HandlePeer(l.other(h).id, what) })

@@ -9,8 +9,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// administerManaged draws a command that drains or reactivates a node. During a loss or healing it
-// only reactivates.
+// administerManaged draws a command that drains or reactivates a node. If it finds neither to do,
+// it returns a command that sets node 1 active.
+//
+// This file has the random actions of an operator, in a run whose groups are placed by stewards.
+// chance(rng, n) is true n times in a thousand.
+//
+// The simulation also has a node lose its data now and then, and s.loss.active is set meanwhile.
+// The cluster must survive that, so the operator takes no nodes or replicas away during a loss.
+// Each action that may take some away notes its time in s.loss.lastShrink, and no loss happens soon
+// after. No node is drained either once the faults have ended and the cluster must heal
+// (s.heal.begun).
 func (s *Sim) administerManaged() []byte {
 	view := s.newestCatalog()
 	active := nodesIn(view, catalog.NodeActive)
@@ -52,6 +61,10 @@ func (s *Sim) removeNode() {
 }
 
 // makeOrDelete creates or deletes a spare group, or deletes an import, finished or not.
+//
+// The ids up to s.plan.Groups belong to the groups that exist for the whole run. The next
+// s.plan.Spare ids are for the spare groups, which come and go. The s.plan.Imported ids after those
+// are for groups that are created by an import.
 func (s *Sim) makeOrDelete() {
 	member := s.randomReadyMember()
 	if member == nil {
@@ -73,7 +86,7 @@ func (s *Sim) makeOrDelete() {
 		c = catalog.DeleteGroup{ID: g}
 	case int(g) > s.plan.Groups+s.plan.Spare && !importing: // only imports get these ids
 		return
-	case len(voters) > 0: // also for a deleted or reserved id, which must be refused
+	case len(voters) > 0: // even with a deleted or reserved id, to see it refused
 		c = catalog.CreateGroup{ID: g, Voters: voters}
 	default:
 		return
@@ -86,8 +99,8 @@ func (s *Sim) makeOrDelete() {
 	})
 }
 
-// placeRandomly places a group on random nodes. If the number of voters is wrong, the planner
-// corrects it.
+// placeRandomly places a group on random nodes. The number of voters is random too, and the
+// product's planner must then correct it.
 func (s *Sim) placeRandomly() {
 	member := s.randomReadyMember()
 	if member == nil || s.loss.active {

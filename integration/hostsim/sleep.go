@@ -25,8 +25,10 @@ type sleepWatch struct {
 	unsupported []int // by group: consecutive samples without support
 }
 
-// drawSleep makes the idle phases nearly silent in half of the runs. Otherwise clients' requests
-// would wake the groups, and hide a bug that keeps a group from waking up automatically.
+// drawSleep draws the plan's parameters that concern sleep. In half of the runs it makes the idle
+// phases nearly silent, by lengthening the clients' pauses (ThinkIdle). Otherwise their requests
+// would wake the groups, and hide a bug that keeps a group from waking up automatically. In 8 % of
+// the runs, one node sends no beacons, like a node of an older version.
 func (p *Plan) drawSleep(r *rand.Rand) {
 	if chance(r, 500) {
 		p.ThinkIdle *= 6
@@ -44,6 +46,8 @@ func (s *Sim) watchSleepers(h *host) {
 		return
 	}
 
+	// limit counts election timeouts. It allows for a late frame, of up to LateMax, in each
+	// direction.
 	limit := unsupportedTimeouts + int(2*s.plan.LateMax/s.plan.Election)
 	for g := wire.GroupID(1); g < s.plan.groups(); g++ {
 		st, here := h.engine().GroupStatus(g)
@@ -100,7 +104,9 @@ func (h *host) votesAsleep(m *wire.Message) error {
 	return nil
 }
 
-// awakeMember names a member of a healed group that does not sleep, "" if there is none.
+// awakeMember names a replica that is awake although its group should sleep, or returns "". It is
+// called once the cluster has healed. A group is not expected to sleep if one of its members sends
+// no beacons, or if a removed voter keeps waking it.
 func (s *Sim) awakeMember() string {
 	for g := wire.GroupID(1); g < s.plan.groups(); g++ {
 		members := s.memberships[g].Members()
@@ -125,8 +131,9 @@ func (s *Sim) hasUnawareRemovedVoter(g wire.GroupID) bool {
 	})
 }
 
-// quarantineSleeper sometimes takes a sleeping replica out of service, as a scrub does. Its node
-// keeps sending beacons, so the peers cannot tell from those.
+// quarantineSleeper sometimes takes a sleeping replica out of service, as a scrub does after
+// finding damage. This is a hard case for the replica's peers, because its node keeps sending
+// beacons as if all were well.
 func (s *Sim) quarantineSleeper(h *host, st *multiraft.GroupStatus) {
 	perMille := 1
 	if st.Role == raft.Leader {

@@ -16,7 +16,7 @@ import (
 
 var secretKind = Kind{APIVersion: "v1", Name: "Secret"}
 
-// The keys of a certificate's Secret are these and pki.CAFile, as cert-manager writes them.
+// A certificate's Secret has three keys, as cert-manager writes them: these two, and pki.CAFile.
 const (
 	certKey    = "tls.crt"
 	privateKey = "tls.key"
@@ -26,6 +26,14 @@ const (
 type files map[string][]byte
 
 // certificate describes a certificate that the release needs, and names the Secret that holds it.
+//
+// A release is one installation of the Helm chart. It needs a certificate for each node, and
+// several for clients, such as the administrator. An issuer puts each into a Kubernetes Secret,
+// perhaps only after a delay. This file describes the certificates, waits for them, and checks what
+// the Secrets hold.
+//
+// A pod is identified by its ordinal, its number in the StatefulSet. The roster maps each ordinal
+// to a node id.
 type certificate struct {
 	secret string
 	name   pki.Name
@@ -35,14 +43,16 @@ type certificate struct {
 
 // issuer fills the Secrets of certificates. One goroutine calls it.
 type issuer interface {
-	// ensure makes sure that the Secret has such a certificate, now or soon.
+	// ensure makes sure that the Secret will have a matching certificate. It may return before the
+	// Secret has it.
 	ensure(context.Context, certificate) error
 	// remove deletes the Secret, if it is there, and whatever would make it again.
 	remove(context.Context, certificate) error
 }
 
-// openIssuer returns the release's issuer: cert-manager, or else its own CA. It creates a CA only
-// for a fresh release, because existing nodes would not trust a new one.
+// openIssuer returns the release's issuer: cert-manager, or else the release's own CA. It creates a
+// CA only if the release is fresh, which means that it has no nodes yet. Existing nodes would not
+// trust a new CA.
 func (r *Release) openIssuer(ctx context.Context, fresh bool) (issuer, error) {
 	if r.Issuer.Name != "" {
 		return certManager{r}, nil
@@ -84,8 +94,8 @@ func (r *Release) nodeSecret(ordinal int) string {
 	return fmt.Sprintf("%s-node-%d", r.Name, ordinal)
 }
 
-// nodeCertificate returns the certificate that a pod has now, or nil if its Secret is missing or
-// holds none of a node.
+// nodeCertificate returns the certificate that a pod has now, with the name in it. It returns nil
+// if the pod's Secret is missing or holds no node's certificate.
 func (r *Release) nodeCertificate(ctx context.Context, ordinal int) (*x509.Certificate, pki.Name, error) {
 	data, err := r.readSecret(ctx, r.nodeSecret(ordinal))
 	if err != nil && !errors.Is(err, ErrNotFound) {
@@ -215,8 +225,8 @@ func keyPairIn(data files) (tls.Certificate, bool) {
 }
 
 // inDirectory runs do on a temporary directory with the given files, and returns the files that it
-// has afterwards. Package pki reads and writes only directories. The chart keeps the temporary ones
-// in memory.
+// has afterwards. It is needed because package pki reads and writes only directories. The chart
+// puts temporary directories on a volume in memory, so private keys reach no disk.
 func inDirectory(given files, do func(dir string) error) (after files, err error) {
 	dir, err := os.MkdirTemp("", "flotilla-secret-")
 	if err != nil {

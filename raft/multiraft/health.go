@@ -22,7 +22,8 @@ func (e *Engine) sinceTick(tick int64) time.Duration {
 	return time.Duration(e.ticks.Load()-tick) * e.cfg.Heartbeat
 }
 
-// hangs returns an error if the write in progress has taken longer than limit.
+// hangs returns an error if the write in progress has taken longer than limit. inStore says that a
+// write is in progress, and entered is the tick at which it began.
 func (l *logWriter) hangs(limit time.Duration) error {
 	if !l.inStore.Load() {
 		return nil
@@ -34,7 +35,8 @@ func (l *logWriter) hangs(limit time.Duration) error {
 }
 
 // Alive returns nil while the workers and the log writer respond, and otherwise says which does
-// not. Peers have no part in it, and a full disk does respond.
+// not. The result does not depend on peers. A full disk does not make it fail either, because such
+// a disk answers promptly, with an error.
 func (e *Engine) Alive() error {
 	if err := e.Err(); err != nil {
 		return err

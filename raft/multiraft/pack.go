@@ -16,11 +16,13 @@ const packVersion = 1
 // written, so that the limit for writing may rise while nodes of two versions run together.
 const maxUnpackedCommands = 1 << 16
 
-// packOverhead bounds what packing adds to one command.
+// packOverhead bounds the bytes that packing adds to one command, which are the header with
+// its length.
 const packOverhead = 5
 
 // batchOf returns how many of props go into the next entry, at least one. Commands are packed up to
-// the limits. A membership change or a barrier gets an entry of its own.
+// the limits. A membership change gets an entry of its own, and so does a barrier (p.empty), which
+// is an entry without content.
 func batchOf(props []*proposal) int {
 	size := 0
 	for n, p := range props {
@@ -65,7 +67,7 @@ func appendCommand(dst, data []byte) []byte {
 }
 
 // AppendCommands appends the commands that a state machine gets from e to dst. Only data entries
-// have any. The commands share their memory with e.
+// have any, and the entry that closes a group has none. The commands share their memory with e.
 func AppendCommands(dst []Command, e *wire.Entry) ([]Command, error) {
 	if e.Kind != wire.EntryData || isClosing(e) {
 		return dst, nil

@@ -9,15 +9,25 @@ import (
 	"flotilla/raft/wire"
 )
 
-// One node, the coordinator, does the work that concerns the whole folder: it saves the catalog,
-// sorts the packs and audits. That is the leader of group 0. While there is none, the node with the
-// lowest id acts as coordinator. Otherwise the packs would pile up, and every restore and every
+// The cluster's backup lies in one folder of the bucket. The nodes upload packs there, which are
+// objects with the recent data of many keyspaces. One node, the coordinator, does the work that
+// concerns the whole folder:
+//
+//   - It saves the catalog.
+//   - It sorts the packs, which moves their data into a folder for each keyspace.
+//   - It audits, which is to look for objects that the bucket has lost.
+//   - It applies the retention, which deletes old data.
+//
+// The coordinator is the leader of group 0. While there is none, the node with the lowest id stands
+// in as the "acting" coordinator. Otherwise the packs would pile up, and every restore and every
 // cold start reads the index of each.
 //
-// A partition can give each side a coordinator, which costs only requests. An acting coordinator
-// never applies the retention, because it cannot know that its settings are the newest.
+// A partition can give each side a coordinator. That does no harm except for extra requests. An
+// acting coordinator never applies the retention, because it cannot know that its settings are
+// the newest.
 
-// isCoordinator reports whether this node is the coordinator. An isolated node never acts as one.
+// isCoordinator reports whether this node is the coordinator, or acts as one. A node that reaches
+// no other never acts as one.
 func (s *Shipper) isCoordinator() bool {
 	if s.leads(wire.MetadataGroup) {
 		return true
@@ -33,14 +43,16 @@ func (s *Shipper) catalogHasLeader() bool {
 	return slices.Contains(s.host.Reached(), meta.Leader)
 }
 
-// mayApplyRetention reports whether this node may apply the retention.
+// mayApplyRetention reports whether this node may apply the retention. It must lead group 0. If
+// group 0 was ever recovered from a lost quorum, the folder must also be known to agree with that
+// recovery (isReconciled).
 func (s *Shipper) mayApplyRetention() bool {
 	return s.leads(wire.MetadataGroup) && s.isReconciled(s.host.View())
 }
 
 // maySaveCatalog reports whether the coordinator may save its catalog. An acting coordinator does
-// so only if its catalog is newer than the one in the folder, or if an audit has found that one
-// missing.
+// so only if it has applied more than the catalog in the folder has (at.Index), or if an audit has
+// found that catalog missing (Baseless).
 func (s *Shipper) maySaveCatalog(view *catalog.View) bool {
 	meta, _ := s.host.Replica(wire.MetadataGroup)
 	at, _, _ := s.tracker.position(wire.MetadataGroup)
@@ -50,8 +62,9 @@ func (s *Shipper) maySaveCatalog(view *catalog.View) bool {
 		(s.leads(wire.MetadataGroup) || meta.Applied > at.Index || s.audits.of(wire.MetadataGroup).Baseless)
 }
 
-// sortIfOverdue sorts the packs if the acting coordinator has not, because it runs an older version
-// or cannot reach the bucket. A node waits one more interval for each node with a lower id.
+// sortIfOverdue sorts the packs in place of an acting coordinator that fails to, because it runs an
+// older version or cannot reach the bucket. The age of the oldest pack shows that. The node with
+// the second lowest id steps in after one sortInterval, the third after two, and so on.
 func (s *Shipper) sortIfOverdue(settings catalog.Backup) {
 	rank := slices.Index(s.host.Reached(), s.host.NodeID())
 	if settings.IsZero() || rank == 0 || s.catalogHasLeader() || !s.ownsFolder() {

@@ -17,7 +17,8 @@ import (
 
 // This file has the transactions and watches on which locks and elections are built.
 
-// lockQueueBytes bounds the events that wait for one lock or observer.
+// lockQueueBytes bounds the events that are queued for one caller that waits for a lock, or that
+// observes an election.
 const lockQueueBytes = 16 << 10
 
 func putOp(key, value []byte, lease int64) *pb.RequestOp {
@@ -69,8 +70,12 @@ func (c *call) transactTagged(tag []byte, t *pb.TxnRequest) (txnResult, error) {
 }
 
 // watchUntil passes the events of a watch to handle, until handle reports done or fails. r.Start
-// must directly follow a revision that the caller has read. If the events are compacted, watchUntil
-// returns nil too, so the caller must read the keys again.
+// must directly follow a revision that the caller has read. If the events are compacted, the watch
+// is canceled and watchUntil returns nil too, so the caller must read the keys again.
+//
+// The keyspace's feed hands each new event to the watch's stream, which queues it and signals
+// woken. The loop below empties that queue. A watch that starts in the past, or whose queue has
+// overflowed, is "behind". It then gets its events from the history, through feed.CatchUp.
 func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, err error)) error {
 	feed, err := retry(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (*keyspaces.Feed, error) {
 		return c.server.node.Feed(ctx, c.keyspace.id)
@@ -83,8 +88,10 @@ func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, 
 	woken, done := make(chan struct{}, 1), false
 	queue := c.openQueue(feed, lockQueueBytes, func() { syncutil.Notify(woken) })
 	defer queue.reservation.Close()
+	// Also wake the loop if the feed fails, which ends feed.Life.
 	defer context.AfterFunc(feed.Life(), func() { syncutil.Notify(woken) })()
 
+	// The stream is changed only inside feed.Do, which excludes the feed's own work.
 	feed.Do(func(*watch.Hub) { queue.stream.Create(r, watch.Position{Revision: r.Start - 1}) })
 	defer feed.Do(func(*watch.Hub) { queue.stream.Close() })
 	handleAll := func(responses []watch.Response) (err error) {
@@ -108,7 +115,8 @@ func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, 
 			return err
 		}
 		if behind {
-			// Any error other than a panic means that c.ctx has ended, which ends the loop.
+			// CatchUp fails after a panic, which guard.Aborted recognizes. Any other error means
+			// that c.ctx has ended, and the loop then ends too.
 			if err := feed.CatchUp(c.ctx, queue.stream, from); guard.Aborted(err) {
 				return err
 			}

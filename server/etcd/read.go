@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// maxScans bounds a keyspace's reads of many keys. It leaves half of the machine's concurrent
-	// queries to reads of one key.
+	// maxScans bounds a keyspace's concurrent reads of many keys. It is half of the queries that
+	// the machine runs at once, so the other half is left for reads of one key.
 	maxScans = 16
 	// scanTimeout is the extra time of a query that may read a whole keyspace.
 	scanTimeout = 2 * time.Minute
@@ -28,10 +28,15 @@ func (c *call) read(query []byte, stale bool, extra time.Duration) ([]byte, erro
 	return c.query(lane, query, stale, extra)
 }
 
-// query is read in a given lane. A lane is a queue for one kind of a keyspace's work, which keeps
-// that work within the keyspace's share of the processors.
+// query is like read, but runs in the given lane. A lane is a queue for one kind of a keyspace's
+// work, which keeps that work within the keyspace's share of the processors. withoutCaller is the
+// query before the caller's identity is added, by which the keyspace checks the rights.
+//
+// c.stopwatch attributes the call's time to phases, for the diagnosis of slow requests.
 func (c *call) query(lane *fair.Lane, withoutCaller []byte, stale bool, extra time.Duration) ([]byte, error) {
 	query := c.withCaller(withoutCaller)
+	// A serializable read needs no leader, but the client has asked for an error at a node that
+	// knows none.
 	if stale && c.needsLeader {
 		c.stopwatch.Enter(diagnose.Quorum)
 		if err := c.server.checkLeader(c.ctx, c.keyspace); err != nil {
@@ -44,6 +49,7 @@ func (c *call) query(lane *fair.Lane, withoutCaller []byte, stale bool, extra ti
 		if stale {
 			return c.queryInLane(ctx, lane, query, c.readSerializable)
 		}
+		// If the keyspace follows a source, readBehindSource first waits until it has caught up.
 		return c.readBehindSource(ctx, query, func(query []byte) ([]byte, error) {
 			return c.queryInLane(ctx, lane, query, c.readLatest)
 		})
@@ -78,8 +84,11 @@ func (c *call) queryInLane(
 	})
 }
 
-// scan is read for a query that may visit many keys. Its response counts as a list, so a slow
-// download delays only further lists.
+// scan is like read, for a query that may visit many keys. Such a query is also called a list.
+//
+// A call waits while too many bytes of earlier responses are unread by their clients. The responses
+// to lists are counted separately (c.isScan), so the slow download of a large list delays only
+// further lists.
 func (c *call) scan(query []byte, stale bool) ([]byte, error) {
 	c.isScan.Store(true)
 	if err := c.awaitReaders(c.unreadLists()); err != nil {
@@ -93,8 +102,9 @@ func (c *call) scan(query []byte, stale bool) ([]byte, error) {
 	return c.query(&c.keyspace.tenant.Share.Lists, query, stale, scanTimeout)
 }
 
-// readLatest is a linearizable read. A replica whose node is stuck in an old epoch (stranded.go)
-// can still answer if it has missed no write, so it gets a short try.
+// readLatest is a linearizable read. A node is "stranded" if it is stuck in an old epoch
+// (stranded.go). Its replica can still answer if it has missed no write, so it gets a short try. If
+// that fails, the caller is told why the node is stranded.
 func (c *call) readLatest(ctx context.Context, query []byte) ([]byte, error) {
 	if c.stranded() {
 		var cancel context.CancelFunc

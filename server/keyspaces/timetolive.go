@@ -20,6 +20,10 @@ type leaseRequest struct {
 // TimeToLive returns the time that a lease has left, by the clock of its keyspace's leader. ttl is
 // the time for which the lease was granted. The result is 0 for a lease that is due or gone. Errors
 // are *flotilla.Error.
+//
+// The leader keeps the deadlines of leases in a queue in memory, which usually has the answer. If
+// it does not, the machine says whether the lease exists, and the time is estimated. A lease's time
+// does not run while its keyspace is being imported, or follows a source.
 func (n *Node) TimeToLive(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -27,6 +31,7 @@ func (n *Node) TimeToLive(
 	ttl time.Duration,
 ) (time.Duration, error) {
 	request := leaseRequest{g, lease}
+	// Try this node first, and ask the leader if this node does not lead.
 	left, err := n.leases.serveTimeToLive(ctx, 0, request)
 	if flotilla.CodeOf(err) == flotilla.CodeNotLeader {
 		left, err = timeToLiveService.CallMember(ctx, n.host.Group(g), request)
@@ -45,7 +50,7 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 	if leader, _ := l.updateLeader(g); leader != l.node.host.NodeID() {
 		return nil, &flotilla.Error{Code: flotilla.CodeNotLeader, Group: g, Leader: leader}
 	}
-	if l.node.follows(g) { // the time runs at the source
+	if l.node.follows(g) { // the source keeps the time of the leases
 		return nil, nil
 	}
 
@@ -58,12 +63,13 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 		return new(uint64(left)), nil
 	}
 
-	// The queue of deadlines cannot answer: the lease has just ended, its time does not run yet, or
-	// the queue is full or has not heard of it yet. Ask the machine whether the lease exists.
+	// The queue of deadlines cannot answer. The lease has just ended, or its time does not run yet,
+	// or it is not in the queue because it is new or the queue is full. Ask the machine whether the
+	// lease exists.
 	query := mvccwire.Request(mvccwire.OpLeaseInfo, mvccwire.AppendInt(nil, etcdfield.LeaseTimeToLiveRequestID, lease))
 	// A fenced keyspace has handed its writes over to another, and refuses ordinary queries.
-	// Inspect lets this query pass. That is safe, because only the calls of a link get this far in
-	// such a keyspace.
+	// Inspect marks this query so that it passes. That lets no client around the fence: in a fenced
+	// keyspace, only the calls of a keyspace that follows it get this far.
 	reply, err := l.node.host.Group(g).Query(ctx, linkwire.Inspect(query))
 	if err != nil {
 		return nil, err
@@ -86,6 +92,7 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 
 // estimate returns the time that a lease outside the queue has left, or nil if that is not known.
 func (l *leases) estimate(g flotilla.GroupID, lease int64) *uint64 {
+	// Read the lease from the machine, as a list of one lease that begins at this id.
 	page, err := l.page(g, lease, 1)
 	if err != nil || len(page) == 0 || page[0].ID != lease {
 		return nil

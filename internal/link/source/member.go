@@ -8,11 +8,12 @@ import (
 	"sync"
 )
 
-// member is one endpoint of a source.
+// member is one endpoint of a source, which is the cluster that a keyspace follows.
 //
-// Its connection is replaced when it breaks or the credentials change. Closing a connection would
-// leave the writes on it with an unknown outcome, so a replaced one stays open until its last user
-// has released it. Being current counts as one user.
+// Its connection is replaced when it breaks or the credentials change. Closing the old one
+// immediately would leave the writes on it with an unknown outcome. So each connection has a count
+// of its users, and is closed when that falls to zero. The member itself counts as one user of its
+// current connection.
 type member struct {
 	cluster *cluster
 	index   int32
@@ -21,9 +22,10 @@ type member struct {
 	current *connection // guarded by dialing
 
 	mu    sync.Mutex
-	users map[*connection]int // nil after close
+	users map[*connection]int // the count of each open connection; nil once the member is closed
 }
 
+// view returns a Client that uses only this member.
 func (m *member) view() *Client { return &Client{cluster: m.cluster, members: []*member{m}} }
 
 func (m *member) errorf(kind Kind, format string, args ...any) *Error {
@@ -50,7 +52,7 @@ func (m *member) connect(ctx context.Context) (*connection, error) {
 		if err != nil {
 			return nil, err
 		}
-		// Count the use as the current connection. That fails if the member was closed meanwhile.
+		// Count the member itself as a user. That fails if the member was closed meanwhile.
 		if !m.retain(m.current) {
 			m.current.close()
 		}

@@ -12,14 +12,15 @@ import (
 )
 
 const (
-	// DefaultLimit is how long a node serves without an update of the catalog. It outlasts
-	// elections, restarts and short partitions.
+	// DefaultLimit is how long a node serves without confirming that its catalog is current. It
+	// outlasts elections, restarts and short partitions.
 	DefaultLimit = 5 * time.Minute
-	// probesPerLimit is how many times a node confirms its catalog within the limit. So a node that
-	// is cut off goes on serving for most of the limit.
+	// probesPerLimit is how many probes a node makes within the limit. A probe is one attempt to
+	// confirm the catalog. With the default limit there is one each minute, so a node that is cut
+	// off goes on serving for at least four of the five minutes.
 	probesPerLimit = 5
-	// retryBackoff is the wait after a confirmation has failed. probeTimeout bounds one
-	// confirmation, so that a node soon notices that its peers are back.
+	// retryBackoff is the wait after a probe has failed. probeTimeout bounds one probe, so that a
+	// node soon notices that its peers are back.
 	retryBackoff = 500 * time.Millisecond
 	probeTimeout = 10 * time.Second
 )
@@ -36,8 +37,9 @@ type Contact struct {
 	// were acknowledged before the call.
 	View    func() *catalog.View
 	CatchUp func(context.Context) error
-	// Relax, if set, returns a context under which CatchUp accepts confirmation by any peer. It is
-	// used only if Limit is zero.
+	// Relax, if set, returns a context under which CatchUp also succeeds without a leader of group
+	// 0, by catching up with the peers in reach. It is used only if Limit is zero, so an explicit
+	// Limit is enforced strictly.
 	Relax func(context.Context) context.Context
 	// Provisional, if set, reports whether the node has started without group 0 and not heard from
 	// it since. With a positive Limit it must not serve then, or each restart would grant it the
@@ -46,6 +48,7 @@ type Contact struct {
 	// OnLoss, if set, is called in a goroutine of its own when the limit has passed.
 	OnLoss func()
 
+	// overdue is set while no probe has succeeded within the limit.
 	overdue atomic.Bool
 }
 

@@ -44,9 +44,10 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	}
 
 	return withBackup(ctx, sh, s, func(c connect.Connection, reader *backup.Reader) error {
-		// all are the groups that have had the name, and ids those to purge. Unless --force is set,
-		// those are only the deleted ones. The running cluster says which they are, or without one
-		// (c.Client is nil) the catalog in the backup. left has the present names of the others.
+		// all are the groups that have had the name, and ids are those to purge. With --force,
+		// those are all of them. Otherwise they are only the deleted ones. The running cluster says
+		// which are deleted, and then also gives the present names of the others (left). Without a
+		// cluster (c.Client is nil), the catalog in the backup decides.
 		all, err := reader.Groups(c.BaseCtx, name)
 		ids, left := all, []string(nil)
 		if err == nil && !force && c.Client != nil {
@@ -82,7 +83,8 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		}
 
 		done, err := reader.Purge(c.BaseCtx, ids)
-		// A pack is an object with data of several keyspaces. A damaged one cannot be rewritten.
+		// An ObjectError names a damaged pack. A pack is an object with data of several keyspaces,
+		// so a purge must rewrite it without this keyspace, which fails for a damaged one.
 		if exit.HasCause[*backup.ObjectError](err) {
 			return exit.New(exit.Corrupt, err,
 				"all else is purged; this pack may have data of any keyspace, so delete it yourself or wait for the retention")
@@ -92,6 +94,8 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			return exit.New(exit.Unavailable, err, "a part may be purged already: check that you may write and delete there, and repeat the command")
 		}
 
+		// The bucket may hold other lives, which are separate histories of the cluster, such as the
+		// one before a restore. The purge has not touched them, so tell the operator.
 		others, err := reader.OtherLives(c.BaseCtx)
 		if err != nil {
 			return exit.New(exit.Unavailable, err, "this history of the backup is purged; check for others: flotilla backup lives")

@@ -23,6 +23,7 @@ func warnForcedRemoval(ctx context.Context, c connect.Connection, sh *shell.Shel
 	for _, line := range forcedRemovalLosses(st, id) {
 		fmt.Fprintln(sh.Err, line)
 	}
+	// Without a verdict, st is only the answering node's own status, and not a survey of all nodes.
 	if st.Verdict == "" {
 		fmt.Fprintf(sh.Err, "node %d gave no report on the replicas of others: if some are out of service, more groups may lose their quorum\n",
 			st.Node)
@@ -80,10 +81,12 @@ func checkDrain(ctx context.Context, c connect.Connection, id wire.NodeID) error
 func refuseShortage(st client.Status, id wire.NodeID) error {
 	others, up := 0, 0
 	for _, n := range st.Nodes {
+		// A node is active unless it is draining, leaving or removed. Only active nodes take
+		// replicas.
 		active := n.State == "up" || n.State == "down"
 		switch {
 		case n.ID == id && !active:
-			return nil // The drain changes nothing, or the cluster refuses it.
+			return nil // The drain changes nothing, or the cluster itself refuses it.
 		case n.ID != id && active:
 			others++
 			if n.State == "up" {
@@ -101,7 +104,8 @@ func refuseShortage(st client.Status, id wire.NodeID) error {
 			wanted = max(wanted, len(g.WantedVoters))
 		}
 	}
-	// Without other nodes the cluster refuses the drain, and --force would not help.
+	// If there is no other active node, let the cluster refuse the drain. The error below would
+	// suggest --force, which does not help then.
 	if short == 0 || others == 0 {
 		return nil
 	}
@@ -123,21 +127,22 @@ func departureCosts(st *client.Status, id wire.NodeID) []string {
 	for i, n := range st.Nodes {
 		switch {
 		case n.State != "up" && n.State != "down":
-			// This node takes no replicas.
+			// This node is draining, leaving or removed, so it takes no replicas.
 		case n.ID == id:
 			leaving = &st.Nodes[i]
 		default:
 			others, zones[n.Zone] = others+1, true
 		}
 	}
-	// The node takes no replicas anyway, or the cluster will refuse.
+	// Report nothing if node id already takes no replicas. Nor if it is the last node that does,
+	// because the cluster will then refuse to let it go.
 	if leaving == nil || others == 0 {
 		return nil
 	}
 
 	costs := connect.ShrinkCosts(st, slices.DeleteFunc(slices.Clone(st.Groups), func(g client.GroupStatus) bool {
-		// Group 0 loses a voter whenever a node leaves, because every node has a replica of it.
-		// Mention it only if it will survive fewer failures. n voters survive (n-1)/2.
+		// Group 0 has a replica on every node, so it shrinks whenever a node leaves. Leave it out
+		// unless it will survive fewer failures than before. n voters survive (n-1)/2.
 		return g.ID == wire.MetadataGroup && (others-1)/2 >= (len(g.WantedVoters)-1)/2
 	}), others)
 	// Surviving the loss of a zone takes three zones. Warn if this node is the last of its zone and

@@ -179,7 +179,8 @@ func etcdDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	keys, yes := readKeyRange(s), s.On("yes")
 	return etcdclient.WithKeyspace(ctx, sh, s, func(ctx context.Context, k *etcdclient.Client) error {
 		loss := shell.Loss{Question: "Delete them?", Yes: yes}
-		if s.Args[0] == "" { // An empty prefix is often an unset variable.
+		// An empty prefix is often an unset variable, so always insist on a confirmation.
+		if s.Args[0] == "" {
 			loss.Question = "Delete all keys of keyspace " + k.Name + "?"
 			loss.Strict = true
 		}

@@ -43,36 +43,42 @@ type Machine struct {
 	// Set when the machine is created.
 	store        *Store
 	group        flotilla.GroupID
-	ownerMissing bool // the file lacked its owner when it was loaded
+	ownerMissing bool // when it was loaded, the file's header named no cluster and group
 
 	// Read without a lock.
-	view          atomic.Pointer[view]                // replaced only under mu
-	progress      atomic.Uint64                       // see Progress
-	fileSteps     atomic.Uint64                       // like progress, but commands do not raise it
-	flushTarget   atomic.Int64                        // see flushBytes
-	attached      atomic.Pointer[func() (end func())] // what Attach was given
-	pendingFreeze atomic.Pointer[freezeRequest]       // nil unless FreezeBeside waits for a flush
-	lastReadable  atomic.Pointer[readableInterval]
-	chore         atomic.Int32 // what is being done to the file
-	counts        countList
+	view     atomic.Pointer[view] // replaced only under mu
+	progress atomic.Uint64        // see Progress
+	// like progress, but counts only work on the file
+	fileSteps atomic.Uint64
+	// how many bytes of changes to gather before a flush; see flushBytes
+	flushTarget atomic.Int64
+	attached    atomic.Pointer[func() (end func())] // the function that Attach was given, or nil
+	// a snapshot that waits for a flush (FreezeBeside), or nil
+	pendingFreeze atomic.Pointer[freezeRequest]
+	// lastReadable caches the range of keys that a user was last found to have the right to read.
+	lastReadable atomic.Pointer[readableInterval]
+	chore        atomic.Int32 // the present work on the file, such as a flush; see type chore
+	// counts caches the numbers of keys in ranges.
+	counts countList
 
-	pacer *pacer // nil before its first use; owned by the caller of Apply
+	// slows Apply down if flushes lag; nil before its first use; owned by the caller of Apply
+	pacer *pacer
 
 	// The locks, in the order in which they are taken.
 	fileMu  sync.Mutex // held while a file is written
 	writeMu sync.Mutex // held while the next view is made
-	mu      sync.Mutex // ties the view's file to its path
+	mu      sync.Mutex // held while the view is replaced, or its file is taken hold of or renamed
 
 	// Under fileMu: what the file has, and the work on it.
 	stored  head     // the head in the file's newest header
 	sealed  *head    // the head that goes with the view's sealed layer; nil without one
-	rewrite *rewrite // nil unless one is under way
+	rewrite *rewrite // the copying of the live data to a new file; nil unless under way
 	plan    maintenancePlan
 
 	// Under mu: whether the machine serves, and whether it is idle.
 	err    error // why the machine has stopped
 	used   int64 // the tick of the last use
-	active bool  // whether Tick visits it
+	active bool  // whether Store.Tick visits the machine; see touchLocked
 }
 
 var (
@@ -83,7 +89,9 @@ var (
 	_ multiraft.FileMachine      = (*Machine)(nil)
 )
 
-// view is the state after some batch. It never changes.
+// view is the state after some batch. It never changes. Its head has the applied index, the
+// revisions and other counters. data has the keys, and sweep says how far compacted history has
+// been removed from the file.
 type view struct {
 	head
 	data  tree.Map
@@ -114,10 +122,12 @@ func (m *Machine) Applied() flotilla.Index {
 // that Apply or Freeze may wait for.
 func (m *Machine) Progress() *atomic.Uint64 { return &m.progress }
 
-// Attach implements multiraft.FileMachine. A file from an earlier version gets its owner with one
-// of the next ticks.
+// Attach implements multiraft.FileMachine. From now on the machine calls beginRead before each read
+// of its file, and end after it, so that the engine notices a read that hangs.
 func (m *Machine) Attach(beginRead func() (end func())) {
 	m.attached.Store(&beginRead)
+	// The file is from a release that did not store the owner (cluster and group) in the header.
+	// Have Store.Tick visit the machine, so that the owner is written soon.
 	if m.ownerMissing {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -147,8 +157,9 @@ func (m *Machine) Close() error {
 	return err
 }
 
-// dispose removes the file, or sets it aside if it is suspect. It syncs the directory, because a
-// file that came back after a crash could meet the log of a later replica.
+// dispose removes the file, or sets it aside if it is suspected of damage. It syncs the directory
+// after a removal. Otherwise a crash could bring the file back, and a later replica of the group
+// would take it for its own state.
 func (m *Machine) dispose() error {
 	s := m.store
 	if suspect := s.suspectReason(m.group); suspect != nil {
@@ -163,7 +174,8 @@ func (m *Machine) dispose() error {
 	return s.syncDir(s.dir)
 }
 
-// stop releases memory and descriptors, and reports whether this call has done so.
+// stop stops the machine, and releases its memory and descriptors. It returns false if an earlier
+// call has done that already.
 func (m *Machine) stop() bool {
 	m.fileMu.Lock()
 	defer m.fileMu.Unlock()
@@ -199,8 +211,8 @@ func (m *Machine) publish(v *view) error {
 	return m.err
 }
 
-// swapLocked makes v the current view, and retires the old view's file if v has another. The caller
-// holds m.mu.
+// swapLocked makes v the current view. If v has another file than the old view, the old file is
+// retired: it is closed once its last reader has left. The caller holds m.mu.
 func (m *Machine) swapLocked(v *view) {
 	old := m.view.Swap(v)
 	m.store.dirty.Add(v.dirty() - old.dirty())
@@ -212,14 +224,15 @@ func (m *Machine) swapLocked(v *view) {
 
 var drafts = sync.Pool{New: func() any { return new(draft) }}
 
-// begin returns a draft of the current view, which holds the file until end.
+// begin returns a draft of the current view. A draft is one goroutine's working copy, through which
+// it reads or changes the state. It keeps the view's file open until end is called.
 func (m *Machine) begin() (*draft, error) {
 	var v *view
-	var known countSnapshot
+	var cachedCounts countSnapshot
 	var failure, err error
 	guard.Locked(&m.mu, func() {
-		v, known, failure = m.view.Load(), m.store.counts.open(&m.counts), m.err
-		err = v.data.Stored.File.Hold() // after a failure, there is no file
+		v, cachedCounts, failure = m.view.Load(), m.store.counts.open(&m.counts), m.err
+		err = v.data.Stored.File.Hold() // a stopped machine has no file, and Hold then does nothing
 		m.touchLocked()
 	})
 	if failure != nil {
@@ -232,12 +245,12 @@ func (m *Machine) begin() (*draft, error) {
 	d.head = v.head
 	d.data.Map = v.data
 	d.sweep = v.sweep
-	d.counts = known
+	d.counts = cachedCounts
 	return d, nil
 }
 
 // end releases the draft's file. It returns the draft to the pool, unless its buffers have grown
-// large or a command was left unfinished.
+// large, or a command was left unfinished, which shows as entries in d.undo.
 func (d *draft) end() {
 	d.data.Stored.File.Release()
 	const maxScratch = 64 << 10

@@ -16,7 +16,14 @@ import (
 )
 
 // placementFindings returns the warnings about zones, settings that cannot be met, and nodes that
-// are not replaced. Their texts do not say which node has found them, so a survey has each once.
+// are not replaced. reached are the nodes that this node can reach, and all others count as down.
+//
+// A finding is a problem that status shows, with a text and a next step for the operator. Every
+// node computes these findings from its view v of the catalog, and a survey merges the findings of
+// all nodes. The texts do not say which node has found them, so the survey can show each only once.
+//
+// v.Wishes() are the cluster's settings. A node "takes replicas" if it is eligible for them, which
+// a drained or removed node is not.
 func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.Finding) {
 	warn := func(kind *findings.Kind, text phrase.Phrase, next phrase.Step) {
 		list = append(list, emit.Finding(kind, text, next))
@@ -69,12 +76,14 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 		warn(findings.ReplacementOff, phrase.Words("the replicas of a dead node are not replaced"),
 			phrase.Next("turn_on", "turn that on with `flotilla cluster set replace-after 15m`"))
 	}
+	// 0 means that dead nodes are not replaced automatically.
 	if v.ReplaceAfter() == 0 {
 		return list
 	}
 
-	// Automatic replacement is on. It is held back for nodes that are down together, since a shared
-	// cause is likely. Warn of those, provided that group 0 has a quorum.
+	// Automatic replacement is on. It is held back for nodes that are down together (Held), since a
+	// shared cause is likely. Warn of those nodes, provided that a majority of group 0 is up
+	// (Decides).
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	if deferred := conditions.Held(v); len(deferred) > 0 && conditions.Decides(meta.Members.Voters) {
 		warn(
@@ -102,8 +111,8 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 		}
 	}
 
-	// Report whether so many of g's voters were removed from the cluster that the rest are
-	// no quorum.
+	// lostMajority reports whether so many of g's voters were removed from the cluster that the
+	// rest are no quorum.
 	lostMajority := func(g *catalog.Group) bool {
 		return len(g.Members.Voters) > 0 && !voters.CountMembers(&g.Members, func(id wire.NodeID) voters.Facts {
 			n, _ := v.Topology.Find(id)
@@ -116,6 +125,7 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 	for g := range v.Live() {
 		switch possibleVoters := min(v.ReplicationOf(g), eligible); {
 		case g.ID == wire.MetadataGroup:
+			// The replication setting does not apply to group 0.
 		case nodesEver < 2 && (!birth.IsRestored(v) || v.ReplicationOf(g) == 1):
 			// A cluster that never had a second node has lost no redundancy, unless it was restored
 			// from a backup and its settings ask for more voters.
@@ -143,7 +153,8 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 	return list
 }
 
-// flappingFindings warns of the nodes in flotilla.Health.Flapping.
+// flappingFindings warns of the given nodes, which keep restarting or losing their connections
+// (flotilla.Health.Flapping).
 func flappingFindings(nodes []wire.NodeID) (list []protocol.Finding) {
 	for _, id := range nodes {
 		list = append(list, emit.OnNode(id, findings.NodeFlapping,

@@ -21,8 +21,8 @@ import (
 // FileName is the name of the record in a data directory.
 const FileName = "starts"
 
-// saveInterval is how long a new count of commits may be in memory alone. The start of a peer's new
-// process is saved immediately.
+// saveInterval is how long a new count of commits may stay unsaved. The news that a peer has
+// restarted does not wait for it, but is saved immediately.
 const saveInterval = time.Second
 
 // Config is what a File is opened with. All fields are required.
@@ -39,11 +39,21 @@ type Config struct {
 	Trouble func(error)
 }
 
-// File is the Record of a running node. It is safe for concurrent use. Only Save and Run wait for
-// the disk.
+// File keeps the Record of a running node, and saves it in the data directory. It is safe for
+// concurrent use. Only Save and Run wait for the disk.
+//
+// The record detects that a data directory is reverted: that it is an older copy of itself, or a
+// clone. A node on such a directory may have forgotten votes and entries that it has acknowledged.
+//
+// A wire.Start is a point in a directory's history: one process, and how many commits its log had
+// made. The record has this directory's own starts, and the latest point at which each peer was
+// seen. Nodes tell each other their own point (Own), and remember those of their peers (Note). A
+// node also tells each peer where it has last seen that peer (Seen). If that point is not in the
+// peer's own history, the peer's directory is reverted (Check).
 type File struct {
-	cfg      Config
-	path     string
+	cfg  Config
+	path string
+	// urgent makes Run save without waiting for saveInterval.
 	urgent   chan struct{}
 	reverted chan struct{}
 	once     sync.Once // closes reverted
@@ -56,8 +66,8 @@ type File struct {
 }
 
 // Open reads the record of a directory and adds this start, durably. A missing or damaged file
-// counts as an empty record: if peers remember an earlier start, the directory is treated as
-// reverted, which is the safe side.
+// counts as an empty record. That is safe: if a peer remembers an earlier start, the empty record
+// lacks it, and the directory is treated as reverted.
 func Open(cfg Config) (*File, error) {
 	f := &File{
 		cfg:      cfg,
@@ -133,10 +143,10 @@ func (f *File) Revert(evidence string) {
 	f.signalReverted()
 }
 
-// Reverted is closed once Err is not nil.
+// Reverted returns a channel that is closed once Err is not nil.
 func (f *File) Reverted() <-chan struct{} { return f.reverted }
 
-// Err is Record.Err.
+// Err returns an error if the directory is known to be reverted, and otherwise nil.
 func (f *File) Err() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -168,8 +178,8 @@ func (f *File) Save() error {
 	return nil
 }
 
-// Run saves changes until ctx ends. A full or hung disk delays only this goroutine: connections
-// rely on the record in memory.
+// Run saves changes until ctx ends. A full or hung disk delays only this goroutine. The node's
+// connections are not held up, because they use the record in memory.
 func (f *File) Run(ctx context.Context) {
 	tick := ticks.NewTicker(saveInterval)
 	defer tick.Stop()

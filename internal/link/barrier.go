@@ -11,12 +11,21 @@ import (
 	"flotilla/internal/link/linkwire"
 )
 
-// barrierService has the leader read the source's revision, and wait until the copy has it. That
-// revision is the barrier: a linearizable read at a following keyspace may be answered once the
-// keyspace has reached it.
+// barrierService asks a keyspace's leader for a barrier.
+//
+// A keyspace that follows a source (another etcd) is a copy that lags behind it. Its link is the
+// state of that following. While the link forwards, clients' writes go to the source, so a
+// linearizable read must see all that the source has acknowledged. To that end the leader reads the
+// source's revision, and waits until the copy has it. That revision is the barrier, and the read
+// may be answered by a replica that has reached it.
+//
+// A switch ends the following: the source is fenced against writes, and the keyspace takes over. A
+// request is blocked if it cannot be served at the moment, as during a switch. It has had no
+// effect, and is tried again.
 var barrierService = newLeaderService[struct{}, barrierReply]("link.barrier")
 
-// barrierReply has the barrier's revision, or the reason why the leader could not get one.
+// barrierReply has the barrier's revision, or the reason why the leader could not get one. Blocked
+// is "" on success.
 type barrierReply struct {
 	Revision int64
 	Blocked  blockedError
@@ -25,9 +34,9 @@ type barrierReply struct {
 // Barrier returns a revision that includes every write which the source had acknowledged before the
 // call. The keyspace's leader has applied it. Deadline and errors are those of Send.
 //
-// The leader that answers may have been deposed, and its source fenced long ago. So the revision is
-// only a lower bound, and the read that follows must itself be a linearizable read of the keyspace
-// (linkwire.AfterBarrier).
+// The leader that answers may have been deposed, and the keyspace may have switched long ago and
+// taken writes of its own. So the revision is only a lower bound, and the read that follows must
+// itself be a linearizable read of the keyspace (linkwire.AfterBarrier).
 func (f *Forwarder) Barrier(ctx context.Context) (revision int64, err error) {
 	err = retryWhileBlocked(ctx, func() error {
 		revision, err = f.barrier.do(ctx, f.askBarrier)
@@ -38,14 +47,16 @@ func (f *Forwarder) Barrier(ctx context.Context) (revision int64, err error) {
 
 // askBarrier asks the keyspace's leader once for a barrier.
 func (f *Forwarder) askBarrier(ctx context.Context) (int64, error) {
-	// Usually the local replica shows that the link forwards. Then skip the linearizable read of
-	// the link, unless the call below fails.
+	// Make sure that the link forwards, which it does if Refusal returns nil. Usually the local
+	// replica shows that, and the costly linearizable read of the link is skipped. It is needed if
+	// there is no local replica, or if that replica says otherwise and may be out of date.
 	if l, here := f.m.node.LocalLink(f.group.ID()); !here || Refusal(l) != nil {
 		if err := f.refusal(ctx); err != nil {
 			return 0, err
 		}
 	}
 
+	// Wait a little longer than the leader tries (serveBarrier), so that its reason can arrive.
 	limited, cancel := context.WithTimeout(ctx, tryTimeout+maxRetryDelay)
 	defer cancel()
 	reply, err := barrierService.call(limited, f.m, f.group.ID(), struct{}{})
@@ -53,20 +64,24 @@ func (f *Forwarder) askBarrier(ctx context.Context) (int64, error) {
 	case err == nil && reply.Blocked == "":
 		return reply.Revision, nil
 	case errors.Is(err, ErrNoLink):
+		// The keyspace has no link. Count that as blocked, unless the check below explains
+		// retried.
 		err = errBlockedBySwitch
 	case err == nil:
 		err = reply.Blocked
 	}
 
 	// The call has failed. If the link does not forward at all, as after a switch, return that
-	// reason instead.
+	// reason instead. Otherwise return err as a failure without effect, since a barrier changes
+	// nothing.
 	if refusal := f.refusal(ctx); refusal != nil && ctx.Err() == nil {
 		return 0, refusal
 	}
 	return 0, withoutEffect(err)
 }
 
-// refusal reads the link linearizably, and returns the result of Refusal for it.
+// refusal reads the link linearizably. It returns nil if the link forwards, and otherwise the
+// reason why it does not (see Refusal).
 func (f *Forwarder) refusal(ctx context.Context) error {
 	l, _, err := f.readLink(ctx, linkwire.InfoQuery())
 	if err != nil {
@@ -75,6 +90,7 @@ func (f *Forwarder) refusal(ctx context.Context) error {
 	return Refusal(l)
 }
 
+// serveBarrier answers barrierService at the keyspace's leader.
 func (r *runner) serveBarrier(ctx context.Context, _ struct{}) (barrierReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
 	defer cancel()

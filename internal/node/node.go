@@ -34,6 +34,16 @@ import (
 const etcdDrain = 2 * time.Second
 
 // Node is one running node. End it with one call of either Close or Kill.
+//
+// It puts these parts together:
+//   - Host runs the Raft groups, and Keyspaces runs those of them that speak etcd's API.
+//   - The native server answers flotilla's own protocol, and the requests of the HTTP port.
+//   - The etcd server answers etcd's clients, on a port of its own.
+//   - The links let keyspaces follow another etcd, their source. The standby keeper sets up such
+//     links if this cluster is the standby of another.
+//   - The shipper writes the continuous backup.
+//
+// A bare node (Config.Bare) is for tests. It has no native server, shipper or standby keeper.
 type Node struct {
 	Host      *flotilla.Host
 	Keyspaces *keyspaces.Node
@@ -60,17 +70,18 @@ type Node struct {
 
 	// reloadFailed says that the last reload of the certificates has failed.
 	reloadFailed atomic.Bool
-	// formerTrust has the credentials from before a reload that replaced every trusted CA, or nil.
+	// formerTrust has the credentials from before a reload that replaced every trusted CA. It is
+	// nil if there was no such reload.
 	formerTrust atomic.Pointer[pki.Credentials]
-	// checksOff is Config.ChecksOff.
+	// checksOff names the flags with which the operator has switched off checks for damage.
 	checksOff []string
-	// logStalled is Config.LogStalled.
+	// logStalled reports whether nobody is reading the node's log output. It may be nil.
 	logStalled func() bool
 }
 
-// Start opens a node, and does not wait until it is ready. HTTP is served at once; paths that need
-// readiness answer 503 until then. The node owns the listeners of cfg, and closes them also if
-// Start fails.
+// Start opens a node, and does not wait until it is ready. HTTP is served immediately, but the
+// paths that need a ready node answer 503 until it is. The node owns the listeners of cfg, and
+// closes them also if Start fails.
 func Start(ctx context.Context, cfg Config) (*Node, error) {
 	recorder := new(bundle.Recorder)
 	if cfg.Host.Logger != nil {
@@ -108,7 +119,9 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 		if err := n.serveEtcd(cfg); err != nil {
 			return nil, errors.Join(err, n.Close(ctx))
 		}
-	} else { // Report no clients, so that a diagnosis does not list this node as missing.
+	} else {
+		// There is no etcd port. Still answer a diagnosis, with an empty report, or it would list
+		// this node as missing.
 		diagnose.Serve(n.Host, func(flotilla.GroupID) diagnose.Report { return diagnose.Report{} })
 	}
 	return n, nil
@@ -123,6 +136,8 @@ func (n *Node) open(ctx context.Context, cfg Config) (err error) {
 		}
 	}
 	if cfg.Host.NewMachine == nil {
+		// A group that is no keyspace runs package kv by default. Vet validates its commands before
+		// they are proposed, and NoGoexit promises that kv never calls runtime.Goexit.
 		cfg.Host.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() }
 		cfg.Host.Vet, cfg.Host.NoGoexit = kv.Vet, true
 	}
@@ -210,6 +225,8 @@ func (n *Node) serveEtcd(cfg Config) error {
 	c.CutOffAfter = cmp.Or(c.CutOffAfter, cfg.Server.CutOffAfter)
 	c.Logger = cmp.Or(c.Logger, n.log)
 	c.Audit = cmp.Or(c.Audit, n.audit)
+	// Have the native server's metrics count the writes, reads and refusals of etcd's clients,
+	// unless the configuration has callbacks of its own for them.
 	if n.native != nil && c.Wrote == nil && c.Read == nil && c.Refused == nil {
 		c.Wrote = n.native.Wrote
 		c.Read = n.native.Read
@@ -252,9 +269,10 @@ func (e *AuditError) Error() string { return e.Err.Error() }
 // Unwrap returns Err.
 func (e *AuditError) Unwrap() error { return e.Err }
 
-// Close stops the node gracefully until ctx ends. The etcd port closes first, because etcd clients
-// do not retry a refused write. The host closes before the other servers, so that they can still
-// answer the requests that it finishes.
+// Close stops the node gracefully until ctx ends. The etcd port closes first: a closing host would
+// refuse writes, and etcd clients do not retry a refused write. The host closes before the native
+// and HTTP servers, so that these can still deliver the answers to the requests that the host
+// finishes.
 func (n *Node) Close(ctx context.Context) error {
 	var errs []error
 	if s := n.Etcd(); s != nil {
@@ -293,11 +311,11 @@ func (n *Node) closeLinks() {
 // Kill stops the node as a crash would: it hands nothing over, notifies no peer and cuts its
 // clients off.
 func (n *Node) Kill() error {
-	ended, cancel := context.WithCancel(context.Background())
+	cancelledCtx, cancel := context.WithCancel(context.Background())
 	cancel()
 	if s := n.Etcd(); s != nil {
 		// The errors of this and of stopHTTP only report the connections that were cut.
-		_ = s.Close(ended)
+		_ = s.Close(cancelledCtx)
 	}
 	if s := n.Shipper(); s != nil {
 		s.Abandon()
@@ -306,7 +324,7 @@ func (n *Node) Kill() error {
 	err := n.Host.Kill()
 	n.closeLinks()
 	if n.stopHTTP != nil {
-		_ = n.stopHTTP(ended)
+		_ = n.stopHTTP(cancelledCtx)
 	}
 	if n.native != nil {
 		err = errors.Join(err, n.native.Close(context.Background()))

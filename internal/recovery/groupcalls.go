@@ -18,23 +18,28 @@ const (
 	// parallelCalls limits the concurrent calls about single groups. Concurrent calls that write
 	// share the syncs of the log.
 	parallelCalls = 128
-	// queryTimeout bounds the queries that describe one keyspace, and describeTimeout those of one
-	// request.
+	// queryTimeout bounds the query that describes one keyspace (describeKeyspace). describeTimeout
+	// bounds all such queries of one replicasRequest together.
 	queryTimeout, describeTimeout = 100 * time.Millisecond, callTimeout / 2
 )
 
 var (
+	// replicasService returns a node's reports on its replicas of many groups.
 	replicasService = peerrpc.NewService(
 		"flotilla.recovery.replicas",
 		peerrpc.Record[replicasRequest](&codec),
 		peerrpc.Record[replicaReports](&codec),
 	)
+	// replicaService returns a node's report on its replica of one group.
 	replicaService = peerrpc.NewService(
 		"flotilla.recovery.replica", peerrpc.GroupID, peerrpc.Record[ReplicaReport](&codec),
 	)
+	// leadGroupService orders a node to make itself the leader of a group.
 	leadGroupService = peerrpc.NewService(
 		"flotilla.recovery.lead-group", peerrpc.Record[GroupOrder](&codec), peerrpc.Empty,
 	)
+	// barrierService has a group's leader commit one more entry. Writing it makes the replicas
+	// store their commit index, so that a crash cannot undo the recovery.
 	barrierService = peerrpc.NewService("flotilla.recovery.barrier", peerrpc.GroupID, peerrpc.Empty)
 )
 
@@ -50,7 +55,12 @@ type replicasRequest struct {
 type replicaReports struct{ Reports []ReplicaReport }
 
 // serveDataGroups answers the calls with which another survivor plans and directs the recovery of
-// data groups.
+// data groups, which are all groups but group 0.
+//
+// When nodes are lost permanently, some groups may have no quorum left. The nodes that remain are
+// the survivors, and one of them directs the recovery. It asks all survivors for reports on their
+// replicas (askReplicas). For each such group, it then orders one survivor to lead it without the
+// lost nodes. It ends with a call of barrierService.
 func (s *Survivor) serveDataGroups(at peerrpc.Server) {
 	replicasService.Serve(at, func(ctx context.Context, _ wire.NodeID, q replicasRequest) (replicaReports, error) {
 		reports := s.reportGroups(q.Groups)
@@ -65,6 +75,7 @@ func (s *Survivor) serveDataGroups(at peerrpc.Server) {
 		return s.ReportGroup(id), nil
 	})
 	barrierService.Serve(at, func(ctx context.Context, _ wire.NodeID, id wire.GroupID) (peerrpc.None, error) {
+		// Tests crash the node at these points.
 		crashpoint.Here(crashpoint.RescueLed)
 		_, err := s.Engine.Barrier(ctx, id)
 		crashpoint.Here(crashpoint.RescueEnded)
@@ -92,8 +103,9 @@ func (s *Survivor) describeKeyspace(ctx context.Context, id wire.GroupID, r *Rep
 	}
 }
 
-// remainingNodes returns the nodes that may have a replica, except those in gone. Each of them is
-// asked about every group, because the catalog may not have heard of a group's last move.
+// remainingNodes returns the nodes that may have a replica: this node and all that have joined,
+// except those in gone. A recovery asks each of them about every group, because the catalog may not
+// have heard of a group's last move.
 func remainingNodes(v *catalog.View, gone []wire.NodeID) []wire.NodeID {
 	return without(union(joinedNodes(v), []wire.NodeID{v.Identity.NodeID}), gone)
 }
@@ -117,8 +129,8 @@ func askReplicas(ctx context.Context, at Node, nodes []wire.NodeID, q replicasRe
 		}
 	}
 
-	// Ask the other nodes about one group per call, which is all that version 0.4 can do. A node
-	// that fails once is not asked again.
+	// Ask the nodes in rest about one group per call, because they may run release 0.4, which has
+	// only replicaService. A node that fails once is not asked again.
 	for i := 0; i < len(answers) && len(rest) > 0; i++ {
 		replies := gather(ctx, at, replicaService, rest, q.Groups[i])
 		// Keep only the nodes that have replied.

@@ -26,8 +26,8 @@ var toASCII = strings.NewReplacer("\x00", "", "\xef\xbb\xbf", "", "\xff\xfe", ""
 var toLines = strings.NewReplacer("\r\n", "\n", "\r", "\n", "----------BEGIN", "-----\n-----BEGIN")
 
 // pemBlocks returns the intact PEM blocks of a file and ignores the text around them. damage
-// describes the first block that is not intact. pem.Decode would skip such a block silently, so the
-// file is cut into blocks here, line by line.
+// describes the first block that is not intact, and is nil if all are. pem.Decode would skip such a
+// block silently, so the file is cut into blocks here, line by line.
 func pemBlocks(data []byte) (blocks []*pem.Block, damage error) {
 	var (
 		text      []byte
@@ -65,8 +65,11 @@ func pemBlocks(data []byte) (blocks []*pem.Block, damage error) {
 	return blocks, damage
 }
 
-// withDamage adds to err a note on damaged PEM blocks in the files at paths. It does so only for
-// faults that a certificate lost to such damage could have caused.
+// withDamage adds to err a note on damaged PEM blocks in the files at paths.
+//
+// A file with a damaged block is still used if it has an intact certificate. The loss of the other
+// certificate then shows only later, for example as an unknown CA. The note is added only to the
+// faults that such a loss can cause.
 func withDamage(err error, paths ...string) error {
 	explainable := []Fault{FaultUnknownCA, FaultKeyMismatch, FaultName, FaultExpired, FaultExists}
 	e, ok := errors.AsType[*Error](err)
@@ -74,7 +77,8 @@ func withDamage(err error, paths ...string) error {
 		return err
 	}
 	for _, path := range paths {
-		// With pemBlocks as the parser, any damage comes back as the cause of readFile's error.
+		// Read the file again, only to find its damage. readFile wraps the error of its parser, so
+		// Unwrap gives the damage that pemBlocks has found.
 		_, err := readFile(path, anyMode, pemBlocks)
 		if damage := errors.Unwrap(err); damage != nil {
 			e.Detail = strings.TrimPrefix(fmt.Sprintf("%s; in %s, %v", e.Detail, filepath.Base(path), damage), "; ")
@@ -92,7 +96,7 @@ func notFound(wanted string, data []byte, blocks []*pem.Block) error {
 		found = fmt.Sprintf(": the file holds %.40q", blocks[0].Type)
 	case len(data) == 0:
 		found = ": the file is empty"
-	case strings.HasPrefix(string(data), "LS0tLS1CRUdJ"): // "-----BEGI"
+	case strings.HasPrefix(string(data), "LS0tLS1CRUdJ"): // "-----BEGI" in base64
 		found = ": the file is base64-encoded, decode it with `base64 -d`"
 	case data[0] == 0x30 && strings.ContainsRune(string(data), 0x02):
 		// The file begins an ASN.1 sequence (tag 0x30) and contains an integer (tag 0x02).
@@ -159,7 +163,8 @@ func readKey(path string) (crypto.Signer, error) {
 	return readFile(path, fileutil.CheckSecret, parseKey)
 }
 
-// readFile parses a bounded file whose permissions pass checkMode.
+// readFile reads the file at path, and returns what parse makes of it. It fails if the file is
+// larger than maxFile, or if checkMode refuses its permissions.
 func readFile[T any](path string, checkMode func(fs.FileInfo) error, parse func([]byte) (T, error)) (T, error) {
 	var none T
 	f, err := os.Open(path)

@@ -24,10 +24,16 @@ const defaultLockTTL = 60
 
 // lockKey is an entry in the queue for a lock or a leadership. As in package clientv3/concurrency,
 // it is the key NAME/LEASE with the lease in hexadecimal, and the oldest key holds the lock.
+//
+// A request writes its key, and waits until all older keys of that name are deleted. A key that
+// nobody waits on would block the queue until its lease ends. So a request that fails or is
+// cancelled withdraws its key: it deletes the key, unless another request with the same lease
+// relies on it. The withdrawal must outlive the client's call, and so runs in a detached call.
 type lockKey struct {
 	name, key []byte
-	created   int64
-	lease     int64
+	// created is the key's create revision, which is its position in the queue.
+	created int64
+	lease   int64
 	// request distinguishes the request that writes the key from others with the same lease.
 	request uint64
 }
@@ -50,7 +56,8 @@ func oldestLockKey(name []byte) *pb.RangeRequest {
 	}
 }
 
-// lock serves etcd's Lock. A LockRequest has the first fields of a CampaignRequest.
+// lock serves etcd's Lock. A LockRequest has the same first fields as the CampaignRequest of an
+// election, so readCampaign reads it too.
 func (c *call) lock(request []byte) (encoded, error) {
 	r, err := readCampaign(request)
 	if err != nil {
@@ -80,8 +87,11 @@ func (c *call) leaseOrNew(lease int64) (_ int64, err error) {
 }
 
 // acquire writes a lock key, waits until it is the oldest, and returns a revision at which it holds
-// the lock. If the request fails in any way, withdraw deletes the key. A repeated request keeps its
-// position in the queue but writes the key again, which withdraw relies on.
+// the lock. If the request fails in any way, it withdraws the key.
+//
+// A request that is repeated with the same lease finds its key there, and so keeps its position in
+// the queue. It still writes the key again. That is how withdraw can tell that several requests
+// share the key.
 func (c *call) acquire(r campaignRequest) (lock lockKey, revision int64, err error) {
 	lock.lease, err = c.leaseOrNew(r.lease)
 	if err != nil {
@@ -92,7 +102,9 @@ func (c *call) acquire(r campaignRequest) (lock lockKey, revision int64, err err
 	lock.key = fmt.Appendf(nil, "%s/%x", r.name, lock.lease)
 	lock.request = rand.Uint64()
 
-	// Write the key, and read both it and the current holder in the same transaction.
+	// Write the key, and read both it and the current holder in the same transaction. The ClaimMark
+	// tags the transaction with this request, so that withdrawUnknown can cancel it while it is
+	// still on its way.
 	detached, release := c.detach()
 	defer release()
 	result, err := detached.transactTagged(
@@ -132,6 +144,7 @@ func (c *call) acquire(r campaignRequest) (lock lockKey, revision int64, err err
 func (c *call) detach() (_ *call, release func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(c.keyspace.ctx))
 	detached := c.withContext(ctx)
+	// Wait for a leader instead of failing, and do not queue behind the keyspace's other writes.
 	detached.needsLeader, detached.needsSlot = false, false
 	stop := context.AfterFunc(c.keyspace.ctx, func() {
 		_ = syncutil.Sleep(ctx, c.server.cfg.ElectionTimeout)
@@ -145,8 +158,9 @@ func (c *call) detach() (_ *call, release func()) {
 }
 
 // lockError returns the error for a request whose key may have been written. It turns "no leader"
-// into a timeout, because "no leader" would promise the client that nothing was written. Without a
-// leader the key cannot be deleted, and this node may stop before there is a leader.
+// into a timeout, because "no leader" would promise the client that nothing was written. That
+// promise might be false: the key cannot be withdrawn without a leader, and this node may stop
+// before there is one.
 func lockError(err error) error {
 	if errors.Is(err, rpctypes.ErrGRPCNoLeader) {
 		return rpctypes.ErrGRPCTimeoutDueToLeaderFail
@@ -154,8 +168,8 @@ func lockError(err error) error {
 	return err
 }
 
-// awaitOldest returns a revision at which lock is the oldest key. It watches only the key before
-// it, so a release wakes one waiter.
+// awaitOldest waits until lock is the oldest key, and returns a revision at which it is. It watches
+// only the next older key, so the release of a lock wakes only one waiter.
 func (c *call) awaitOldest(lock lockKey) (int64, error) {
 	previous := oldestLockKey(lock.name)
 	previous.SortOrder = pb.RangeRequest_DESCEND

@@ -33,8 +33,13 @@ const (
 	quotaPoll = 250 * time.Millisecond
 )
 
-// phase orders the steps of a plan. A run may end after any step, and must not leave a keyspace
-// with less protection than it has before or after the whole run.
+// phase orders the steps of a plan. A Plan is the list of changes that take a cluster to the state
+// that a file declares. A step is one such change, and a run is one attempt to carry the plan out.
+//
+// A run may end after any step. So the order must never leave a keyspace with less protection than
+// it has before or after the whole run. For example, a keyspace is closed before any CA is added,
+// and opened only after its CAs are right. A keyspace inherits each of the cluster's settings for
+// which it has no value of its own.
 type phase int
 
 const (
@@ -49,10 +54,10 @@ const (
 	// bindingCAs adds the trusted CAs that decide which keyspace a CA's clients reach, one at
 	// a time.
 	bindingCAs
-	// admitting changes the other trusted CAs, and then opens and resumes.
+	// admitting changes the other trusted CAs. Then it opens keyspaces, and resumes suspended ones.
 	admitting
-	// resizing changes existing quotas. It comes last, because only it needs the quorum of a
-	// keyspace.
+	// resizing changes existing quotas. It comes last, because it is the only phase that needs a
+	// quorum of the keyspace's own group.
 	resizing
 	// phases is the number of phases.
 	phases
@@ -95,7 +100,7 @@ type run struct {
 	client Target
 
 	mu       sync.Mutex
-	failed   []string // the keyspaces with a failed step
+	failed   []string // the keyspace of each failed step; "" for a step of the cluster
 	failures []error
 }
 
@@ -112,7 +117,8 @@ func (p *Plan) Apply(ctx context.Context, c Target, o Options) error {
 			r.concurrently(ctx, steps)
 			continue
 		}
-		// A keyspace whose own settings could not be set must not get the cluster's new ones.
+		// Do not change the cluster's settings after a failure in the phase before. A keyspace that
+		// has not got its own values there would inherit the new ones.
 		if current == defaulting && len(steps) > 0 && len(r.failed) > 0 {
 			break
 		}
@@ -176,8 +182,11 @@ func (r *run) carryOut(ctx context.Context, s step) error {
 func (r *run) skips(ctx context.Context, s step) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	// Skip after too many failures, after a failure once ctx has ended, and after a failure of the
-	// same keyspace.
+	// Skip in three cases:
+	//   - There have been too many failures.
+	//   - ctx has ended, and some step has failed already. Until then steps are still tried, so
+	//     that the run returns an error.
+	//   - A step of the same keyspace has failed.
 	return len(r.failed) >= maxFailures ||
 		len(r.failed) > 0 && ctx.Err() != nil ||
 		slices.Contains(r.failed, s.Keyspace)
@@ -214,8 +223,9 @@ func create(ctx context.Context, c Target, name string) error {
 	}
 }
 
-// setUnknownQuota waits until a replica reports the current quota, and sets quota only if it
-// differs. Otherwise a run right after a restart would set every quota again.
+// setUnknownQuota sets the quota of a keyspace whose present quota was unknown when the plan was
+// made, as it is right after a restart. It waits until a replica reports the present quota, and
+// sets quota only if the two differ. Otherwise such a run would set every quota again.
 func setUnknownQuota(c Target, ctx context.Context, name string, quota int64) error {
 	for {
 		state, err := Read(ctx, c, name)

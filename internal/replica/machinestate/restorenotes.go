@@ -34,8 +34,14 @@ type Log interface {
 }
 
 // RestoreNotes remembers, for each group on one node, the index and term of the snapshot that its
-// machine was last restored from. The machine itself stores only the index. A note is dropped once
-// the log has moved past it, so the file stays small. The methods are safe for concurrent use.
+// machine was last restored from. The methods are safe for concurrent use.
+//
+// A machine on disk stores only the index of its state. After a restore, the group's log is reset
+// to begin after the snapshot, and a crash can come in between. The old log may then have other
+// entries up to that index than the state includes. Normally the snapshot shows that, by its term.
+// If the snapshot is lost as well, only the note does.
+//
+// A note is dropped once the log begins after its index, so the file stays small.
 type RestoreNotes struct {
 	path       string
 	generation wire.Generation
@@ -45,8 +51,9 @@ type RestoreNotes struct {
 	notes map[wire.GroupID]multiraft.RestoreNote
 }
 
-// OpenRestoreNotes reads the notes in a data directory. They only guard against a second fault, so
-// a damaged file is logged and not used.
+// OpenRestoreNotes reads the notes in a data directory. They are needed only if a crash and the
+// loss of a snapshot come together. So a damaged file is no reason to fail: it is logged and
+// not used.
 func OpenRestoreNotes(dir string, generation wire.Generation, log Log, logger *slog.Logger) (*RestoreNotes, error) {
 	f := &RestoreNotes{path: filepath.Join(dir, restoresFile), generation: generation, log: log}
 	b, err := os.ReadFile(f.path)
@@ -75,8 +82,9 @@ func (f *RestoreNotes) Store(id wire.GroupID, note multiraft.RestoreNote) error 
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	notes := map[wire.GroupID]multiraft.RestoreNote{id: note}
-	// Keep another group's note while the group has a log, and either the log has not been
-	// compacted past the note, or the machine did not read the whole snapshot (Partial).
+	// Keep the note of another group if that group still has a log, and one of these holds:
+	//   - The log's first index (state.First) is not beyond the note's index.
+	//   - The machine has claimed success without reading the whole snapshot (Partial).
 	for g, n := range f.notes {
 		if state, found := f.log.State(g); g != id && found && (n.Partial || state.First <= n.Index) {
 			notes[g] = n

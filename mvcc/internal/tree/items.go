@@ -5,8 +5,13 @@ import (
 	"sync/atomic"
 )
 
-// Each key of a layer is an item in the arena. These are the item's 32-bit words. The key's bytes
-// follow them, and then those of its first value.
+// A Layer holds recent changes of keys in memory. It keeps them in an arena: chunks of bytes in
+// which nothing is ever moved or freed. An address names one 32-bit word of the arena, and
+// addresses rise in the order of allocation. Type memory explains how the parts below work
+// together.
+//
+// Each key of a layer is an item in the arena. These constants are the positions of the item's
+// words. The key's bytes follow the words, and then the bytes of its first value.
 const (
 	itemValue  = iota // the first value; see valueDeleted
 	itemNewest        // the newest change: the item itself, an update, or 0 if all were undone
@@ -23,8 +28,11 @@ const (
 	updateWords
 )
 
-// The word of a value is valueDeleted, or valueBlob plus the number of a blob, or else the length
-// of the bytes that follow.
+// A value is described by one word (itemValue or updateValue), which is one of these:
+//   - valueDeleted, if the change deletes the key.
+//   - valueBlob plus the number of a blob. A blob is a large value, which has an allocation of
+//     its own.
+//   - Otherwise the length of the value, whose bytes are stored in the item or update.
 const (
 	valueBlob    = 1 << 31
 	valueDeleted = 1<<32 - 1
@@ -50,7 +58,8 @@ const (
 //   - Each key has one item, which is in the table of the key's first byte and never leaves it.
 type memory struct {
 	arena
-	tables atomic.Pointer[[]*table] // by rising name; replaced, never changed
+	// the indexes that find a key's item, sorted by first byte; replaced, never changed
+	tables atomic.Pointer[[]*table]
 }
 
 func wordOf(b []byte, i int) uint32 { return binary.NativeEndian.Uint32(b[i*wordBytes:]) }
@@ -61,7 +70,8 @@ func (m *memory) key(item address) []byte {
 	return b[itemWords*wordBytes : end : end]
 }
 
-// valueAt returns the value that item had at a watermark, and whether it had been set by then.
+// valueAt returns the value that item had at a watermark, and whether it had been changed by then.
+// A deleted key gives nil and true.
 func (m *memory) valueAt(item, watermark address) (value []byte, found bool) {
 	if item == 0 || item >= watermark {
 		return nil, false
@@ -133,8 +143,10 @@ func (m *memory) update(item address, value []byte) {
 	newest := m.word(item + itemNewest)
 	previous := address(*newest)
 
-	// If the two jumps before have the same span, the new one covers both. Otherwise it is
-	// one step.
+	// Choose the new update's jump. near is where the previous change jumps to, and far is where
+	// near jumps to. If those two jumps have the same span, the new jump goes to far, which covers
+	// one step and both of them. Otherwise it goes just one step, to previous. Successive updates
+	// so get the spans 1, 1, 3, 1, 1, 3, 7.
 	jump, span := previous, uint32(1)
 	if near, nearSpan := m.jump(item, previous); nearSpan > 0 {
 		if far, farSpan := m.jump(item, near); farSpan == nearSpan {
@@ -148,7 +160,8 @@ func (m *memory) update(item address, value []byte) {
 	atomic.StoreUint32(newest, uint32(update))
 }
 
-// jump returns the jump of one of item's changes. Its span is 0 unless the change is an update.
+// jump returns the target and the span of the jump of one of item's changes. Only updates have
+// jumps, and they lie above their item. So if change is the item itself or 0, the span is 0.
 func (m *memory) jump(item, change address) (to address, span uint32) {
 	if change <= item {
 		return 0, 0

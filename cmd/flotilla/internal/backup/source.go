@@ -20,18 +20,28 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// s3Flags say how to reach a bucket. whose says on which machine the credentials are.
-func s3Flags(whose string) []cli.Flag {
+// s3Flags returns the flags that say how to reach a bucket. where is a phrase for the help text,
+// such as "on this machine", that says where the file with the credentials is.
+func s3Flags(where string) []cli.Flag {
 	return []cli.Flag{
 		cmdline.Text("s3-endpoint", "", "the `URL` of the S3 server (default: Amazon's)"),
 		cmdline.Text("s3-region", "", "the bucket's `REGION` (default: the server is asked)"),
 		cmdline.Text("credentials", "",
-			"a `FILE` "+whose+
+			"a `FILE` "+where+
 				" with the key for S3, or 'metadata' for the cloud's service (default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)"),
 	}
 }
 
 // sourceFlags returns the flags of a command that reads a backup. from is the help text of --from.
+//
+// Such a command reads the backup directly, and not through a node. A backup.Source says what
+// to read:
+//   - The place is a directory or an S3 bucket. It may hold the backups of several clusters.
+//   - A life is one history of a cluster in that place. Each restore or recovery of the cluster
+//     starts a new life.
+//   - The identity files have the private keys that decrypt the backup.
+//
+// Without --from, the command asks the running cluster where its "own" backup is.
 func sourceFlags(from string, more ...cli.Flag) []cli.Flag {
 	return connect.FlagsWithTimeoutHelp(
 		connect.TransferTimeoutHelp,
@@ -39,7 +49,8 @@ func sourceFlags(from string, more ...cli.Flag) []cli.Flag {
 	)
 }
 
-// readerFlags say how to reach and open the backup at a place.
+// readerFlags returns the flags that say how to reach a backup, which cluster and life to read, and
+// how to decrypt it.
 func readerFlags() []cli.Flag {
 	return append(s3Flags("on this machine"),
 		cmdline.Text("cluster-id", "", "the `ID` of the cluster whose backup is read, if the place has several"),
@@ -106,7 +117,8 @@ func openOwnBackup(ctx context.Context, c connect.Connection, source backup.Sour
 
 var errNoBackup = errors.New("the cluster has no continuous backup")
 
-// ownSource completes source from the cluster's settings.
+// ownSource completes source from the cluster's backup settings. Unless source names a cluster or a
+// life, it chooses the life that the cluster writes to now.
 func ownSource(ctx context.Context, c connect.Connection, source backup.Source) (backup.Source, error) {
 	b, err := c.BackupSettings(ctx)
 	if err != nil {
@@ -134,9 +146,11 @@ func openBackup(ctx context.Context, source backup.Source) (*backup.Reader, erro
 	return r, classifyBackupError(err)
 }
 
-// withBackup calls fn with the backup that --from names, which needs no cluster, or else with the
-// cluster's backup. c.Client is nil unless r reads the life (history) that the running cluster
-// writes to.
+// withBackup calls fn with a reader r of a backup. With --from it reads that place, and needs no
+// cluster. Otherwise it connects to the cluster, and reads the cluster's own backup.
+//
+// fn gets a c.Client only if r reads the life that the running cluster writes to. In any other case
+// c.Client is nil, because the groups in the backup are unrelated to those of the cluster.
 func withBackup(
 	ctx context.Context,
 	sh *shell.Shell,
@@ -158,6 +172,7 @@ func withBackup(
 	}
 	if source.URL == "" {
 		err := connect.WithClient(ctx, sh, s, use)
+		// If no cluster could be reached to ask for the place, point out that --from needs none.
 		if !opened && (errors.Is(err, client.ErrUnavailable) || errors.Is(err, connect.ErrNoCluster)) {
 			e := *exit.Classify(err)
 			e.Hint = "to read the backup without a cluster, name its directory or bucket: --from PLACE; else: " + e.Hint

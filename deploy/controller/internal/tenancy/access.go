@@ -20,21 +20,26 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// Access knows in which of its namespaces the controller may list resources. When a namespace is
-// deleted, the controller's Role there is deleted with it. A watch that cannot begin in that
-// namespace would keep the controller from serving any other, so such namespaces are left out.
+// Access knows in which of its namespaces the controller may list Keyspace resources.
+//
+// When a namespace is deleted, the controller's Role there is deleted with it. A watch that cannot
+// begin in that namespace would keep the controller from serving any other. So at the start, Served
+// leaves out the namespaces that are forbidden. After that, Start repeats the check at intervals.
+// The result feeds the readiness probe and a metric, and the controller restarts if a namespace
+// that was left out is allowed again.
 type Access struct {
 	api kube.Client
 	// watched has only metav1.NamespaceAll if the controller serves all namespaces.
 	watched []string
 	// leftOut are the namespaces that were forbidden at the start.
 	leftOut []string
-	// fault is the result of the last check.
+	// fault points to the error of the last check, which is nil if all went well.
 	fault     atomic.Pointer[error]
 	forbidden *prometheus.GaugeVec
 }
 
-// NewAccess takes the watched namespaces, or none for all. Call Served first.
+// NewAccess returns the Access for the watched namespaces. An empty list stands for all namespaces.
+// Call Served before any other method.
 func NewAccess(api kube.Client, namespaces []string) *Access {
 	if len(namespaces) == 0 {
 		namespaces = []string{metav1.NamespaceAll}
@@ -49,8 +54,8 @@ func NewAccess(api kube.Client, namespaces []string) *Access {
 	}
 }
 
-// Served returns the namespaces that the controller can serve, or none for all. It fails if all are
-// forbidden.
+// Served returns the namespaces that the controller can serve. An empty list stands for all
+// namespaces. It fails if every watched namespace is forbidden.
 func (a *Access) Served(ctx context.Context) ([]string, error) {
 	_, a.leftOut = a.check(ctx)
 	// If all are forbidden, return the check's error.
@@ -121,4 +126,5 @@ func (a *Access) check(ctx context.Context) (allowed, forbidden []string) {
 	return allowed, forbidden
 }
 
+// ready is the readiness probe. It returns the error of the last check, and ignores the request.
 func (a *Access) ready(*http.Request) error { return *a.fault.Load() }

@@ -19,15 +19,17 @@ import (
 type persistence struct {
 	// issued is the last token handed out, done the last that is durable.
 	issued, done Token
-	// lastHardToken is the token under which term and vote were handed out last.
+	// lastHardToken is the token of the last write that carried a change of term or vote.
 	lastHardToken Token
-	// dirty says that term or vote has changed since then.
+	// dirty says that term or vote has changed since that write.
 	dirty bool
-	// membership says that the membership in effect has not been handed out.
+	// membership says that the current membership has yet to be written. It goes with the
+	// next write.
 	membership bool
 	// commit says that the commit index is to be handed out, even without entries.
 	commit bool
-	// compact, if not 0, is the next update's CompactTo.
+	// compact, if not 0, is the index up to which the next write is to drop the stored log
+	// (CompactTo).
 	compact wire.Index
 	// held are the messages that may leave only after a write, oldest first.
 	held []heldMessage
@@ -50,7 +52,8 @@ func (p *persistence) hardStateToken() Token {
 	return p.lastHardToken
 }
 
-// hold keeps m until need is durable. Beyond maxHeld it drops m.
+// hold keeps m until the write with token need is durable. If maxHeld messages are held already, it
+// drops m, as the network might.
 func (p *persistence) hold(m wire.Message, need Token) {
 	assert.That(need > p.done && need <= p.issued+1, "I2: message held for a token that will not come")
 	// Merge consecutive acknowledgements that wait for the same write.
@@ -85,11 +88,12 @@ func (c *Core) setTermAndVote(term wire.Term, vote wire.NodeID) {
 	if term > c.term {
 		c.persist.drop(func(m *wire.Message) bool { return m.Term < term })
 	}
-	// Only a rescue, which follows the permanent loss of a majority, raises the term this far
-	// (rescue.go). Half of its leap is enough to tell it from any ordinary election.
+	// A rescue restarts a group after the permanent loss of a majority, and raises the term by
+	// rescueTermLeap (rescue.go). No ordinary election raises it by even half as much, so a rise of
+	// that size shows a rescue.
 	if term-c.term > rescueTermLeap/2 {
-		// Forget a snapshot that was announced earlier. It may have entries that the rescue
-		// gives up.
+		// Forget the index of a snapshot that an earlier leader has announced. That snapshot may
+		// have entries that the rescue gives up.
 		c.install.announced = 0
 	}
 	c.term, c.vote = term, vote
@@ -160,6 +164,8 @@ func (c *Core) Persisted(t Token) {
 	c.persist.done, c.persist.stalledTicks = t, 0
 	c.log.persisted(t)
 	c.releaseHeld()
+	// ownVoteToken is the write with a candidate's vote for itself, or 0 if no such write is
+	// awaited.
 	if c.votes.ownVoteToken != 0 && c.votes.ownVoteToken <= t {
 		c.votes.ownVoteToken = 0
 		c.votes.tally.Grant(c.self)
@@ -190,9 +196,13 @@ func (c *Core) releaseHeld() {
 	c.persist.held = kept
 }
 
-// trimLog drops entries from the log's tail in memory; they stay on disk. It normally drops those
-// that were handed out to be applied. If the tail exceeds maxTailBytes, it drops all durable ones.
-// A leader still keeps its uncommitted entries, because releaseUncommitted needs their sizes.
+// trimLog frees memory. The newest entries of the log, its tail, are also kept in memory, and
+// trimLog drops the oldest of them there. They stay on disk.
+//
+// It normally drops the entries that were handed out to be applied. If the tail exceeds
+// maxTailBytes, it drops all durable ones. A leader even then keeps its uncommitted entries,
+// because releaseUncommitted needs their sizes when they commit. An entry that is not durable is
+// never dropped.
 func (c *Core) trimLog() {
 	upTo := c.apply.handedOut
 	if c.log.bytes > maxTailBytes {

@@ -34,25 +34,30 @@ type reads struct {
 	// leaderCommit is the highest read index that this follower has got from its present leader. It
 	// is committed.
 	leaderCommit wire.Index
-	done         []Read
+	// done are this node's own finished reads, which the next Ready hands out.
+	done []Read
 }
 
 // readRequest is one read without an answer.
 type readRequest struct {
 	from    wire.NodeID // this node or a follower
-	counts  bool        // the follower counts towards the quorum of this read
+	counts  bool        // that follower counts towards the quorum of this read
 	context uint64      // the asker's number for the read
 	round   uint64      // if started, the round that confirms it; if forwarded, the nonce sent
-	index   wire.Index
-	since   uint64 // the tick at which it arrived
+	// index is the read index: the leader's commit index when the read was started.
+	index wire.Index
+	since uint64 // the tick at which it arrived
 }
 
 func (r *reads) waitingCount() int { return len(r.waiting) + len(r.started) + len(r.forwarded) }
 
-// ReadIndex asks for an index up to which everything acknowledged so far is applied. Exactly one
-// Read with the same context comes in Ready.Reads, with the index or with a *wire.Error:
-// CodeNotLeader or CodeNoLeader (also when no majority answered within an election timeout),
-// CodeOverloaded.
+// ReadIndex asks for a read index. Every write that was acknowledged before the call is at or below
+// that index, so a read is linearizable once the machine has applied it. context is the caller's
+// number for the read.
+//
+// Exactly one Read with the same context comes in Ready.Reads, with the index or with a
+// *wire.Error: CodeNotLeader or CodeNoLeader (also when no majority answered within an election
+// timeout), CodeOverloaded.
 func (c *Core) ReadIndex(context uint64) {
 	c.Wake()
 	req := readRequest{from: c.self, context: context, since: c.ticks}
@@ -66,6 +71,7 @@ func (c *Core) ReadIndex(context uint64) {
 	case c.leader == wire.NoNode:
 		c.finishRead(req, 0, c.notLeader())
 	default:
+		// This is a follower that knows its leader. Forward the read.
 		c.reads.nonce++
 		req.round = c.reads.nonce
 		c.reads.forwarded = append(c.reads.forwarded, req)
@@ -116,9 +122,10 @@ func (c *Core) handleReadIndexReply(m wire.Message) error {
 	return nil
 }
 
-// commitReadIndex commits up to the latest read index, as far as our log is known to match the
-// leader's. A read then does not wait for a commit notice, which may be lost. It also runs after an
-// append, because a read index can overtake its entries.
+// commitReadIndex raises a follower's commit index to the latest read index, as far as its log is
+// known to match the leader's. A read then need not wait for the leader to announce the commit in a
+// message that may be lost. It also runs after an append, because a read index can arrive before
+// its entries.
 func (c *Core) commitReadIndex() {
 	c.setCommit(max(c.commit, min(c.reads.leaderCommit, c.verified)))
 }
@@ -161,7 +168,8 @@ func (c *Core) confirmReads() {
 // whether it did. That holds for this node, for the asker, and for the followers that have answered
 // req's round.
 func (c *Core) confirmRead(req readRequest) bool {
-	// confirmed is the highest round that a majority has answered.
+	// confirmed is the highest round that a majority has answered. The leader itself, and an asker
+	// that counts, are taken to have answered req.round.
 	confirmed := c.quorumValue(req.round, func(f *progress.Follower) uint64 {
 		if req.counts && f.Node() == req.from {
 			return req.round
@@ -178,11 +186,11 @@ func (c *Core) confirmRead(req readRequest) bool {
 
 // Spare reports whether m, a message of the last Ready, is a redundant heartbeat: one that asks for
 // a read round which will probably be confirmed without its receiver. That is assumed if the
-// receiver answered its last round only after a majority had (Follower.Late).
+// receiver is late (Follower.Late): it answered its last round only after a majority had.
 //
-// A host may delay such a heartbeat, and drop it in favour of the next. If a quicker follower
-// stalls, the answer to the delayed heartbeat comes first, and the stalled follower counts as the
-// late one from then on.
+// A host may delay such a heartbeat, and drop it if the next one comes first. Reads still go on if
+// a quicker follower stalls. The delayed heartbeat is then answered first, and the stalled follower
+// becomes the late one.
 func (c *Core) Spare(m *wire.Message) bool {
 	if m.Type != wire.MsgHeartbeat {
 		return false
@@ -207,8 +215,8 @@ func (c *Core) finishRead(req readRequest, i wire.Index, err *wire.Error) {
 	c.reads.done = append(c.reads.done, read)
 }
 
-// refuseReads ends all reads with err; nil stands for what notLeader says. It happens at every
-// change of role, term or leader.
+// refuseReads ends all reads with err, or with the error of notLeader if err is nil. It is called
+// at every change of role, term or leader.
 func (c *Core) refuseReads(err *wire.Error) {
 	r := &c.reads
 	if r.waitingCount() == 0 {

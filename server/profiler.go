@@ -24,9 +24,10 @@ import (
 
 const profilerPrefix = "/debug/pprof/"
 
-// serveProfile serves the routes of net/http/pprof. A library must not import that package, because
-// the import alone publishes the profiler on http.DefaultServeMux, where no token guards it. If the
-// program has imported it, its handlers answer.
+// serveProfile serves the same routes as net/http/pprof, without importing that package. A library
+// must not import it, because the import alone publishes the profiler on http.DefaultServeMux,
+// where no token guards it. If the embedding program has imported it, the request is passed on to
+// its handlers. Otherwise this file answers.
 func serveProfile(w http.ResponseWriter, r *http.Request) {
 	name := strings.TrimPrefix(r.URL.Path, profilerPrefix)
 	// The mutex and block profiles are sampled only while a request for them runs, so such a
@@ -76,8 +77,9 @@ func serveProfile(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// delegatedKey marks a request that serveProfile has passed on. It comes back if the program has
-// mounted the node itself under the profiler's pattern.
+// delegatedKey marks a request that serveProfile has passed on to http.DefaultServeMux. If the
+// program has mounted this server there under the profiler's pattern, the request comes back to
+// serveProfile. The mark then prevents an endless loop.
 type delegatedKey struct{}
 
 func delegated(r *http.Request) bool { return r.Context().Value(delegatedKey{}) != nil }
@@ -86,7 +88,8 @@ func delegate(r *http.Request) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), delegatedKey{}, true))
 }
 
-// recordProfile records for the seconds that r asks for, or else for length.
+// recordProfile calls start, waits, and calls stop. It waits for the seconds that r asks for, or
+// else for length.
 func recordProfile(
 	w http.ResponseWriter,
 	r *http.Request,
@@ -98,7 +101,8 @@ func recordProfile(
 		length = asked
 	}
 	if web, ok := r.Context().Value(http.ServerContextKey).(*http.Server); ok && web.WriteTimeout > 0 {
-		// If this fails, the server's deadline applies.
+		// Extend the deadline by the time of the recording. If that fails, the server's deadline
+		// applies.
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(length + web.WriteTimeout))
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
@@ -165,9 +169,10 @@ func writeDelta(w io.Writer, p *pprof.Profile, before io.Reader) error {
 	return delta.Write(w)
 }
 
-// warnOfDefaultMux logs a warning if r has come through http.DefaultServeMux. Prometheus's client
-// imports expvar, and gRPC imports x/net/trace. Both add routes to that mux, which a library can
-// neither guard nor remove.
+// warnOfDefaultMux logs a warning if r has come through http.DefaultServeMux, although the server
+// requires a token or client certificates. That mux has further routes that need neither: those of
+// expvar, which Prometheus's client imports, and those of x/net/trace, which gRPC imports. A
+// library can neither guard nor remove them.
 func (s *Server) warnOfDefaultMux(r *http.Request) {
 	guarded := len(s.cfg.Token) > 0 || s.cfg.ClientCerts
 	// The request has come through the default mux if that mux has the very pattern that routed it.

@@ -24,6 +24,15 @@ import (
 // awaitHealing starts the members that are down. It then waits until every member is ready, every
 // steady writer has had a write acknowledged, and status says that all is well. It is called while
 // no fault is in force.
+//
+// A chaos run injects faults into a cluster of real processes under load. This file checks that the
+// cluster reports a fault, and that it heals afterwards. It uses these words:
+//   - A steady writer is a client of the load that writes to one group without a pause.
+//   - A judge, such as judgeStatus, stands for one property of the cluster. r.board counts each
+//     judge's checks (Count), and records a failed one (Reject).
+//   - r.eventually repeats a check until it succeeds. If the time for healing passes first, the
+//     judge rejects.
+//   - To survey is to ask a node for the status of the whole cluster.
 func (r *run) awaitHealing(ctx context.Context) error {
 	since := time.Now()
 	serves := func(ctx context.Context) error {
@@ -41,7 +50,8 @@ func (r *run) awaitHealing(ctx context.Context) error {
 		return err
 	}
 
-	// The standby is checked before the status, because it may have to wait for a new copy.
+	// The standby, which keeps a copy of the cluster's data, is checked before the status, because
+	// it may have to wait for a new copy.
 	if err := r.checkStandby(ctx); err != nil {
 		return err
 	}
@@ -52,7 +62,8 @@ func (r *run) awaitHealing(ctx context.Context) error {
 		judgeStatus,
 		"a cluster that serves is reported healthy",
 		func(ctx context.Context) (err error) {
-			if err := serves(ctx); err != nil { // A node may have only just found its damage.
+			// Check again, because a node may have found damage to its data only just now.
+			if err := serves(ctx); err != nil {
 				return err
 			}
 			status, err = r.survey(ctx, r.cluster.Members())
@@ -77,7 +88,8 @@ func (r *run) awaitHealing(ctx context.Context) error {
 // reports. The nodes take turns. If some are upgraded, only those are asked.
 func (r *run) survey(ctx context.Context, nodes []*cluster.Node) (*protocol.Status, error) {
 	upgraded := slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool {
-		// Only a node that still runs a released program has a version.
+		// Version is "" for the program under test, and is set for a node that still runs a
+		// released one.
 		return n.Version() != ""
 	})
 	if len(upgraded) > 0 {
@@ -128,9 +140,9 @@ func describe(status *protocol.Status) string {
 	return text
 }
 
-// reportTimeout is how long status and health may take to report a fault. The docs give a few
-// election timeouts for each. On a busy machine --heal is raised, and awaitReport then allows a
-// third of it, if that is longer.
+// reportTimeout is how long status and health may take to report a fault. The docs promise a few
+// election timeouts for each. On a busy machine the time for healing (--heal) is raised, and
+// awaitReport then allows a third of that time, if that is longer.
 const reportTimeout = 20 * time.Second
 
 // expectedFindings has for each fault the findings that report it correctly, if they name its node.
@@ -147,7 +159,7 @@ var expectedFindings = map[schedule.Kind][]string{
 func (r *run) awaitReport(ctx context.Context, fault *activeFault) error {
 	n := fault.nodes[0]
 	if fault.Kind.Family() == "disk" && !r.observer.votesInSteadyGroup(n.ID) {
-		return nil // The node may have nothing to write, and so never notice.
+		return nil // without a steady writer, the node may never touch its disk
 	}
 
 	limit := max(reportTimeout, r.healTimeout/3)
@@ -233,6 +245,7 @@ func (r *run) searchLog(n *cluster.Node) error {
 			r.board.Reject(judgePanics, "%v logged: %s", n, line)
 			return errRejected
 		case dataLossLine.MatchString(line) && !r.exits.isDamaged(n):
+			// Such a line is expected only if the run has damaged that node's files on purpose.
 			r.board.Reject(judgeDataKept, "%v logged: %s", n, line)
 			return errRejected
 		}
@@ -243,6 +256,7 @@ func (r *run) searchLog(n *cluster.Node) error {
 // credits those comparisons to the judge of divergence. Without it, a cluster that compares nothing
 // would pass too.
 func (r *run) countChecks(ctx context.Context) error {
+	// Skip this while some member still runs a released version.
 	if r.oldVersion() != "" {
 		return nil
 	}

@@ -14,12 +14,21 @@ import (
 	"flotilla/snapshotstream/courier"
 )
 
-// Simulated hosts run the product's courier, which sends and receives snapshots. Its goroutines run
-// as coroutines: one at a time, and only when the event queue resumes them, so the seed still
-// determines the run. The streams are imitated (stream.go). Pacing and deadlines are off, because
-// they follow the real clock.
+// Simulated hosts run the product's courier, which sends and receives snapshots. The simulation
+// must be deterministic, but the courier uses goroutines that block. So its goroutines run as
+// coroutines, called routines: one at a time, and only when the simulation's event queue
+// resumes them.
+//
+//   1. The courier starts a goroutine through spawn, which queues an event to run it as a routine.
+//   2. When the routine has to wait, as for the engine's answer, it calls await or block. That
+//      returns control to the event queue.
+//   3. The event that brings the answer resumes the routine.
+//
+// The streams are imitated (stream.go). Pacing (Rate) and deadlines are off, because they follow
+// the real clock.
 
-// hostCourier is the courier of one incarnation of a host.
+// hostCourier is the courier of one incarnation of a host, which lasts from a start of its process
+// until the next crash.
 type hostCourier struct {
 	*courier.Courier
 	s        *Sim
@@ -35,9 +44,9 @@ type routine struct {
 	next  func() (struct{}, bool)
 	stop  func()
 	yield func(struct{}) bool
-	// stale is the violation to report if the routine carries on after it has read a frame from an
-	// old epoch. The epoch fence must refuse such a frame, and end the transfer. spawn and await
-	// check it.
+	// stale is set when the routine has read a frame from an old epoch, and is the violation to
+	// report if the routine carries on. The product must refuse such a frame, and end the transfer.
+	// spawn and await report stale, because a call of either shows that the routine has carried on.
 	stale error
 }
 
@@ -132,7 +141,8 @@ func (c *hostCourier) await(d time.Duration, start func(done func(error))) (err 
 // courierPort is the multiraft.Courier of a host.
 type courierPort port
 
-// sendContext is the key under which open finds the context of the whole transfer.
+// sendContext is the key under which Send stores its context in that context itself. The courier
+// passes open a derived context, and open finds there the context of the whole transfer.
 type sendContext struct{}
 
 // Send implements multiraft.Courier.
@@ -200,6 +210,7 @@ func (c *hostCourier) received(e *courier.TransferEnded) {
 		s.stats.Received++
 		s.traceAndHash("node %d holds snapshot %d of group %d from node %d", c.h.id, e.Index, e.Group, e.Peer)
 	case errors.As(err, new(*snapshotstream.QuarantinedError)):
+		// The snapshot is refused because it has arrived corrupt twice in a row.
 		s.stats.CorruptTwice++
 	case errors.Is(err, snapshotstream.ErrCorrupt):
 		s.stats.Corrupt++
@@ -208,7 +219,6 @@ func (c *hostCourier) received(e *courier.TransferEnded) {
 	case errors.As(err, new(*epoch.StaleError)):
 		s.stats.Refused++
 	case errors.Is(err, snapshotstream.ErrOvertaken), errors.As(err, new(*fileutil.LowSpaceError)):
-	// These are expected, and not counted.
 	case errors.Is(err, errStream), errors.Is(err, io.EOF):
 		// The connection or the sender has ended.
 	default:

@@ -9,8 +9,16 @@ import (
 	"flotilla/mvcc/watch"
 )
 
-// keyWatcher is a client with one watch of the keyspace. It stalls, loses its connection and
-// resumes at any node.
+// keyWatcher is a simulated client with one watch of the keyspace. It stalls, loses its connection
+// and resumes at any node.
+//
+// The simulation runs the product's package watch. Each host has a watch.Hub, to which new events
+// are published, and which queues responses in the stream of each watcher. A stream that is too
+// full or too far back is behind, and must be fed from the history (CatchUp).
+//
+// The embedded check.Watch verifies that the client gets every write exactly once and in order. Its
+// Next is the revision that the client needs next. host and incarnation identify the process to
+// which the client is connected, and host is nil if there is none.
 type keyWatcher struct {
 	check.Watch
 	host        *host
@@ -20,8 +28,11 @@ type keyWatcher struct {
 }
 
 // serveWatches publishes new events to h's watch hub, and serves the watchers that are connected to
-// h. The events are read from h's replica, or sometimes from a peer's, which may lag. A host is
-// forked, and is avoided, if a recovery has gone on without it.
+// h. It also connects to h the watchers that need a new connection.
+//
+// The events are read from h's replica, or in one call of five from a peer's, which may lag. A host
+// is forked if a recovery has gone on without it. Its history differs from the cluster's, so it is
+// avoided.
 func (s *Sim) serveWatches(h *host) {
 	n, source := h.keyspace, h.replica()
 	peer := pick(s.rng, s.hosts...)
@@ -44,6 +55,7 @@ func (s *Sim) serveWatches(h *host) {
 	for i := range s.keyspace.watchers {
 		switch w := &s.keyspace.watchers[i]; {
 		case s.now < w.stalled:
+			// The watcher reads nothing for now.
 		case w.host == nil || w.host.forked(keyspaceGroup) || w.host.incarnation != w.incarnation || chance(s.rng, 3):
 			// The watcher has no usable connection, or drops it at random.
 			s.resumeWatch(w, h, now)
@@ -55,6 +67,7 @@ func (s *Sim) serveWatches(h *host) {
 
 // history reads a batch of m's events, of random size, beginning at revision from.
 func (s *Sim) history(m *mvcc.Machine, from int64) watch.Batch {
+	// The last argument asks for the previous values too.
 	changes, err := m.Tail(from, pick(s.rng, 1, 300, 1<<20), true)
 	s.failIf("machines", err)
 	b := watch.Batch{From: from, Compacted: m.Summary().Compacted}
@@ -86,8 +99,9 @@ func (s *Sim) resumeWatch(w *keyWatcher, h *host, now watch.Position) {
 	w.stream.Create(req, now)
 }
 
-// readWatch checks the responses that wait for w, sometimes asks for progress or stalls, and feeds
-// the stream from source if it has fallen behind.
+// readWatch checks the responses that wait for w. It then sometimes asks for a progress
+// notification, ends a period of such notifications (Tick), or stalls the watcher. Last, it feeds
+// the stream from source if the stream has fallen behind.
 func (s *Sim) readWatch(w *keyWatcher, source *mvcc.Machine, now watch.Position) {
 	for _, r := range w.stream.Take() {
 		s.failIf("watches", s.deliver(w, &r))
@@ -116,6 +130,8 @@ func (s *Sim) deliver(w *keyWatcher, r *watch.Response) error {
 			w.Next, r.Compacted, r.Reason)
 	case r.Canceled:
 		s.stats.WatchesCompacted++
+		// The watcher will connect again, and go on where the history begins. Check that the
+		// revision before that was really compacted.
 		w.host, w.Next = nil, r.Compacted
 		return model.CheckCompacted(r.Compacted - 1)
 	case r.Created:

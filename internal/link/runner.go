@@ -19,10 +19,16 @@ import (
 )
 
 // runner does all the work of one link, in any state, at the keyspace's leader during one term. It
-// runs the goroutines that tasks lists, and serves the calls that other nodes make about the link.
+// runs the goroutines that the method tasks lists, and serves the calls that other nodes make about
+// the link.
+//
+// A link keeps a keyspace, the copy, equal to a source, which is an etcd or a keyspace of another
+// cluster. The runner watches one member of the source at a time, in a session, and replays its
+// revisions. Clients' writes may be forwarded to the source meanwhile. In a switch the copy takes
+// over. The runner then fences the source: it raises an alarm there that stops all writes.
 //
 // Two runners of one link can exist at the same time, because a deposed leader's runner may still
-// be at work. The keyspace's machine refuses the commands of that one.
+// be at work. The keyspace's machine refuses the commands of that older runner.
 type runner struct {
 	m       *Manager
 	id      flotilla.GroupID
@@ -37,37 +43,42 @@ type runner struct {
 
 	ctx    context.Context
 	cancel context.CancelFunc
-	// calls counts the handlers of leaderServices.
+	// calls counts the calls from other nodes that the runner is serving (leaderService).
 	calls sync.WaitGroup
-	// configuring is held from reading the link's Source until its replacement is committed.
+	// configuring is a lock. It is held from reading the link's settings (its Source) until their
+	// replacement is committed.
 	configuring *fair.Gate
-	// fencing is held by an attempt to switch, from before it commits Begin until it ends. So any
-	// other holder that finds the state Switching knows that the attempt was abandoned.
+	// fencing is a lock. An attempt to switch holds it from before it commits the state Switching
+	// until it ends. So any other holder that finds that state knows that the attempt was
+	// abandoned.
 	fencing *fair.Gate
-	// raisedAgain is when the fence was last found lifted, and raised again. It belongs to the
-	// holder of fencing.
+	// raisedAgain is when the fence was last found lifted, and raised again. fencing guards it.
 	raisedAgain time.Time
 	// examined caches the last result of lastWritten: whether the fenced source, at this revision,
-	// had writes that the keyspace lacks. It belongs to the holder of fencing.
+	// had writes that the keyspace lacks. fencing guards it.
 	examined struct {
 		revision int64
 		written  bool
 	}
-	// comparing is safe for concurrent use.
+	// comparing lets one comparison of copy and source run at a time, and has its progress. It is
+	// safe for concurrent use.
 	comparing compareProgress
 
 	// Each of these is safe for concurrent use.
 
 	problemSet problemSet
-	writers    writerLog
-	overdue    atomic.Int64 // the last revision for which a forwarded write has timed out waiting
-	lag        lagMeter
-	copying    copyProgress
-	verified   atomic.Pointer[session] // the last session whose source continued the copy's history
-	leases     leaseMirror
-	users      userMirror
-	surveys    surveyLog
-	suspicion  chan struct{} // wakes watchAccess
+	// writers finds the clients that still write to the source directly.
+	writers  writerLog
+	overdue  atomic.Int64 // the last revision for which a forwarded write has timed out waiting
+	lag      lagMeter
+	copying  copyProgress
+	verified atomic.Pointer[session] // the last session whose source continued the copy's history
+	// leases and users copy the source's leases, and its users and roles.
+	leases leaseMirror
+	users  userMirror
+	// surveys has the voters' answers to whether they reach the source.
+	surveys   surveyLog
+	suspicion chan struct{} // wakes watchAccess, which may hand over the leadership
 }
 
 // task is work that has a goroutine for the lifetime of a runner. Its name appears in the report of
@@ -109,7 +120,8 @@ func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotil
 	return r, nil
 }
 
-// sourceConfig describes a link's source. The memory of its answers counts as the keyspace's.
+// sourceConfig returns the configuration of the client for a link's source. The memory for the
+// source's answers counts in the keyspace's account.
 func (m *Manager) sourceConfig(id flotilla.GroupID, l linkwire.Link) source.Config {
 	return source.Config{
 		Endpoints:   l.Endpoints,
@@ -159,7 +171,9 @@ func (r *runner) watchSettings(ctx context.Context) {
 		unchanged := slices.Equal(l.Endpoints, r.dialed.Endpoints) && l.Credentials == r.dialed.Credentials
 		return l.State != linkwire.None && !unchanged
 	})
-	if r.configuring.Acquire(ctx, 1) == nil { // let the call that made the change get its answer
+	// The call that made the change holds configuring. Wait for it, so that it gets its answer
+	// before the runner ends.
+	if r.configuring.Acquire(ctx, 1) == nil {
 		defer r.configuring.Release(1)
 	}
 	r.cancel()
@@ -188,7 +202,8 @@ func (r *runner) awaitLink(ctx context.Context, met func(linkwire.Link) bool) bo
 	return false
 }
 
-// change commits a transition in the runner's term.
+// change commits a change of the link, and returns the link afterwards. The change counts only in
+// the runner's term.
 func (r *runner) change(ctx context.Context, c linkwire.Change) (linkwire.Link, error) {
 	l, _, err := r.m.node.ChangeLink(ctx, r.id, r.term, c)
 	return l, err
@@ -205,7 +220,7 @@ func (r *runner) diverge(ctx context.Context, kind Kind, detail string) error {
 	return err
 }
 
-// awaitRevision waits until the replica here has a revision.
+// awaitRevision waits until the local replica has reached the given revision.
 func (r *runner) awaitRevision(ctx context.Context, revision int64) error {
 	if err := r.m.node.AwaitRevision(ctx, r.id, revision); err != nil {
 		return r.withProblem(fmt.Errorf("the copy is at revision %d, and the source at %d: %w",

@@ -8,8 +8,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// poll handles every Ready of n's core. It queues each update before it sends the messages, so that
-// the model knows the entries which they mention.
+// poll handles every Ready of n's core, as a real host would. It reports each thing that the core
+// does as an Event (c.emit). The cluster's model follows those events, and checks Raft's
+// invariants.
+//
+// poll queues the write of a Ready before it sends the messages, so that the model knows the
+// entries which they mention.
 func (c *Cluster) poll(n *node) {
 	for range readyLimit {
 		if c.err != nil {
@@ -31,7 +35,8 @@ func (c *Cluster) poll(n *node) {
 	c.fail("core", fmt.Errorf("node %s still has something ready after %d turns", n.id, readyLimit))
 }
 
-// report emits an EventState when the core's state is not the one last reported.
+// report emits an EventAwake if the core has woken up, and an EventState if its state or membership
+// differs from the one last reported.
 func (c *Cluster) report(n *node) {
 	if n.asleep && !n.core.Asleep() {
 		n.asleep = false
@@ -55,6 +60,7 @@ func (c *Cluster) handleReady(n *node, rd *raft.Ready) {
 	for i := range rd.Messages {
 		m := rd.Messages[i]
 		m.Entries = slices.Clone(m.Entries)
+		// No valid message has this type, so a core that sends from this buffer again is caught.
 		rd.Messages[i] = wire.Message{Type: 255}
 		misaddressed := m.From != n.id || m.To == n.id || m.To == wire.NoNode || m.Group != Group
 		if misaddressed || !m.Type.Valid() || m.Type == wire.MsgSnapshot {
@@ -107,7 +113,8 @@ func (c *Cluster) takeUpdate(n *node, rd *raft.Ready) {
 	c.emit(&Event{Kind: EventWrite, Node: n.id, Token: rd.Token, Update: cloneUpdate(u)})
 }
 
-// Apply gives up to limit entries that wait on node n to its state machine and tells the core.
+// Apply gives the state machine of node id up to limit of the committed entries that wait there,
+// and tells the core. It returns their number.
 func (c *Cluster) Apply(id wire.NodeID, limit int) int {
 	n := c.nodes[id]
 	if n == nil || n.core == nil {

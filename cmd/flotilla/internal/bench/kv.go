@@ -80,7 +80,8 @@ func (b *kvBench) run(_ context.Context, c connect.Connection) error {
 // prepare writes every key once, so that reads find something and the keys' groups are known. It
 // returns the keys that lie in the chosen groups.
 func (b *kvBench) prepare(c connect.Connection) ([][]byte, error) {
-	// The timeout applies to each key, because there may be a million.
+	// Allow at least a minute. The timeout applies to each key separately, because there may be a
+	// million keys.
 	c.Timeout = max(c.Timeout, time.Minute)
 	ctx, cancel := c.OperationContext()
 	defer cancel()
@@ -146,7 +147,8 @@ func (b *kvBench) work(ctx context.Context, c connect.Connection, pool [][]byte,
 	for ctx.Err() == nil {
 		key := pool[random.IntN(len(pool))]
 		began := time.Now()
-		// Use BaseCtx, so that a request in flight at the end of the run can finish.
+		// ctx ends with the run, and c.BaseCtx only with a signal. Use the latter, so that a
+		// request in flight at the end of the run can finish.
 		op, cancel := context.WithTimeout(c.BaseCtx, c.Timeout)
 		var err error
 		if random.Float64() < b.reads {

@@ -11,8 +11,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// completionScripts ask the program for candidates at each Tab, so an installed script fits every
-// version.
+// completionScripts has a script for each shell. At each Tab, a script runs the hidden command
+// "flotilla __complete" with the words typed so far, and offers the lines that it prints (the
+// candidates). So an installed script fits every version.
 //
 //go:embed completion
 var completionScripts embed.FS
@@ -78,7 +79,7 @@ func candidates(app *cli.App, before []string, current string) (lines []string) 
 	r := findCommand(app, before)
 	f, prefix := r.awaitedValue(current)
 	if r.cmd != nil && r.cmd.Action != nil && (len(r.rest) > 0 || strings.HasPrefix(current, "-")) {
-		r.below = nil // A flag has been typed, so no subcommand can follow.
+		r.below = nil // Flags or arguments have begun, so no subcommand can follow.
 	}
 
 	switch {
@@ -102,13 +103,15 @@ func candidates(app *cli.App, before []string, current string) (lines []string) 
 			lines = append(lines, prefix+word)
 		}
 	case (strings.HasPrefix(current, "-") || r.cmd.ArgsUsage == "") && !slices.Contains(r.rest, "--"):
-		// Complete the name of a flag.
+		// Complete the name of a flag, if a dash is typed or the command takes no arguments. After
+		// "--" no flag can follow.
 		for _, f := range r.cmd.VisibleFlags() {
 			lines = append(lines, "--"+f.Names()[0]+"\t"+describeFlag(f).usage)
 		}
 		lines = append(lines, "--help\tshow help", helpAllFlag+"\tshow help, with rare flags and all variables")
 	default:
-		// Complete an argument. A leading NAME counts as given once any word follows the command.
+		// Complete an argument, if its placeholder in ArgsUsage names a path. For a usage like
+		// "NAME FILE", NAME counts as given once any word follows the command.
 		if len(r.rest) > 0 {
 			return pathKind(strings.TrimPrefix(r.cmd.ArgsUsage, "NAME "))
 		}
@@ -119,8 +122,8 @@ func candidates(app *cli.App, before []string, current string) (lines []string) 
 	})
 }
 
-// awaitedValue returns the flag whose value is being typed, or nil. If current begins with
-// "--flag=", prefix is that part.
+// awaitedValue returns the flag whose value is being typed, or nil. The value either follows
+// "--flag=" within current, and prefix is then that part, or it is the word after "--flag".
 func (r route) awaitedValue(current string) (f cli.Flag, prefix string) {
 	word, _, inline := strings.Cut(current, "=")
 	switch {
@@ -157,7 +160,8 @@ type flagText struct {
 	// syntax is like "--output, -o FORMAT".
 	syntax                           string
 	placeholder, usage, defaultValue string
-	hasVariable                      bool
+	// hasVariable says that an environment variable can set the flag.
+	hasVariable bool
 }
 
 // onlyPlaceholder matches a clause of a help text that only repeats the placeholder, like ", a

@@ -30,6 +30,7 @@ func WithLinks(t *shell.Table, keyspaces []protocol.KeyspaceStatus) *shell.Table
 			continue
 		}
 		state, compared := l.State, "never"
+		// Add the most severe problem. The state "diverged" names its problem already.
 		if len(l.Problems) > 0 && l.State != linkwire.Diverged.String() {
 			state += "," + l.Problems[0].Code
 		}
@@ -54,9 +55,11 @@ func linkLag(l *protocol.KeyspaceLink) string {
 	case l.State != linkwire.Following.String() && l.State != linkwire.Switching.String():
 		return "-"
 	case !l.Measured:
+		// The keyspace's leader has not reported.
 		return "unknown"
 	case !l.LagConfirmed:
-		// The figure is only a lower bound.
+		// The leader has not caught up with the source since its election, so the figure is only a
+		// lower bound.
 		return ">" + lag.String()
 	}
 	return lag.String()
@@ -117,7 +120,9 @@ func linkSection(k protocol.KeyspaceStatus, details ops.Link) string {
 	return t.String()
 }
 
-// linkWrites says what becomes of a client's write.
+// linkWrites says what becomes of a client's write to the keyspace. The keyspace takes writes
+// itself once it has switched, which means taken over from its source. It is Promoted if it did so
+// without reaching the source. FinalRevision is the last revision that it got from there.
 func linkWrites(l *protocol.KeyspaceLink) string {
 	switch {
 	case l.Promoted:

@@ -72,9 +72,17 @@ func readSwitch(s *cmdline.Settings) ops.SwitchRequest {
 	return q
 }
 
-// keyspaceSwitch makes a keyspace that follows a source take the writes itself. A planned switch
-// first fences the source, which makes it read-only. A promotion (--source-lost) goes ahead without
-// the source.
+// keyspaceSwitch makes a keyspace that follows a source take the writes itself.
+//
+// The source is an etcd or a keyspace of another cluster, and the keyspace's link to it keeps the
+// two equal. The link ends in two steps:
+//  1. "keyspace switch" runs checks, and then moves the writes to the keyspace. A planned switch
+//     first fences the source, which makes it read-only. A promotion (--source-lost) goes ahead
+//     without the source, and loses the writes that the keyspace lacks.
+//  2. "keyspace finish" removes the link. Until then the cluster keeps watching that the source
+//     stays fenced.
+//
+// With --all, both commands act on all keyspaces that follow one site, which is the other cluster.
 func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	q := readSwitch(s)
 	dryRun := s.On("dry-run")
@@ -101,8 +109,9 @@ func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-// confirmSwitch asks the user. For a promotion it first asks the cluster what would be lost. A
-// planned switch loses nothing, and its checks take too long to run twice.
+// confirmSwitch asks the user to confirm, and lists what the switch costs. For a promotion it first
+// asks the cluster in a dry run what would be lost. A planned switch gets no dry run, because it
+// loses nothing, and its checks take too long to run twice.
 func confirmSwitch(c connect.Connection, sh *shell.Shell, q ops.SwitchRequest) error {
 	loss := shell.Loss{Question: "Switch to keyspace " + q.Keyspace + "?", Costs: []string{
 		"the source will refuse all writes and fail its health checks; it gets no later writes, so the way back is another migration",
@@ -152,7 +161,7 @@ func printSwitch(sh *shell.Shell, mode string, r shownSwitch) error {
 		message = fmt.Sprintf("keyspace %s has switched, and is at revision %d", r.Name, r.Revision)
 	}
 	if r.PauseUS > 0 {
-		// the mean of one is the pause itself
+		// meanTime formats a total of microseconds divided by a count, which here is 1.
 		message += "; writes paused for " + meanTime(r.PauseUS, 1)
 	}
 

@@ -49,7 +49,8 @@ type devRequest struct {
 
 type devReply struct {
 	State string `json:"state,omitempty"`
-	// Exit, Error and Hint are those of the command if the request has failed.
+	// If the request has failed, Exit, Error and Hint are the exit code, the message and the next
+	// step with which the command ends.
 	Exit  int    `json:"exit,omitempty"`
 	Error string `json:"error,omitempty"`
 	Hint  string `json:"hint,omitempty"`
@@ -129,7 +130,7 @@ func devControlAction(sh *shell.Shell, want string) func(context.Context, *cmdli
 	}
 }
 
-// devControl is the port at which a dev receives those commands.
+// devControl is the port at which a running "flotilla dev" receives the commands kill and restart.
 type devControl struct {
 	listener net.Listener
 	secret   string
@@ -210,7 +211,7 @@ func (d *devCluster) handleRequest(ctx context.Context, r devRequest) (state str
 	case <-ctx.Done():
 		return "", ctx.Err()
 	}
-	// Only a restarted node that can become ready has no state yet. Wait for that node.
+	// state is still "" only after the restart of a node that can become ready. Wait for that node.
 	if state != "" || err != nil {
 		return state, err
 	}

@@ -24,20 +24,27 @@ const (
 	// sendTries is how often a datagram is offered to a socket that keeps failing with the ICMP
 	// errors of earlier datagrams.
 	sendTries = 4
-	// maxUnexplained is how many reads in a row may fail without a report in the error queue. A few
-	// such failures are normal, because a writer may take the report first.
+	// maxUnexplained is how many reads in a row may fail although the socket's error queue has no
+	// ICMP report that explains it. A few such failures are normal, because a writer may take the
+	// report off the queue first.
 	maxUnexplained = 1000
 	// maxReportsPerDrain bounds one visit to the error queue, so that a flood cannot hold a reader
 	// or writer there.
 	maxReportsPerDrain = 64
 )
 
-// icmpSocket is a UDP socket with IP_RECVERR, which learns from ICMP that a datagram has met a
-// closed port.
+// icmpSocket is a UDP socket that notices when a datagram has met a closed port. That shows that a
+// peer's process has died, long before a timeout would.
 //
-// The option has a price: each ICMP error, about whichever address, makes the next read or write
-// fail. QUIC would close the transport or an innocent connection over that. So the calls that QUIC
-// uses take the reports off the error queue and try again.
+// The peer's kernel answers such a datagram with an ICMP error. With the socket option IP_RECVERR,
+// Linux puts a report of each ICMP error into the socket's error queue. The report has the error
+// and the datagram's destination.
+//
+// The option has a price: each ICMP error, about whichever address, also makes the socket's next
+// read or write fail. QUIC would then close the transport, or a connection to a healthy peer. So
+// when a read or write fails with such an error, icmpSocket takes the reports off the queue and
+// tries again. It counts the reports. If the count has not risen, the failure was the call's own,
+// and is passed on after some more tries.
 type icmpSocket struct {
 	udpSocket
 	raw     syscall.RawConn
@@ -115,7 +122,8 @@ func (s *icmpSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 			}
 		case strings.HasSuffix(err.Error(), "not pollable"):
 			// If a report comes while the send buffer is full, Go's poller refuses reads until the
-			// socket's next event. The error is not exported.
+			// socket's next event. Wait a moment and try again. Go does not export that error, so
+			// it is recognized by its text.
 			s.drainErrorQueue()
 			_ = syncutil.Sleep(context.Background(), time.Millisecond)
 		default:
@@ -133,16 +141,17 @@ func (s *icmpSocket) WriteMsgUDP(b, oob []byte, to *net.UDPAddr) (n, oobn int, e
 		switch {
 		case err == nil:
 			return n, oobn, nil
-		case errors.Is(err, unix.ENOBUFS): // the device's queue has dropped it
+		case errors.Is(err, unix.ENOBUFS): // the network device has dropped the datagram
 			return len(b), len(oob), nil
 		case !mayBeICMP(err):
 			return n, oobn, err
 		}
 		s.drainErrorQueue()
 	}
-	// Every try has failed. If ICMP reports were the cause, pretend that the datagram was sent.
+	// Every try has failed. If ICMP reports about other datagrams were the cause, say that this one
+	// was sent. To QUIC it is then lost on the way, and QUIC sends its content again.
 	if s.reports.Load() != before || errors.Is(err, unix.ECONNREFUSED) {
-		return len(b), len(oob), nil // lost in a flood of reports; QUIC repeats it
+		return len(b), len(oob), nil
 	}
 	return n, oobn, err // its own error, such as a datagram that is too large
 }
@@ -158,7 +167,9 @@ func mayBeICMP(err error) bool {
 	return false
 }
 
-// drainErrorQueue empties the error queue, which shares the receive buffer with the datagrams.
+// drainErrorQueue takes the reports off the error queue, counts them, and calls s.closed for those
+// of a closed port. Reports that stayed would take space from incoming datagrams, because both
+// share the receive buffer.
 func (s *icmpSocket) drainErrorQueue() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -55,12 +55,17 @@ type State struct {
 	Term  wire.Term
 	// Membership is the complete configuration in effect at Index, joint or not.
 	Membership wire.Membership
-	// Epoch is the applied epoch of the node that made the snapshot. It varies between nodes, so
-	// the ID excludes it.
+	// Epoch is the epoch that the node which made the snapshot had applied. The epoch counts the
+	// leaderships of group 0. Two nodes may make the same snapshot in different epochs, so the ID
+	// excludes it.
 	Epoch epoch.Epoch
 }
 
 // Header describes a snapshot and precedes its body.
+//
+// The body is what the state machine wrote. It is cut into chunks of ChunkSize bytes. A snapshot's
+// file consists of the header, the chunks, each after a prefix of ChunkLead bytes, and a trailer.
+// An "offset" in the methods of Header counts only the bytes of the body.
 type Header struct {
 	ID ID
 	State
@@ -147,8 +152,9 @@ func (h *Header) sameContent(o *Header) bool {
 	return a.equal(&b)
 }
 
-// AppendHeader appends the encoding of h, which starts a file and is also the payload of an offer.
-// The fields are big-endian, at these offsets:
+// AppendHeader appends the encoding of h. It starts a snapshot's file, and is also the payload of
+// the message with which a node offers the snapshot to a peer. The fields are big-endian, at these
+// offsets:
 //
 //	 0 magic      28 group    52 epoch          72 membership
 //	 4 version    36 index    60 body length       checksum, in the last 4 bytes
@@ -174,7 +180,8 @@ func AppendHeader(dst []byte, h *Header) []byte {
 }
 
 // headerLength reads the header's length from its first HeaderLead bytes. Length and checksum are
-// in the same place in every version, so damage can be told from a later version.
+// in the same place in every version of the format. So the checksum can be verified first, which
+// tells a damaged header from one of a later version.
 func headerLength(prefix []byte) (int, error) {
 	if binary.BigEndian.Uint32(prefix) != headerMagic {
 		return 0, corrupt("header", 0, errMagic)

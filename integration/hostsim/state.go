@@ -13,6 +13,11 @@ import (
 	"flotilla/raft/wire"
 )
 
+// This file saves and restores the state machines of a simulated node. The simulation wraps each
+// machine of the product: machine wraps kv or a keyspace, and metadata wraps group 0's catalog. The
+// wrappers report to the checkers, which verify the run, and inject the faults that the run's plan
+// (s.plan) asks for. m.h is a machine's simulated host, and m.h.s the simulation.
+//
 // A simulated machine's snapshot has four parts:
 //
 //   - the number of applied commands, for the checkers (8 bytes);
@@ -35,7 +40,8 @@ func openState(b []byte) (commands int, body []byte, err error) {
 	return commands, b[stateHeaderBytes+padding:], nil
 }
 
-// frozen is a machine's frozen state, which it writes after the header and padding.
+// frozen is a snapshot that is ready to be written. prefix is its header and padding. body writes
+// the product's part, and end releases that part.
 type frozen struct {
 	prefix []byte
 	body   func(io.Writer) (int64, error)
@@ -100,7 +106,8 @@ func (m *machine) encode() []byte {
 	return b.Bytes()
 }
 
-// persistedState is the persisted state of a durable machine.
+// persistedState is what a durable machine keeps across a crash: its state after the entry at index
+// at, and its count of commands.
 type persistedState struct {
 	at    wire.Index
 	count int
@@ -109,8 +116,9 @@ type persistedState struct {
 	dir string
 }
 
-// persist saves a durable machine's state in perMille of a thousand calls, so always for 1000. A
-// crash loses all later commands. A keyspace has files of its own instead.
+// persist saves the machine's state so that it survives a crash, with a chance of perMille in a
+// thousand. So persist(1000) always saves. It does nothing unless the plan makes machines durable,
+// and nothing for a keyspace, which has files of its own.
 func (m *machine) persist(perMille int) {
 	s := m.h.s
 	if !s.plan.Durable || s.isKeyspace(m.group) || !chance(s.rng, perMille) {
@@ -140,14 +148,17 @@ func (m *machine) Restore(at wire.Index, state io.Reader) error {
 	case err != nil:
 		return err
 	case !h.starting && s.noSpace(h.disk.full):
-		// A restore at a start is spared, because the node cannot start without it.
+		// Simulate a lack of space, but not while the node starts, because it cannot start without
+		// this restore.
 		return wire.ErrNoSpace
 	case m.fails:
 		return errMachine
 	}
 
+	// Check the applied index that the engine reports for the group at this moment.
 	s.watch(h, m.group, at)
 	count, body, err := openState(raw)
+	// idleRestore is a deliberate bug, which the checkers must find: the restore does nothing.
 	if err == nil && s.plan.sabotage != idleRestore {
 		err = m.state.Restore(at, bytes.NewReader(body))
 	}
@@ -156,8 +167,8 @@ func (m *machine) Restore(at wire.Index, state io.Reader) error {
 	}
 
 	s.restored(h, m.group, m.at, at, raw)
-	// Without this comparison a wrong state would show only later, to whichever checker happened to
-	// look first.
+	// Check that the machine has the state that it was given. Otherwise a wrong state would show
+	// only later, to whichever checker happened to look first.
 	if !s.isKeyspace(m.group) && !bytes.Equal(m.encode(), body) {
 		s.failIf("machines", fmt.Errorf(
 			"node %d has restored group %d at %d, and holds another state than it was given", h.id, m.group, at))
@@ -179,11 +190,13 @@ func (m *machine) Close() error {
 // noSpace reports whether a machine has no space for a state.
 func (s *Sim) noSpace(full bool) bool { return full || chance(s.rng, s.rate(s.plan.NoSpace)) }
 
-// restored reports a restored state to the checkers, and sometimes crashes the host.
+// restored tells the checkers that the machine of group g has gone from index was to the snapshot
+// raw, at index at. It sometimes crashes the host.
 func (s *Sim) restored(h *host, g wire.GroupID, was, at wire.Index, raw []byte) {
 	sum := check.Sum(raw)
 	s.trace.words(uint64(h.id)<<32|uint64(g), uint64(was), uint64(at), sum)
 	s.traceAndHash("node %d: the machine of group %d goes from %d to the state at %d", h.id, g, was, at)
+	// A forked host was given up in a recovery. Its history may differ from that of the others.
 	if !h.forked(g) {
 		s.failIf("snapshots", s.checks.snapshots.Restored(h.id, g, was, at, sum))
 	}
@@ -209,6 +222,7 @@ func (m *metadata) Restore(at wire.Index, state io.Reader) error {
 	case err != nil:
 		return err
 	case s.noSpace(h.disk.full && h.disk.noReserve):
+		// A full disk refuses the catalog's writes only once its reserve is gone too.
 		return wire.ErrNoSpace
 	case h.catalogOutcome == outcomeLost:
 		return errMachine

@@ -11,7 +11,15 @@ import (
 )
 
 // forwardedOp says how the requests of one operation go to the source.
+//
+// A keyspace that follows a source, such as an etcd cluster, is a copy of it. The copy does not
+// apply its clients' writes itself, but can forward them to the source. The source sees only the
+// link's credentials, so the copy first checks the caller's rights. The source's response is then
+// converted into the form in which the keyspace's own state machine answers, so that the etcd port
+// treats both alike.
 type forwardedOp struct {
+	// method is etcd's gRPC method. It is empty for an operation that is not passed on as it is,
+	// but has code of its own.
 	method string
 	// request is a nil pointer of the request's type.
 	request proto.Message
@@ -23,8 +31,9 @@ type forwardedOp struct {
 	namesLease bool
 }
 
-// forwardedOps lists the operations that are forwarded to the source. Alarms and users are missing
-// on purpose: no client may lift the fence, which is an alarm.
+// forwardedOps lists the operations that are forwarded to the source. Those on alarms and users are
+// missing on purpose. The link stops the source's writes with an alarm (the fence) when the copy
+// takes over, and no client may lift that alarm.
 var forwardedOps = map[mvccwire.Op]forwardedOp{
 	mvccwire.OpPut: {
 		method:      pb.KV_Put_FullMethodName,
@@ -71,8 +80,8 @@ func Forwards(op mvccwire.Op) bool {
 type clientRequest struct {
 	forwardedOp
 	op mvccwire.Op
-	// message is etcd's request. command is the same with its op and its caller, as the copy
-	// checks it.
+	// message is etcd's encoded request, which goes to the source. command is the same message
+	// after its op and its caller, which is the form in which the copy checks the caller's rights.
 	message, command []byte
 	// hasUser says that the caller is one of the keyspace's users, and so may lack rights.
 	hasUser bool
@@ -81,9 +90,10 @@ type clientRequest struct {
 // readClientRequest decodes a command and encodes it again, without the fields that etcd does
 // not know.
 //
-// The source runs the request with the link's rights, so it must read the bytes exactly as the copy
-// did when it checked the caller's. Protobuf has many encodings of one message, such as a field
-// that comes twice, and this leaves only the plain one.
+// The copy checks the caller's rights, but the source runs the request with the link's rights. So
+// both must understand the bytes in exactly the same way. Protobuf has many encodings of one
+// message, such as with a field that comes twice, and two decoders might disagree on those.
+// Encoding the message again leaves only the plain one.
 func readClientRequest(command []byte) (q clientRequest, err error) {
 	q.op = mvccwire.Op(command[0])
 	q.forwardedOp = forwardedOps[q.op]

@@ -18,16 +18,23 @@ import (
 // Checked counts the keys and events that Check found correct.
 type Checked struct{ Keys, Events int64 }
 
+// Check verifies that the cluster has kept what it acknowledged during Play, which ran the load.
+//
+// The load consists of tenants. Each tenant's keys are numbered, and divided among resources, which
+// are the ranges of keys that watches observe. During Play, a tenant records the latest
+// acknowledged write of each key (a version), and a summary of the writes to each resource.
+//
 // Check reads all keys back, and waits for the last events. Each key must hold its latest
 // acknowledged write. Each watch must have got every acknowledged write of its resource, once and
-// in order. A write that failed may be there or not.
+// in order. A write that failed may still have been applied, so it makes its key and its resource
+// "uncertain": the write may be there or not.
 //
 // The error is an ErrWrong if that does not hold, or if an answer during Play was wrong. Any other
-// means that the check is incomplete.
+// error means that the check is incomplete.
 func (l *Load) Check(ctx context.Context) (Checked, error) {
 	var keys, events atomic.Int64
-	// The keys of all tenants come first, so that a watch at a lost server does not leave them
-	// unchecked.
+	// Check the keys of all tenants before any watch. A watch at a lost server fails the check,
+	// which must not leave any keys unchecked.
 	err := l.forTenants(ctx, func(t *tenant, ctx context.Context) error {
 		return t.checkKeys(ctx, &keys)
 	})
@@ -38,6 +45,7 @@ func (l *Load) Check(ctx context.Context) (Checked, error) {
 	}
 
 	for _, t := range l.tenants {
+		// A contradiction is the tenant's first wrong answer. It outranks any other error.
 		if first := t.contradiction.Load(); first != nil {
 			err = fmt.Errorf("%s: %w", t.Name, *first)
 			break
@@ -48,7 +56,9 @@ func (l *Load) Check(ctx context.Context) (Checked, error) {
 
 // checkKeys reads all of the tenant's keys, and compares them with the acknowledged writes.
 func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
-	// Count the keys that must exist. Each one that is read is subtracted below.
+	// Count the keys that must exist: the tenant's fixed set of keys (stored), and those that the
+	// load has created. A version with revision 0 means that the key need not exist. Each key that
+	// is read is subtracted below.
 	missing := len(t.stored)
 	for _, v := range t.created {
 		if v.revision != 0 {
@@ -70,9 +80,9 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 	}
 	err := pages(ctx, t.readAnywhere, all, func(page *pb.RangeResponse) error {
 		for _, kv := range page.Kvs {
-			// A key ends in its number, by which its last acknowledged write is found. For a
-			// foreign key, want stays zero. want.uncertain says that a write of the key has failed,
-			// and may have been applied later.
+			// A key ends in its number, by which its last acknowledged write is found. For a key
+			// that is not the load's, want stays zero. A revision above want's is wrong, unless a
+			// failed write of the key (want.uncertain) may have made it.
 			var want version
 			number := kv.Key[bytes.LastIndexByte(kv.Key, '/')+1:]
 			n, err := strconv.ParseUint(string(number), 10, 31)

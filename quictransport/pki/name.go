@@ -35,7 +35,8 @@ func (r Role) String() string {
 	return fmt.Sprintf("role %d", uint8(r))
 }
 
-// Name is the identity in a certificate.
+// Name is the identity in a certificate. It is stored there as a URI, either
+// flotilla://CLUSTER/node/ID or flotilla://CLUSTER/client.
 type Name struct {
 	Cluster string
 	Role    Role
@@ -128,7 +129,8 @@ func parseURI(u *url.URL) (Name, error) {
 }
 
 // NameOf returns the flotilla name in cert. It fails unless there is exactly one. It also fails for
-// a restricted certificate, so that a caller who knows no Rights grants it nothing.
+// a restricted certificate, which has less than AllRights. Otherwise a caller that does not check
+// Rights would let its holder do everything. RightsOf reads such a certificate.
 func NameOf(cert *x509.Certificate) (Name, error) {
 	u, err := uriOf(cert)
 	if err != nil {

@@ -46,7 +46,8 @@ func (s *Store) Term(id wire.GroupID, i wire.Index) (wire.Term, error) {
 	return g.term(i), nil
 }
 
-// readable returns group id if it can be read. The caller holds mu.
+// readable returns group id, or the reason why it cannot be read. A group that is quarantined, such
+// as after damage, returns the cause of that. The caller holds mu.
 func (s *Store) readable(id wire.GroupID) (*group, error) {
 	if s.mu.closed {
 		return nil, ErrClosed
@@ -60,9 +61,10 @@ func (s *Store) readable(id wire.GroupID) (*group, error) {
 
 // Entries appends to dst the entries of [lo, hi): at least one if lo < hi, then as long as the sum
 // of their Size stays within maxBytes. Errors: wire.ErrCompacted below the log's start,
-// wire.ErrUnavailable above its end, ErrClosed, *CorruptionError, or why the group is quarantined;
-// dst is returned as it was.
+// wire.ErrUnavailable above its end, ErrClosed, *CorruptionError, or why the group is quarantined.
+// After an error, dst is returned as it was.
 func (s *Store) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wire.Entry, error) {
+	// First find the entries in the index, under the lock. Then read them without it.
 	plan, err := s.plan(id, lo, hi, maxBytes)
 	if err != nil {
 		return dst, err
@@ -81,9 +83,14 @@ func (s *Store) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, ma
 	return c.entries, nil
 }
 
-// segmentSpans is the part of a read that falls into one segment. Each span locates some
-// consecutive entries in a record. The segment's source (its open file) is acquired, and the reader
-// must release it.
+// segmentSpans is the part of a read that falls into one segment.
+//
+// The log is a series of files, the segments. Each commit writes one blob to a segment, under a
+// sequence number. A blob has one record for each group's update. The index in memory is made of
+// spans, each of which locates some consecutive entries of a group in one record.
+//
+// A segment's source is its open file. The source is acquired for the read, so that it stays open
+// without the store's lock. The reader must release it.
 type segmentSpans struct {
 	spans   []span
 	minSeq  uint64 // the lowest blob sequence among the spans
@@ -132,6 +139,8 @@ type collector struct {
 	entries        []wire.Entry
 }
 
+// full reports whether the entries so far have used up maxBytes. It is false before the first
+// entry, which is returned even if maxBytes is 0.
 func (c *collector) full() bool { return c.used > 0 && c.used >= c.maxBytes }
 
 // read collects the entries of part's spans, in at most one bbolt transaction.

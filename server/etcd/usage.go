@@ -10,28 +10,36 @@ import (
 )
 
 const (
-	// Once the node is half full, a keyspace gets more only while it holds at most
-	// 1/lightUseDivisor of its own limit. So a few busy keyspaces cannot shut out the rest.
+	// The second half of the node's limit on a resource is reserved for light users. Those are the
+	// keyspaces that hold at most 1/lightUseDivisor of their own limit. So a few busy keyspaces
+	// cannot shut out the rest.
 	lightUseDivisor = 64
-	// watchesPerCall scales Limits.Calls to the watches of a node. A watch costs much less than
-	// a stream.
+	// A node allows watchesPerCall times as many watches as streams (Limits.Calls), because a watch
+	// costs much less than a stream.
 	watchesPerCall = 8
 )
 
-// usage counts what one connection, the clients of one keyspace, or all clients hold at this node.
-// A call counts at all three levels, and each level has its own limits.
+// usage counts the resources that clients hold at this node, such as open requests and their bytes,
+// so that no client can take them all.
+//
+// There is a usage at each of three levels: for each connection, for each keyspace, and for the
+// node. A call counts at all three, and each level has its own limits. Each resource is counted by
+// a gauge. A call takes from the gauges of its connection and of its keyspace (a gaugePair). The
+// keyspace's gauge passes the amount on to the node's.
 type usage struct {
 	requests, streams, requestBytes gauge
-	// lookups are the calls that wait to learn whether their keyspace exists. Anybody can make
-	// them, so they must not use up the requests that the logins of all tenants share.
+	// lookups are the calls that wait to learn whether their keyspace exists. Until then they count
+	// in a usage for calls without a keyspace, as do the logins of all tenants. Anybody can cause a
+	// lookup, so they have a gauge of their own, and cannot use up the requests for those logins.
 	lookups gauge
-	// unreadLists are the bytes of responses to scans that wait for their clients, and unread those
-	// of other responses.
+	// unread and unreadLists are the bytes of responses that their clients have not read yet.
+	// unreadLists counts the responses to scans, which are reads of many keys, and unread
+	// all others.
 	unread, unreadLists gauge
-	// watches is the weight of all watches. stalled are the bytes of watch streams that
-	// nobody reads.
+	// watches counts the watches, each with a weight for what it costs. stalled are the bytes held
+	// for watch streams that their clients do not read.
 	watches, stalled gauge
-	// scans bounds the reads of many keys.
+	// scans bounds how many scans run at the same time.
 	scans *fair.Gate
 	// writes bounds the changes of keys that are being proposed. It is nil without
 	// Limits.KeyspaceWrites.
@@ -93,7 +101,8 @@ type gauge struct {
 	sum *gauge
 }
 
-// part returns a gauge that also counts in g.
+// part returns a keyspace's gauge with the given limit, whose amount also counts in the node's
+// gauge g.
 func (g *gauge) part(limit int) gauge { return gauge{limit: limit, sum: g} }
 
 func (g *gauge) add(n int) {
@@ -106,13 +115,15 @@ func (g *gauge) add(n int) {
 // fits reports whether n more fit.
 func (g *gauge) fits(n int) bool { return g.allows(g.amount.Load()+int64(n), n) }
 
-// allows reports whether g may hold amount. The amount includes n, and g.sum does not count n yet.
+// allows reports whether g may grow by n, to a total of amount. For a keyspace's gauge it also
+// checks that n more fit in the node's gauge, which does not count n yet.
 func (g *gauge) allows(amount int64, n int) bool {
 	if amount > int64(g.limit) {
 		return false
 	}
-	// Responses are added without a check, and can overfill the node. That must not stop a keyspace
-	// that holds nothing.
+	// A gauge without a sum has no other limit. A keyspace with an amount of 0 always passes:
+	// unread responses are added without a check, so those of other keyspaces can overfill the
+	// node, and that must not stop this one.
 	if g.sum == nil || amount == 0 {
 		return true
 	}

@@ -11,14 +11,18 @@ import (
 // firstKey is the smallest key. As the end of a range it stands for no end.
 const firstKey = "\x00"
 
-// Revision returns the source's revision, linearizably. It also works under the fence.
+// Revision returns the source's revision, linearizably. It also works while the source is fenced,
+// that is, while an alarm stops its writes.
 func (c *Client) Revision(ctx context.Context) (int64, error) {
 	return doValue(ctx, c, (*session).revision)
 }
 
+// revision implements Client.Revision. Like the other methods of session, it is one attempt at one
+// member of the source. doValue runs such an attempt, and fails over to the next member if needed.
 func (s *session) revision(ctx context.Context) (int64, error) { return s.readAt(ctx, 0) }
 
-// readAt makes the cheapest linearizable read at a revision, and returns the current one.
+// readAt makes the cheapest linearizable read at a revision, where 0 means the latest. It returns
+// the source's current revision.
 func (s *session) readAt(ctx context.Context, revision int64) (int64, error) {
 	var r pb.RangeResponse
 	err := s.call(
@@ -39,10 +43,13 @@ func (c *Client) CompactRevision(ctx context.Context) (int64, error) {
 	return doValue(ctx, c, (*session).compactRevision)
 }
 
-// compactRevision learns the compact revision from the refusal of a watch at revision 1, since no
-// call returns it. It first reads at the last known compact revision, and opens the watch only if
-// that read shows a new compaction. A watch that is accepted would make the member load its whole
-// history, and even one that is refused takes etcd's write lock.
+// compactRevision finds out the compact revision, although etcd has no call that simply returns it.
+// A member refuses a watch that starts at a compacted revision, and the refusal names the compact
+// revision. So compactRevision opens a watch at revision 1.
+//
+// That watch is costly. If it is accepted, the member loads its whole history, and even a refusal
+// takes etcd's write lock. So compactRevision first reads at the last compact revision that it
+// knows. If that read succeeds, there has been no further compaction, and no watch is needed.
 func (s *session) compactRevision(ctx context.Context) (int64, error) {
 	known := s.conn.compacted.Load()
 	if _, err := s.readAt(ctx, max(known, 1)); KindOf(err) != Compacted {
@@ -94,8 +101,8 @@ type Hash struct {
 	Leader bool
 }
 
-// HashKV hashes the history up to revision. A member of etcd applies no writes meanwhile, so the
-// leader is asked only if no follower answers, and a hash that fails is not tried at
+// HashKV hashes the history up to revision. A member of etcd applies no writes while it hashes. So
+// the leader is asked only if no follower answers, and a hash that fails is not tried again at
 // another member.
 func (c *Client) HashKV(ctx context.Context, revision int64) (Hash, error) {
 	return doValue(ctx, c.idlestFollower(ctx), func(s *session, ctx context.Context) (Hash, error) {
@@ -107,7 +114,9 @@ func (c *Client) HashKV(ctx context.Context, revision int64) (Hash, error) {
 		err = s.within(scanTimeout).call(
 			ctx, pb.Maintenance_HashKV_FullMethodName, &pb.HashKVRequest{Revision: revision}, &r,
 		)
-		s.sent = KindOf(err) != Credentials // keeps Client.do from trying another member
+		// Setting sent keeps Client.do from trying another member. A member that has refused the
+		// credentials has not begun to hash, so another attempt is harmless then.
+		s.sent = KindOf(err) != Credentials
 		return Hash{
 			Hash:      r.Hash,
 			Compacted: max(r.CompactRevision, 0),
@@ -117,8 +126,9 @@ func (c *Client) HashKV(ctx context.Context, revision int64) (Hash, error) {
 	})
 }
 
-// idlestFollower returns the view of a follower, if possible not the preferred member, which takes
-// the forwarded writes. If no follower answers, it returns c.
+// idlestFollower returns a client that calls only one member of the source (a view), which is a
+// follower. It tries the preferred member last, because that one gets the forwarded writes. If no
+// follower answers, it returns c.
 func (c *Client) idlestFollower(ctx context.Context) *Client {
 	views := c.Members()
 	next := (int(c.cluster.preferred.Load()) + 1) % len(views)
@@ -130,7 +140,8 @@ func (c *Client) idlestFollower(ctx context.Context) *Client {
 	return c
 }
 
-// leads waits until the member has caught up, and reports whether it is the leader.
+// leads waits until the member has caught up, by a linearizable read, and reports whether it is
+// the leader.
 func (s *session) leads(ctx context.Context) (bool, error) {
 	if _, err := s.revision(ctx); err != nil {
 		return false, err

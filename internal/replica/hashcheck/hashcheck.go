@@ -106,13 +106,14 @@ type Node interface {
 	Sample(ctx context.Context, g wire.GroupID, after wire.Index, w io.Writer) (Sample, error)
 	// Barrier has a group that is led here commit an entry without commands.
 	Barrier(context.Context, wire.GroupID) error
-	// Alarm notifies a group's machine that its replicas differ and that no majority is possible.
+	// Alarm notifies a group's machine that the hashes of its replicas differ, and that none of
+	// them can get a majority.
 	Alarm(context.Context, wire.GroupID) error
-	// Since returns catalog.Group.ReplicaSince for this node. It distinguishes a replica from those
-	// that take its place.
+	// Since returns catalog.Group.ReplicaSince for this node. If the node's replica of a group is
+	// removed and made again, the new replica has another value.
 	Since(wire.GroupID) wire.Index
-	// DecidesWithout reports whether a group keeps its majority without this node's replica, if
-	// only the given nodes count.
+	// DecidesWithout reports whether a group still has a majority without this node's replica,
+	// counting only the voters in others.
 	DecidesWithout(g wire.GroupID, others []wire.NodeID) bool
 	// QuarantineDiverged takes the sampled replica out of service, to be rebuilt.
 	QuarantineDiverged(s Sample, why error)
@@ -144,7 +145,20 @@ type Stats struct {
 	Bytes uint64
 }
 
-// Checker is one node's part in all checks. Its methods are safe for concurrent use.
+// Checker is one node's part in all checks. As the leader of a group it runs rounds, and as a
+// member it hashes its own replica and judges it. Its methods are safe for concurrent use.
+//
+// A round has one of these results for a replica:
+//   - agreed: the replica has the hash of a majority.
+//   - outvoted: a majority has another hash. If the next round confirms that, the replica has
+//     diverged. It is taken out of service and rebuilt, if that is safe.
+//   - disputed: the hashes differ, and none has a majority. If none can get one even with the
+//     members that did not take part, the result is called deadlocked.
+//   - inconclusive: too few hashes can be compared.
+//
+// Two things survive a restart. checkLog records the last check of each replica. evidence holds the
+// files of diverged replicas for later study, and the markers that keep those replicas out of
+// service.
 type Checker struct {
 	cfg      Config
 	pacer    *throttle.Pacer
@@ -295,7 +309,8 @@ func (c *Checker) Stats() Stats {
 func (c *Checker) Diverged() []wire.GroupID { return slices.Clone(c.evidence.listed.Load().cases) }
 
 // KeptInService returns the groups whose replica on this node is outvoted but still in service,
-// sorted. A group leaves this list for the same reasons as it leaves the list of Disputed.
+// sorted. A group leaves this list with a check that agrees, or when the replica here is the only
+// one left.
 func (c *Checker) KeptInService() []wire.GroupID {
 	return c.groupsWhere(func(n lastCheck) bool { return n.KeptInService })
 }
@@ -307,6 +322,9 @@ func (c *Checker) Disputed() []wire.GroupID {
 	return c.groupsWhere(func(n lastCheck) bool { return n.Disputed })
 }
 
+// groupsWhere returns the groups whose last check satisfies has. It leaves out those for which no
+// later check could clear the result: all groups if checks are off, and groups with a
+// single member.
 func (c *Checker) groupsWhere(has func(lastCheck) bool) []wire.GroupID {
 	return slices.DeleteFunc(c.checkLog.groups(has), func(g wire.GroupID) bool {
 		r, _ := c.cfg.Node.Replica(g)
@@ -314,8 +332,9 @@ func (c *Checker) groupsWhere(has func(lastCheck) bool) []wire.GroupID {
 	})
 }
 
-// IsMarked reports whether the replica of g in the data directory was found to differ. It must then
-// stay out of service. since is as Node.Since returns it.
+// IsMarked reports whether the replica of g in the data directory has diverged. It must then stay
+// out of service. since is the result of Node.Since, so that a mark does not apply to a later
+// replica of g.
 func (c *Checker) IsMarked(g wire.GroupID, since wire.Index) bool {
 	return c.evidence.listed.Load().isMarked(g, since)
 }

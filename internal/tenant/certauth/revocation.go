@@ -14,7 +14,7 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// RevocationOf returns the revocation of one certificate. The caller sets At, the time of the
+// RevocationOf returns the revocation of one certificate. It does not set At, the time of the
 // revocation.
 //
 // A revocation is a record in the catalog that makes all nodes refuse certificates. Its Kind says

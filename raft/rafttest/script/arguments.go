@@ -16,7 +16,10 @@ type Arg struct {
 	Vals []string
 }
 
-// arguments are the arguments of one command.
+// arguments are the arguments of one command of a script. In "deliver 1->2 type=append
+// index=(3,4)", 1->2 is a word, and type and index are keys with values. Words are read by their
+// position, and values by their key. The methods panic if a word is missing or a number is
+// malformed.
 type arguments []Arg
 
 // words returns the arguments that have no values, except the flags that set the output level.
@@ -143,8 +146,8 @@ func changes(words []string) (wire.ChangeSet, error) {
 	return set, nil
 }
 
-// message builds a forged message from the arguments. Fields that are not given are zero, except
-// the group, which is the cluster's.
+// message builds a Raft message from the arguments, for a script that feeds a core a message which
+// no node has sent. Fields that are not given are zero, except the group, which is the cluster's.
 func (a arguments) message() wire.Message {
 	m := wire.Message{
 		Type:     rafttest.MessageNamed(a.text("type", "")),

@@ -16,8 +16,15 @@ import (
 	"flotilla/server/backup"
 )
 
-// confirmReplace asks the user whether to replace the live keyspace. what describes the
-// saved state.
+// confirmReplace asks the user whether to replace the live keyspace, the one of the same name in
+// the running cluster. what describes the saved state.
+//
+// The question comes with two kinds of warnings. Costs say what is lost, such as the live
+// keyspace's data, which x.Content describes. Rights say who gains or loses access, because the
+// restore brings back the saved users and the saved setting of etcd's Auth. x.Effects asks the
+// cluster for the present setting, and effectOfRestore compares it with the saved one in x.head.
+//
+// With --yes (x.yes) nothing is asked, and only the rights are printed.
 func (x *restorer) confirmReplace(what string) error {
 	if x.yes {
 		x.sh.Warn(x.Effects(effectOfRestore(x.head), x.name))
@@ -49,11 +56,12 @@ func (x *restorer) confirmReplace(what string) error {
 	return x.sh.ConfirmLoss(x.BaseCtx, loss)
 }
 
-// confirmNew is used if the restore replaces no keyspace. It tells the user who will have access to
-// the new keyspace, and asks for confirmation.
+// confirmNew is used if the restore replaces no keyspace, but creates one named x.as. It tells the
+// user who will have access to the new keyspace, and asks for confirmation.
 func (x *restorer) confirmNew() error {
 	var rights []string
 	if !x.options.Replace {
+		// Certificates of an earlier keyspace of this name may still open the new one.
 		rights = x.ReusedNames(x.sh, x.yes, x.as)
 	}
 	if x.head != nil && x.head.Auth.Enabled {
@@ -65,7 +73,8 @@ func (x *restorer) confirmNew() error {
 	return x.sh.ConfirmRights(x.BaseCtx, "Restore it?", rights, x.yes)
 }
 
-// confirmAccess asks the user before the saved access policy lets anybody in again.
+// confirmAccess asks the user whether to restore the keyspace's saved policy, which lets in the
+// clients that had access at the time of the save. It returns an error if the user does not agree.
 func (x *restorer) confirmAccess(policy backup.Terms) error {
 	var who []string
 	for _, der := range policy.Access.Authorities {
@@ -85,9 +94,12 @@ func (x *restorer) confirmAccess(policy backup.Terms) error {
 	return nil
 }
 
-// effectOfRestore returns a function that describes how restoring a state changes etcd's Auth in a
-// keyspace. saved is the header of that state, or nil if it is unknown. The present setting may be
-// unknown too: AuthOn and AuthOff are both false if the keyspace has not answered.
+// effectOfRestore returns a function that describes how restoring a state changes etcd's Auth (its
+// users and passwords) in a keyspace. The function returns "" if nothing changes.
+//
+// On each side, Auth may be on, off or unknown. saved is the header of the state, and is nil if
+// that side is unknown. current describes the live keyspace, and has neither AuthOn nor AuthOff set
+// if the keyspace has not answered.
 func effectOfRestore(saved *state.Head) connect.Effect {
 	const oldUsers = "users, roles and passwords become the saved ones: those removed since then work again, and newer ones are lost"
 	return func(name string, current ops.AccessSummary) string {
@@ -106,17 +118,21 @@ func effectOfRestore(saved *state.Head) connect.Effect {
 			return fmt.Sprintf("only if keyspace %s or the file uses etcd's Auth: %s; if the file has Auth off, %s",
 				name, oldUsers, withoutAuth)
 		case saved == nil:
+			// Auth is on now.
 			return fmt.Sprintf("in keyspace %s, %s; if the file has Auth off, %s", name, oldUsers, withoutAuth)
 		case saved.Auth.Enabled && current.AuthOff:
 			return fmt.Sprintf("this switches Auth on in keyspace %s: the saved passwords work again, and clients without a user there are locked out",
 				name)
 		case saved.Auth.Enabled:
+			// Auth is on now, or unknown.
 			return fmt.Sprintf("in keyspace %s, %s", name, oldUsers)
 		case current.AuthOn:
+			// From here on, the saved state has Auth off.
 			return fmt.Sprintf("this switches Auth off in keyspace %s: %s", name, withoutAuth)
 		case current.AuthOff:
 			return ""
 		}
+		// The present setting is unknown.
 		return fmt.Sprintf("keyspace %s will have Auth off, as it had when it was saved; only if Auth was switched on since does that change access: %s",
 			name, withoutAuth)
 	}

@@ -20,12 +20,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// chooseDirs sets the directories that "flotilla dev" writes to, and refuses directories that it
-// did not create. Environment variables usually describe a real node, so they count only if they
-// name the data of an earlier dev run.
+// chooseDirs sets the directories that "flotilla dev" writes to: d.dir for the data, and d.tlsDir
+// for a client's certificates. The data directory holds the cluster's CA in ca/, and the nodes in
+// node-1/, node-2/ and so on.
+//
+// dev must never overwrite the data or the certificates of a real cluster. There are two
+// safeguards:
+//   - A directory that the environment names usually belongs to a real node. So it is ignored,
+//     unless it has the data of an earlier dev run.
+//   - Any directory is refused if it holds data or certificates that dev did not make. Those are
+//     called foreign. dev recognizes its own by a marker file (devMarkerFile).
 func (d *devCluster) chooseDirs(s *cmdline.Settings) error {
-	// choose returns the value of a directory setting. It ignores, with a warning, a value that was
-	// inherited rather than given to this command, unless dev made that directory.
+	// choose returns the value of a directory setting. If the value comes from the environment
+	// (Inherited), it warns and returns "", unless dev made that directory.
 	choose := func(name string, madeEarlier bool) string {
 		setting := s.Find(name)
 		if s.Inherited(setting) && !madeEarlier {
@@ -56,6 +63,8 @@ func (d *devCluster) refuseForeign() error {
 		)
 	}
 	if d.dir != "" {
+		// dev puts its nodes in subdirectories, so a catalog at the top belongs to a real node. A
+		// directory that is laid out like dev's is accepted only if dev really made it.
 		isNodeDir := shell.Exists(d.dir, "catalog.db")
 		hasDevLayout := shell.Exists(d.dir, "ca", pki.CAFile) || shell.Exists(d.dir, "node-1", "catalog.db")
 		if isNodeDir || hasDevLayout && !madeByDev(d.dir) {
@@ -87,8 +96,9 @@ func trustsOnly(dir, path string) bool {
 	return errHave == nil && errWant == nil && bytes.Equal(have, want)
 }
 
-// madeByDev reports whether dir is the data directory of a dev run. Version 0.1 left no marker
-// file, so its data is recognized by the cluster name and the layout.
+// madeByDev reports whether dir is the data directory of a dev run. Its CA must have dev's cluster
+// name, and there must be a marker file. Version 0.1 left no marker file, so a subdirectory with a
+// node's catalog is accepted in its place.
 func madeByDev(dir string) bool {
 	ca, err := pki.LoadCA(filepath.Join(dir, "ca"))
 	nodes, _ := fs.Glob(os.DirFS(filepath.Clean(dir)), "node-*/catalog.db") // the pattern is valid
@@ -101,6 +111,7 @@ func (d *devCluster) foreignCertificates(dir string) bool {
 	case d.dir != "" && trustsOnly(dir, filepath.Join(d.dir, "ca", pki.CAFile)):
 		return false // A node that joined this dev cluster may keep its certificate here.
 	case shell.Exists(dir, pki.NodeFile) || shell.Exists(dir, pki.CAKeyFile):
+		// dev never writes a node's certificate or a CA's key here.
 		return true
 	}
 	return !markedAsDev(dir) &&
@@ -129,7 +140,8 @@ func (d *devCluster) reuseEarlierSettings(s *cmdline.Settings) error {
 	}
 
 	meta, _ := view.FindGroup(wire.MetadataGroup)
-	// Count the founding nodes, because others may have been added since.
+	// Count the nodes with which group 0 was bootstrapped (its Origin), because others may have
+	// been added since.
 	initialNodes := len(meta.Origin.Voters) + len(meta.Origin.Learners)
 	contradicted := false
 	stored := []struct {

@@ -7,15 +7,16 @@ type Demand struct {
 	// Size is the bytes that the command adds. It is 0 unless the command has puts or grants
 	// a lease.
 	Size int64
-	// Kept has the keys of puts with ignore_value, which store the present value again. Those
-	// values are not in the command, and not in Size. Machine.Weigh returns their size.
+	// Kept has the keys of puts with etcd's option ignore_value, which keep a key's present value
+	// by storing it again. Those values are not in the command, and not in Size. Machine.Weigh
+	// returns their size.
 	Kept [][]byte
-	// DeletesMany says that it may delete a range or the keys of a lease. Machine.DeleteCost
-	// estimates what that writes.
+	// DeletesMany says that the command may delete a range of keys, or the keys of a lease. A
+	// deletion is itself written to the history, and Machine.DeleteCost estimates its size.
 	DeletesMany bool
 }
 
-// DemandOf returns the Demand of a command. That of a malformed one is zero.
+// DemandOf returns the Demand of a command, or the zero Demand if the command is malformed.
 func DemandOf(command []byte) Demand {
 	switch op, message := split(command); op {
 	case mvccwire.OpLeaseGrant:
@@ -29,6 +30,7 @@ func DemandOf(command []byte) Demand {
 			return Demand{t.cost, keptValues(nil, &t), deletedRanges(nil, &t) != nil}
 		}
 	default:
+		// No other command adds bytes, but it may delete ranges (spans) or end a lease.
 		spans, lease := deleteTargets(command)
 		return Demand{DeletesMany: spans != nil || lease != 0}
 	}

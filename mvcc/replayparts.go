@@ -7,11 +7,15 @@ import (
 )
 
 // A keyspace that follows a source replays the source's revisions (replay.go). One revision can be
-// far larger than a log entry, and readers must see all of it or none. So its message arrives in
-// parts, which are staged in a table that no query reads until the last has come. The parts belong
-// to the state, because a replica may restore a snapshot between two of them. The link records
-// their number, size and checksum. One message is staged at a time, and the first part of another
-// replaces it.
+// far larger than a log entry, and readers must see all of it or none. So the message with that
+// revision arrives in numbered parts, one in each command. addPart stages them: it stores them in a
+// table that no query reads. Once the last part has come, stagedFields reads the whole message
+// back, to apply it.
+//
+// The staged parts belong to the replicated state, because a replica may restore a snapshot between
+// two of them. d is the working copy of that state, and d.link is its record of the source.
+// d.link.Staged has the number, the total size and the checksum of the parts so far. One message is
+// staged at a time, and the first part of another message replaces it.
 
 func (d *draft) setStaged(staged linkwire.Staged) {
 	l := *d.link
@@ -38,11 +42,12 @@ func (d *draft) addPart(part linkwire.Chunk) error {
 
 	// Parts do not count towards the quota, or a full keyspace could not replay a large delete.
 	// They still need a bound. No message that could be applied is larger than a full keyspace plus
-	// the most that users and roles can take.
+	// state.MaxAuth, the most that users and roles can take.
 	if staged.Bytes-state.MaxAuth > max(d.quota(), d.size()) {
 		return mvccwire.ErrNoSpace
 	}
 
+	// Account for the part's memory, and store it. d.key is only a buffer for building the key.
 	d.stage(len(part.Body))
 	d.set(partKey(d.key[:0], part.Index), part.Body)
 	d.setStaged(linkwire.Staged{
@@ -60,9 +65,9 @@ func (d *draft) dropParts() {
 	d.setStaged(linkwire.Staged{})
 }
 
-// stagedFields is the fieldSource of the staged message. A field may span parts, so the incomplete
-// end of each part is carried over to the next. Only one part and one field are in memory at
-// a time.
+// stagedFields calls use with each protobuf field of the staged message, and stops at the first
+// error. A field may span parts, so the incomplete end of each part is carried over to the next.
+// Only one part and one field are in memory at a time.
 func (d *draft) stagedFields(use func(mvccwire.Fields) error) error {
 	var buffer []byte
 	for i := range d.link.Staged.Parts {

@@ -13,9 +13,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// handleForwards handles the items of a frame of the forward lane: the peer's requests and
-// cancellations, and its answers to this node's requests. The epoch fence has admitted the
-// frame's stamp.
+// handleForwards handles the items of one frame of the forward lane.
+//
+// The forward lane is the stream of a connection that carries requests between two nodes, and their
+// replies. An item is a request or a cancellation of the peer, or its answer to a request of this
+// node. This file has the answering side:
+//
+//  1. serve counts a request against the limits, and lists it in forwardLane.serving.
+//  2. start passes it to the transport's Handler.
+//  3. finish takes it off the list, and respond queues the reply.
+//
+// The stamp of a frame has two epochs (counts of the leaderships of group 0): the highest that the
+// sender has heard of (observed), and the highest that it has applied. The caller has checked that
+// the observed one is not outdated.
 func (l *laneReader) handleForwards(stamp epoch.Stamp) error {
 	r := &l.reader
 	// The reader keeps its first decoding error, which Done returns below.
@@ -72,8 +82,9 @@ type ForwardStarter interface {
 	StartForward(from wire.NodeID, request []byte, done func(reply []byte, err error)) (cancelRequest func(cause error))
 }
 
-// maxStarted is the longest time for which a ForwardStarter may hold a request. Without it, the
-// requests to a group that makes no progress could use up Limits.Forwards.
+// maxStarted is the longest time for which a ForwardStarter may hold a request. Without this bound,
+// the requests to a group that makes no progress could use up Limits.Forwards, the number of
+// requests that a peer may have in flight.
 const maxStarted = 30 * time.Second
 
 // inboundRequest is a request of the peer that is in flight.
@@ -81,8 +92,10 @@ type inboundRequest struct {
 	c             *conn
 	id            uint64
 	bytes         int
-	cancelRequest func(cause error) // set by the lane's reader, before expires
-	expires       atomic.Int64      // on the transport's clock; 0 if a context ends the request
+	cancelRequest func(cause error) // set by the lane's reader, before it sets expires
+	// expires is when expireInbound cancels a request that a ForwardStarter holds, as the time
+	// since the transport was created. It is 0 for other requests, which end with their contexts.
+	expires atomic.Int64
 }
 
 // serve starts the handler of one request, or answers that there are too many.
@@ -123,7 +136,8 @@ func (req *inboundRequest) start(request []byte, timeout time.Duration) {
 	if h, ok := c.t.handler.(ForwardStarter); ok {
 		req.cancelRequest = h.StartForward(c.peer, request, req.finish)
 		if req.cancelRequest != nil {
-			// Read the exact time. The coarse clock lags, which would end the request early.
+			// Read the exact time. The transport's cached clock lags, which would end the
+			// request early.
 			now := time.Since(c.t.created)
 			// The request expires after its timeout, and after maxStarted at the latest.
 			req.expires.Store(int64(now + min(cmp.Or(timeout, maxStarted), maxStarted)))
@@ -189,6 +203,8 @@ func (c *conn) respond(id uint64, reply []byte, err error) {
 		return
 	}
 	defer lane.mu.Unlock()
+	// lane.bytes is what is queued for sending. A reply that would take it over the limit is
+	// replaced by a short error, unless the queue is empty.
 	if err == nil && lane.bytes > 0 && lane.bytes+item.Size() > c.t.limits.LaneBytes {
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
 		err = &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "done, but there is no room for the reply"}

@@ -8,17 +8,24 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A rescue gives a leader to a group that has permanently lost its majority. For one term, one
-// replica uses another quorum: all survivors, voters and learners alike. They elect it, it commits
-// ordinary changes of the membership that remove the other voters, and then it goes back to
-// majorities. The other replicas follow the usual rules, and nothing about the rescue is stored.
+// A rescue gives a leader to a group that has permanently lost its majority. The survivors are the
+// replicas that are left, voters and learners alike. For one term, one of them uses another quorum
+// than a majority, namely all survivors:
 //
-// That quorum overlaps every majority that has a survivor in it. So all invariants hold among the
+//  1. It campaigns (Rescue), and wins only if every survivor votes for it (decideRescue).
+//  2. As leader, it commits an entry once every survivor has it (survivorsValue).
+//  3. It commits ordinary changes of the membership that remove the lost voters (tickRescue).
+//  4. Then it goes back to majorities.
+//
+// The other replicas follow the usual rules, and nothing about the rescue is stored.
+//
+// This quorum overlaps every majority that has a survivor in it. So all invariants hold among the
 // survivors: the winner has every entry that one of them has applied, and of two rescues only one
 // wins a term. Entries that no survivor holds are lost, even if they were committed. The nodes that
-// hold those must never be heard again, which the caller ensures (docs/internals/adr/0032).
+// hold such entries must never be heard again, which the caller ensures (docs/internals/adr/0032).
 
-// rescue is the state of the candidate or leader of a rescue. Any other role ends it.
+// rescue is the state of the candidate or leader of a rescue. The rescue ends if the replica takes
+// any other role.
 type rescue struct {
 	survivors []wire.NodeID
 	// first is the data of the entry that begins the term.
@@ -40,16 +47,21 @@ func (c *Core) Rescue(survivors []wire.NodeID, first []byte) {
 	case c.rescue != nil && slices.Equal(c.rescue.survivors, survivors):
 	// The same rescue is in progress.
 	case c.role != Leader && c.leaderAlive(), !c.mayRescue():
-		// Not now. The caller tries again.
+		// Another leader is alive, or this replica is not fit to campaign at the moment. The caller
+		// tries again.
 	default:
-		// Leap far ahead, because the lost nodes may have used the next terms.
+		// Raise the term by a lot, because the lost nodes may have written entries in the
+		// next terms.
 		c.setTermAndVote(c.term+rescueTermLeap, c.self)
 		c.setRole(Candidate, wire.NoNode)
 		c.rescue = &rescue{survivors: survivors, first: first}
-		// Our own vote counts once the next write has stored it.
+		// This replica's own vote counts only once it is durable. The token names the next write,
+		// which stores it.
 		c.votes.ownVoteToken = c.persist.issued + 1
 		m := c.voteRequest(wire.MsgVote)
-		m.Context = transferContext // so that even a survivor that hears a leader votes
+		// Ask as in a transfer of the leadership, so that even a survivor that hears a
+		// leader votes.
+		m.Context = transferContext
 		for _, n := range survivors {
 			if n != c.self {
 				m.To = n
@@ -59,25 +71,28 @@ func (c *Core) Rescue(survivors []wire.NodeID, first []byte) {
 	}
 }
 
-// mayRescue is electable for a rescue, whose candidate need not be a voter.
+// mayRescue reports whether this replica is fit to lead a rescue: its disk works, it has applied
+// every committed change of the membership, and it is not installing a snapshot. Unlike the
+// candidate of an ordinary election (electable), it need not be a voter.
 func (c *Core) mayRescue() bool {
 	return !(c.diskHangs() || c.unappliedChange() || c.install.active)
 }
 
 // installsBeyond reports whether a snapshot that is being installed here has entries that the
-// candidate of m lacks. In an ordinary election a majority would refuse that candidate. In a rescue
-// this replica may be the only one that knows.
+// sender of the vote request m lacks. In an ordinary election a majority would refuse that
+// candidate. In a rescue this replica may be the only one that knows of those entries, so it
+// must refuse.
 func (c *Core) installsBeyond(m *wire.Message) bool {
 	s := c.install.snap
 	return s != nil && (m.LogTerm < s.Term || m.Index < s.Index)
 }
 
-// decideRescue is decideElection for a rescue. One refusal loses the election, because that
-// survivor may have a longer log.
+// decideRescue counts the votes of a rescue, which needs those of all survivors. One refusal loses
+// the election, because that survivor may have a longer log.
 func (c *Core) decideRescue() {
 	won := true
 	for i := range c.rescue.survivors {
-		// The verdict among a single voter is that voter's answer.
+		// Get this survivor's answer, by tallying an election in which it is the only voter.
 		switch c.votes.tally.Verdict(c.rescue.survivors[i:i+1], nil) {
 		case quorum.Won:
 			// This survivor has granted its vote.
@@ -85,6 +100,7 @@ func (c *Core) decideRescue() {
 			c.setRole(Follower, wire.NoNode)
 			return
 		default:
+			// This survivor has not answered yet.
 			won = false
 		}
 	}
@@ -93,8 +109,10 @@ func (c *Core) decideRescue() {
 	}
 }
 
-// survivorsValue is quorumValue for a rescue: the lowest value among all survivors. A survivor that
-// is no member is left out, because it gets no entries and is in no majority either.
+// survivorsValue returns the highest value, such as a log index, that all survivors have reached.
+// own is the leader's value, and valueOf returns a follower's. It takes the place of quorumValue in
+// a rescue. A survivor that is no member is left out, because it gets no entries and is in no
+// majority either.
 func (c *Core) survivorsValue(own uint64, valueOf func(*progress.Follower) uint64) uint64 {
 	for _, n := range c.rescue.survivors {
 		if f := c.lead.follower(n); f != nil {
@@ -152,7 +170,8 @@ func (c *Core) rescueChanges() (set wire.ChangeSet) {
 		}
 	}
 
-	// Every surviving learner has caught up, or the term's first entry would not be committed.
+	// Promoting a surviving learner is safe, because it has caught up: the term's first entry is
+	// committed by now, which has needed all survivors.
 	for _, n := range c.membership.Learners {
 		if voters < rescueVoters && n != c.self && slices.Contains(c.rescue.survivors, n) {
 			add(wire.ChangePromote, n)

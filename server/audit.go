@@ -28,6 +28,7 @@ import (
 // quotaText and the other functions named ...Text each describe the arguments of one administrative
 // operation for its line. The table handlers assigns them to the operations. They ignore errors of
 // parsing, because the operation fails with the same error, and the line shows that failure.
+
 func quotaText(t *task) string { return fmt.Sprint(t.keyspace.Quota, " bytes") }
 
 func payloadText(t *task) string { return string(t.payload) }

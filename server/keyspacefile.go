@@ -19,8 +19,18 @@ import (
 // uploadTimeout is how long an import waits for the next chunk of its file.
 const uploadTimeout = time.Minute
 
-// longRunning returns a handler that calls do without a timeout, for operations such as imports and
-// exports. The client gets keep-alives meanwhile. A connection runs one such operation at a time.
+// longRunning returns a handler that calls do without a timeout. A connection runs one such
+// operation at a time.
+//
+// It is for the operations in this file, most of which move a file between client and node. A file
+// travels in chunks, in either direction:
+//
+//   - To the client (streaming), do writes to a chunkWriter, which sends each chunk as a reply.
+//     While there is nothing to send, it sends keep-alives.
+//   - From the client (importing), do reads from an upload. Its first Read tells the client to
+//     begin. The connection's reader then passes on each chunk (receiveChunk).
+//
+// In both cases a last reply has the outcome. A task is one request, with its decoded arguments.
 func longRunning(op *ops.Op, do func(*task, *chunkWriter) (protocol.Reply, *wire.Error)) handler {
 	return direct(op, func(_ context.Context, t *task) (protocol.Reply, *wire.Error) {
 		c := t.conn
@@ -72,9 +82,10 @@ func importing(op *ops.Op, do func(context.Context, *task, io.Reader) (flotilla.
 	})
 }
 
-// checkTakesReplicas fails if this node is drained. A group that is imported or restored has its
-// first replica at the node that gets the request. If another node can take the replica, the error
-// makes the client ask again.
+// checkTakesReplicas fails if this node is drained or leaving, and so takes no new replicas. That
+// matters because an imported or restored group has its first replica at the node that gets the
+// request. If another node could take the replica, the error has CodeStopped, which makes the
+// client ask again.
 func (t *task) checkTakesReplicas() error {
 	host := t.host()
 	view := host.View()
@@ -180,14 +191,15 @@ func importReply(imported flotilla.Imported, err error) (protocol.Reply, *wire.E
 		Revision: protocol.Revision(imported.Revision),
 		Text:     strings.Join(imported.Notes, "\n"),
 	}
-	// queryError is safe here, because an import gives a code to each error that leaves its outcome
-	// unknown.
+	// queryError reports an error without a code as a plain failure, which normally suits only
+	// operations that change nothing. It is safe here, because whenever an import may have taken
+	// effect, its error has a code already.
 	return keyspaceReply(reply, err, queryError)
 }
 
 // upload reads the file that a client sends for an import.
 type upload struct {
-	ctx    context.Context // of the one import
+	ctx    context.Context // ends with this import
 	c      *clientConn
 	id     uint64
 	chunks chan []byte

@@ -47,9 +47,19 @@ func (s Step) String() string {
 	}
 }
 
-// plan returns the steps that leave each group with its newest two complete snapshots and at most
-// one newer partial one. It depends only on the directory's contents, so an interrupted start
-// simply plans again.
+// plan returns the steps that clean up the snapshot files at a start. They leave each group with
+// its newest two complete snapshots, and at most one newer partial one. The steps depend only on
+// the directory's contents, so an interrupted start simply plans again.
+//
+// contents sorts the files into these classes:
+//
+//   - temps were being written when the process ended, and are removed.
+//   - snaps are complete snapshots. A damaged one is set aside: it is renamed and kept for
+//     inspection. aside has those of earlier starts.
+//   - staged are the snapshots that were being received, in the directory recv/. Each has two
+//     files: the part with the bytes so far, and a checkpoint that says how many of them are
+//     durable.
+//   - orphans are the files in recv/ that cannot be used, and are removed.
 func plan(contents *dirContents, paths layout) []Step {
 	var steps []Step
 	remove := func(path, why string) {
@@ -87,8 +97,8 @@ func plan(contents *dirContents, paths layout) []Step {
 	return steps
 }
 
-// planSetAside returns the steps that set the damaged snapshot f aside. They first remove the files
-// of its group in earlier, which were set aside before.
+// planSetAside returns the steps that set the damaged snapshot f aside. earlier lists the files
+// that were set aside before. Those of f's group are removed first, so that they do not pile up.
 func planSetAside(f Listed, earlier []Listed) (steps []Step) {
 	for _, old := range earlier {
 		if old.Group == f.Group {
@@ -111,10 +121,11 @@ func planSetAside(f Listed, earlier []Listed) (steps []Step) {
 	})
 }
 
-// planStaged returns the steps for the files in recv/. It publishes those that are sealed (complete
-// and verified), and adds them to stored. Of the others it keeps the newest of each group, unless a
-// stored snapshot is at least as new.
-func planStaged(s *dirContents, paths layout, stored map[wire.GroupID][]Header) []Step {
+// planStaged returns the steps for the snapshots that were being received. It adopts those whose
+// checkpoint is sealed (complete and verified), and adds them to stored. Of the others it keeps the
+// newest of each group, so that its transfer can resume. It drops any snapshot for which stored has
+// one that is at least as new.
+func planStaged(contents *dirContents, paths layout, stored map[wire.GroupID][]Header) []Step {
 	var steps []Step
 	drop := func(f *stagedFile, why string) {
 		steps = append(
@@ -128,8 +139,8 @@ func planStaged(s *dirContents, paths layout, stored map[wire.GroupID][]Header) 
 			return h.Index >= f.header.Index
 		})
 	}
-	for i := range s.staged {
-		f := &s.staged[i]
+	for i := range contents.staged {
+		f := &contents.staged[i]
 		if f.checkpoint.state != sealed || superseded(f) {
 			continue
 		}
@@ -144,12 +155,12 @@ func planStaged(s *dirContents, paths layout, stored map[wire.GroupID][]Header) 
 
 	// Of the partial snapshots that remain, keep the newest of each group.
 	newestPartial := map[wire.GroupID]*stagedFile{}
-	for i := range s.staged {
-		f := &s.staged[i]
+	for i := range contents.staged {
+		f := &contents.staged[i]
 		g := f.header.Group
 		switch other := newestPartial[g]; {
-		case slices.ContainsFunc(steps, func(s Step) bool { return s.Path == f.partPath }):
-			// The file is published by a step above.
+		case slices.ContainsFunc(steps, func(contents Step) bool { return contents.Path == f.partPath }):
+			// The file is adopted by a step above.
 		case superseded(f):
 			drop(f, "a newer one is here")
 		case other == nil:

@@ -15,8 +15,8 @@ import (
 
 var configMapKind = Kind{APIVersion: "v1", Name: "ConfigMap"}
 
-// rosterKey has the roster in its ConfigMap. The other keys are the pods' configuration files,
-// which follow from it.
+// rosterKey is the key of the roster in its ConfigMap. The other keys hold the pods' configuration
+// files, which are derived from the roster.
 const rosterKey = "roster.json"
 
 // idStep is added to a pod's id when its node has been removed, because an id is never used again.
@@ -24,26 +24,34 @@ const rosterKey = "roster.json"
 // same id.
 const idStep = 100
 
-// errRosterChanged keeps a job from undoing the work of another. A job outlives a Helm that has
-// stopped waiting for it, so it may run beside the jobs of a later upgrade.
+// errRosterChanged keeps a job from undoing the work of another. A job goes on even if Helm has
+// stopped waiting for it, so it may run at the same time as the jobs of a later upgrade.
 var errRosterChanged = &RefusalError{"another job has changed the roster while this one ran", "run helm upgrade again"}
 
 func ordinalOf(id wire.NodeID) int { return int((id - 1) % idStep) }
 
-// roster says which node each pod is. The jobs keep it in a ConfigMap, and derive the pods'
-// configuration files from it. It is the zero value before the first installation.
+// roster says which flotilla node each pod of a Helm release is.
+//
+// The pods are numbered by ordinals from 0, and keep them. Node ids cannot be reused, so a pod
+// whose node was removed needs a new id (idStep). The jobs that the chart runs on each installation
+// and upgrade therefore keep the roster in a ConfigMap, and derive the pods' configuration files
+// from it. A job reads the roster, changes it, and writes it back unless another job has changed it
+// meanwhile (writeRoster).
+//
+// The roster is the zero value before the first installation.
 type roster struct {
 	// Founding is set until the cluster has been seen to serve. Only then may a pod with an empty
 	// volume bootstrap it.
 	Founding bool `json:"founding"`
-	Replicas int  `json:"replicas"`
+	// Replicas is the number of pods.
+	Replicas int `json:"replicas"`
 	// IDs holds the node id of each pod, by ordinal. The entries from Replicas on are the ids that
 	// removed pods will have if they are added again.
 	IDs []wire.NodeID `json:"ids"`
-	// Disaster is about the last recovery or restore.
+	// Disaster records the last recovery or restore of the cluster.
 	Disaster disasterRecord `json:"disaster,omitzero"`
-	// Keyspaces has each name that has been in the value "keyspaces". It is true once a keyspace of
-	// that name has existed.
+	// Keyspaces has each name that has ever been listed in the chart's value "keyspaces". An entry
+	// is true once a keyspace of that name has existed.
 	Keyspaces map[string]bool `json:"keyspaces,omitempty"`
 
 	// stored is the JSON that this job has last read or written. It is empty if there was no
@@ -51,6 +59,7 @@ type roster struct {
 	stored string
 }
 
+// setReplicas sets the number of pods. A pod that has no id yet gets its ordinal plus 1.
 func (l *roster) setReplicas(n int) {
 	l.Replicas = n
 	for len(l.IDs) < n {
@@ -67,7 +76,8 @@ func (l *roster) updateFromStatus(st client.Status, address func(ordinal int) st
 		if ordinal >= MaxReplicas || n.Address != address(ordinal) {
 			continue
 		}
-		// A member's pod counts towards Replicas, but that of a removed node does not.
+		// If the node is a member, Replicas must be large enough to include its pod. If it was
+		// removed, Replicas stays as it is, and the pod's next node gets a new id.
 		id, replicas := n.ID, max(l.Replicas, ordinal+1)
 		if n.State == "removed" {
 			id, replicas = id+idStep, l.Replicas
@@ -142,8 +152,9 @@ func (r *Release) readRoster(ctx context.Context) (*roster, error) {
 	return l, nil
 }
 
-// recoverRoster fills an empty roster from the nodes' certificates. If such certificates exist, a
-// roster has been lost, and the cluster may hold data.
+// recoverRoster fills an empty roster from the nodes' certificates, each of which has its node's
+// id. If such certificates exist, this is no first installation: the roster has been lost, and the
+// cluster may hold data.
 func (r *Release) recoverRoster(ctx context.Context, l *roster) error {
 	for ordinal := range MaxReplicas {
 		leaf, name, err := r.nodeCertificate(ctx, ordinal)
@@ -209,7 +220,8 @@ func (r *Release) writeRoster(ctx context.Context, l *roster) error {
 	return nil
 }
 
-// repeatIfOvertaken runs a job from its start for as long as another job changes the roster first.
+// repeatIfOvertaken runs job, and runs it again from its start whenever it fails with
+// errRosterChanged.
 func (r *Release) repeatIfOvertaken(job func() error) error {
 	for {
 		if err := job(); !errors.Is(err, errRosterChanged) {

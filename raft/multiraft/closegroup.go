@@ -12,11 +12,18 @@ import (
 // Engine.CloseGroup.
 var ErrGroupClosed = wire.NewVerdict("the group is closed")
 
-// closingData is the data of the entry that closes a group: a pack of version 0 without commands.
+// closingData is the data of the entry that closes a group.
 //
-// No replica goes past that entry, so no snapshot includes it, and every start meets it again. A
-// version that does not know the entry cannot unpack it and takes its replica out of service, which
-// is just as final.
+// A group is closed before it is deleted, so that no replica which has missed the deletion goes on
+// serving. The leader proposes this entry (proposeClosing). Each replica that finds it committed
+// takes itself out of service (closeAt), by setting g.fault, the error that all its requests
+// then get.
+//
+// An ordinary entry holds a pack: an array of a format version and some commands. This entry is a
+// pack without commands, of version 0, which no ordinary pack has. An older release that does not
+// know the entry cannot unpack it, and so takes its replica out of service too. No replica applies
+// anything beyond the entry. So no snapshot includes it, and a replica that restarts meets
+// it again.
 var closingData = wire.AppendUint(wire.AppendArray(nil, 1), 0)
 
 func isClosing(e *wire.Entry) bool {
@@ -28,8 +35,9 @@ func isClosing(e *wire.Entry) bool {
 // knows of the rest of the cluster. It does not wait for the state machine. Errors are those of
 // Propose, but nothing is forwarded.
 //
-// Call it at every member, also at those that do not lead: on a full disk, that lets their replicas
-// use the log's reserve.
+// Call it at every member, also at those that do not lead. The call lets the local replica use the
+// disk space that the log keeps in reserve, so that it can store the closing entry even on a
+// full disk.
 func (e *Engine) CloseGroup(ctx context.Context, id wire.GroupID) error {
 	g, err := e.group(id)
 	if err != nil {
@@ -91,7 +99,8 @@ func (w *worker) proposeClosing(p *proposal) {
 			p.finish(Result{}, g.toWireError(err))
 			return
 		}
-		// This node leads, so restart the time for which a former leader keeps its proposals.
+		// A former leader gives up its pending proposals after a while, which deposedTicks counts.
+		// This node leads, so reset that count.
 		g.deposedTicks = 0
 		g.pending.add(pendingEntry{index: index, term: term, props: []*proposal{p}})
 	})
@@ -118,7 +127,8 @@ func (w *worker) closeAt(g *group, e *wire.Entry) bool {
 		// Status reports visit only the groups in the set awake, and must see this one.
 		w.e.awake.Store(g, nil)
 		g.changed()
-		w.e.appliers.put(g, nil) // fails the reads that are parked
+		// Wake the applier, which sees the fault and fails the reads that wait for it.
+		w.e.appliers.put(g, nil)
 	}
 	w.evict(g)
 	return true

@@ -7,8 +7,16 @@ import (
 )
 
 // logMatching checks that two logs which hold an entry with the same index and term are identical
-// up to it (thesis figure 3.2). That follows by induction if index and term determine both the
-// entry and the term of its predecessor, so it maps each position to those two.
+// up to it (thesis figure 3.2). It need not compare whole logs. It is enough that a position, which
+// is an index and a term, always has the same entry and the same term in the entry before it. The
+// rest follows by induction. So logMatching maps each position to those two facts.
+//
+// Each check in this file is called with every Event of a test, and with the Model, which tracks
+// what is known of each replica. A Replica has these fields:
+//
+//   - Durable is its log on the disk, and View is that log with the writes in flight. Both hold a
+//     fingerprint (Mark) for each entry.
+//   - Now is its role, term and commit index, and Was is the same before the last EventState.
 type logMatching map[position]link
 
 type position struct {
@@ -81,8 +89,8 @@ func (c *stateMachineSafety) observe(m *Model, e *Event) error {
 	return nil
 }
 
-// committed compares the entries that a replica has just committed with those that others have
-// committed at the same indexes. View is the replica's log including its pending writes.
+// committed compares the entries that a replica has just committed with m.Committed, which has the
+// first entry that any replica has committed at each index.
 func (c *stateMachineSafety) committed(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	if r.Now.Commit > r.View.Last() {
@@ -142,8 +150,8 @@ func oneChange(m *Model, e *Event) error {
 		return nil
 	}
 
-	// A write is reported before the state that goes with it, so its commit index may be ahead
-	// of r.Now.
+	// The event for a write comes before the EventState that updates r.Now. So the write may carry
+	// a higher commit index than r.Now has.
 	commit := max(r.Now.Commit, e.Update.HardState.Commit)
 	for i := range e.Update.Entries {
 		entry := &e.Update.Entries[i]

@@ -14,24 +14,28 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// certificateFor returns the server certificate that a client is shown. That is the operator's
-// (Config.Certificate), if there is one, unless only the node's covers what the client has dialled.
-// serverName is empty if the client has dialled an IP address.
+// certificateFor returns the server certificate that a client is shown. There are two candidates:
+// the node's own, and the one that the operator may have configured for etcd's clients
+// (Config.Certificate). The configured one is preferred, unless only the node's covers what the
+// client has dialled.
+//
+// serverName is empty if the client has dialled an IP address. Which address is not known then, so
+// any certificate with an IP address counts as covering it.
 func (c *Config) certificateFor(serverName string, node *tls.Certificate) *tls.Certificate {
 	if c.Certificate == nil {
 		return node
 	}
-	own := c.Certificate.Current()
+	configured := c.Certificate.Current()
 	if serverName == "" {
-		if len(own.Leaf.IPAddresses) == 0 && len(node.Leaf.IPAddresses) > 0 {
+		if len(configured.Leaf.IPAddresses) == 0 && len(node.Leaf.IPAddresses) > 0 {
 			return node
 		}
-		return own
+		return configured
 	}
-	if own.Leaf.VerifyHostname(serverName) != nil && node.Leaf.VerifyHostname(serverName) == nil {
+	if configured.Leaf.VerifyHostname(serverName) != nil && node.Leaf.VerifyHostname(serverName) == nil {
 		return node
 	}
-	return own
+	return configured
 }
 
 // serverNameFor returns the name that a client sends in the TLS handshake when it dials u.
@@ -51,8 +55,9 @@ func (s *Server) certifiedNames() []string {
 	return slices.Concat(names, s.cfg.Certificate.Current().Leaf.DNSNames)
 }
 
-// renewalOverdue reports whether a server certificate expires soon. A certificate may be
-// short-lived, so it must also be in the last quarter of its lifetime.
+// renewalOverdue reports whether a server certificate expires within pki.WarnBefore, and is also in
+// the last quarter of its lifetime. Without the second condition, a short-lived certificate would
+// always be overdue.
 func renewalOverdue(leaf *x509.Certificate) bool {
 	return time.Until(leaf.NotAfter) < min(pki.WarnBefore, leaf.NotAfter.Sub(leaf.NotBefore)/4)
 }
@@ -61,6 +66,8 @@ func renewalOverdue(leaf *x509.Certificate) bool {
 // soon; client certificates that are due for renewal; and clients whose access is set up wrongly.
 func (s *Server) Findings() (found []protocol.Finding) {
 	self := s.host.NodeID()
+	// A port without TLS has no certificates. s.notices has the findings about wrongly set up
+	// clients.
 	if s.cfg.Plain {
 		return s.notices.findings(self)
 	}

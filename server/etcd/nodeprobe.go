@@ -12,17 +12,25 @@ import (
 )
 
 // An administrator checks a new cluster with `etcdctl endpoint health`, `endpoint status` and
-// `member list`, and names no keyspace. If the cluster has never had the keyspace default, the
-// handlers here answer those calls for the node. No other call is served so.
+// `member list`, and names no keyspace. Such a call normally goes to the keyspace with the name
+// "default". If the cluster has never had that keyspace, the checks would fail although the node is
+// healthy. So the handlers here, named ...OfNode, answer them from the state of the node itself.
+// All other calls still fail for lack of a keyspace.
 
 // healthKey is the key that `etcdctl endpoint health` reads.
 const healthKey = "health"
 
-// asksAboutNode reports whether err, from choose, shows that the caller is such an administrator.
-// That error follows a linearizable read in group 0, so the node is known to reach a quorum.
+// asksAboutNode reports whether the caller is such an administrator: it has rights to the whole
+// cluster, has not selected a keyspace by the host that it dialled, and has no login token. err is
+// the error with which choose has failed to find the call's keyspace. choose says that a keyspace
+// does not exist only after a linearizable read in group 0, so the node is known to reach a quorum.
 //
-// Two callers are excluded. The monitoring of a deleted keyspace default must fail, and the link of
-// another cluster must not take the node for the keyspace that it follows.
+// Two callers are excluded:
+//
+//   - Another cluster that follows the keyspace "default" (isLink) must not mistake the node's
+//     answers for those of that keyspace.
+//   - If the keyspace "default" has existed and was deleted (IsKeyspaceName), its monitoring
+//     must fail.
 func (c *call) asksAboutNode(err error) bool {
 	return c.conn.rights.Scope == pki.ScopeCluster &&
 		c.hostKeyspace == "" &&
@@ -32,7 +40,8 @@ func (c *call) asksAboutNode(err error) bool {
 		!certauth.IsKeyspaceName(c.server.host.View(), DefaultKeyspace)
 }
 
-// nodeHeader has no cluster id and no revision, which only a keyspace has.
+// nodeHeader returns the header for an answer of the node. It has no cluster id and no revision,
+// because only a keyspace has those.
 func (c *call) nodeHeader() *pb.ResponseHeader {
 	host := c.server.host
 	return &pb.ResponseHeader{MemberId: uint64(host.NodeID()), RaftTerm: uint64(host.Group(wire.MetadataGroup).Term())}
@@ -52,7 +61,8 @@ func (c *call) rangeOfNode(message []byte) (encoded, error) {
 	return encode(&pb.RangeResponse{Header: c.nodeHeader()})
 }
 
-// alarmsOfNode lists none, because alarms belong to keyspaces.
+// alarmsOfNode answers a request to list alarms with an empty list, because alarms belong to
+// keyspaces. It refuses to raise or lift one.
 func (c *call) alarmsOfNode(message []byte) (encoded, error) {
 	var request pb.AlarmRequest
 	if err := decode(message, &request); err != nil {
@@ -64,8 +74,8 @@ func (c *call) alarmsOfNode(message []byte) (encoded, error) {
 	return encode(&pb.AlarmResponse{Header: c.nodeHeader()})
 }
 
-// statusOfNode has the leader and the indexes of group 0, and the size of all keyspaces at
-// this node.
+// statusOfNode answers `etcdctl endpoint status` with the leader and the indexes of group 0, and
+// the size of all keyspaces at this node.
 func (c *call) statusOfNode([]byte) (encoded, error) {
 	position, err := retry(c, c.server.cfg.requestTimeout(), c.server.host.Group(wire.MetadataGroup).Position)
 	if err != nil {

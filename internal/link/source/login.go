@@ -10,18 +10,29 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// login is the outcome of one Authenticate. It belongs to a connection, because each member of etcd
-// expires simple tokens on its own, and forgets them when it restarts.
+// login is the outcome of one call of Authenticate at the source, the etcd cluster that a keyspace
+// follows.
+//
+// A login belongs to a connection, because a token of etcd's default kind ("simple") need not be
+// valid at another member: each member expires it on its own, and forgets it when it restarts. A
+// session is one attempt of a call on a connection, and all sessions of a connection share its
+// login. If the source refuses a session's token, needsNewLogin says whether logging in again may
+// help, and logIn does it.
 type login struct {
 	token string // empty while Auth is off
 	err   error  // the refusal of the password
 	at    time.Time
 }
 
-// logIn gives s the connection's login. It logs in first if the connection has none, if s already
-// has that login (so its token was just refused), or if the password was refused at least
-// loginBackoff ago. So calls that are refused together log in only once. The caller holds
-// connection.handshakeMu.
+// logIn gives s the connection's login. It first logs in again in three cases:
+//
+//   - The connection has no login yet.
+//   - s has the connection's login already, which means that the source has just refused this
+//     token. If several calls are refused together, only the first logs in, because the others then
+//     find a newer login.
+//   - The password was refused, at least loginBackoff ago.
+//
+// The caller holds connection.handshakeMu.
 func (s *session) logIn(ctx context.Context) error {
 	c := s.conn
 	if c.secrets.user == "" {
@@ -31,8 +42,9 @@ func (s *session) logIn(ctx context.Context) error {
 		var response pb.AuthenticateResponse
 		request := &pb.AuthenticateRequest{Name: c.secrets.user, Password: c.secrets.password}
 		err := s.anonymous().within(lastTimeout).call(ctx, pb.Auth_Authenticate_FullMethodName, request, &response)
-		// Go on without a token if Auth is off. That includes kine, which identifyServer refuses
-		// with a better message.
+		// Go on without a token if Auth is off, or if the source has no Authenticate at all. The
+		// latter is true of kine, an imitation of etcd, which identifyServer later refuses with a
+		// better message.
 		if errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled) || KindOf(err) == Unsupported {
 			err = nil
 		}
@@ -45,9 +57,13 @@ func (s *session) logIn(ctx context.Context) error {
 	return s.login.err
 }
 
-// needsNewLogin reports whether a new token may cure err. That includes a denied permission: once
-// Auth is switched on, etcd runs a call without a token as the user in the certificate's
-// common name.
+// needsNewLogin reports whether a new token may cure err. That is so if the error is about the
+// token itself (loginTexts).
+//
+// It may also be so if a permission was denied (deniedTexts), because Auth may have been switched
+// on since the login. etcd then runs a call without a token as the user in the certificate's common
+// name, who may lack the permission. A session that has a token tries a new one only after
+// loginBackoff.
 func (s *session) needsNewLogin(err error) bool {
 	if s.login == nil || s.login.err != nil {
 		return false

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// Use is the use of a verified client certificate by one connection.
+// Use is the use of a verified client certificate by one connection. Name and Serial are the
+// certificate's, and Host is where the client connects from.
 type Use struct {
 	Keyspace, Name, Serial, Host string
 	// Ends is when the certificate or an issuer expires, whichever is first.
@@ -42,14 +43,17 @@ func (u *Use) certificate(connections int64) Certificate {
 
 func (u *Use) makePrintable() { u.Name, u.Serial = printable(u.Name), printable(u.Serial) }
 
-// Certificates finds the client certificates in use that expire soon. The zero value is ready, and
-// safe for concurrent use.
+// Certificates finds the client certificates in use that expire soon, so that an operator can be
+// alerted. The zero value is ready, and safe for concurrent use.
 //
-// The caller knows the open connections. But a client may connect for each request, so this type
-// remembers the certificates of closed connections for a while. Such a certificate counts as
-// renewed, and is not listed, once its host has connected with a later certificate of the same
-// name. If the old one is presented again after that, two clients share the host and the name, so
-// it is listed again.
+// The caller knows the open connections, and passes them to Expiring. But a client may connect anew
+// for each request, and have no connection open at that moment. So this type remembers the
+// certificates of closed connections for a while (Closed).
+//
+// A remembered certificate counts as renewed, and is not listed, once its host has connected with a
+// later certificate of the same name. If the old certificate is presented again after that, two
+// clients must share the host and the name, and only one has renewed. The old certificate is then
+// listed again.
 type Certificates struct {
 	mu sync.Mutex
 	// closed has the remembered certificates by keyspace. count is their total number.
@@ -89,8 +93,9 @@ func (c *Certificates) Closed(u Use) {
 	}
 
 	nodeLimit, keyspaceLimit := maxClosed, maxClosedOfOne
-	// Healthy short-lived certificates get only half of the space, so that those which need an
-	// alert still fit.
+	// A certificate that is not overdue is only remembered while less than half of the space is
+	// used. Otherwise short-lived certificates, which always expire soon, could crowd out those
+	// that need an alert.
 	if !u.overdue() {
 		nodeLimit, keyspaceLimit = nodeLimit/2, keyspaceLimit/2
 	}
@@ -103,9 +108,9 @@ func (c *Certificates) Closed(u Use) {
 	}
 }
 
-// Refused keeps an expired certificate listed while its client goes on trying. Otherwise the alert
-// would end when the outage begins. It never adds a certificate, because a refused one has not been
-// verified.
+// Refused records a refused connection. It keeps an expired certificate listed while its client
+// goes on trying. Otherwise the alert would end just when the client's outage begins. It never adds
+// a certificate, because a refused one has not been verified.
 func (c *Certificates) Refused(serial, host string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

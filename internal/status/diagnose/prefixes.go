@@ -97,7 +97,9 @@ type prefixNode struct {
 	parts []part
 }
 
-// part is a candidate for a row of the result, with the candidates below it.
+// part is a candidate for a row of the result: a prefix or a single key with at least 1 % of the
+// total. parts are the candidates within it. PrefixFinder.choose decides at the end which
+// candidates become rows.
 type part struct {
 	PrefixRow
 	parts []part
@@ -143,10 +145,11 @@ func (f *PrefixFinder) leave(length int) {
 	}
 }
 
-// partsOf turns a finished node into candidates. If the node's prefix can be cut to a name that a
-// person would use, such as /registry/pods/ for /registry/pods/ku, the node is one candidate.
-// Otherwise its own candidates take its place. The name must be longer than the parent's prefix, or
-// it would cover other keys too.
+// partsOf turns a finished node into candidates. A node's prefix ends wherever its keys happen to
+// differ, such as at /registry/pods/ku. So partsOf tries to cut it back to a name that a person
+// would use, here /registry/pods/. If that works, the node is one candidate with this name.
+// Otherwise the candidates within the node take its place. The name must be longer than the
+// parent's prefix, or it would cover other keys too.
 func (f *PrefixFinder) partsOf(n prefixNode, parentLength int) []part {
 	// A leaf is a single key, unless the key was cut at MaxLength.
 	if n.length > len(f.last) {
@@ -220,7 +223,8 @@ func (f *PrefixFinder) Rows() []PrefixRow {
 
 // choose returns the candidates that stand out among their siblings. remaining starts as the bytes
 // of their parent, and shrinks by each candidate that is chosen, the largest first. A candidate
-// stands out if it has over 5 % of the keyspace, or over a tenth of remaining.
+// stands out if it has over 5 % of the keyspace, or over a tenth of remaining. At the top level
+// remaining is 0, so every candidate stands out.
 func (f *PrefixFinder) choose(parts []part, remaining int64) (chosen []part) {
 	slices.SortStableFunc(parts, largerFirst)
 	for _, p := range parts {

@@ -18,7 +18,7 @@ import (
 
 // MemberCommand returns "flotilla member".
 func MemberCommand(sh *shell.Shell) *cli.Command {
-	node := func(
+	subcommand := func(
 		name, args, usage string,
 		run func(context.Context, *cmdline.Settings) error,
 		flags ...cli.Flag,
@@ -41,28 +41,28 @@ func MemberCommand(sh *shell.Shell) *cli.Command {
 					return shell.PrintRows(sh, c.Mode, st.Nodes, nodeTable(sh, st.Nodes))
 				})),
 			},
-			node("add", "ID HOST:PORT", "announce a node before it joins; one with a certificate needs no announcement",
+			subcommand("add", "ID HOST:PORT", "announce a node before it joins; one with a certificate needs no announcement",
 				memberAddress(sh, (*client.Client).AddNode, "node %d may join from %s")),
-			node("drain", "ID", "move all replicas off a node; it stays a member, and --undo cancels a drain or a removal",
+			subcommand("drain", "ID", "move all replicas off a node; it stays a member, and --undo cancels a drain or a removal",
 				sh.Bind(memberDrain),
 				cmdline.Toggle("undo", "let the node have replicas again"), cmdline.Toggle("force",
 					"drain even if groups are left with fewer replicas than wanted"), shell.YesFlag(), wait),
-			node("remove", "ID", "remove a node permanently; its replicas move first", sh.Bind(memberRemove),
+			subcommand("remove", "ID", "remove a node permanently; its replicas move first", sh.Bind(memberRemove),
 				cmdline.Toggle("unsafe-force",
 					"remove the node immediately: groups that lose their quorum stay unavailable, and data that only this node had is lost. "+
 						"After a disaster, use 'cluster recover'"),
 				cmdline.Toggle("yes", "do not ask; required for --unsafe-force without a terminal"),
 				wait),
-			node("replace-address", "ID HOST:PORT", "change the peer address of a node",
+			subcommand("replace-address", "ID HOST:PORT", "change the peer address of a node",
 				memberAddress(
 					sh,
 					(*client.Client).MoveNode,
 					"node %d now has the address %s; start it with --advertise %[2]s, or --listen there",
 				)),
-			node("can-stop", "[ID...]", "check that nodes can stop without loss of quorum; exits with 0 only then",
+			subcommand("can-stop", "[ID...]", "check that nodes can stop without loss of quorum; exits with 0 only then",
 				sh.Bind(memberCanStop),
 				cmdline.Text("zone", "", "check all nodes of these zones, `NAME[,NAME]`")),
-			node("token", "", "create a join token; it lets one node join without a certificate, once, within ten minutes",
+			subcommand("token", "", "create a join token; it lets one node join without a certificate, once, within ten minutes",
 				sh.Bind(memberToken)),
 		},
 	}
@@ -89,6 +89,9 @@ func memberAddress(
 	}
 }
 
+// memberDrain runs "flotilla member drain". Unless --force is given, it refuses a drain that would
+// leave groups short of replicas. It then works out what redundancy the cluster gives up
+// (Loss.Costs), and ConfirmAndRun has the user confirm if there is any such cost.
 func memberDrain(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	id := shell.ReadNodeID(s, 0)
 	undo := s.On("undo")
@@ -115,7 +118,8 @@ func memberDrain(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		err := c.ConfirmAndRun(sh, loss, func(ctx context.Context) error {
 			return c.DrainNode(ctx, id)
 		})
-		ctx, cancel := c.OperationContext() // The time spent at the prompt does not count.
+		// Start a new timeout, so that the time at the prompt does not count.
+		ctx, cancel := c.OperationContext()
 		defer cancel()
 		if err == nil && wait {
 			message = fmt.Sprintf("node %d is drained, and stays a member; 'member drain %d --undo' ends that", id, id)
@@ -130,7 +134,8 @@ func memberDrain(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	})
 }
 
-// drained describes the data replicas left on a node, and reports whether there are none.
+// drained describes the replicas that are left on a node, and reports whether there are none. That
+// of group 0 does not count, because every member keeps one.
 func drained(st client.Status, id wire.NodeID) (string, bool) {
 	if unknownToNode(st, id) {
 		return fmt.Sprintf("node %d has not heard of node %d yet", st.Node, id), false
@@ -150,6 +155,9 @@ func drained(st client.Status, id wire.NodeID) (string, bool) {
 	return fmt.Sprintf("node %d: %d replicas left, leads %d", id, left, leads), left == 0
 }
 
+// memberRemove runs "flotilla member remove". An ordinary removal moves the node's replicas away
+// first, and asks for confirmation only if it has costs, such as less redundancy. A forced removal
+// always asks (Loss.Strict).
 func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	id := shell.ReadNodeID(s, 0)
 	force := s.On("unsafe-force")
@@ -173,7 +181,8 @@ func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		}
 
 		err := c.ConfirmAndRun(sh, loss, func(ctx context.Context) error { return remove(ctx, id) })
-		ctx, cancel := c.OperationContext() // The time spent at the prompt does not count.
+		// Start a new timeout, so that the time at the prompt does not count.
+		ctx, cancel := c.OperationContext()
 		defer cancel()
 		if err == nil && wait {
 			message = fmt.Sprintf("node %d has left the cluster", id)
@@ -184,7 +193,9 @@ func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		if err != nil {
 			return err
 		}
-		if force || wait { // Otherwise the node is still a member.
+		// With either flag the node has left by now. After the result, warn of nodes that may not
+		// know that yet.
+		if force || wait {
 			defer c.WarnUnconfirmed(sh)
 		}
 		return printNode(ctx, c, sh, id, message)
@@ -206,7 +217,7 @@ func removed(st client.Status, id wire.NodeID) (string, bool) {
 
 // unknownToNode reports whether st comes from a node that does not yet know that node id has
 // joined. Removed nodes stay in the list of nodes until that list is full. So while it is not full,
-// a missing id means that the node has never heard of it.
+// a missing id cannot have been removed, and must be unknown to the answering node.
 func unknownToNode(st client.Status, id wire.NodeID) bool {
 	return len(st.Nodes) < protocol.MaxNodes &&
 		!slices.ContainsFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id })

@@ -10,16 +10,22 @@ import (
 	"flotilla/internal/sys/pagecache"
 )
 
-// Scrub makes sure that the next start can read the file, and reports whether it had to repair it
-// for that. A running node reads the catalog only from memory, so nothing else would notice damage.
-// wait is called with the size of each chunk that was read from the disk, and may sleep without
-// delaying changes.
+// Scrub makes sure that the next start can read the catalog's file, and reports whether it had to
+// repair the file for that. A running node reads the catalog only from memory, so nothing else
+// would notice damage. It checks in two steps:
+//
+//  1. It reads the file normally, which means through the operating system's page cache. If that
+//     shows damage, it writes a new file from memory.
+//  2. Otherwise it compares the disk with the page cache, and writes the chunks that differ again.
+//
+// wait is called with the size of each chunk that was read from the disk. It may sleep to limit the
+// rate, which does not delay changes of the catalog.
 func (c *Catalog) Scrub(wait func(bytes int) error) (repaired bool, err error) {
 	repaired, err = c.replaceIfDamaged()
 	if err == nil && !repaired {
-		// The file is intact in the page cache, but the disk below may not be. RefreshFile checks
-		// the disk against the cache. It gets a function that takes c.mu and returns the unlock, to
-		// keep changes out when it needs to.
+		// This is step 2. RefreshFile calls the given function to keep changes out while it handles
+		// a chunk that seems to differ. The function takes c.mu, and returns the function that
+		// releases it.
 		repaired, err = pagecache.RefreshFile(c.path, maxFileBytes, func() func() {
 			c.mu.Lock()
 			return c.mu.Unlock
@@ -86,13 +92,13 @@ func (c *Catalog) replaceFile() error {
 		return errors.Join(err, fresh.Close(), os.Remove(path))
 	}
 
-	_ = abandon(c.mu.file) // bbolt may have panicked in the old file, which is not needed any more
+	_ = abandon(c.mu.file) // bbolt may have panicked in the old file, and its Close would then hang
 	c.mu.db = fresh.mu.db
 	c.mu.file = fresh.mu.file
 	c.mu.stored = fresh.mu.stored
 	if err := fileutil.SyncDir(filepath.Dir(c.path)); err != nil {
-		// The rename is not durable, so a power cut could bring back the old file without any later
-		// changes.
+		// The rename is not durable, so a power cut could bring back the old file, and every later
+		// change would be lost. Therefore halt the catalog.
 		c.mu.halted = fmt.Errorf("%w: %w", ErrFenced, err)
 		return c.mu.halted
 	}

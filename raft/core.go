@@ -19,7 +19,7 @@ type Core struct {
 	cfg   settings
 	group wire.GroupID
 	self  wire.NodeID
-	err   error // sticky: the log cannot be trusted
+	err   error // set once the log cannot be trusted, and never cleared
 	rng   rand.PCG
 
 	// State that must be on disk before peers are told of it (thesis figure 3.1).
@@ -31,24 +31,24 @@ type Core struct {
 	ticks           uint64 // since New
 	elapsed         int    // since a leader was heard or the last election began
 	electionTimeout int    // drawn again at each change of role
-	asleep          bool   // time does not pass (sleep.go)
-	unfit           bool   // it avoids the leadership (unfit.go)
-	// transferElection says that no leader is known because the last one has ordered an election
-	// (transfer.go).
+	asleep          bool   // the group is idle, and its time does not pass (sleep.go)
+	unfit           bool   // this replica declines to lead (unfit.go)
+	// transferElection says that no leader is known because the last one is handing over its
+	// leadership, and has told a follower to campaign (transfer.go).
 	transferElection bool
-	// expediteTicks counts down the ticks for which the election after the loss of a leader is
-	// still expedited (succession.go).
+	// expediteTicks counts down the ticks for which this replica hurries to elect a successor,
+	// because it was told that its leader is lost (succession.go).
 	expediteTicks uint8
 
 	// State that is learned from peers and from the log.
 	role Role
-	// leaderKnowsSince says that a leader has shown that it knows of the change which made this
-	// replica a member (rebuilt.go).
+	// leaderKnowsSince says that a leader has shown that it knows of the change of membership by
+	// which this replica joined (rebuilt.go).
 	leaderKnowsSince bool
 	leader           wire.NodeID
-	// incarnation is how often the last leader has removed this node from the group in its term
-	// (progress.Follower.Life). Replies to appends repeat the number, so that the leader can ignore
-	// those of an earlier replica.
+	// incarnation is how often the last leader has removed this node from the group in its term, as
+	// that leader's appends say (progress.Follower.Life). Replies to appends repeat the number, so
+	// that the leader can ignore those of an earlier replica on this node.
 	incarnation uint64
 	membership  wire.Membership
 	commit      wire.Index
@@ -56,6 +56,10 @@ type Core struct {
 	// term's leader.
 	verified wire.Index
 
+	// persist tracks the writes to the disk, and holds the messages that wait for them. apply
+	// tracks which committed entries were handed out and applied. votes is used only by a
+	// candidate, and lead only by a leader. install is for receiving a snapshot, and reads for
+	// linearizable reads.
 	persist persistence
 	apply   applyTracker
 	votes   election
@@ -68,7 +72,7 @@ type Core struct {
 	prevSoftState softState      // what the last Ready said
 }
 
-// softState is the part of the state that needs no disk.
+// softState is the role, term and leader that a Ready reports to the host when they change.
 type softState struct {
 	role   Role
 	term   wire.Term
@@ -78,8 +82,8 @@ type softState struct {
 // election is the state of a pre-candidate or candidate.
 type election struct {
 	tally quorum.Tally
-	// ownVoteToken is the token that makes a candidate's own vote durable, 0 when that has
-	// happened.
+	// ownVoteToken is the number of the write that makes a candidate's own vote durable, or 0 once
+	// that write is done.
 	ownVoteToken Token
 }
 
@@ -138,7 +142,8 @@ func (c *Core) restore(storedCommit wire.Index) error {
 	c.prevSoftState = softState{term: c.term}
 	c.setRole(Follower, wire.NoNode)
 	if c.soleVoter() {
-		c.elapsed = c.electionTimeout // nobody to wait for: the first tick campaigns
+		// a sole voter has no leader to wait for, so it campaigns at the first tick
+		c.elapsed = c.electionTimeout
 	}
 	return nil
 }
@@ -179,15 +184,16 @@ func (c *Core) Tick() {
 	}
 
 	c.tickExpedited()
-	// An election that the leader ordered counts as in progress for one election timeout at most.
+	// An election for a transfer of leadership counts as in progress for one election timeout
+	// at most.
 	c.transferElection = c.transferElection && c.elapsed < c.cfg.ElectionTicks
 	// A replica that is unfit to lead delays its campaign, to let the others go first.
 	if c.elapsed >= c.electionTimeout+c.campaignDelay() && c.electable() {
 		c.campaign(byTimeout)
 	}
 
-	// A voter forgets a silent leader by campaigning. A learner never campaigns, and would wait for
-	// that leader for ever.
+	// A voter forgets a silent leader when it campaigns. A learner never campaigns, so it must
+	// forget the leader here, or its reads would wait for that leader forever.
 	if c.elapsed >= c.electionTimeout && c.leader != wire.NoNode && !c.membership.IsVoter(c.self) {
 		c.leader = wire.NoNode
 		c.refuseReads(nil)

@@ -21,15 +21,17 @@ import (
 // kvPrefix is where keys begin in a path.
 const kvPrefix = "/v1/kv/"
 
-// browsePrefix is where the paths of Config.Browse begin.
+// browsePrefix is where the paths about a single keyspace begin, such as those with which the live
+// page browses its keys (Config.Browse).
 const browsePrefix = "/v1/keyspaces/"
 
-// manualPrefix is where the paths of Config.Manual begin.
+// manualPrefix is where the paths of the manual (Config.Manual) begin.
 const manualPrefix = "/docs/"
 
 // Handler returns the HTTP handler for the key-value API, status, health, metrics and live page.
-// The http.Server must limit headers, times and connections. Mount it on a mux of your own:
-// imported packages add unguarded routes, such as /debug/vars, to http.DefaultServeMux.
+// The caller's http.Server must set its own limits on the size of headers, on timeouts and on
+// connections. Mount the handler on a mux of your own, because imported packages add unguarded
+// routes, such as /debug/vars, to http.DefaultServeMux.
 func (s *Server) Handler() http.Handler { return s.handler }
 
 // routes puts the handlers together.
@@ -76,6 +78,7 @@ func (s *Server) routes() http.Handler {
 		if !isPublic(r) && !s.authorize(w, r, tokenHash) {
 			return
 		}
+		// A node that has been out of contact with the cluster for too long serves no data.
 		if err := s.requireContact(); err != nil && showsData(r) {
 			s.writeError(w, err)
 		} else if strings.HasPrefix(r.URL.EscapedPath(), kvPrefix) {
@@ -154,9 +157,15 @@ func isPublic(r *http.Request) bool {
 	return strings.HasPrefix(r.URL.EscapedPath(), manualPrefix)
 }
 
-// authorize requires the bearer token of this hash, a client certificate or a local Host header, as
-// configured. A restricted certificate restricts its holder in every case. If authorize returns
-// false, it has answered with a refusal.
+// authorize reports whether r may be served. If it returns false, it has answered with a refusal.
+//
+// If r has a client certificate, that must be valid and must allow the request, whatever else r
+// presents. Then the first of these that is configured must hold:
+//
+//   - r has the bearer token whose hash is tokenHash.
+//   - r has a client certificate.
+//   - r's Host header is localhost or an IP address (LocalNames). That stops a web page that has
+//     pointed its own name at the loopback address.
 func (s *Server) authorize(w http.ResponseWriter, r *http.Request, tokenHash [sha256.Size]byte) bool {
 	if err := cmp.Or(s.permitCertificate(r), permitHTTP(r)); err != nil {
 		s.auditHTTP(r, err.Detail)
@@ -191,8 +200,8 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, tokenHash [sh
 	return true
 }
 
-// bearer reports whether r carries the token of this hash. Hashes make the comparison constant in
-// time whatever the lengths are.
+// bearer reports whether r carries the token whose hash is want. It compares hashes, so that the
+// comparison takes the same time whatever the lengths of the tokens are.
 func bearer(r *http.Request, want [sha256.Size]byte) bool {
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	got := sha256.Sum256([]byte(strings.TrimLeft(token, " ")))
@@ -218,8 +227,9 @@ func writeJSON(w http.ResponseWriter, code int, v any) {
 	_ = e.Encode(v) // a client that is gone is the only error
 }
 
-// writeProblem answers with a JSON error. Clients obey Retry-After blindly, so it is never set for
-// a write that may have happened.
+// writeProblem answers with a JSON error. Clients repeat a request without further thought if it
+// has Retry-After. So that is set only for ClassUnavailable, and never for a write that may have
+// happened.
 func writeProblem(w http.ResponseWriter, code int, p protocol.Problem) {
 	if p.Class == protocol.ClassUnavailable {
 		w.Header().Set("Retry-After", "1")

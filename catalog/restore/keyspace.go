@@ -13,8 +13,15 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// bump returns by how much the revision of a keyspace is raised, so that clients never see a
-// revision twice. history has the other revisions that are known for the keyspace's name.
+// bump returns by how much the revision of a restored keyspace is raised.
+//
+// The lost cluster may have gone on after the state was saved, so its clients may have seen later
+// revisions. If the restored keyspace used those numbers again for other changes, clients would
+// keep wrong data in their caches. So the revision jumps ahead. It jumps by BumpRevision, or to a
+// revision that is derived from the time BumpTime if that is higher. history has the other
+// revisions that are known for the keyspace's name, which the latter also exceeds.
+//
+// bump also records the highest resulting revision in b.revision.
 func (b *builder) bump(revision int64, history []revisions.Seen) int64 {
 	by := b.cfg.BumpRevision
 	if !b.cfg.BumpTime.IsZero() {
@@ -25,17 +32,19 @@ func (b *builder) bump(revision int64, history []revisions.Seen) int64 {
 }
 
 // copyKeyspace copies the saved state of a keyspace, and rewrites its head for the restored
-// cluster. The head is the first part of a state, with the revision and the link to a source.
-// Unless the keyspace goes on following a source, its revision rises by what bumpOf returns.
+// cluster. The head is the first part of a state. It has the revision, and the link to the source
+// that the keyspace follows, if any. The revision rises by what bumpOf returns, unless the keyspace
+// goes on following its source and so must keep the source's revisions.
 func copyKeyspace(to io.Writer, from io.Reader, bumpOf func(revision int64) int64) error {
-	// An invalid head is no error here: the replica will report it.
+	// Peek reads the head, and returns a reader that begins at the start again. An invalid head is
+	// no error here: the replica will report it when it loads the state.
 	saved, from, err := carry.Peek(from)
 	if err != nil && !errors.Is(err, state.ErrInvalid) {
 		return err
 	}
 
 	bump := bumpOf(saved.Revision)
-	// The head needs no change.
+	// Without a bump and without a link, the head needs no change.
 	if bump == 0 && saved.Link == "" {
 		_, err := io.Copy(to, from)
 		return err
@@ -55,9 +64,10 @@ func copyKeyspace(to io.Writer, from io.Reader, bumpOf func(revision int64) int6
 }
 
 // noteKeyspace peeks at the head of the saved keyspace g, and records in the plan and the notes
-// what the restore does to it. It returns a reader of the whole state, head included. Every node
-// calls it for every keyspace, with or without a replica, because all nodes must begin with the
-// same catalog.
+// what the restore does to it. It returns a reader of the whole state, head included.
+//
+// The plan goes into the new catalog, and all nodes must begin with the same catalog. So every node
+// calls noteKeyspace for every keyspace, even for those of which it gets no replica.
 func (b *builder) noteKeyspace(g *catalog.Group, from io.Reader) (io.Reader, error) {
 	head, from, err := carry.Peek(from)
 	if errors.Is(err, state.ErrInvalid) { // the replica will report the invalid state
@@ -66,14 +76,17 @@ func (b *builder) noteKeyspace(g *catalog.Group, from io.Reader) (io.Reader, err
 		return nil, err
 	}
 
-	// Apply the rules to a copy of the head, only to learn what they do.
+	// Apply the rules for restoring a whole cluster to this copy of the head, only to learn what
+	// they do. Follows says that the keyspace goes on following its source. LostSource is set if
+	// the keyspace loses its link to a source.
 	carried, err := carry.Head(property.WholeCluster, &head, nil, func(*state.Head) error {
 		return nil
 	})
 	if carried.Follows {
 		b.plan.Standbys++
 	}
-	if err != nil || g.Until != 0 { // a keyspace that is set aside for a swap is not a tenant
+	// with Until set, the keyspace has a temporary name and no clients
+	if err != nil || g.Until != 0 {
 		return from, err
 	}
 	if carried.LostSource != "" {
@@ -93,7 +106,8 @@ func (b *builder) noteKeyspace(g *catalog.Group, from io.Reader) (io.Reader, err
 	return from, nil
 }
 
-// notes returns what the restore announces. Keyspaces with the same note share a sentence.
+// notes returns the sentences that the restore shows to the operator. Keyspaces with the same note
+// share a sentence.
 func (b *builder) notes() []string {
 	notes := carry.ClusterNotes(property.WholeCluster, b.plan.Old)
 	for _, note := range slices.Sorted(maps.Keys(b.keyspaceNotes)) {

@@ -14,8 +14,9 @@ const (
 	authRevisionKey = "authRevision"
 )
 
-// readAuthHead finds whether Auth is on. A database without users and roles gives a keyspace that
-// never had any.
+// readAuthHead reads from etcd's database whether Auth is on, and its Auth revision, into the head
+// of the keyspace's state. If Auth is off and there are no users or roles, it leaves the head's
+// Auth zero, as for a keyspace that has never had any.
 func (d *database) readAuthHead() error {
 	auth, entries := state.Auth{Revision: 1}, 0
 	count := func(_, _ []byte) error {
@@ -40,8 +41,11 @@ func (d *database) readAuthHead() error {
 	return err
 }
 
-// copyAuth copies the users and roles. It refuses a database in which they exceed a keyspace's
-// limits, because leaving some out would lock their clients out.
+// copyAuth copies the users and roles from etcd's database into a keyspace's state. It refuses a
+// database in which they exceed a keyspace's limits, because leaving some out would lock their
+// clients out.
+//
+// It runs before keys and leases are copied, so d.size counts only users and roles so far.
 func (d *database) copyAuth(w *state.Writer) error {
 	admit := func(kind, name string, size, maxSize int64, fits bool) error {
 		d.size += size
@@ -61,6 +65,8 @@ func (d *database) copyAuth(w *state.Writer) error {
 			return err
 		}
 		slices.Sort(u.Roles)
+		// Since is the Auth revision from which the user's logins are valid. etcd has no
+		// such field.
 		u.Roles, u.Since = slices.Compact(u.Roles), 0
 		return w.User(u)
 	})
@@ -78,6 +84,8 @@ func (d *database) copyAuth(w *state.Writer) error {
 	})
 }
 
+// user, role and authHead are the opposite direction: they write a keyspace's users, roles and
+// state of Auth into a database of etcd.
 func (b *builder) user(u state.User) error {
 	u.Since = 0 // etcd has no such field
 	return b.put(userBucket, []byte(u.Name), u.Append(nil))
@@ -88,6 +96,7 @@ func (b *builder) role(r state.Role) error {
 }
 
 func (b *builder) authHead(a state.Auth) error {
+	// The Auth revision is 0 if the keyspace has never used Auth.
 	if a.Revision == 0 {
 		return nil
 	}

@@ -1,16 +1,24 @@
 package watch
 
-// Hub hands the new events of one keyspace to the live watches.
+// Hub hands the new events of one keyspace to its watches.
+//
+// A watch belongs to a Stream, which queues the events for one client. A watch is live while it has
+// all events up to the hub's revision, and the hub then feeds it. The hub's owner reads each new
+// Batch of history once and passes it to Publish, which finds the watches of each key in the
+// index live.
+//
+// The hub never waits for a slow client. If a stream's queue has no room for a revision, the watch
+// falls behind: it leaves the hub, and its stream reads the history for it until it has caught up.
 type Hub struct {
 	revision int64
 	live     index
 	watches  int
 	withPrev int    // how many of the watches have PrevKV
-	serial   uint64 // the serial number of the newest watch, leap or sieve
-	// waiting has the streams that have yet to answer a progress request. The next revision
-	// wakes them.
+	serial   uint64 // the last serial number that was given to a watch, a Leap or a Sieve
+	// waiting has the streams that have yet to answer a progress request, by which a client asks up
+	// to which revision it has all events. The next revision wakes them.
 	waiting []*Stream
-	matches []*watch // scratch
+	matches []*watch // a buffer that publish reuses
 }
 
 // NewHub returns a hub that goes on after a revision that the keyspace has reached.
@@ -33,14 +41,16 @@ func (h *Hub) count(w *watch, change int) {
 }
 
 // Publish queues the events of b for the live watches. If a compaction has removed the events, it
-// cancels the watches that needed them. It ignores a batch that does not begin right after
-// Revision. It keeps no reference to the memory of b.
+// cancels the watches that needed them. It keeps no reference to the memory of b.
+//
+// It ignores a batch that does not begin right after Revision, one that is empty, and one without
+// previous records (NoPrev) while some watch needs those.
 func (h *Hub) Publish(b Batch) {
 	if b.From != h.revision+1 || b.Empty() || b.NoPrev && h.WantsPrev() {
 		return
 	}
-	// If a compaction has removed revision b.From, cancel the watches that needed the removed
-	// history, and go on from the compact revision.
+	// b.gone says that a compaction has removed revision b.From. Cancel the watches whose next
+	// revision is among the removed ones, and go on from the compact revision.
 	if b.gone() {
 		for _, w := range h.live.all() {
 			if w.next < b.Compacted {

@@ -10,14 +10,17 @@ import (
 
 const (
 	frameHeaderBytes = 9
-	// ackAfterBytes is how much is written to a client before its link ping is acknowledged. The
-	// client widens its windows only if more than 42 KiB arrive during one ping, so a shorter
-	// measurement would tell it nothing.
+	// ackAfterBytes is how much is written to a client before its link ping is acknowledged (see
+	// linkPings). The client widens its flow-control windows only if more than 42 KiB arrive
+	// between a ping and its acknowledgement. So an acknowledgement after fewer bytes would tell it
+	// nothing.
 	ackAfterBytes = 16 << 10
-	// A link ping that comes longLink or more after the last write is acknowledged immediately. The
-	// client would take a delay for part of the round trip, and widen no window until several more
-	// pings had corrected its estimate. On a link with a long round trip, those pings take
-	// too long.
+	// longLink is the round trip from which acknowledgements are not held back. A link ping answers
+	// a write, so the time since the last write is an estimate of the round trip.
+	//
+	// The client takes a delayed acknowledgement for a longer round trip, and widens no window
+	// until several more pings have corrected its estimate. If the real round trip is long too,
+	// those pings take too much time.
 	longLink = 10 * time.Millisecond
 )
 
@@ -27,13 +30,16 @@ const (
 // have other content.
 var linkPingAck = []byte{0, 0, 8, byte(http2.FramePing), byte(http2.FlagPingAck), 0, 0, 0, 0, 2, 4, 16, 16, 9, 14, 7, 7}
 
-// linkPings is a connection of gRPC that keeps a quiet client from measuring the link after every
-// response.
+// linkPings wraps a connection of the gRPC server, to keep a quiet client from sending a ping after
+// every response.
 //
-// Go's gRPC client sizes its windows by how much arrives between a ping and its acknowledgement. It
-// sends such a link ping whenever data arrives and none is outstanding. With one small response at
-// a time, that doubles the system calls at both ends. The client sets no deadline for the
-// acknowledgement, so that can wait until there is something to measure.
+// Go's gRPC client sizes its flow-control windows by how much data arrives between a ping and its
+// acknowledgement. It sends such a "link ping" whenever data arrives and no link ping is
+// outstanding. With one small response at a time, that doubles the system calls at both ends.
+//
+// The client sets no deadline for the acknowledgement. So linkPings takes the acknowledgement out
+// of the server's output, and the client sends no further link ping. Once enough data has been
+// written to be worth measuring, it puts the acknowledgement back in, between two frames.
 //
 // Invariant: the client gets gRPC's frames whole and in their order, except that one
 // acknowledgement may come later. gRPC writes from one goroutine at a time, so there is no lock.
@@ -51,16 +57,16 @@ type linkPings struct {
 // that back until ackAfterBytes have been written.
 func (c *linkPings) Write(p []byte) (int, error) {
 	between := c.written.betweenFrames()
-	kept := 0
+	withheld := 0
 	if between && !c.holding && bytes.HasPrefix(p, linkPingAck) && time.Since(c.wroteAt) < longLink {
 		c.holding = true
 		c.since = 0
-		kept = len(linkPingAck)
+		withheld = len(linkPingAck)
 	}
 
-	p = p[kept:]
+	p = p[withheld:]
 	if len(p) == 0 {
-		return kept, nil
+		return withheld, nil
 	}
 
 	c.since += len(p)
@@ -74,11 +80,12 @@ func (c *linkPings) Write(p []byte) (int, error) {
 	c.written.advance(p)
 	c.wroteAt = time.Now()
 	n, err := c.Conn.Write(p)
-	return kept + n, err
+	return withheld + n, err
 }
 
-// framePosition is an offset in a stream of HTTP/2 frames. A write may begin and end anywhere in a
-// frame, and a client's value may look like one.
+// framePosition follows the boundaries of the HTTP/2 frames in a stream of bytes. A write may begin
+// and end anywhere in a frame, and a stored value in a response may look like an acknowledgement.
+// So an acknowledgement may be taken out or put in only at a known boundary.
 type framePosition struct {
 	header      [frameHeaderBytes]byte // of the current frame
 	headerBytes int                    // how much of an incomplete header has passed

@@ -6,9 +6,15 @@ import (
 	"flotilla"
 )
 
-// openUse records how a connection without a certificate has used a keyspace that is open to such
-// callers. If the operator closes the keyspace, the record decides whether the connection is closed
-// too. conn.mu guards it.
+// openUse records how an anonymous connection, which is one without a client certificate, has used
+// an open keyspace.
+//
+// An open keyspace admits anonymous callers without a login. If the operator ends that, the clients
+// that rely on it must lose their access, even in the middle of a long call such as a watch. So
+// disconnectIfClosed closes their connections. It spares a connection that has logged in to the
+// keyspace with a password, unless one of its calls from without a login is still running.
+//
+// A connection has one openUse for each open keyspace that it has used. conn.mu guards it.
 type openUse struct {
 	keyspace flotilla.GroupID
 	loggedIn bool
@@ -40,7 +46,8 @@ func (c *conn) useOf(id flotilla.GroupID) *openUse {
 // admitIfOpen reports whether a keyspace is open to callers without a certificate. If so, it
 // records that a call relies on that until done is closed.
 func (c *conn) admitIfOpen(id flotilla.GroupID, done <-chan struct{}) bool {
-	c.mu.Lock() // before the view is read, so that disconnectIfClosed misses nothing
+	// before the catalog's view is read, so that disconnectIfClosed cannot miss this call
+	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.listener.view().IsOpen(id) {
 		return false
@@ -61,7 +68,8 @@ func (c *conn) admitIfOpen(id flotilla.GroupID, done <-chan struct{}) bool {
 	return true
 }
 
-// recordLogin records that the connection has presented a token of the keyspace.
+// recordLogin records that an anonymous connection has presented the token of a login to the
+// keyspace.
 func (c *conn) recordLogin(id flotilla.GroupID) {
 	if !c.isAnonymous() {
 		return
@@ -93,8 +101,9 @@ func (c *conn) disconnectIfClosed() {
 	}
 }
 
-// needsAuth reports whether a password is the caller's only way into k, so that it may do nothing
-// there while Auth is off.
+// needsAuth reports whether a password is the caller's only way into k: it has no certificate, and
+// k is not open. No password is checked while k has Auth off, so such a caller may do nothing
+// there then.
 func (c *call) needsAuth(k *keyspace) bool {
 	return c.conn.isAnonymous() && !c.server.host.View().IsOpen(k.id)
 }

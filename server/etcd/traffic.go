@@ -18,8 +18,8 @@ type traffic struct {
 	// methods has a *methodCounts for each *method that was called, so a quiet keyspace takes next
 	// to no memory.
 	methods sync.Map
-	// proposing is the number of writes in progress. failed counts those that the keyspace has not
-	// answered.
+	// proposing is the number of writes in progress. failed counts the writes that have ended
+	// without an answer from the keyspace, for example by a timeout.
 	proposing atomic.Int64
 	failed    atomic.Uint64
 }
@@ -31,9 +31,18 @@ type methodCounts struct {
 	took    latency.Histogram
 }
 
-// countingTransport wraps the transport of a call whose keyspace is known. It counts the call and
-// its messages for the keyspace's metrics and for the records of its clients. Messages count with
-// their size as protobuf, whatever the transport.
+// countingTransport wraps the transport of a call whose keyspace is known. The transport is what
+// carries the call's messages, over gRPC or HTTP. Messages count with their size as protobuf,
+// whatever the transport. The call is counted in three places:
+//
+//   - counts has the calls of this method, for the keyspace's /metrics.
+//   - meter has the keyspace's bytes, connections and refusals on this node.
+//   - The records of clients (clients.go) say who causes the load, and which requests were slow.
+//
+// A method is long-lived if its calls can last for as long as the client likes, as every stream
+// can. It "blocks" if it also takes long by design, like a watch and unlike a streamed range. A
+// call that blocks is added to the records of clients as it goes. Any other is added once, at
+// its end.
 type countingTransport struct {
 	transport
 	method *method
@@ -41,21 +50,23 @@ type countingTransport struct {
 	meter  *activity.Meter
 	counts *methodCounts
 
-	// These fields are for the records of clients (clients.go). The handler of a long-lived method
-	// may still run when the call ends.
+	// The remaining fields are for the records of clients. Some are atomic, because the handler of
+	// a long-lived method may still run when the call ends.
 
 	// login is the user who has logged in, if any.
 	login string
-	// request is the client's only message. It may be read once hasRequest is set.
+	// request is the client's only message, for a method that does not block. It may be read once
+	// hasRequest is set.
 	request    []byte
 	hasRequest atomic.Bool
-	// sent are the bytes that are not recorded yet.
+	// sent counts the bytes that were sent but not yet added to the client's record.
 	sent atomic.Int64
 	// download is set if a method that is not long-lived has sent a large response.
 	download *download
 }
 
-// count begins to count c as a call of m. The caller must call end.
+// count begins to count c as a call of m, and wraps c's transport for that. The caller must call
+// end on the result.
 func (c *call) count(m *method) *countingTransport {
 	all := &c.keyspace.traffic
 	counts, found := all.methods.Load(m)
@@ -70,6 +81,7 @@ func (c *call) count(m *method) *countingTransport {
 		meter:     c.keyspace.tenant.Meter,
 		counts:    counts.(*methodCounts),
 	}
+	// Login is 0 if the user is named by a certificate, and has not logged in with a password.
 	if c.caller != nil && c.caller.Login != 0 {
 		t.login = c.caller.User
 	}
@@ -80,7 +92,8 @@ func (c *call) count(m *method) *countingTransport {
 	return t
 }
 
-// end counts the outcome of the call, which is nil or a gRPC status.
+// end counts the outcome of the call. err is nil or a gRPC status. The call counts under the code
+// that the client sees, which forClient may have changed.
 func (t *countingTransport) end(err error) {
 	code := status.Code(t.method.forClient(err, t.call.needsLeader))
 	if int(code) >= len(t.counts.handled) {
@@ -131,8 +144,9 @@ func (t *countingTransport) send(message encoded, released func()) error {
 	} else if unrecorded >= streamBatch {
 		t.recordProgress(diagnose.Counts{})
 	}
-	// Only a large response is sent with released. Track it, so that the time of its download
-	// counts towards the request.
+	// released is a callback for the moment when the message has been written or lost. Only a large
+	// response has one. Wrap it, so that the time until then counts towards the duration of the
+	// request.
 	if released != nil && !t.method.isLongLived() {
 		d, release := new(download), released
 		t.download = d

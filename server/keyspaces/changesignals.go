@@ -8,9 +8,10 @@ import (
 	"flotilla/mvcc"
 )
 
-// changeSignals is the link from a machine's Apply to the watches. A Feed that has read all of the
-// history waits in Node.awaitChange, and Apply wakes it through applied. A signal carries no
-// events: the Feed reads them from the machine itself, so no watch can delay a write.
+// changeSignals tells the watches that a machine has applied a change. A Feed reads a keyspace's
+// history for its watches. When it has read all there is, it waits in Node.awaitChange, and the
+// machine's Apply wakes it by calling changeSignals.applied. A signal carries no events: the Feed
+// reads them from the machine itself, so no watch can delay a write.
 type changeSignals struct {
 	mu      sync.Mutex
 	byGroup map[flotilla.GroupID]chan struct{}
@@ -40,15 +41,16 @@ func (s *changeSignals) notify(g flotilla.GroupID) {
 // that has made a revision.
 func (s *changeSignals) applied(g flotilla.GroupID, _ int64) { s.notify(g) }
 
-// observe has the machines of store raise the signals.
+// observe has the machines of store raise the signals: when one has made a revision, when its state
+// is replaced, and when it ends.
 func (s *changeSignals) observe(store *mvcc.Store) {
 	s.byGroup = map[flotilla.GroupID]chan struct{}{}
 	store.Observe(mvcc.Observer{Advanced: s.applied, Replaced: s.notify, Ended: s.notify})
 }
 
-// signalOutages wakes the feeds that wait at a replica which has lost its leader or gone out of
-// service, so that they can turn to another replica. It also records the elections that this
-// node wins.
+// signalOutages runs until the node stops. It wakes the feeds that wait at a replica which has lost
+// its leader or gone out of service, so that they can turn to another replica. It also records the
+// elections that this node wins, because it sees every change of a replica's status anyway.
 func (n *Node) signalOutages() {
 	select {
 	case <-n.firstReplica:

@@ -22,7 +22,8 @@ import (
 const (
 	// DefaultQuota is that of a new keyspace.
 	DefaultQuota = mvccwire.DefaultQuota
-	// MinQuota catches a size whose unit was left out.
+	// MinQuota is the smallest quota that an operator can set. A smaller one is probably a size
+	// whose unit was left out.
 	MinQuota = 4 << 10
 	// MaxQuota is the largest quota that an operator can set.
 	MaxQuota = 1 << 40
@@ -42,19 +43,21 @@ const (
 // changed.
 var ErrInvalid = errors.New("the description is not valid")
 
-// File describes a cluster, or a part of it.
+// File is a description of a cluster, or of a part of it, as `flotilla apply` reads it. It says
+// what the settings and the keyspaces should be, and the cluster is then changed to match.
 type File struct {
 	Cluster Cluster `json:"cluster,omitzero" yaml:"cluster,omitempty"`
-	// Standby stays as it is if it is nil.
+	// Standby makes the cluster a standby of another. If it is nil, that setting stays as it is.
 	Standby   *Standby   `json:"standby,omitempty" yaml:"standby,omitempty"`
 	Keyspaces []Keyspace `json:"keyspaces" yaml:"keyspaces"`
-	// FromResource is set by the controller. No other description may change the keyspace of a
-	// Keyspace resource.
+	// FromResource says that the description comes from the Kubernetes controller, and stands for a
+	// Keyspace resource. Only such a description may change a keyspace that a resource manages.
 	FromResource bool `json:"-" yaml:"-"`
 
 	// places says where Parse has found each field.
 	places map[fieldRef]place
-	// origin says whether the File stands for a single command.
+	// origin says whether the File is a real file, or was built by a single command such as
+	// `flotilla keyspace set`.
 	origin origin
 }
 
@@ -85,12 +88,16 @@ type Keyspace struct {
 	Trust     CAs   `json:"trust,omitzero" yaml:"trust,omitempty"`
 	Open      *bool `json:"open,omitempty" yaml:"open,omitempty"`
 	Suspended *bool `json:"suspended,omitempty" yaml:"suspended,omitempty"`
-	// AllowEmpty lets the keyspace be created although an earlier keyspace of its name had data. It
-	// cannot be set in a file, because it would then apply to every later loss too.
+	// AllowEmpty lets the keyspace be created, empty, although an earlier keyspace of its name had
+	// data. Normally that is refused, because the data may have been lost and should be restored.
+	// It cannot be set in a file, because a file is applied again and again, and would then hide
+	// every later loss too.
 	AllowEmpty bool `json:"-" yaml:"-"`
 }
 
-// CAs is a list that is written even if it is empty, because an empty one takes all trust away.
+// CAs is the list of the certificate authorities that a keyspace trusts. An empty list takes all
+// trust away, while a nil one leaves it as it is. So an empty list must be encoded, and not
+// omitted.
 type CAs []CA
 
 // CAsOf returns the list that trusts these certificates.
@@ -105,13 +112,13 @@ func CAsOf(certs []*x509.Certificate) CAs {
 // IsZero tells the encoders to omit a nil list only.
 func (list CAs) IsZero() bool { return list == nil }
 
-// CA is one or more certificates of CAs.
+// CA is one entry of that list. It holds the certificates of one or more authorities.
 type CA struct {
 	PEM string `json:"pem,omitempty" yaml:"pem,omitempty"`
 	// File is a path. Only Parse reads files, and it puts their content into PEM.
 	File string `json:"file,omitempty" yaml:"file,omitempty"`
-	// Home moves the clients that name no keyspace to this one, even from another tenant
-	// (ADR 0033).
+	// Home routes the CA's clients to this keyspace if they name none, even if another keyspace has
+	// had them so far (ADR 0033).
 	Home bool `json:"home,omitempty" yaml:"home,omitempty"`
 }
 
@@ -238,6 +245,7 @@ func (c *checker) settings(keyspace string, values map[string]string) (list []op
 }
 
 // settingForNodes returns the value of a setting in a spelling that nodes of every version read.
+// For example, the compaction "100 revisions" becomes "100".
 func settingForNodes(name, value string) string {
 	value = strings.TrimSpace(value)
 	if name == "compaction" {

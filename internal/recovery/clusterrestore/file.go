@@ -54,8 +54,8 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 			Position: saved.Position{Index: h.Index, Term: h.Term, Committed: h.Index}, From: path,
 			Lacks: "writes after " + m.Saved.Format(time.RFC3339) + ", and what its own source lacked then",
 		}
-		// An archive that was assembled from data directories has term 1 where the term is unknown.
-		// A saved.Position says that with 0.
+		// An archive that was assembled from data directories has term 1 for a group whose real
+		// term is unknown. In a saved.Position an unknown term is 0.
 		if h.Term == 1 {
 			g.Term = 0
 		}
@@ -66,11 +66,13 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 	c.Partial = strings.HasSuffix(m.Program, saved.PartialSuffix)
 	if c.Partial {
 		c.Notes = append(c.Notes, path+" was saved with --partial, and lacks the groups that had no leader")
-		// Until is set for a keyspace that a restore has set aside. Those are skipped.
+		// Until is set for a keyspace that has only a temporary name, during or after a restore in
+		// place. Those are skipped.
 		for g := range c.Catalog.Live() {
 			if g.Until == 0 {
-				// A partial archive's catalog is used only if there is no other. The other one may
-				// be older and lack this keyspace, so offer the name too.
+				// A restore can combine several sources, and takes its catalog from a partial
+				// archive only if no other source has one. That other catalog may be older and lack
+				// this keyspace. NewName tells the restore the keyspace's name for that case.
 				c.Groups[g.ID].NewName = g.Name
 			}
 		}

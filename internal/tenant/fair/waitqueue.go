@@ -7,13 +7,14 @@ import (
 	"time"
 )
 
-// waitQueue is the queue of a Lane or a Gate. It admits requests while their total weight is within
-// a bound.
+// waitQueue is the queue of a Lane or a Gate, which both limit how much work runs at a time. Each
+// request has a weight, and the queue admits requests while their total weight is within a bound.
 //
 // It normally serves its callers in order. If the oldest caller gives up, the wait has become
 // longer than the callers' timeout. The next oldest would then give up while its work is under way,
 // and so would all after it: the node would be busy and answer nobody. So the queue then serves the
-// newest callers first, for half of the time that the oldest had waited.
+// newest callers first, for half of the time that the oldest had waited. For example, if the oldest
+// gives up after 4 seconds, the newest go first for the next 2 seconds.
 //
 // This needs no deadlines, which clients over HTTP do not send, and no estimate of how long the
 // work takes.
@@ -33,8 +34,8 @@ type waiter struct {
 	admitted chan struct{}
 }
 
-// enter waits until a request of that weight may begin. It never admits a caller who has left while
-// waiting.
+// enter waits until a request of that weight may begin. If ctx ends during the wait, it returns the
+// error of ctx and holds no weight, even if the request was admitted at the same moment.
 func (q *waitQueue) enter(ctx context.Context, b bound, weight int64) error {
 	q.mu.Lock()
 	if q.enterNow(b, weight) {
@@ -45,7 +46,8 @@ func (q *waitQueue) enter(ctx context.Context, b bound, weight int64) error {
 	w := &waiter{weight, make(chan struct{})}
 	began := time.Now()
 	element := q.waiting.PushBack(w)
-	q.admit(b) // the bound may have widened while the requests under way hang
+	// the bound may have widened, and no leave comes to notice that if the running requests hang
+	q.admit(b)
 	q.mu.Unlock()
 	select {
 	case <-w.admitted:
@@ -91,6 +93,8 @@ func (q *waitQueue) leave(b bound, weight int64) {
 	q.admit(b)
 }
 
+// fits reports whether a request of that weight may begin now. One that exceeds the bound all alone
+// may run when nothing else does.
 func (q *waitQueue) fits(b bound, weight int64) bool {
 	return q.running == 0 || b.allows(q.running+weight)
 }

@@ -16,7 +16,7 @@ const (
 	// deletesAtOnce is the most that S3 deletes in one request.
 	deletesAtOnce = 1000
 	// singleDeletes is how many deletions run concurrently at a server that cannot delete in bulk.
-	// The client keeps as many connections.
+	// The S3 client keeps that many connections.
 	singleDeletes = 16
 )
 
@@ -29,11 +29,12 @@ func (b *s3) Delete(ctx context.Context, keys []string) error {
 	return nil
 }
 
-// deleteSome deletes with one request if the server understands that. A refusal is not remembered,
-// because status 400 also has transient causes.
+// deleteSome deletes keys with one bulk request, and falls back to a request for each key if the
+// server refuses that. The next call tries the bulk request again, because status 400 also has
+// transient causes.
 func (b *s3) deleteSome(ctx context.Context, keys []string) error {
-	// At Google the client would delete one key after the other, and give no result for those that
-	// are gone.
+	// For Google's storage, the S3 client turns a bulk request into one deletion after the other,
+	// and reports no result for the keys that are gone. deleteTogether needs a result for each key.
 	if s3utils.IsGoogleEndpoint(*b.client.EndpointURL()) {
 		return b.deleteEach(ctx, keys)
 	}
@@ -48,11 +49,11 @@ func (b *s3) deleteSome(ctx context.Context, keys []string) error {
 	return err
 }
 
-// deleteTogether looks at the result for each key, because S3 answers 200 even if it has
-// deleted none.
+// deleteTogether deletes keys with one bulk request. It checks the result for each key, because S3
+// answers with status 200 even if it has deleted none.
 func (b *s3) deleteTogether(ctx context.Context, keys []string) error {
 	objects := make([]minio.ObjectInfo, len(keys))
-	left := map[string]bool{} // The client drops some errors, so each key needs a result.
+	left := map[string]bool{} // the keys without a result, since the S3 client drops some errors
 	for i, key := range keys {
 		objects[i].Key = b.prefix + key
 		left[objects[i].Key] = true
@@ -65,7 +66,9 @@ func (b *s3) deleteTogether(ctx context.Context, keys []string) error {
 
 	for r := range results {
 		delete(left, r.ObjectName)
-		// An error with an HTTP status belongs to the whole request.
+		// Keep the first error. Ignore "no such key" for a single key, which is deleted already.
+		// But if that error has an HTTP status, it is the answer to the whole request, and nothing
+		// was deleted.
 		if !missing(r.Err) || minio.ToErrorResponse(r.Err).StatusCode != 0 {
 			err = cmp.Or(err, r.Err)
 		}

@@ -54,18 +54,25 @@ func loadFlags(own ...cli.Flag) []cli.Flag {
 }
 
 // loadPlan is the load that loadFlags describe. It is sent to each tenant, which is a keyspace or
-// an etcd. In its Config, Mix says which requests are sent, and Paced that they are sent at a fixed
-// rate rather than at full speed.
+// an etcd.
+//
+// In its Config, Mix lists the kinds of requests, each with a Rate. If Paced is true, those are
+// requests per second. Otherwise the load runs at full speed, and only the proportions of the rates
+// matter. readMix takes the mix from --load, and readRate then applies --rate to it.
 type loadPlan struct {
 	workload.Config
-	// run is the random name of this run.
+	// run is the random name of this run, and load is the value of --load.
 	run, load        string
 	duration, warmup time.Duration
-	maxGrowth        int64
-	compact          bool
-	metrics          []string
-	findMetrics      bool
-	mode             string
+	// maxGrowth is the value of --max-growth, or 0 for the default.
+	maxGrowth int64
+	compact   bool
+	// metrics has the URLs in --metrics. findMetrics says that the flag is not given, so that the
+	// metrics are read at each server.
+	metrics     []string
+	findMetrics bool
+	// mode is the output format.
+	mode string
 }
 
 func readLoadPlan(s *cmdline.Settings, sh *shell.Shell, tenants int) loadPlan {
@@ -89,7 +96,7 @@ func readLoadPlan(s *cmdline.Settings, sh *shell.Shell, tenants int) loadPlan {
 	p.readMix(s)
 	p.readRate(s, tenants)
 	if !p.Paced {
-		// Use one connection for each node of a typical cluster.
+		// At full speed, default to one connection for each node of a typical cluster.
 		p.Mix.Connections = cmp.Or(p.Mix.Connections, 3)
 	}
 
@@ -145,9 +152,10 @@ func (p *loadPlan) readRate(s *cmdline.Settings, tenants int) {
 	if !s.Given("rate") {
 		return
 	}
-	// Leave out compactions and leases. Sped up with the rest, compactions would overtake lists and
-	// watches. Leases would pile up and outlive the run, and since an etcd revokes only so many a
-	// second, the leases of its other clients would expire late.
+	// --rate scales all requests of the mix, so leave out those that must not be sped up. Frequent
+	// compactions would remove revisions that lists and watches still need. Granted leases would
+	// pile up and outlive the run. An etcd revokes only a limited number of leases a second, so
+	// those of its other clients would then expire late.
 	p.Mix = p.Mix.Without(workload.Compact).Without(workload.Grant)
 	x := s.Find("rate")
 	switch rate, err := strconv.ParseFloat(strings.TrimSpace(x.Value), 64); {
@@ -174,7 +182,8 @@ func (p *loadPlan) compacts() bool {
 // checkMachine refuses a load that exceeds this process's open files or memory, because a crash
 // would leave keys and keyspaces behind.
 func (p *loadPlan) checkMachine(s *cmdline.Settings, tenants int64) {
-	// These estimates include the garbage that the collector allows.
+	// These are estimates of the memory for one connection, watch and key. They include the garbage
+	// that the collector has not freed yet.
 	const connectionBytes, watchBytes, keyBytes = 128 << 10, 512, 32
 	connections := tenants * int64(p.Mix.Connections)
 	if need, have := connections+reservedFiles, int64(runtimeutil.OpenFiles()); need > have {

@@ -61,7 +61,8 @@ func KVCommand(sh *shell.Shell) *cli.Command {
 // readExpectedRevision returns the value of --expect-revision, and whether the write is
 // conditional.
 func readExpectedRevision(s *cmdline.Settings) (client.Revision, bool) {
-	// A blank value is often an unset variable.
+	// A blank value often comes from an unset variable in a script, whose author has meant a
+	// condition.
 	if x := s.Find("expect-revision"); x.Origin == cmdline.FromFlag && x.Value == "" {
 		s.Warn("--expect-revision is blank, so the write has no condition")
 	}

@@ -8,10 +8,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The id of a deleted group is never used again. At first a tombstone in the group table records
-// the deletion. In a cluster with keyspaces, tombstones are garbage-collected ("swept") when the
-// table is full, and from upgrade level 5 on much earlier. The watermark View.Spent then stands in
-// for them: an id below it that has no row belongs to a deleted group.
+// The id of a deleted group is never used again, so the catalog must remember which ids were used.
+// At first the group's row stays in the table of groups, marked as deleted. Such a row is a
+// tombstone.
+//
+// The table has a limited number of rows, so tombstones are garbage-collected ("swept"). That
+// happens when the table is full, and from upgrade level 5 on much earlier. A sweep raises
+// View.Spent to the next free id, and removes the tombstones below it. From then on, an id below
+// View.Spent that has no row belongs to a deleted group. There are two exceptions:
+//   - An import that is under way has its id reserved in View.Imports.
+//   - A recovery of group 0 skips a range of ids, which the lost nodes may have given out. Nothing
+//     is known about an id in that range that has no row (View.skipped).
 //
 // Clusters without keyspaces may have nodes that do not know View.Spent, so they keep their
 // tombstones.
@@ -22,8 +29,7 @@ import (
 // change them.
 const sweepEvery, sweepShare = 32, 8
 
-// Swept reports whether id is of a deleted group whose tombstone was garbage-collected. View.Spent
-// bounds such ids.
+// Swept reports whether id is that of a deleted group whose tombstone was garbage-collected.
 func (s *View) Swept(id wire.GroupID) bool {
 	if id >= s.Spent {
 		return false
@@ -43,7 +49,7 @@ func (s *View) collectable(g *Group) bool { return g.Deleted && !s.skipped(g.ID)
 func (s *View) RoomForGroups() int { return s.freeRows() + s.collectableRows() }
 
 // collectableRows counts the tombstones that a sweep would remove now. Those above the next free id
-// stay, because the watermark would not cover them.
+// stay, because a sweep raises View.Spent only up to that id.
 func (s *View) collectableRows() (n int) {
 	if s.UsesKeyspaces {
 		below, _ := s.searchGroup(s.nextGroupID())
@@ -64,8 +70,8 @@ func (s *View) sweepDue() bool {
 	if s.freeRows() <= 0 {
 		return s.RoomForGroups() > 0
 	}
-	// A sweep sets Spent to next. Spent must rise, because that is how ChangedSince notices
-	// a sweep.
+	// A sweep sets Spent to next. Sweep only if that raises Spent, because View.ChangedSince
+	// notices a sweep only by that rise.
 	next := s.nextGroupID()
 	return s.Level() >= level.Version05 &&
 		next%sweepEvery == 0 &&
@@ -80,6 +86,7 @@ func (s *View) freeRows() int { return maxGroups - len(s.Groups) - len(s.Imports
 func (s *pendingView) ensureCapacity() bool {
 	if s.sweepDue() {
 		s.Spent = s.nextGroupID()
+		// The table is shared with the previous view until ownGroups makes it writable.
 		s.ownGroups()
 		s.Groups = slices.Clip(slices.DeleteFunc(s.Groups, func(g Group) bool {
 			return s.collectable(&g) && g.ID < s.Spent

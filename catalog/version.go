@@ -8,18 +8,24 @@ import (
 	"flotilla/internal/format/level"
 )
 
-// A node tells the cluster what its program supports through suffixes of the version with which it
-// registers and joins, as in "0.4+l4+born+c5". Older programs store and pass on the text as it is,
-// so the suffixes are safe in a mixed cluster. If an older program starts on the node's directory,
-// it registers its own version, which removes the suffixes. The order of the suffixes is fixed,
-// because version 0.3 looks for "+born+c5" at the very end.
+// A cluster uses a new feature only when all its nodes know it. The features are grouped in
+// numbered upgrade levels, so each node must tell the cluster the highest level that its program
+// knows. It does so through suffixes of the version with which it registers and joins.
+// "0.4+l4+born+c5", for example, is version 0.4, which knows level 4, in a cluster that was
+// bootstrapped after version 0.2. Node holds the parts: Version, TopLevel, BornUpgraded and
+// Upgraded, in that order.
+//
+// Older programs store and pass on the text as it is, so the suffixes are safe in a mixed cluster.
+// If an older program starts on the node's directory, it registers its own version, which removes
+// the suffixes. The order of the suffixes is fixed, because version 0.3 looks for "+born+c5" at the
+// very end.
 const (
 	// levelSuffix is followed by the highest level that the program knows, if that is above 3.
 	levelSuffix = "+l"
-	// bootstrappedSuffix says that the cluster was bootstrapped after version 0.2. That is how a
-	// cluster at level 2 remembers its age.
+	// bootstrappedSuffix says that the cluster was bootstrapped after version 0.2. A cluster at
+	// level 2 has no other record of that.
 	bootstrappedSuffix = "+born"
-	// upgradedSuffix says that the program knows level 3.
+	// upgradedSuffix says that the program knows at least level 3 (level.Tenants).
 	upgradedSuffix = "+c5"
 )
 
@@ -63,8 +69,8 @@ func (n *Node) parseVersion(version string) {
 	}
 }
 
-// Level returns the highest upgrade level that the program which n has registered knows. Versions
-// 0.1 and 0.2 both count as level 2.
+// Level returns the highest upgrade level that n's program knows, according to the version that it
+// has registered. Versions 0.1 and 0.2 both count as level 2.
 func (n Node) Level() Level {
 	if n.Upgraded {
 		return max(level.Tenants, n.TopLevel)
@@ -83,9 +89,10 @@ func (s *View) AnyRegistered() bool {
 	return slices.ContainsFunc(s.Topology.Nodes, func(n Node) bool { return n.Generation != 0 })
 }
 
-// VersionToRegister returns the version that the node of s registers, given its version from
-// MarkVersion. The first node of a cluster to register adds the suffix for Node.BornUpgraded, and
-// all other nodes copy it. So s must be up to date at a node's first registration.
+// VersionToRegister returns the version that this node registers, given the result of MarkVersion.
+// It decides whether to add bootstrappedSuffix. The first node of a cluster to register adds it,
+// and every other node adds it if any registered node has it. So the view s must be up to date at a
+// node's first registration.
 func (s *View) VersionToRegister(suffixed string) string {
 	var n Node
 	n.parseVersion(suffixed)

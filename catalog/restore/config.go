@@ -13,8 +13,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// EpochMargin is added to the archive's epoch by default. The old cluster may have gone on after
-// the save, using one epoch per election. A million elections take eleven days at one per second.
+// EpochMargin is added to the archive's epoch by default. The epoch counts the elections in group
+// 0, and the new cluster's must be above the old one's. The old cluster may have gone on after the
+// archive was saved. A million elections take eleven days at one per second.
 const EpochMargin = 1_000_000
 
 // MaxBumpRevision bounds Config.BumpRevision. It allows for thousands of restores.
@@ -43,13 +44,16 @@ type Config struct {
 	// same at each node. Default: the archive's plus EpochMargin.
 	Epoch epoch.Epoch
 	// BumpRevision, if not 0, is added to each keyspace's revision, and the keyspace is compacted
-	// there. It should exceed the number of revisions since the save. It is part of the cluster's
-	// id, so it must be the same at each node.
+	// at the new revision. It should exceed the number of revisions since the archive was saved, so
+	// that clients never see a revision go back. It is part of the cluster's id, so it must be the
+	// same at each node.
 	BumpRevision int64
-	// BumpTime, if not zero, raises each keyspace further, to the revision that a restore of that
-	// keyspace alone would choose at this time. That matters if a keyspace was restored alone since
-	// the save, which raises its revision by far more than writes do. The time must not be before
-	// the old cluster stopped. It is part of the cluster's id, so it must be the same at each node.
+	// BumpTime, if not zero, may raise the revisions further. The restore of a single keyspace
+	// derives its revision from the time, which raises it by far more than writes do. If that has
+	// happened in the old cluster since the archive was saved, BumpRevision is too small. So each
+	// keyspace is raised to the revision that such a restore would choose at BumpTime. The time
+	// must not be before the old cluster stopped. It is part of the cluster's id, so it must be the
+	// same at each node.
 	BumpTime time.Time
 	// Progress, when not nil, is called periodically with how many bytes of the archive were read,
 	// of how many.

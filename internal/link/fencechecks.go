@@ -10,10 +10,15 @@ import (
 	"flotilla/internal/link/source"
 )
 
+// In a switch, a keyspace that has followed a source takes over the writes. It first fences the
+// source: it raises etcd's alarm CORRUPT there, under which the source refuses all writes. This
+// file has the checks before a switch (preflight) that the fence can be raised, and will hold.
+//
 // firstSoundFence is the minor version from which etcd handles each alarm independently. In 3.4 and
-// 3.5, each change of an alarm replaces etcd's whole chain of request checks: by the refusal of
-// that one alarm, or by nothing. So the end of NOSPACE also lifts the fence (the alarm CORRUPT),
-// and raising the fence drops the check of permissions.
+// 3.5, etcd has one set of checks that it applies to requests. Raising an alarm replaces that set
+// by the refusals of that one alarm, and disarming an alarm removes the refusals of all alarms. So
+// the end of the alarm NOSPACE also lifts the fence, and raising the fence drops the check of
+// permissions.
 const firstSoundFence = 6
 
 // hasOldEtcd reports whether any member of the source is etcd 3.4 or 3.5.
@@ -27,7 +32,8 @@ func (r *runner) hasOldEtcd(ctx context.Context) (bool, error) {
 
 func isNoSpace(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_NOSPACE }
 
-// checkAlarms returns why the source's alarms rule out a switch, or nil.
+// checkAlarms returns why the source's alarms rule out a switch, or nil. One reason is NOSPACE at
+// etcd 3.4 or 3.5 (oldEtcd). The other is an alarm CORRUPT that this link has not raised.
 func (r *runner) checkAlarms(alarms []*pb.AlarmMember, oldEtcd bool) error {
 	if oldEtcd && slices.ContainsFunc(alarms, isNoSpace) {
 		return errors.New("the source has the alarm NOSPACE, and at etcd 3.4 and 3.5 its end lifts the fence too: " +
@@ -61,6 +67,8 @@ func (p *preflight) checkFence(ctx context.Context) Check {
 	if c := p.checkMayFence(ctx); c.Verdict != Passed {
 		return c
 	}
+	// The fence is not raised yet, so the answer does not matter, only that the question can
+	// be asked.
 	if _, err := p.fenceHolds(ctx, p.link(), watchGrace); err != nil {
 		return failed("the fence could not be verified: %v", err)
 	}

@@ -80,7 +80,8 @@ func LoadCA(dir string) (*Authority, error) {
 
 // checkCA fails if c may not sign certificates, or is not valid at this time.
 func checkCA(c *x509.Certificate, path string) error {
-	notCA := c.Version >= 3 && !c.IsCA // earlier versions cannot mark a CA
+	// certificates before X.509 version 3 cannot say that they are a CA
+	notCA := c.Version >= 3 && !c.IsCA
 	usageForbids := c.KeyUsage != 0 && c.KeyUsage&x509.KeyUsageCertSign == 0
 	if notCA || usageForbids {
 		return &Error{
@@ -194,8 +195,8 @@ func (a *Authority) issueFor(
 	}
 
 	tmpl := template(common, validity)
-	// etcd's grpc-proxy starts only with a certificate that has no common name. It relies on such a
-	// certificate having no rights of its own.
+	// etcd's grpc-proxy refuses to start with a certificate that has a common name. etcd takes the
+	// common name for a user, and the proxy must have no rights of its own.
 	if rights.Scope == ScopeProxy {
 		tmpl.Subject = pkix.Name{OrganizationalUnit: []string{common}}
 	}
@@ -205,8 +206,8 @@ func (a *Authority) issueFor(
 	if rights.All() {
 		tmpl.ExtKeyUsage = usages
 	} else {
-		// A restricted certificate gets a private usage in place of clientAuth. A listener that
-		// does not know of rights then refuses it.
+		// A certificate with restricted rights gets a private key usage in place of clientAuth. A
+		// server that does not know of rights then refuses it, instead of allowing it everything.
 		tmpl.UnknownExtKeyUsage = append(tmpl.UnknownExtKeyUsage, restrictedUsage)
 	}
 

@@ -10,17 +10,21 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Bucket "s" of a segment holds the state of every group as it was when the segment began: one
-// record for each group, and a marker that lists them. So a replay needs no earlier segment. All
-// are written by the transaction of the segment's first blob (its first commit), so they are there
-// together or not at all.
+// The log is a series of segments, each of which is a bbolt file. The updates of one commit are
+// stored in it as one blob. Old segments are removed, so a segment must not depend on earlier ones
+// for a group's vote, membership or range of entries.
+//
+// So bucket "s" of a segment holds the state of every group as it was when the segment began: one
+// record for each group, and a marker that lists the groups. All of these are written in the same
+// transaction as the segment's first blob, so they are there together or not at all.
 //
 // A value is {CRC32C u32, payload}. The checksum also covers the segment's number and the key.
 // docs/internals/format.md has the fields.
 
 const (
-	// formatVersion is stored in the marker. A program from before the journal knows only
-	// formatWithoutJournal and refuses this version, so it cannot overlook a journal.
+	// formatVersion is stored in the marker. In this format a segment may have a journal file, with
+	// blobs that its bbolt file lacks. An older program knows only formatWithoutJournal and refuses
+	// this version, so it cannot overlook a journal.
 	formatVersion        = 2
 	formatWithoutJournal = 1
 	// stateVersion is stored in each group's record.
@@ -46,7 +50,8 @@ type termRun struct {
 type marker struct {
 	version uint64
 	segment uint32
-	// base is the sequence of the segment's first blob, tx the transaction that wrote it.
+	// base is the sequence number of the segment's first blob, and tx the id of the bbolt
+	// transaction that wrote it.
 	base   uint64
 	tx     uint64
 	groups []wire.GroupID
@@ -60,7 +65,7 @@ func (m *marker) known() bool {
 type groupRecord struct {
 	state wire.GroupState
 	runs  []termRun
-	// reason is not empty for a quarantined group.
+	// reason says why the group is quarantined. It is empty for any other group.
 	reason string
 }
 
@@ -216,6 +221,8 @@ func (r *groupRecord) plausible(group wire.GroupID) bool {
 	if s.Last < s.First {
 		return len(r.runs) == 0
 	}
+	// The log has entries, so the runs must cover the first of them, and none may begin after
+	// the last.
 	if len(r.runs) == 0 || r.runs[0].first > s.First || r.runs[len(r.runs)-1].first > s.Last {
 		return false
 	}

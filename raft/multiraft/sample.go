@@ -18,16 +18,21 @@ type Comparable interface {
 	FreezeToCompare() (state Frozen, format string, err error)
 }
 
-// Sample is one replica's state at one index, on its way to a writer.
+// Sample is the state of one replica at one log index, which is being written to an io.Writer. It
+// serves to compare the replicas of a group, for which all must give their state at the same index.
 //
-// Replicas apply the log in batches of their own, so they rarely stop at the same index. They do
-// all pass the same entries. So a sample waits for the first entry without commands after a given
-// index, and the applier ends its batch there and freezes the machine. Barrier appends such an
-// entry, which every version knows. Samples that were begun in time on several nodes are therefore
-// of the same index, and one that was begun late says so by another index.
+// Each replica applies the log in batches of its own, so replicas rarely stop at the same index.
+// But all of them pass the same entries, and an empty entry can serve as a common mark:
+//   - The caller begins a sample on each node, with the same index after.
+//   - It then appends an empty entry with Barrier. Nodes of every version can apply such an entry.
+//   - On each node, the applier ends its batch at the first entry without commands after that
+//     index, and freezes the machine there (sampleAt). Another goroutine writes the frozen state.
 //
-// An engine has one waiting sample at most, in Engine.sampling. Whoever takes it from there
-// calls finish.
+// A sample that was begun too late misses the entry, and is taken at a later one. Its Result then
+// has another index.
+//
+// An engine has one waiting sample at most, in Engine.sampling. The goroutine that takes it from
+// there is responsible for the call of finish.
 type Sample struct {
 	g     *group
 	after wire.Index
@@ -99,8 +104,9 @@ func (s *Sample) finish(err error) {
 	close(s.done)
 }
 
-// sampleAt takes the waiting sample, if it is due at the entry at index. That entry has no commands
-// and is the last of the batch. The error is that of applying the batch.
+// sampleAt freezes g's machine if a sample waits for the entry at index. That entry has no commands
+// and is the last of the batch. The error is that of applying the batch. An error of the sample
+// goes to its Result.
 func (a *applier) sampleAt(g *group, index wire.Index) error {
 	s := a.e.sampling.Load()
 	if s == nil || s.g != g || index <= s.after {
@@ -135,7 +141,8 @@ func (s *Sample) write(frozen Frozen) error {
 	to := &snapshotWriter{to: s.to, g: g, call: new(machineCall)}
 	counted := int64(0)
 	err := g.e.callIsolated(g.id, methodWriteTo, func(c *machineCall) (err error) {
-		// Nothing waits for a sample, so a slow one must not make the replica count as stuck.
+		// Stop the timing of this call. Nothing waits for a sample, so a slow one must not make the
+		// replica count as stuck.
 		c.pause()
 		counted, err = frozen.WriteTo(to)
 		return err

@@ -22,8 +22,9 @@ func (c *call) kvDeleteRange(request []byte) (encoded, error) {
 	return c.serveOp(mvccwire.OpDeleteRange, request)
 }
 
-// kvTxn serves etcd's Txn. It drops any lock request tags (mvccwire.ClaimMark) that a client has
-// sent, because replicas trust a tag whatever the rights of its caller.
+// kvTxn serves etcd's Txn. This server tags its own transactions for Lock and Campaign with a
+// mvccwire.ClaimMark, and replicas trust such a tag without checking the caller's rights. So kvTxn
+// drops any tags that a client has sent.
 func (c *call) kvTxn(request []byte) (encoded, error) {
 	return c.serveOp(mvccwire.OpTxn, mvccwire.WithoutMarks(request))
 }
@@ -36,7 +37,8 @@ func (c *call) kvCompact(request []byte) (encoded, error) {
 // serveOp checks a request and passes it to the keyspace's machine: through the log if it may
 // change something, and else as a query.
 func (c *call) serveOp(op mvccwire.Op, message []byte) (encoded, error) {
-	// A large transaction can have many small parts, and each takes memory when it is decoded.
+	// A large transaction can have many small parts (comparisons and operations), and each takes
+	// memory when it is decoded. Reserve that memory first.
 	if op == mvccwire.OpTxn && len(message) > minCounted {
 		if err := c.awaitMemory(countParts(message, 0) * partMemory); err != nil {
 			return nil, err
@@ -105,6 +107,7 @@ func (c *call) rangeStream() error {
 		size := len(header) + len(chunk.Message)
 		head := mvccwire.AppendLength(nil, etcdfield.RangeStreamResponseRangeResponse, size)
 		head = append(head, header...)
+		// Until the client has read the chunk, it counts against the limit on unread lists of keys.
 		return c.sendResponse(encoded{head, chunk.Message}, c.unreadLists())
 	})
 }

@@ -15,17 +15,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// hashHandler returns the handler that hashes this node's replica. It catches up first, so that the
-// nodes of an idle keyspace agree.
+// hashHandler returns the handler that hashes this node's replica. The read is linearizable, so the
+// replica catches up first, and all nodes of an idle keyspace give the same hash.
 func hashHandler(op mvccwire.Op) func(*call, []byte) (encoded, error) {
 	return func(c *call, message []byte) (encoded, error) {
 		return c.reply(answerOf(c.scan(mvccwire.Request(op, message), false)))
 	}
 }
 
-// status serves etcd's Status. It answers without a leader too, if a replica has a state to show.
-// The response to a link, which follows this keyspace from another cluster, also has the keyspace's
-// identity.
+// status serves etcd's Status. It must answer without a leader too, so it accepts a stale state
+// (the arguments true below), even that of a replica that is cut off (isDiagnostic). The response's
+// Errors list the alarms, and whatever else keeps the keyspace from serving.
+//
+// The caller may be a link, through which a keyspace of another cluster follows this one. Its
+// response also has this keyspace's identity.
 func (c *call) status([]byte) (encoded, error) {
 	c.isDiagnostic = true
 	summary, err := c.summary(true)
@@ -52,6 +55,7 @@ func (c *call) status([]byte) (encoded, error) {
 		response.Errors = append(response.Errors, "flotilla: the replica on this node is "+condition.String())
 	}
 
+	// If this keyspace itself follows a source and does not forward requests to it, say so.
 	if l := c.knownLink(); l.Follows() && link.Refusal(l) != nil {
 		response.Errors = append(response.Errors, link.Refusal(l).Error())
 	}

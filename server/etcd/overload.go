@@ -14,16 +14,19 @@ import (
 	"flotilla/internal/util/budget"
 )
 
-// This file reports transient failures so that clients try again. The rules are those of etcd's
-// Go client:
+// This file chooses the codes and texts of transient failures so that clients try again. They are
+// made to suit etcd's Go client, which behaves as follows:
 //
-//   - It repeats a read and resumes a watch after Unavailable, but not after ResourceExhausted.
-//   - It logs in before it opens a stream. If that fails with any of etcd's own texts, such as
-//     "etcdserver: request timed out", it loses the code and closes its watches permanently.
-//   - It also closes them if their stream ends with the text "etcdserver: no leader".
-//   - It repeats no write that a server has refused. There Unavailable means that the outcome is
-//     unknown, so a write keeps ResourceExhausted, which tells the program that it can safely send
-//     the write again.
+//   - It repeats a read and resumes a watch after the code Unavailable, but not after
+//     ResourceExhausted. So an overloaded read or watch gets Unavailable.
+//   - It logs in before it opens a stream. If the login fails with any of etcd's own texts, such as
+//     "etcdserver: request timed out", the client loses the code and closes its watches
+//     permanently. So the texts of such failures begin with "flotilla: " instead.
+//   - It also closes its watches if their stream ends with the text "etcdserver: no leader". That
+//     text is changed in the same way, unless the client has asked to hear of a missing leader.
+//   - It repeats no write that a server has refused. For a write, Unavailable means that the
+//     outcome is unknown. So an overloaded write keeps ResourceExhausted, which tells the program
+//     that it can safely send the write again.
 
 // overloadError refuses a call for lack of a resource that others are using now.
 type overloadError struct {
@@ -43,8 +46,8 @@ func (e overloadError) Error() string { return e.GRPCStatus().String() }
 // GRPCStatus makes the error a gRPC status.
 func (e overloadError) GRPCStatus() *status.Status { return status.New(e.code, e.text) }
 
-// httpStatusOf returns the HTTP status for the gRPC status err. HTTP has one for overload, after
-// which its clients try again.
+// httpStatusOf returns the HTTP status for the gRPC status err. An overload becomes 429, whatever
+// its gRPC code, because HTTP clients try again after that status.
 func httpStatusOf(err error) int {
 	if isOverload(err) {
 		return http.StatusTooManyRequests
@@ -60,8 +63,9 @@ func isOverload(err error) bool {
 }
 
 // repeatable reports whether a client can call m again without knowing the outcome of its last
-// call. That holds for streams and for methods that do not write. Txn may write, and is recognized
-// by needsSlot.
+// call. That holds for streams and for methods that do not write. Txn does not have m.writes set,
+// although it may write. It is recognized by needsSlot, the flag of the methods whose writes are
+// throttled.
 func (m *method) repeatable() bool { return m.stream != nil || !m.writes && !m.needsSlot }
 
 // withoutEtcdPrefix returns the message of s in a form that etcd's client does not take for one of

@@ -13,9 +13,18 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// This file deletes the lock key of a Lock or Campaign that has failed. Requests with one lease
-// share a key and reach the log in any order, so the key must stay if another of them may have won
-// the lock. A lock key that stays ends with its lease.
+// This file cleans up after a Lock or Campaign request that has failed. Such a request writes the
+// lock key NAME/LEASE, and the oldest key under NAME holds the lock. If a failed request left its
+// key, that key would block all others until its lease ends.
+//
+// But the key cannot simply be deleted. All requests with one lease share one key, and they reach
+// the log in any order. Another of them may have won the lock with that key, and deleting it would
+// let two clients hold the lock.
+//
+// So each request tags its write with a random number (mvccwire.ClaimMark). A failed request puts
+// the same number into the log again, to say that it is cancelled. The replicas thereby know which
+// requests have written a key, and whether all of them are cancelled (ClaimAbandoned). In doubt the
+// key stays, and ends with its lease.
 
 // mayHaveCommitted reports whether a write that has failed with err may take effect all the same.
 func mayHaveCommitted(err error) bool {
@@ -31,8 +40,8 @@ func unchangedSince(key []byte, revision int64) []*pb.Compare {
 	}}
 }
 
-// withdraw deletes the lock key that a failed request is known to have written. It must keep the
-// key in two cases:
+// withdraw deletes the lock key that a failed request is known to have written. written is the key
+// as that write left it. The key must stay in two cases:
 //   - A later request has written the key again.
 //   - An earlier request has written it too and it is the oldest lock key, so that request may hold
 //     the lock.
@@ -40,9 +49,9 @@ func unchangedSince(key []byte, revision int64) []*pb.Compare {
 // In those cases the key is deleted only if the other requests were cancelled as well.
 func (c *call) withdraw(lock lockKey, written *mvccpb.KeyValue) {
 	op := deleteOp(lock.key)
-	// An earlier request has written the key too. Delete it only if it does not hold the lock. The
-	// comparison says that no key of the lock is older than this one, so the delete is the branch
-	// for failure.
+	// An earlier request has written the key too, so delete it only if it does not hold the lock.
+	// The comparison is true if no key of the lock was created before this one, which means that
+	// this one holds the lock. So the delete goes in the branch for failure.
 	if written.Version > 1 {
 		all := oldestLockKey(lock.name)
 		oldest := &pb.Compare{
@@ -68,11 +77,12 @@ func (c *call) withdraw(lock lockKey, written *mvccpb.KeyValue) {
 // admitted just before may still follow in the log, so the key is checked again for as long as a
 // request may take.
 func (c *call) withdrawUnknown(lock lockKey) {
-	// No key has this revision, so the delete never runs. It only makes the transaction go through
-	// the log.
+	// No key has this revision, so the delete below never runs. It is there to make the transaction
+	// a write, which goes through the log. cancelLockRequest itself deletes an abandoned key.
 	const never = -1
 	for delay, waited := maxRetryBackoff, time.Duration(0); ; delay *= 2 {
-		// The delays double, so once half of the timeout has passed the next one would exceed it.
+		// Stop after an error, when the keyspace's context ends, or when the time is up. The delays
+		// double, so once half of the timeout has passed, the next delay would exceed it.
 		if c.cancelLockRequest(lock, never, deleteOp(lock.key)) != nil ||
 			waited > c.server.cfg.requestTimeout()/2 ||
 			syncutil.Sleep(c.keyspace.ctx, delay) != nil {
@@ -82,11 +92,12 @@ func (c *call) withdrawUnknown(lock lockKey) {
 	}
 }
 
-// cancelLockRequest says in the log that the lock's request is cancelled, and runs op if the key
-// was last written at revision. If the key is left and none of the requests that wrote it still
-// wants it, cancelLockRequest deletes it.
+// cancelLockRequest commits a transaction that marks the request lock.request as cancelled. The
+// transaction also runs op, if the key was last written at revision. If the key still exists
+// afterwards and all requests that wrote it are cancelled, a second transaction deletes it.
 func (c *call) cancelLockRequest(lock lockKey, revision int64, op *pb.RequestOp) error {
 	readKey := rangeOp(&pb.RangeRequest{Key: lock.key, KeysOnly: true})
+	// A ClaimMark without a Key says that the request is cancelled.
 	left, err := c.retryUntilAnswered(mvccwire.ClaimMark{Request: lock.request}.Append(nil), &pb.TxnRequest{
 		Compare: unchangedSince(lock.key, revision),
 		Success: []*pb.RequestOp{op, readKey},
@@ -114,8 +125,9 @@ func (c *call) cancelLockRequest(lock lockKey, revision int64, op *pb.RequestOp)
 	return err
 }
 
-// retryUntilAnswered repeats a transaction until the keyspace has answered it or c.ctx ends. A
-// refusal under the alarm CORRUPT does not count as an answer, because the alarm may be disarmed.
+// retryUntilAnswered repeats a transaction until the keyspace has answered it or c.ctx ends. tag is
+// an encoded ClaimMark, or nil. A refusal under the alarm CORRUPT does not count as an answer,
+// because the alarm may be disarmed.
 func (c *call) retryUntilAnswered(tag []byte, t *pb.TxnRequest) (txnResult, error) {
 	for {
 		out, err := c.transactTagged(tag, t)

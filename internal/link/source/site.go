@@ -12,14 +12,15 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// KeyspacePath and a name, after the port of a URL, choose a keyspace of a flotilla cluster. So one
-// certificate and one list of addresses serve all its keyspaces. The path goes before the name of
-// each gRPC method, and not into a header: a server that does not know it then refuses the call,
-// and cannot answer for another keyspace.
+// KeyspacePath begins the path of a URL that chooses a keyspace of a flotilla cluster, as in
+// https://host:2379/keyspace/NAME. So one certificate and one list of addresses serve all keyspaces
+// of that cluster. The path is sent before the name of each gRPC method, and not in a header. A
+// server that does not know such paths then refuses the call, whereas it would ignore a header and
+// answer for another keyspace.
 const KeyspacePath = "/keyspace/"
 
-// OfKeyspace returns the URLs of a keyspace at the etcd ports of a cluster, which ParseEndpoints
-// has returned.
+// OfKeyspace returns the URLs of a keyspace. ports are the URLs of its cluster's etcd ports, as
+// ParseEndpoints returns them.
 func OfKeyspace(ports []string, keyspace string) []string {
 	urls := make([]string, len(ports))
 	for i, port := range ports {
@@ -79,6 +80,8 @@ func (c *Client) Site(ctx context.Context, known []byte) (_ *ops.Site, worst err
 		if err == nil {
 			return site, nil
 		}
+		// Make later calls prefer another member. Of the errors, keep the first that says more than
+		// Unreachable.
 		s.markSuspect()
 		if worst == nil || KindOf(worst) == Unreachable {
 			worst = err
@@ -90,8 +93,8 @@ func (c *Client) Site(ctx context.Context, known []byte) (_ *ops.Site, worst err
 	return nil, worst
 }
 
-// site reads the description at one member. Unlike run, it makes no handshake, which would need a
-// keyspace.
+// site reads the description at one member. Other calls go through session.run, which first logs in
+// and identifies the source. site does not, because that would need a keyspace.
 func (s *session) site(ctx context.Context, known []byte) (_ *ops.Site, err error) {
 	dialing, cancel := context.WithTimeout(ctx, s.timeout)
 	s.conn, err = s.member.connect(dialing)

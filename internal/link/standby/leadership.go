@@ -12,15 +12,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Only the leader of group 0 reads the source. So a leader that lacks the credentials, or is behind
-// a firewall, hands over to a voter that can read it, as the leader of a link does. That voter
-// keeps the leadership from moving back.
+// A standby is a cluster that copies the keyspaces of another cluster, its source. The leader of
+// group 0 regularly reads a description of the source, and no other node does. If that leader lacks
+// the credentials or is behind a firewall, the standby stops working. So the leader asks the voters
+// of group 0 which of them can read the source, and hands over to one that can.
+//
+// The cluster also moves leaderships for the sake of balance, which could undo that. So the new
+// leader limits such moves to the voters that can read the source (LimitLeaders).
 
-// readableRequest has the digest that the leader knows, which usually spares the source a whole
-// description.
+// readableRequest has the digest of the last description of the source that the leader has read. If
+// the description is unchanged, the source answers with only the digest.
 type readableRequest struct{ Known []byte }
 
-// readableService succeeds at a node that can read the declared source.
+// readableService succeeds at a node that can read the standby's source.
 var readableService = peerrpc.NewService(
 	"standby.readable",
 	peerrpc.Record[readableRequest](&codec),
@@ -38,8 +42,9 @@ func (k *Keeper) serveReadable(ctx context.Context, _ flotilla.NodeID, q readabl
 	return none, err
 }
 
-// watchVoters periodically asks all voters of group 0 whether they can read the source. It limits
-// the leadership to those that can, and hands it over if this node has failed twice in a row.
+// watchVoters runs at the leader of group 0, and periodically asks all voters whether they can read
+// the source. It limits the leadership to those that can. It hands the leadership over if, twice in
+// a row, this node cannot and another can.
 func (k *Keeper) watchVoters(ctx context.Context) {
 	group := k.host.Group(wire.MetadataGroup)
 	self := k.host.NodeID()

@@ -10,16 +10,23 @@ const (
 	// value must be read whole for its checksum.
 	sampleReadBytes = 256 << 20
 	// maxFullBranchScan is the size of a map up to which a sample reads all lowest branches, which
-	// are about 1 % of it.
+	// are the parents of the leaves. They make up about 1 % of the map.
 	maxFullBranchScan = 8 << 30
 )
 
-// Sample yields a random sample of at most about count entries of a table, which is all keys with
-// that first byte. An entry's chance grows with its size, and weight is the number of entries that
-// it stands for. So a weighted sum is an unbiased estimate of the sum over the table. Key and value
-// are valid only during the call. Sample calls pause between its steps, and ends once r.Err is set.
+// Sample yields a random sample of at most about count entries of a table, which is all keys whose
+// first byte is table. It serves to estimate sums over a table that is too large to read.
 //
-// The layers may add entries to the table, but must never change stored ones.
+// An entry's chance to be drawn grows with its size. Its weight is the inverse of that chance: an
+// entry with a chance of 1 in 100 stands for 100 entries. So a weighted sum over the sample is an
+// unbiased estimate of the sum over the table.
+//
+// Sample descends the file's tree, draws some of the leaves, and picks one entry from each of them.
+// It then draws from the entries in the two layers of changes in memory, Recent and Sealed. These
+// layers may add entries to the table, but must never change stored ones, which would count twice.
+//
+// Key and value are valid only during the call of yield. Sample calls pause between its steps, and
+// ends once r.Err is set.
 func (r *Reader) Sample(table byte, count int, pause func(), yield func(key, value []byte, weight float64)) {
 	size := float64(max(r.Stored.Live+r.Recent.Bytes+r.Sealed.Bytes, 1))
 	rng := rand.New(rand.NewPCG(1, 1)) // the same file gives the same estimate
@@ -61,10 +68,11 @@ type sampler struct {
 	// lowest branch is drawn with branchChance.
 	perByte, maxChance, branchChance float64
 	leaves, branches                 stratifier
-	buffers                          [2]window // by level; they keep the sample out of the cache
+	// buffers hold a leaf and a lowest branch. They keep the sample out of the cache
+	buffers [2]window
 }
 
-// descend samples the entries under n, which stands for weight nodes.
+// descend samples the entries under n. weight is the inverse of the chance with which n was drawn.
 func (s *sampler) descend(n node, weight float64) {
 	s.pause()
 	if n == nil {
@@ -76,21 +84,22 @@ func (s *sampler) descend(n node, weight float64) {
 	}
 
 	for i, _ := n.search(s.from); i < n.count() && bytes.Compare(n.key(i), s.to) < 0 && s.Err == nil; i++ {
-		child, drawn := n.child(i), 1.0
+		child, childWeight := n.child(i), 1.0
 		var buffer *window
-		// Leaves (the children of level 1) and the lowest branches are drawn. Higher branches are
-		// all read. If only some of the lowest branches are drawn, their leaves get a higher chance
-		// in return.
+		// Leaves (the children of level 1) and the lowest branches (those of level 2) are drawn.
+		// Higher branches are all read. If n was drawn with a chance of one half, its weight is 2,
+		// and its leaves get twice the chance in return. childWeight is 0 for a child that is not
+		// drawn.
 		switch n.level() {
 		case 1:
-			drawn = s.leaves.draw(weight * min(float64(child.size)*s.perByte, s.maxChance))
+			childWeight = s.leaves.draw(weight * min(float64(child.size)*s.perByte, s.maxChance))
 			buffer = &s.buffers[0]
 		case 2:
-			drawn = s.branches.draw(s.branchChance)
+			childWeight = s.branches.draw(s.branchChance)
 			buffer = &s.buffers[1]
 		}
-		if drawn > 0 {
-			s.descend(s.node(child, buffer), weight*drawn)
+		if childWeight > 0 {
+			s.descend(s.node(child, buffer), weight*childWeight)
 		}
 	}
 }
@@ -108,9 +117,13 @@ func (s *sampler) pick(leaf node, weight float64) {
 	}
 }
 
-// stratifier does stratified sampling: the chances of the items are laid end to end, and one random
-// point wins in each unit of that line. That spreads the winners evenly, and unlike a fixed stride
-// it cannot fall into step with a client that writes in a pattern.
+// stratifier draws items with given chances, by stratified sampling. The chances are laid end to
+// end on a line. In each unit of that line, one random point wins, and draws the item at which it
+// lies. If each item has a chance of 0.1, for example, exactly one of the first ten is drawn, one
+// of the next ten, and so on.
+//
+// That spreads the drawn items evenly. Unlike taking every tenth item, it cannot fall into step
+// with a client that writes in a pattern.
 type stratifier struct {
 	rng *rand.Rand
 	// passed is the sum of the chances so far, and next is the next winning point.

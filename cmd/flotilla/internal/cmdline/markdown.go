@@ -24,8 +24,16 @@ func flagItems(flags []cli.Flag) (items []flagItem) {
 	return items
 }
 
-// commandsPage writes the reference of commands. It describes a flag once, and later sections link
-// to that description.
+// commandsPage writes the reference of commands. It keeps the page short by describing each flag
+// only once:
+//   - Common flags, which most commands take, have a section of their own.
+//   - Shared flags, which all subcommands of one top-level command take, are listed with that
+//     command.
+//   - A command's own flags are the rest. They are described in the first section that has them,
+//     and later sections link to that one.
+//
+// A rare command is one that the help shows only on request. It gets no section, but one line in a
+// list at the end.
 type commandsPage struct {
 	strings.Builder
 	app *cli.App

@@ -17,18 +17,19 @@ type content int
 const (
 	clientCert content = iota
 	clientKey
-	// serverCAs verify the nodes.
+	// serverCAs are the certificates of the CAs with which a client verifies the nodes.
 	serverCAs
-	// signingBundle is the resource's CA followed by serverCAs. Kamaji signs with the first
-	// certificate, and verifies with all.
+	// signingBundle is the certificate of the resource's CA, followed by serverCAs. Kamaji signs
+	// with the first certificate, and verifies with all.
 	signingBundle
 	// signingKey is the key of the resource's CA.
 	signingKey
 	endpointURL
 )
 
-// formats describes the Secrets of each format. It maps a format to the suffixes of its Secrets'
-// names, and each suffix to that Secret's keys by their content.
+// formats describes the Secrets of each format. A format is what one consumer, such as HyperShift
+// or Kamaji, expects. It may need several Secrets, whose names differ in a suffix. So
+// formats[format][suffix][content] is the key under which that Secret holds that content.
 var formats = map[string]map[string]map[content]string{
 	v1alpha1.FormatTLS: {
 		"": {

@@ -13,9 +13,18 @@ import (
 // recordFormat is the version of a record's JSON. A controller refuses any other.
 const recordFormat = 1
 
-// record is what one resource name owns: its keyspaces, its CA and its Secrets. It is stored as
-// JSON in a Secret in the controller's namespace, where the tenant cannot change it. It outlives
-// the resource for as long as data is retained.
+// record is the controller's memory of what one Keyspace resource owns. It is stored as JSON in a
+// Secret in the controller's namespace, where the tenant cannot change it. It belongs to the
+// resource's name, and outlives the resource for as long as data is retained.
+//
+// A resource owns these things:
+//   - Keyspaces: a main one, and one more for each of spec.shards. The record has a claim on each.
+//   - A CA of its own, which the controller makes. The keyspaces trust it, and it signs the
+//     certificates of the tenant's clients.
+//   - Secrets in the tenant's namespace, which hold those certificates.
+//
+// The tenant may also list CAs of its own in spec.trust. To revoke the resource's access is to make
+// its keyspaces stop trusting all these CAs.
 type record struct {
 	Format   int                  `json:"format"`
 	Resource types.NamespacedName `json:"resource"`
@@ -23,25 +32,28 @@ type record struct {
 	UID    types.UID `json:"uid,omitempty"`
 	Claims []*claim  `json:"claims"`
 	// CA has the certificate and key of the resource's CA, in PEM. The key is erased once the main
-	// keyspace distrusts it.
+	// keyspace has stopped trusting the CA.
 	CA string `json:"ca,omitempty"`
-	// RevokedAt is the time of the last `cert revoke keyspace:NAME` before the CA was made. A later
-	// one replaces the CA. Both times come from flotilla, so the controller's clock does
-	// not matter.
+	// RevokedAt is when an operator had last revoked the keyspace's certificates (`cert revoke
+	// keyspace:NAME`) before the CA was made. If flotilla reports a revocation with a later time,
+	// the CA is replaced. Both times come from flotilla, so the controller's clock does not matter.
 	RevokedAt uint64 `json:"revokedAt,omitempty"`
 	// Secrets has the names of the Secrets, and Trust the fingerprints of the tenant's CAs, that
 	// the controller has set up. They must be removed when the spec drops them.
 	Secrets []string `json:"secrets,omitempty"`
 	Trust   []string `json:"trust,omitempty"`
-	// Deleted says that the resource's deletion was seen, and that its access is yet to be revoked.
-	// So the revocation is finished even if someone removes the finalizer.
+	// Deleted says that the controller has seen the resource's deletion, and has yet to revoke its
+	// access. With this note, it finishes the revocation even if someone removes the finalizer and
+	// the resource vanishes.
 	Deleted bool `json:"deleted,omitempty"`
-	// Earlier has the fingerprints of the CAs that the keyspace trusted when the record was lost or
-	// out of date. Their keys are gone, but clients still have their certificates. They stay
-	// trusted until CA is replaced.
+	// Earlier has the fingerprints of CAs that the controller made for this resource before its
+	// record was lost or put back to an older version. Their keys are gone, but clients still have
+	// certificates from them. So the keyspaces keep trusting them until the CA in this record is
+	// replaced.
 	Earlier []string `json:"earlier,omitempty"`
 
-	// revoke says that the Secret has revokeAnnotation. The next write removes it.
+	// revoke says that the operator has put revokeAnnotation on the record's Secret, to end the
+	// access of a resource that is absent. The next write of the record removes the annotation.
 	revoke bool
 	// stored and version are the JSON and the resourceVersion at the API server. They are empty for
 	// a new record.
@@ -51,15 +63,18 @@ type record struct {
 // claim is the ownership of one keyspace.
 type claim struct {
 	Keyspace string `json:"keyspace"`
-	// Shard is empty for the main keyspace.
+	// Shard names the entry of spec.shards that the keyspace is for. It is empty for the main
+	// keyspace.
 	Shard string `json:"shard,omitempty"`
 	Phase phase  `json:"phase"`
-	// Group is the Raft group that the resource was last given under this name. It is 0 before
-	// that, and once the claim is retained. It distinguishes a lost keyspace from one that is yet
-	// to be created, and an adopted keyspace from a later one of the same name.
+	// Group is the Raft group that the keyspace had when the resource was last given access to it.
+	// It is 0 before that, and once the claim is retained. If no keyspace has the name, Group tells
+	// a keyspace that was lost from one that is yet to be created. If one has, Group tells the
+	// keyspace that was adopted from a later one of the same name.
 	Group wire.GroupID `json:"group,omitempty"`
-	// Bytes is the larger of quota and size. During a change, Bytes and Replicas are the larger of
-	// the old and new values.
+	// Bytes is the larger of the keyspace's quota and its size. Bytes times Replicas counts against
+	// the namespace's limit on storage. During a change, each is the larger of its old and
+	// new value.
 	Bytes    int64 `json:"bytes"`
 	Replicas int64 `json:"replicas"`
 	// Settings names the settings that the spec has set. They must be reset when the spec
@@ -91,7 +106,8 @@ func (r *record) claim(keyspace string) *claim {
 }
 
 // active returns the claims that the tenant may use, or none if the main keyspace is not among
-// them. The main keyspace comes first, because a CA is bound to the first keyspace that trusts it.
+// them. The main keyspace comes first, so that it is the first to trust a new CA. flotilla sends
+// the clients of a CA that name no keyspace to the first keyspace that trusted it.
 func (r *record) active() []*claim {
 	var main, shards []*claim
 	for _, c := range r.Claims {
@@ -124,7 +140,8 @@ func (r *record) given() (all []*claim, main *claim) {
 
 func (r *record) parseCA() (*keyPair, error) { return parseKeyPair([]byte(r.CA), []byte(r.CA)) }
 
-// hasTrusted reports whether a CA was trusted for the resource, and not by the operator.
+// hasTrusted reports whether it was the controller that made a keyspace trust ca, and not the
+// operator. That is so for a CA that the controller has made, and for one from spec.trust.
 func (r *record) hasTrusted(ca *x509.Certificate) bool {
 	return certauth.MadeByController(ca) || slices.Contains(r.Trust, fingerprint(ca))
 }

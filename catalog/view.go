@@ -26,7 +26,7 @@ type Settings struct {
 	Groups, Replication uint64
 }
 
-// NodeState is a node's state in the topology. Values never change.
+// NodeState is a node's state in the topology. Its numbers are stored, and so must never change.
 type NodeState uint8
 
 // The states of a node. 0 is no state.
@@ -66,20 +66,21 @@ type Node struct {
 	// Addr is the host:port that peers and native clients dial. HTTP is the host:port of the node's
 	// HTTP API, and may be empty.
 	Addr, HTTP string `max:"text"`
-	// Generation is that of the first data directory that registered; 0 before.
+	// Generation identifies the data directory with which the node is registered. It is 0 until the
+	// node has registered one.
 	Generation wire.Generation
 	State      NodeState
 	// Version is the program version that the node last registered; may be empty.
 	Version string `max:"version"`
-	// Upgraded says that this program is later than version 0.2.
+	// Upgraded says that the node's program is later than version 0.2.
 	Upgraded bool `record:"-"`
-	// BornUpgraded says that the cluster was bootstrapped by such a program too. Any one node that
-	// says so decides.
+	// BornUpgraded says that the cluster was bootstrapped by a program later than version 0.2. That
+	// counts as true of the cluster if it is set for any one node.
 	BornUpgraded bool `record:"-"`
-	// TopLevel is the highest upgrade level that this program knows, if that is above 3. Use the
-	// method Level, which works for every program.
+	// TopLevel is the highest upgrade level that the node's program knows, if that is above 3. Use
+	// the method Level, which works for every program.
 	TopLevel Level `record:"-"`
-	// Zone names the nodes that may fail together with this one; may be empty.
+	// Zone is a name that nodes share if they may fail together. It may be empty.
 	Zone string `max:"name" record:",optional"`
 }
 
@@ -115,6 +116,11 @@ func (r *Routing) Of(key []byte) wire.GroupID { return r.Shards[wire.ShardOf(key
 
 // View is everything the catalog holds at one moment. It is immutable: nobody writes to it or to
 // what it reaches, so it may be shared and kept.
+//
+// The first fields belong to this node alone. The rest is the replicated state of group 0.
+//
+// Several fields concern the cluster's upgrade level. That number says which features the cluster
+// may use. It rises only once the programs of all nodes know the new level, and it never falls.
 type View struct {
 	// Format is the version of the file's format. Born says whether the node is bootstrapped; until
 	// then all later fields are zero.
@@ -128,11 +134,11 @@ type View struct {
 
 	Settings Settings
 	Topology Topology
-	// Groups is sorted by id and holds group 0 too, and those that were deleted until they are
-	// garbage-collected (Swept).
+	// Groups is sorted by id, and includes group 0. A deleted group stays in it as a tombstone, an
+	// entry with Deleted set, until that is garbage-collected (Swept).
 	Groups  []Group
 	Routing Routing
-	// Tokens are the join tokens that can be spent, by hash.
+	// Tokens are the tokens with which new nodes may still join, each stored as its hash.
 	Tokens []Token
 	// Imports are the imports under way, sorted by id.
 	Imports []Import
@@ -145,12 +151,13 @@ type View struct {
 	// Finalized is the upgrade level if that is above 3, and otherwise 0. Use the method Level,
 	// which works for every cluster.
 	Finalized Level
-	// Spent is a watermark: all lower ids have been used. One that is in neither Groups nor Imports
-	// is of a deleted group.
+	// Spent is a watermark: all lower group ids have been used. If such an id is in neither Groups
+	// nor Imports, its group was deleted, and its tombstone was garbage-collected.
 	Spent wire.GroupID
 	// Names is derived from Groups, and sorted by name.
 	Names []Keyspace
-	// Epoch is the applied epoch; EpochTerm the last term of group 0 that was counted.
+	// Epoch is the applied epoch, which counts the leaderships of group 0. EpochTerm is the last
+	// term of group 0 that has raised it.
 	Epoch     epoch.Epoch
 	EpochTerm wire.Term
 	// Applied is the last index of group 0's log that this view includes.
@@ -183,7 +190,8 @@ func (s *View) FindGroup(id wire.GroupID) (Group, bool) {
 }
 
 func (s *View) searchGroup(id wire.GroupID) (int, bool) {
-	// Ids usually have no gaps before the first sweep, so try the id as an index.
+	// Until the first tombstone is garbage-collected, the ids usually have no gaps. So try the id
+	// as an index.
 	if id < wire.GroupID(len(s.Groups)) && s.Groups[id].ID == id {
 		return int(id), true
 	}
@@ -191,8 +199,8 @@ func (s *View) searchGroup(id wire.GroupID) (int, bool) {
 	return sort.Find(len(s.Groups), func(i int) int { return cmp.Compare(id, s.Groups[i].ID) })
 }
 
-// Digest is a checksum of group 0's state but for the applied index: nodes that applied the same
-// commands have the same, and a node that differs has a bug.
+// Digest is a checksum of group 0's state, without the applied index. Nodes that have applied the
+// same commands have the same digest, so a difference shows a bug.
 func (s *View) Digest() uint32 {
 	var b []byte
 	for _, key := range []string{keySettings, keyTopology, keyGroups, keyRouting, keyTokens, keyImports} {

@@ -10,8 +10,8 @@ import (
 	"flotilla"
 )
 
-// maxLostShare is the largest share of a state that may be missing for it to be preferred to an
-// older state that is complete.
+// maxLostShare decides between a newer state that lacks some data and an older one that is
+// complete. The newer state is used unless it lacks more than this share.
 const maxLostShare = 0.5
 
 // Loss describes the data that Kept.Rescue could not find in any directory. It is zero if the state
@@ -23,7 +23,8 @@ type Loss struct {
 	Notes []string
 	// Share is the part of the state that is missing, from 0 to 1.
 	Share float64
-	// Finish has commands that are to be applied after the rest of the log.
+	// Finish has commands that are to be applied after the rest of the log. They clean up after the
+	// rescue, for example by deleting the placeholders that stand in for lost values.
 	Finish [][]byte
 	// Unread is the error of a read that the disk failed, if there was one. Another attempt may
 	// then recover more.
@@ -32,6 +33,12 @@ type Loss struct {
 
 // repair rescues a damaged state on trial, with the help of the group's other states. It returns a
 // copy of state that has the size and the loss of the result, and whose Write repeats the rescue.
+//
+// A salvage puts each group's state together from the data directories of stopped nodes. The recipe
+// is a history: a base, which is a saved state, and the log entries to apply to it. The "startAt"
+// methods try to set that base. A diskState is one candidate: a file in which a machine keeps its
+// own state. This file deals with damaged ones. The trial only counts the rescued bytes, so that
+// the candidates can be compared before anything is written.
 func (j *job) repair(ctx context.Context, state diskState) (_ diskState, err error) {
 	var others []string
 	for _, other := range j.diskStates[state.Group] {
@@ -61,9 +68,10 @@ func (j *job) repair(ctx context.Context, state diskState) (_ diskState, err err
 	return state, err
 }
 
-// startAtRepaired is startAtDiskState for damaged states. It takes the newest that can be repaired
-// completely. It saves the newest that can be repaired only in part in h.partial, for
-// startAtPartial.
+// startAtRepaired is startAtDiskState for damaged states. It considers those that lead further than
+// the present base of h. It makes the newest one that can be repaired completely the base, and
+// reports whether there is one. It saves the newest that can be repaired only in part in h.partial,
+// for startAtPartial.
 func (j *job) startAtRepaired(ctx context.Context, h *history) bool {
 	for _, state := range j.diskStates[h.group] {
 		if state.Rescue == nil || !j.leadsFurther(h, &state) {
@@ -97,7 +105,8 @@ func (j *job) startAtPartial(h *history) bool {
 		return false
 	}
 	if tail := h.bestTail(); tail != nil && !j.cfg.CommittedOnly {
-		// The tail has all entries that made the partial state, so it gives that state without
+		// The tail is the uncommitted end of the best log that continues h. Here it reaches the
+		// entry at which the partial state ends. Applying it therefore gives the same state without
 		// a loss.
 		if term, known := tail.term(state.Index); known && term == state.Term {
 			return false

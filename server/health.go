@@ -25,12 +25,16 @@ func (s *Server) livez(w http.ResponseWriter, _ *http.Request) {
 	writeText(w, http.StatusOK, "ok\n")
 }
 
-// readyz reports whether the node should get traffic: it serves, is not stopping, and passes every
-// check. With ?whole the cluster must also have all its nodes and replicas, which is what a rolling
-// restart waits for. ?whole=others is for a node that is about to stop, and leaves out its own
-// checks and replicas.
+// readyz reports whether the node should get traffic: it serves, is not stopping, and passes
+// every check.
+//
+// With ?whole the cluster must also be "whole", which means that it has all its nodes and replicas.
+// A rolling restart waits for that before it stops the next node. ?whole=others is asked of a node
+// that is about to stop. It leaves out that node's own checks and replicas, which the stop takes
+// away anyway.
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
-	serving := s.serving() // Ask this first: a node knows which votes it lacks only once it serves.
+	// Ask before Health, whose checks know which replicas cannot vote only once the node serves.
+	serving := s.serving()
 	health := s.host.Health()
 	checks := append([]Check{{Name: "alive", Err: health.Alive}, {Name: "serving", Err: serving}}, health.Checks...)
 	if r.URL.Query().Has("whole") {
@@ -39,8 +43,8 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 			checks = nil
 		}
 		checks = append(checks, Check{Name: "whole", Err: s.checkWhole(others)})
-		// This header shows that the check was made. Versions before 0.4 ignore the query, and say
-		// "ok" too.
+		// This header shows the caller that the check was made. Versions before 0.4 ignore ?whole,
+		// and answer "ok" without checking.
 		w.Header().Set("Flotilla-Checked", "whole")
 	}
 
@@ -87,13 +91,13 @@ type wholeChecks struct {
 }
 
 // checkWhole returns nil if a survey that begins after the call finds no node or replica missing.
-// With others, the local replicas do not count.
+// Concurrent callers share one survey. If others is set, the replicas on this node may be missing.
 func (s *Server) checkWhole(others bool) error {
 	// After each survey, pause for four times as long as it took, but at most a second.
 	// Unauthorized callers then cannot keep the nodes busy with surveys.
 	const idlePerWork, maxIdle = 4, time.Second
 	st := s.wholeChecks.share(func() *protocol.Status {
-		// If the server is closing, another check fails.
+		// Sleep fails only if the server is closing, and the check "serving" reports that.
 		_ = syncutil.Sleep(s.ctx, time.Until(s.wholeChecks.next))
 		began := time.Now()
 		view := s.survey()
@@ -130,15 +134,18 @@ func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 		}
 		switch {
 		case g.State == "", g.State == protocol.GroupOK:
-			// The empty cases are the states that do not stand in the way of stopping a node.
+			// This case and the following ones, up to default, are the states that do not stand in
+			// the way of stopping a node.
 		case g.State == protocol.GroupLagging && !slices.ContainsFunc(g.Replicas, unhealthyVoter):
 			// Only learners are behind.
 		case lacksOnly(&g, stopping):
+			// Only the replica on the stopping node is missing.
 		case survey.MajorityRemoved(st, &g):
 			// A majority of the voters was removed from the cluster. Waiting does not repair that.
 		case slices.ContainsFunc(g.Replicas, leftClosed):
-			// The operator has taken a replica out of service with --leave-closed. If that blocked
-			// a restart, the flag could not be given to one node after the other.
+			// The operator has taken a replica out of service with the flag --leave-closed. That
+			// flag takes a restart, so it is given to one node after the other. The first such
+			// replica must not block the remaining restarts.
 		default:
 			return errors.New(survey.NameGroups(fmt.Sprintf("group %d is %s", g.ID, g.State), st.Names()))
 		}

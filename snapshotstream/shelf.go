@@ -27,11 +27,18 @@ type ShelfConfig struct {
 // Shelf is the engine's snapshot store. It adapts a Store to multiraft.SnapshotStore, and exports
 // and imports states. It paces writes, sets damaged snapshots aside and reports low disk space as
 // wire.ErrNoSpace. It is safe for concurrent use.
+//
+// A snapshot is either a file, which Save writes, or a reference, which Refer records. A reference
+// has no file. It points to a Source, which is a frozen state that the machine keeps on
+// disk itself.
+//
+// An import has two steps. Stage or StageState stores the state in a temporary file, a Staged, and
+// seals it, which ends its body and makes it durable. A new group adopts that file later.
 type Shelf struct {
 	store *Store
 	cfg   ShelfConfig
-	// pacer always limits to cfg.Rate. urgent is for work that a caller waits for, and goes faster
-	// while the disk is not busy. A nil Pacer does not limit.
+	// pacer always limits writes to cfg.Rate. urgent is for work that a caller waits for, and
+	// exceeds that rate while the disk is not busy. Both are nil if there is no limit.
 	pacer, urgent *throttle.Pacer
 }
 
@@ -162,8 +169,8 @@ func paced(ctx context.Context, p *throttle.Pacer, w io.Writer) io.Writer {
 // is older than minIndex, Export returns ErrNotHeld. A damaged snapshot is set aside; Export then
 // returns an ErrCorrupt and the output is incomplete.
 func (s *Shelf) Export(ctx context.Context, g wire.GroupID, minIndex wire.Index, w io.Writer) (Header, error) {
-	// Opening a snapshot that has no file may read the machine's whole state. The callback paces
-	// that pass, and stops it when ctx ends.
+	// If the newest snapshot is a reference, opening it may read the machine's whole state. The
+	// callback paces that reading, and stops it when ctx ends.
 	snap, err := s.store.openNewest(g, minIndex, func(bytes int) error {
 		return cmp.Or(context.Cause(ctx), s.urgent.Wait(ctx, bytes))
 	})

@@ -12,9 +12,14 @@ import (
 
 // InPlaceCode is the code that ExploreInPlace drives. Tests plant faults in it.
 //
-// A recovery in place brings back a keyspace that has lost its majority from a surviving replica.
-// The lost nodes may have given out revisions that no survivor has seen. So the new leader must
-// first commit a "bump": an entry that raises the revision beyond those.
+// A recovery in place brings back a keyspace that has lost the majority of its replicas. It starts
+// from a surviving replica, and has these steps:
+//
+//  1. Each survivor shuts the lost nodes out, and reports how far its log reaches.
+//  2. A plan chooses one survivor (plan.Source), which becomes the leader.
+//  3. That leader commits a "bump". The lost nodes may have given out revisions that no survivor
+//     has seen, and the bump is an entry that raises the revision beyond those.
+//  4. The leader makes the survivors the only voters.
 type InPlaceCode struct {
 	// Next plans the next step of the recovery from the survivors' reports.
 	Next func(*catalog.Group, []wire.NodeID, map[wire.NodeID]recovery.ReplicaReport) (ops.GroupRecovery, error)
@@ -48,7 +53,7 @@ type keyspaceLog struct {
 	// Besides the writes, each election can add one Bump and one NewVoters.
 	entries [lostWrites + newWrites + 2*elections]LogEntry
 	size    int
-	term    wire.Term // of the last entry; the lost nodes have the term 0
+	term    wire.Term // of the last entry; the writes of the lost nodes have the term 0
 }
 
 func (l *keyspaceLog) add(e LogEntry, term wire.Term) {
@@ -66,14 +71,17 @@ func (l *keyspaceLog) count(e LogEntry) (n int) {
 	return n
 }
 
-// inPlaceState is one state of the world of docs/internals/model/inplace.pml, without the bucket.
-// The lost nodes have already made all their writes, which may still reach a survivor.
+// inPlaceState is one state of the model. It follows docs/internals/model/inplace.pml, but leaves
+// out the backup's bucket. The lost nodes have already made all their writes, which may still reach
+// a survivor. logs has the log of each survivor, and committed is the log that the new leaders have
+// committed.
 type inPlaceState struct {
 	logs      [2]keyspaceLog
 	committed keyspaceLog
 	// shutOut says for each survivor whether it refuses the lost nodes.
 	shutOut [2]bool
-	// had is the most lost writes that a survivor has received, and written counts the new writes.
+	// had is the largest number of lost writes that any survivor has received. written counts the
+	// new writes.
 	had, written int
 	term         wire.Term
 	leader       wire.NodeID
@@ -115,7 +123,7 @@ func (s inPlaceState) successors(code *InPlaceCode) (all []inPlaceState) {
 		survivingNodes,
 		s.reports(),
 	)
-	step(true, func(s *inPlaceState) { s.leader = wire.NoNode }) // a crash
+	step(true, func(s *inPlaceState) { s.leader = wire.NoNode }) // the leader crashes
 	for n, id := range survivingNodes {
 		log, leads := s.logs[n], s.leader == id
 		// The survivor shuts the lost nodes out, or still receives one of their writes.
@@ -132,8 +140,8 @@ func (s inPlaceState) successors(code *InPlaceCode) (all []inPlaceState) {
 				s.logs[n].add(Bump, s.term)
 			}
 		})
-		// The leader appends its bump, if its log has no entry of its term yet. Only BumpProposed
-		// leads here.
+		// The leader appends its bump, if its log has no entry of its term yet. That happens only
+		// with BumpProposed, because the election has otherwise appended the bump already.
 		step(leads && log.term < s.term, func(s *inPlaceState) { s.logs[n].add(Bump, s.term) })
 		// The leader appends a client's write.
 		step(leads && s.written < newWrites, func(s *inPlaceState) {
@@ -144,8 +152,8 @@ func (s inPlaceState) successors(code *InPlaceCode) (all []inPlaceState) {
 		step(leads && log == s.committed && log.term == s.term && log.count(NewVoters) == 0, func(s *inPlaceState) {
 			s.logs[n].add(NewVoters, s.term)
 		})
-		// The leader copies its log to the other survivor, whose position is 1-n, and commits the
-		// log that both have.
+		// Two steps: the leader copies its log to the other survivor, which is s.logs[1-n], and it
+		// commits the log that both have.
 		step(leads && log.term == s.term, func(s *inPlaceState) { s.logs[1-n] = log })
 		step(leads && s.logs[1-n].term == s.term, func(s *inPlaceState) {
 			s.committed = s.logs[1-n]

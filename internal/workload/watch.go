@@ -19,8 +19,12 @@ import (
 
 var errCancelled = errors.New("the server cancelled a watch")
 
-// stream carries the watches of one connection. If it breaks, that counts as one failure, and each
-// watch goes on where it was.
+// stream carries the watches of one connection of a tenant, which is one keyspace under the
+// generated load. The watches measure how long events take to arrive, and record them so that the
+// tenant can check them against its writes.
+//
+// If the stream breaks, that counts as one failure. It is then reopened, and each watch continues
+// after its last event.
 type stream struct {
 	tenant *tenant
 	conn   Conn
@@ -33,6 +37,8 @@ type stream struct {
 	lastEvent time.Time
 }
 
+// watch is one watch of a stream. It covers one resource, which is a prefix of the tenant's keys.
+// seen sums up the events that it has received.
 type watch struct {
 	resource int
 	next     int64 // the revision to go on from
@@ -138,7 +144,8 @@ func (s *stream) creations() (requests []*pb.WatchCreateRequest) {
 	return requests
 }
 
-// feed is the only sender on a stream. It ignores errors, because Recv gets them too.
+// feed sends the requests that create the watches, and then the requests for progress. It is the
+// only goroutine that sends on the stream. It ignores errors, because Recv gets them too.
 func (s *stream) feed(ctx context.Context, client pb.Watch_WatchClient, creations []*pb.WatchCreateRequest) {
 	for _, c := range creations {
 		_ = client.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: c}})

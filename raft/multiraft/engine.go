@@ -29,7 +29,12 @@ import (
 //     immediately.
 type Engine struct {
 	// The parts. They are set up before the first use and never replaced; each says what guards its
-	// own state.
+	// own state. The last five are small helpers:
+	//   - beacons exchanges the signs of life on which sleeping groups rely.
+	//   - early keeps election messages that arrive before their group's replica is made.
+	//   - calls tracks the calls of state machines, to notice those that are stuck.
+	//   - slowness judges whether the log is slow.
+	//   - foreground measures the work for clients, to which background work yields.
 	cfg           Config
 	stepped       bool // driven by a Stepper: no goroutine is started
 	workers       []*worker
@@ -44,8 +49,8 @@ type Engine struct {
 	slowness      logSlowness
 	foreground    foregroundLoad
 
-	// The replicas. groups is the registry; the two sets after it save a status report from
-	// visiting thousands of sleeping ones.
+	// The replicas. groups has them all. awake and outOfSpaceGroups are subsets, so that a status
+	// report need not visit thousands of sleeping replicas.
 	groups           sync.Map // wire.GroupID -> *group
 	awake            sync.Map // set of *group: those that do not sleep
 	outOfSpaceGroups sync.Map // set of *group: those whose machine has no space
@@ -54,18 +59,19 @@ type Engine struct {
 	lockedGroups sync.Map
 	feeds        sync.Map // set of *Feed; each is notified when the status of a replica changes
 
-	sampling atomic.Pointer[Sample] // the sample that waits for its entry, or nil
+	sampling atomic.Pointer[Sample] // a call of Engine.Sample that waits for its entry, or nil
 
 	// Memory that is reused, so that a request or a frame of messages need not allocate.
 	proposals      sync.Pool // of *proposal
 	reads          sync.Pool // of *read
 	routingBuffers sync.Pool // of *routingBuffer
 
-	// What all groups share, written by any goroutine. To reserve, a goroutine adds first, and
-	// subtracts again if the sum is over the limit.
+	// The limits that all groups share. Any goroutine writes these counters. To reserve, it adds
+	// first, and subtracts again if the sum is over the limit.
 	bytes atomic.Int64 // of waiting requests, within nodeCapacity
 	sends atomic.Int64 // outgoing snapshot transfers, within Config.SnapshotSends
-	// urgentUntil is the tick until which one of the SnapshotSends is kept for urgent transfers.
+	// urgentUntil is the tick until which one of the Config.SnapshotSends slots is kept free for
+	// urgent transfers.
 	urgentUntil atomic.Int64
 	stats       counters
 	workCounts  workTracker
@@ -125,8 +131,9 @@ func New(cfg Config) (*Engine, error) {
 	e.ctx, e.cancel = context.WithCancelCause(context.Background())
 	e.nextTick.Store(new(make(chan struct{})))
 	e.beacons.e = e
-	// The boot id is a random number other than zero. The clock is mixed in because a data
-	// directory that was restored from a copy repeats a seed.
+	// The boot id identifies this process in its beacons, so that peers notice a restart. It is a
+	// random number other than zero. The clock is mixed in because cfg.Seed may repeat, if the data
+	// directory was restored from a copy.
 	e.beacons.bootID = 1 + mix(cfg.Seed, uint64(e.cfg.Now().UnixNano()))%wire.MaxNumber
 	e.log = newLogWriter(e)
 	e.saver, e.metadataSaver, e.remover = newSaver(), newSaver(), newSaver()
@@ -138,8 +145,8 @@ func New(cfg Config) (*Engine, error) {
 }
 
 // AddGroup starts a replica whose log is in the store, before or after Start. If its records or its
-// state are damaged, the replica is added in quarantine. That is no error: its status and an event
-// report it.
+// state are damaged, the replica is added in quarantine, which means that it is out of service.
+// AddGroup returns nil even then, and the replica's status and an event report the damage.
 func (e *Engine) AddGroup(cfg GroupConfig) error {
 	if cfg.Machine == nil && cfg.Fault == nil {
 		return fmt.Errorf("add group %d: state machine is missing", cfg.ID)

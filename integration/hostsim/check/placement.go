@@ -16,7 +16,8 @@ import (
 //   - Exactly the members have replicas.
 type Placement struct{}
 
-// Healed checks the catalog against the replicas of each running node.
+// Healed checks the catalog against the replicas of each running node. replicas has an entry for
+// each such node, with the groups of which it has a replica.
 func (Placement) Healed(v *catalog.View, replicas map[wire.NodeID][]wire.GroupID) error {
 	var active []wire.NodeID
 	for _, n := range v.Topology.Nodes {
@@ -37,7 +38,8 @@ func (Placement) Healed(v *catalog.View, replicas map[wire.NodeID][]wire.GroupID
 			here, runs := replicas[n.ID]
 			has := slices.Contains(here, g.ID)
 			member := !g.Deleted && g.Members.Contains(n.ID)
-			// A node may have a replica of group 0 without being a member.
+			// A running node must have a replica exactly if it is a member. The exception is group
+			// 0, whose replicas are never deleted, so a former member may still have one.
 			if runs && has != member && (g.ID != wire.MetadataGroup || member) {
 				return fmt.Errorf("node %d has a replica of group %d: %t, is a member: %t", n.ID, g.ID, has, member)
 			}
@@ -46,7 +48,8 @@ func (Placement) Healed(v *catalog.View, replicas map[wire.NodeID][]wire.GroupID
 	return nil
 }
 
-// checkGroup checks one group.
+// checkGroup checks that one group has the members that the catalog wants, and that those are well
+// chosen. No node that has left the group may still hold its old replica (g.Left).
 func checkGroup(v *catalog.View, g *catalog.Group, active []wire.NodeID) error {
 	if g.Deleted {
 		return nil
@@ -56,7 +59,7 @@ func checkGroup(v *catalog.View, g *catalog.Group, active []wire.NodeID) error {
 			g.ID, g.Voters, g.Learners, g.Members.Voters, g.Members.Learners, g.Lost, g.Left)
 	}
 	if len(active) == 0 {
-		return nil // no node is eligible
+		return nil // there is no node on which to place the group
 	}
 
 	for _, n := range g.Voters {

@@ -56,13 +56,15 @@ var toggleEffects = map[string]string{
 	"suspended false": "the suspension ends, and clients are let in again",
 }
 
-// costlySettings are the settings whose change can have a cost: less redundancy, less history, or
-// less auditing.
+// costlySettings are the settings whose change can have a cost. A cost is something that the
+// operator gives up: redundancy, history, or auditing. A plan lists its costs, so that they can be
+// confirmed before it is carried out.
 var costlySettings = map[string]struct {
 	// mayCost reports whether a change to this value can have a cost, if the current value is
 	// unknown.
 	mayCost func(value string) bool
-	// cost says what a change gives up, or returns "". Neither of its values is "default".
+	// cost says what a change gives up, or returns "". settingCost has already replaced "default"
+	// in the change's From and To by the cluster's value.
 	cost func(Change) string
 }{
 	"replication":   {isAnyValue, replicationCost},
@@ -76,8 +78,9 @@ func isAnyValue(string) bool     { return true }
 func isOff(value string) bool    { return strings.TrimSpace(value) == "off" }
 func isNotOff(value string) bool { return !isOff(value) }
 
-// settingCost says what a change of a setting gives up, or returns "". before and after are the
-// cluster's settings before and after the plan, which the value "default" refers to.
+// settingCost says what a change of a setting gives up, or returns "". A keyspace with the value
+// "default" uses the cluster's value. before and after have the cluster's values before and after
+// the plan.
 func settingCost(c Change, before, after map[string]string) string {
 	if c.From == "default" {
 		c.From = before[c.Field]
@@ -156,7 +159,8 @@ func compactionCost(c Change) string {
 	if retention.Inherits(c.To) && c.From != c.To {
 		return "compaction then follows the nodes' --etcd-auto-compaction-retention, which discards older history if it is set"
 	}
-	// The nodes' flags are unknown here, so an inherited value counts as keeping everything.
+	// Parse fails for an inherited value, and returns the zero Policy, which keeps everything. That
+	// is assumed because the nodes' flags, which would decide, are unknown here.
 	earlier, _ := retention.Parse(c.From)
 	next, _ := retention.Parse(c.To)
 	if !next.KeepsLess(earlier) {
@@ -170,8 +174,8 @@ func compactionCost(c Change) string {
 		retention.WithUnit(c.From), retention.WithUnit(c.To), who, next.Kept())
 }
 
-// newSettingRisk warns of a new keyspace that has less redundancy than the cluster gives it, or
-// none. It returns "" for any other setting.
+// newSettingRisk returns a warning if c gives a new keyspace fewer voters than the cluster's
+// setting "replication" does, or only one voter. It returns "" for any other change.
 func newSettingRisk(c Change, cluster map[string]string) string {
 	usual, _ := strconv.Atoi(cluster[c.Field])
 	voters, err := strconv.Atoi(c.To)

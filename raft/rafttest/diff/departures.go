@@ -7,6 +7,11 @@ import (
 
 // departure is a way in which our core differs on purpose from the reference, etcd's raft. It is an
 // index into departures.
+//
+// This program, the harness, gives both implementations the same inputs, and compares their
+// messages and states after each step. A difference fails the run, unless a departure explains it.
+// The harness then counts that departure. Where the difference would make the two sides drift
+// apart, it also steers the reference to do as our core does.
 type departure int
 
 // row describes a departure: its short name, what differs, and why the difference is safe.
@@ -19,9 +24,16 @@ func addDeparture(id, what, why string) departure {
 	return departure(len(departures) - 1)
 }
 
-// The table of departures. In the descriptions, "ours" is our core, and "here: ..." says what the
-// harness does to keep both sides comparable. "Advice" is the commit index that our election
-// messages carry, and an "order" is a MsgTimeoutNow.
+// The table of departures. Each has a name, says what differs, and says why that is safe. The
+// descriptions use these words:
+//
+//   - "Ours" is our core, and "here: ..." says what the harness does to keep both sides comparable.
+//   - "Advice" is the commit index that our election messages carry.
+//   - An "order" is a MsgTimeoutNow, with which a leader tells a follower to campaign.
+//   - A "promise" is a vote or an acknowledgement of entries, which may be sent only once it is
+//     durable.
+//   - A "change" is a change of the membership, and a "set" is several of them in one entry.
+//   - A "round" is the exchange of heartbeats that confirms the leadership for reads.
 //
 // The byte limits of appends and windows are not compared; they are unlimited on both sides.
 var (

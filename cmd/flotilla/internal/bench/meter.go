@@ -88,8 +88,10 @@ func (m *serverMeter) read(ctx context.Context) {
 		running.Go(func() error {
 			s.before = s.last
 			s.last, s.err = m.scrape(ctx, s)
-			// A restart shows as less CPU time than before, or as another start time. The start
-			// time is derived from the clock, so allow it to move by two seconds.
+			// Two readings can be compared only if they come from the same process. A restart shows
+			// as less CPU time than before, or as another start time. The start time is derived
+			// from the clock, so allow it to move by two seconds. s.before is zero at the first
+			// reading.
 			restarted := s.last.seconds < s.before.seconds || math.Abs(s.last.started-s.before.started) > 2
 			if s.err == nil && s.before != (reading{}) && restarted {
 				s.err = errors.New("it has restarted, or several processes answer there")

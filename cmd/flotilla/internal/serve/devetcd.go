@@ -31,8 +31,8 @@ const (
 // devEtcd holds the etcd ports of "flotilla dev", and creates the keyspace "default" that clients
 // reach there.
 type devEtcd struct {
-	// port is the etcd port of node 1. Unless it is fixed, a node whose port is busy takes a
-	// free one.
+	// port is the etcd port of node 1, and each further node has the next one. If a node's port is
+	// busy, the node fails if fixed is set, and otherwise takes any free port.
 	port  int
 	fixed bool
 	// host is that of --etcd-unsafe-host, or empty if the ports are on loopback.
@@ -48,11 +48,13 @@ type devEtcd struct {
 	bound map[int]string
 }
 
-// newDevEtcd chooses the etcd ports. base is --base-port, and port is --etcd-port, or 0.
+// newDevEtcd chooses the etcd ports. base is --base-port, the UDP port of node 1. port is
+// --etcd-port, or 0 if that is not given.
 //
-// If only --base-port was changed, dev uses that UDP port's number for etcd's TCP port too, and
-// leaves 2379 free. Such a dev creates the keyspace "default" only when the first client connects.
-// The reason is that scripts start it and count its groups, and the keyspace would be one more.
+// Without either flag, the etcd ports begin at etcd's standard port, 2379. If only --base-port was
+// changed, they begin at the same number as the UDP ports, which leaves 2379 free. In that case the
+// keyspace "default" is created only when the first client connects. The reason is that scripts
+// start dev in this way and count its groups, and the keyspace would be one more.
 func newDevEtcd(base, port int) *devEtcd {
 	e := &devEtcd{
 		port:  etcdclient.StandardPort,
@@ -81,9 +83,11 @@ func readUnsafeHost(s *cmdline.Settings) string {
 
 var hostLike = regexp.MustCompile(`^\w[\w.-]{0,252}$`)
 
-// expose opens the etcd ports to other machines, unless host is empty. The nodes advertise host, so
-// clients that dial it reach the default keyspace, even if a keyspace has the same name as host.
-// Any other name that clients dial must be that of a keyspace.
+// expose opens the etcd ports to other machines, unless host is empty.
+//
+// A client normally selects a keyspace by the host name that it dials. The nodes advertise host as
+// their own name, so clients that dial it reach the default keyspace, even if another keyspace has
+// the same name as host. Any other name that clients dial must be that of a keyspace.
 func (e *devEtcd) expose(host string) {
 	e.host = host
 	if host != "" {
@@ -91,8 +95,8 @@ func (e *devEtcd) expose(host string) {
 	}
 }
 
-// options returns the etcd options of node i. Its clients are held until beginEtcd has run, or
-// ctx ends.
+// options returns the etcd options of node i, counted from 1. The node's clients have to wait until
+// beginEtcd has run, or ctx ends.
 func (e *devEtcd) options(ctx context.Context, i int) etcdOptions {
 	addr, advertise := shell.Loopback(e.port+i-1), ""
 	port := strconv.Itoa(e.port + i - 1)

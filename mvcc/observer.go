@@ -18,8 +18,9 @@ type Lease = state.Lease
 // It is how a write reaches watches and the expiry of leases: package server/keyspaces observes the
 // Store in changesignals.go and leases.go.
 type Observer struct {
-	Advanced   func(g wire.GroupID, revision int64) // a batch has made revisions, up to this one
-	Leased     func(g wire.GroupID, l Lease)        // granted or renewed
+	// a batch of commands has raised the revision to this
+	Advanced   func(g wire.GroupID, revision int64)
+	Leased     func(g wire.GroupID, l Lease) // granted or renewed
 	LeaseEnded func(g wire.GroupID, id int64)
 	Replaced   func(g wire.GroupID) // the machine was created, or has restored a snapshot
 	Ended      func(g wire.GroupID) // the replica has left this node
@@ -35,9 +36,12 @@ type leaseEvent struct {
 func (s *Store) Observe(o Observer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// Replace the list with a longer copy, so that it can be read without a lock.
 	s.observers.Store(new(append(slices.Clip(*s.observers.Load()), o)))
 }
 
+// notifyApplied tells the observers of one batch of commands. before and after are the revisions
+// around it.
 func (s *Store) notifyApplied(g wire.GroupID, before, after int64, leaseEvents []leaseEvent) {
 	for _, o := range *s.observers.Load() {
 		for _, n := range leaseEvents {

@@ -18,6 +18,15 @@ import (
 // is matched to its request by an id that the requester chooses. This file has the requesting side
 // and the writer; serve.go has the answering side.
 //
+// A request takes these steps:
+//  1. request records it in calls, and adds it as an item to box, which packs items into frames.
+//     Replies and cancellations are items too.
+//  2. The writer goroutine takes all frames from box, stamps each with this node's epoch, and
+//     writes them to the stream.
+//  3. If the stamp is outdated, the peer refuses the frame (its epoch fence), and resend queues the
+//     frame again.
+//  4. complete hands the peer's reply to the caller, which waits in reply.
+//
 // All requests share one stream each way, because opening a stream can block and a half-closed
 // stream leaks flow control credit.
 type forwardLane struct {
@@ -25,10 +34,11 @@ type forwardLane struct {
 	wake   chan struct{}
 	stall  stallWatch
 	// callers counts the callers that have just received a reply. They are likely to send their
-	// next request soon, so the writer waits briefly in order to put those requests into one frame.
+	// next request soon, so the writer waits briefly (Gather) in order to put those requests into
+	// one frame.
 	callers syncutil.Coalescer
-	// idle holds calls for reuse, once their result was read. An abandoned call is not reused,
-	// because its result may still come.
+	// idle holds call structs for reuse, once their result was read. That of an abandoned call is
+	// not reused, because its result may still come.
 	idle sync.Pool
 
 	mu sync.Mutex // guards everything below
@@ -36,15 +46,16 @@ type forwardLane struct {
 	bytes int
 	box   framing.Outbox
 	items int // the number of items in box
-	// written numbers the frames of this lane. sent keeps the latest frames, so that one can be
-	// sent again if the peer's epoch fence refuses it.
+	// written is the number of the last frame that was written. sent keeps the latest frames by
+	// their numbers, for resend.
 	written uint64
 	sent    framing.Ring
-	// calls are this side's requests in flight; nil once the connection has ended.
+	// calls are this side's requests in flight, by id. The map is nil once the connection has
+	// ended. callBytes is the sum of their sizes.
 	calls     map[uint64]*call
 	lastID    uint64
 	callBytes int
-	// serving are the peer's requests in flight.
+	// serving are the peer's requests in flight, and servingBytes the sum of their sizes.
 	serving      map[uint64]*inboundRequest
 	servingBytes int
 }

@@ -33,7 +33,8 @@ func New(host *flotilla.Host, cfg Config) *Server {
 	return s
 }
 
-// node adapts a flotilla.Host to the Host interface.
+// node adapts a flotilla.Host to this package's Host interface, which is all that a Server needs of
+// a node. Host consists of smaller interfaces, such as Groups and Cluster.
 type node struct {
 	host    *flotilla.Host
 	version string
@@ -41,9 +42,10 @@ type node struct {
 	kv *kvGroups
 	// started keeps the node unready if its start has broken a replica.
 	started *startCheck
-	// added times the new replicas that are catching up.
+	// added tracks for how long each new replica has been catching up, for the status.
 	added *newReplicas
-	// clientSocket is that of the Config.
+	// clientSocket is Config.clientSocket. If it is set, it makes the sockets with which the node
+	// dials others as a client.
 	clientSocket func() net.PacketConn
 }
 
@@ -67,8 +69,9 @@ func (n node) Query(ctx context.Context, g wire.GroupID, request []byte, c proto
 		return nil, err
 	}
 	if c == protocol.Stale {
-		// A stale read promises an answer from any replica in service. If the replica has no leader
-		// and is still replaying its log, fall back on QueryStale.
+		// A stale read promises an answer from any replica in service. QuerySerializable refuses
+		// while the replica has no leader and is still replaying its log after a start. Fall back
+		// on QueryStale then.
 		answer, err := n.host.Group(g).QuerySerializable(ctx, request)
 		if wire.CodeOf(err) != wire.CodeNoLeader {
 			return answer, err
@@ -92,9 +95,9 @@ func (n node) Serving() error {
 	return whyNotServing(n.host.Err(), n.host.Reverted(), n.host.Ready())
 }
 
-// whyNotServing returns the refusal of a node that does not serve. failure is the node's fatal
-// error, and disk is the result of checking whether its data directory was reverted. ready is
-// closed once the node has begun to serve; if it no longer does, it is stopping.
+// whyNotServing returns the error with which a node that does not serve refuses requests. failure
+// is the node's fatal error. disk is ErrReverted if its data directory is an older copy. ready is
+// closed once the node has been ready, so a node that does not serve after that is stopping.
 func whyNotServing(failure, disk error, ready <-chan struct{}) error {
 	switch {
 	case failure != nil:
@@ -201,8 +204,8 @@ func transferStatus(x *flotilla.Transfer, now time.Time) protocol.TransferStatus
 	}
 }
 
-// Routes implements Cluster. It names the leaders of group 0 and of the groups with keys. Clients
-// find others by hints.
+// Routes implements Cluster. It names the leaders of group 0 and of the groups that hold shards of
+// kv. A client learns of any other leader from the hint in a refusal.
 func (n node) Routes() *protocol.Routes {
 	view := n.host.View()
 	r := &protocol.Routes{Version: routesVersion(view), Shards: view.Routing.Shards}
@@ -221,8 +224,8 @@ func (n node) Routes() *protocol.Routes {
 	return r
 }
 
-// routesVersion is the sum of two versions that only rise along group 0's log. It lets a client
-// ignore the routes of a lagging node.
+// routesVersion is the sum of the versions of routing and topology. Both only rise as group 0's log
+// is applied, so the sum does too. It lets a client ignore the routes of a lagging node.
 func routesVersion(v *catalog.View) uint64 {
 	return v.Routing.Version + v.Topology.Version
 }
@@ -238,8 +241,9 @@ func (n node) Health() Health {
 	h := healthOf(health, replicas, n.host.Totals(), n.host.TLS().Current().Expiry(), isKeyspace)
 	for i := range h.Checks {
 		c, nameOf := &h.Checks[i], n.host.View().NameOf
-		// While group 0 has no leader, no replica is repaired and every node is needed, so skip the
-		// start check.
+		// If the check of the replicas passes, also check that this start has broken none of them.
+		// Skip that while group 0 has no leader (Frozen), because no replica is repaired then, and
+		// every node is needed.
 		if c.Name == replicasCheck && c.Err == nil && !health.Frozen {
 			c.Err = n.started.err(replicas)
 		}

@@ -17,7 +17,8 @@ const (
 	// contextPollInterval is the longest time until a blocked sender notices that its transfer was
 	// cancelled.
 	contextPollInterval = 200 * time.Millisecond
-	// openingWrites counts the sender's writes before the first chunk: the call and the header.
+	// openingWrites is how many writes a sender makes before the first chunk of a snapshot: one for
+	// its request, and one for the snapshot's header.
 	openingWrites = 2
 )
 
@@ -26,18 +27,26 @@ var errStream = &wire.Error{Code: wire.CodeUnreachable, Detail: "the connection 
 
 // transfer imitates the QUIC stream of one snapshot: reliable and ordered while its connection
 // lasts, without flow control.
+//
+// Each Write becomes one packet. The packet is put in the inbox of the other end immediately, which
+// keeps the order. It is also sent over the simulated link, and can be read only once it has
+// arrived there (arrivePacket).
+//
+// The two ends are used by the couriers of two hosts. A courier's goroutines run as routines
+// (courier.go): a Read that has to wait suspends its routine, and wake resumes it.
 type transfer struct {
 	id               int
 	link             *link
-	conn             int // the number of the connection
+	conn             int // link.conn when the stream was opened; a reconnect changes that
 	sender, receiver streamEnd
 }
 
 // streamEnd is one end of a transfer. It implements courier.Stream.
 type streamEnd struct {
-	t      *transfer
-	peer   *streamEnd
-	c      *hostCourier // nil at the receiver until the first packet arrives
+	t    *transfer
+	peer *streamEnd
+	c    *hostCourier // nil at the receiver until the first packet arrives
+	// reader is the routine that has last called Read.
 	reader *routine
 	inbox  []*packet // written by the peer and not yet read, including packets in flight
 	writes int
@@ -133,9 +142,11 @@ func (e *streamEnd) Read(b []byte) (int, error) {
 		return 0, io.EOF
 	}
 	if p.read == 0 {
-		// A routine that has read a packet from an old epoch must give up the transfer. So report
-		// the violation that the previous packet has left in stale, if any, and then check
-		// this packet.
+		// Check the epoch fence at the start of each packet. A routine that has read a packet from
+		// an old epoch must give up the transfer, so reading on is a violation. Reached returns
+		// that violation for such a packet. It is kept in stale, and reported here only if the
+		// routine reads another packet. The last argument says that the receiver of a snapshot also
+		// demands a current applied epoch.
 		c.s.failIf("fence", e.reader.stale)
 		e.reader.stale = c.s.checks.fence.Reached(c.h.id, c.h.known, p.stamp, e == &e.t.receiver)
 	}
@@ -148,7 +159,8 @@ func (e *streamEnd) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// Write sends one packet. A chunk or trailer takes time, and may have a bit flipped.
+// Write sends one packet. A chunk or the trailer of the snapshot takes simulated time, and may have
+// a bit flipped.
 func (e *streamEnd) Write(b []byte) (int, error) {
 	c, s := e.c, e.c.s
 	if c.dead || e.err != nil {
@@ -188,6 +200,7 @@ func (e *streamEnd) Close() error {
 	e.send(&packet{to: e.peer})
 	e.err = errStream
 	l := e.t.link
+	// Forget the transfer once both ends are done.
 	if e.peer.err != nil {
 		l.transfers = without(l.transfers, e.t)
 	}

@@ -24,7 +24,8 @@ func PrefixToState(
 	return toState(ctx, w, r, dir, quota, &tenant{prefix: prefix, leases: map[int64]bool{}})
 }
 
-// tenant is the part of a database that PrefixToState takes. A nil tenant is the whole database.
+// tenant is the part of a database that PrefixToState takes: the keys with prefix, and the leases
+// that those keys use. A nil *tenant stands for the whole database.
 type tenant struct {
 	prefix []byte
 	leases map[int64]bool
@@ -36,15 +37,17 @@ func (t *tenant) hasRecord(value []byte) bool {
 	if t == nil {
 		return true
 	}
-	kv, _ := mvccwire.ReadKeyValue(value) // findTenant has read it
+	kv, _ := mvccwire.ReadKeyValue(value) // findTenant has checked that it is well formed
 	return bytes.HasPrefix(kv.Key, t.prefix)
 }
 
-// findTenant collects the tenant's leases, which a state lists before its records. It refuses a
-// prefix that is probably mistyped: one without keys, and one like /tenant-1 that would also take
-// the keys of /tenant-10/.
+// findTenant collects the tenant's leases in a first pass over all records, because a state lists
+// its leases before its records. It refuses a prefix that is probably mistyped: one without keys,
+// and one like /tenant-1 that would also take the keys of /tenant-10/.
 func (d *database) findTenant() error {
 	t := d.tenant
+	// hasSlash says that in some key a slash follows the prefix, as in /tenant-1/a. neighbour is
+	// the first key in which something else follows it, as in /tenant-10/a.
 	var hasSlash, hasKeys bool
 	var neighbour []byte
 	err := d.each(keyBucket, func(position, value []byte) error {

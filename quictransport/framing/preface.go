@@ -12,13 +12,13 @@ import (
 // version.
 var prefaceMagic = [4]byte{'F', 'L', 'P', 1}
 
-// A preface is a MessagePack array that has grown from release to release. Every preface has at
-// least minPrefaceFields. This build writes prefaceFields, and then up to three optional fields for
-// the Profile:
-//
-//   - Keyspaces with EtcdAddr, unless the Profile is zero;
-//   - Upgraded, if it is set;
-//   - Level, if it is not 0 and Upgraded is set.
+// On the wire, a preface is prefaceMagic, a length of two bytes, and a MessagePack array of fields.
+// The array has grown from release to release:
+//   - Every preface has the first minPrefaceFields fields, which end with Seen.
+//   - This build always adds Registration, which makes prefaceFields.
+//   - Unless the Profile is zero, one field follows with Keyspaces and EtcdAddr.
+//   - If Upgraded is set, it follows.
+//   - If Upgraded is set and Level is not 0, Level follows.
 //
 // A reader skips any fields that a later release appends.
 const (
@@ -27,13 +27,16 @@ const (
 )
 
 // Preface is the first thing that a node writes on each stream to a peer. It identifies the node,
-// its process and the stream's lane. docs/internals/format.md has the layout.
+// its process and the stream's lane, which is the kind of traffic that the stream carries.
+// Generation identifies the node's data directory, and Incarnation counts the starts from that
+// directory. docs/internals/format.md has the layout.
 type Preface struct {
 	Cluster     wire.ClusterID
 	Node        wire.NodeID
 	Incarnation wire.Incarnation
 	Generation  wire.Generation
-	// Boot is random per process start: it tells a cloned data directory from a reconnect.
+	// Boot is drawn at random at each start of the process. If a node connects twice with the same
+	// Incarnation, Boot tells whether that is one process or two with copies of one data directory.
 	Boot uint64
 	Lane Lane
 	// Index tells lanes of one kind apart, from 0.
@@ -42,11 +45,12 @@ type Preface struct {
 	Versions Versions
 	// KeepsStarts says that the sender keeps a record of process starts, which reveals data
 	// directories that were reverted to an older copy. Seen is then the latest point in the history
-	// of the receiver's directory that the sender has seen.
+	// of the receiver's directory that the sender has seen. A receiver whose directory has not
+	// reached that point knows that it was reverted.
 	KeepsStarts bool
 	Seen        wire.Start
-	// Registration is what the sender's catalog says about the receiver; zero if the sender does
-	// not send it.
+	// Registration says which data directory the sender's catalog has registered for the receiver.
+	// It is zero if the sender does not send it.
 	Registration wire.Registration
 	Profile      Profile
 }

@@ -13,8 +13,13 @@ func isLeader(s State) bool { return s.Role == raft.Leader }
 // electionSafety checks that a term has at most one leader, even across crashes (thesis figure
 // 3.2). A replica that leads the same term before and after a restart counts as two leaders, since
 // it may have lost entries that it had appended.
+//
+// Like every checker in this file, it is called for each Event of a simulated cluster, with the
+// Model, which is what the events so far have shown of each replica. It returns an error if its
+// invariant is broken.
 type electionSafety map[wire.Term]incarnation
 
+// incarnation is one run of a node, from a start to the next crash. start counts the node's starts.
 type incarnation struct {
 	node  wire.NodeID
 	start int
@@ -35,7 +40,8 @@ func (leaders electionSafety) observe(m *Model, e *Event) error {
 }
 
 // electionQuorum checks that a new leader has the durable votes of a majority of the voters that it
-// knows (in a joint configuration, a majority of each half). It holds the durable votes.
+// knows (in a joint configuration, a majority of each half). It maps each node and term to the
+// candidate for which that node's vote is on disk.
 type electionQuorum map[ballot]wire.NodeID
 
 // observe records durable votes, and counts them if e shows a new leader.
@@ -90,6 +96,7 @@ func leaderCompleteness(m *Model, e *Event) error {
 func checkHasCommitted(m *Model, n wire.NodeID, after, upTo wire.Index) error {
 	r := m.Replica(n)
 	for i := upTo; i > after && i <= m.MaxCommit(); i-- {
+		// r.View is the replica's log.
 		if got, want := r.View.At(i), m.Committed[i-1]; got != want && m.CommittedIn[i-1] < r.Now.Term {
 			return fmt.Errorf("%s leads term %d without the committed entry %d of term %d (has term %d, last %d)",
 				n, r.Now.Term, i, want.Term, got.Term, r.View.Last())

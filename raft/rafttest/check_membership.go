@@ -15,7 +15,8 @@ type membershipChain struct {
 	at    map[wire.NodeID]wire.Membership // each node's latest membership
 }
 
-// observe compares the membership in e with what others had at its index, and with the one before.
+// observe checks the membership that e shows, if any. It must equal the one that other nodes had at
+// its index, and its majorities must overlap those of the membership before it.
 func (c *membershipChain) observe(_ *Model, e *Event) error {
 	showsMembership := e.Kind == EventStart || e.Kind == EventState || e.Kind == EventMembership
 	if !showsMembership || e.Err != nil {

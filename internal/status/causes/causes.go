@@ -5,9 +5,13 @@
 // leader, and the replicas that are not replaced. Programs need each of them. A person needs "Nodes
 // 1 and 3 are down, so 1,004 keyspaces take no writes", and one next step.
 //
-// Every finding belongs to exactly one cause, so none is lost. The package reads nothing but the
-// status, so a new command can explain the status of older nodes. Their findings have no
-// findings.Facts, and are shown unshortened. The package does no I/O and reads no clock.
+// Of assigns the findings in three passes: first to the faults of nodes (nodes.go), then by the
+// groups that are in trouble (groups.go), and then the rest. Every finding belongs to exactly one
+// cause, so none is lost.
+//
+// The package reads nothing but the status, so a new command can explain the status of older nodes.
+// A finding normally has findings.Facts, which give a short text and identify its next step. Those
+// of older nodes have none, and are shown unshortened. The package does no I/O and reads no clock.
 package causes
 
 import (
@@ -27,8 +31,8 @@ import (
 type Overview struct {
 	// KeyspacesInUse counts all keyspaces, except those that a restore has replaced.
 	KeyspacesInUse int64 `json:"keyspaces_in_use"`
-	// KeyspacesAvailable counts the keyspaces in use that refuse nothing. A follower counts, though
-	// it takes no writes.
+	// KeyspacesAvailable counts the keyspaces in use that refuse nothing. A keyspace that follows a
+	// source counts too, though it takes no writes.
 	KeyspacesAvailable int64 `json:"keyspaces_available"`
 	// Causes has the most urgent first.
 	Causes []Cause `json:"causes"`
@@ -36,8 +40,8 @@ type Overview struct {
 
 // Cause is one thing to put right.
 type Cause struct {
-	// Level is the worst of the findings and of the effect on groups. Code names the entry in the
-	// troubleshooting guide.
+	// Level is the worst level among the cause's findings and its effect on groups. Code names the
+	// entry in the troubleshooting guide.
 	Level string `json:"level"`
 	Code  string `json:"code"`
 	// Text names the cause and its effect. Detail may quote an error.
@@ -55,10 +59,12 @@ type draft struct {
 	// fault is nil unless the cause is one of nodeFaults.
 	fault *nodeFault
 	nodes []wire.NodeID
-	// reports counts the findings that report the cause itself, and first is the first of them.
+	// reports counts the findings that report the cause itself, as opposed to its consequences.
+	// first is the first of them.
 	reports int
 	first   protocol.Finding
-	// groups has, for each state, the groups that are in that state because of this cause.
+	// groups has the groups that are in trouble because of this cause, by their state, such as
+	// protocol.GroupLeaderless.
 	groups map[string][]*protocol.GroupStatus
 }
 
@@ -72,8 +78,8 @@ type folder struct {
 	left []protocol.Finding
 }
 
-// Of returns the overview of a survey, which it does not change. Call it before the lists of groups
-// or keyspaces are cut short.
+// Of returns the overview of a cluster's status, which it does not change. Call it before the
+// status's lists of groups or keyspaces are cut short.
 func Of(st *protocol.Status) Overview {
 	f := folder{st: st, nameOf: st.Names(), left: slices.Clone(st.Findings)}
 	f.foldNodeFaults()
@@ -101,8 +107,9 @@ func Of(st *protocol.Status) Overview {
 		o.Causes = append(o.Causes, d.Cause)
 	}
 
-	// Both counts start at the total. Subtract the keyspaces that a restore has replaced from both,
-	// and those with a lasting obstacle from the available ones.
+	// Both counts start at the total. Subtract the keyspaces that a restore has replaced from both.
+	// Subtract from the available ones those that have an obstacle to serving, unless they merely
+	// follow a source, or the obstacle lasts only seconds (Brief).
 	for _, k := range st.Keyspaces {
 		switch obstacle := serving.Check(k); {
 		case catalog.IsReplaced(k.Name, k.Group):
@@ -178,8 +185,9 @@ func (f *folder) report(x protocol.Finding) *draft {
 	return d
 }
 
-// sharesStep is emit.SameStep, except that keyspaces whose names differ only in their digits count
-// as one target. A fleet of tenant-1 to tenant-1000 then does not fill the screen.
+// sharesStep reports whether two findings are of one kind and advise the same next step, for the
+// same target. Unlike emit.SameStep, it treats keyspaces whose names differ only in their digits as
+// one target. A fleet of tenant-1 to tenant-1000 then does not fill the screen.
 func sharesStep(a, b protocol.Finding) bool {
 	dropDigit := func(r rune) rune {
 		if '0' <= r && r <= '9' {
@@ -190,8 +198,8 @@ func sharesStep(a, b protocol.Finding) bool {
 	a.Facts.Target = strings.Map(dropDigit, a.Facts.Target)
 	b.Facts.Target = strings.Map(dropDigit, b.Facts.Target)
 
-	// Findings without facts are compared by the words of their steps, which differ in the id of
-	// the node.
+	// Findings without facts are compared by the text of their next step. Drop the digits there
+	// too, so that the id of the node makes no difference.
 	a.Next = strings.Map(dropDigit, a.Next)
 	b.Next = strings.Map(dropDigit, b.Next)
 	return emit.SameStep(a, b)

@@ -13,6 +13,14 @@ import (
 
 // nodeFault is a kind of finding about nodes, which may explain other findings about the
 // same nodes.
+//
+// This file does the first pass of assigning a status's findings to causes. For example, if node 3
+// is down, the finding that its replicas lag is no cause itself, and is listed under "node 3 is
+// down". To list a finding under a cause is to fold it, and a cause that is still collecting
+// findings is a draft.
+//
+// f.left has the findings that have no cause yet, and f.take removes those of one kind from it.
+// f.report makes a finding a cause itself, or adds it to an equal cause.
 type nodeFault struct {
 	kind *findings.Kind
 	// says is a sentence, in singular and plural, that names all nodes with the fault. It replaces
@@ -35,7 +43,8 @@ var (
 	ofDisk = kinds{findings.NodeFailed, findings.DiskLow, findings.DiskFilling, findings.DiskSlow}
 )
 
-// nodeFaults has each fault before those that it explains.
+// nodeFaults lists the faults in the order in which they are tried. Each comes before those that it
+// explains.
 var nodeFaults = []nodeFault{
 	{findings.NodeForeign, sentence{"%s belongs to another cluster", "%s belong to another cluster"}, ofAbsence},
 	{
@@ -70,6 +79,8 @@ func (f *folder) foldNodeFaults() {
 			f.foldDown(fault)
 		}
 		for _, x := range f.take(fault.kind) {
+			// If another fault of the node explains x, x is a consequence. Otherwise it reports
+			// this fault.
 			if d := f.explain(x.Code, nodesOf(x)...); d != nil && d.fault != fault {
 				d.fold(x)
 			} else {
@@ -88,11 +99,12 @@ func (f *folder) foldNodeFaults() {
 	})
 }
 
-// foldFirstStart reports whether a new cluster waits for its founders. If so, it folds all findings
-// about absent nodes and groups without a leader under that cause.
+// foldFirstStart reports whether a new cluster waits for its founders, the nodes of its initial
+// list. If so, it folds all findings about absent nodes and groups without a leader under
+// that cause.
 func (f *folder) foldFirstStart() bool {
-	// If any group has a leader, the cluster is past its first start, and its troubles may have
-	// other causes than a node that waits.
+	// If any group has a leader, the cluster is past its first start. A founder that is still
+	// awaited then does not explain the other findings.
 	if f.st.Summary.GroupsLed > 0 {
 		return false
 	}
@@ -114,14 +126,15 @@ func (f *folder) foldFirstStart() bool {
 		d.fold(f.take(kind)...)
 	}
 
+	// effects has the kinds of findings about groups in trouble.
 	for _, e := range effects {
 		d.fold(f.take(e.kind)...)
 	}
 	return true
 }
 
-// foldDown makes one cause of the nodes that are down. It takes them from the list of nodes,
-// because the finding spells out only the first few.
+// foldDown makes one cause of all nodes that are down. It takes them from the status's list of
+// nodes, because the finding names only the first few.
 //
 // The next step is to start them, which is safe and nearly always enough. The finding and the guide
 // say what to do if they are permanently lost.
@@ -135,8 +148,10 @@ func (f *folder) foldDown(fault *nodeFault) {
 		}
 	}
 	if len(down) == 0 {
-		// No node is down. The node that made the survey may have taken foreign or reverted nodes
-		// for down, if it is of another version than the node that reported them.
+		// No node is down, but there may be a finding that says so. The node that made the survey
+		// may have mistaken a node of another cluster (foreign), or one with an older copy of its
+		// directory (reverted), for one that is down. That can happen if its version differs from
+		// that of the node that reported them.
 		if d := cmp.Or(f.ofKind(findings.NodeForeign), f.ofKind(findings.NodeReverted)); d != nil {
 			d.fold(f.take(fault.kind)...)
 		}

@@ -58,8 +58,9 @@ func Documents(name, text string) ([]*yaml.Node, error) {
 	if err == nil || errors.Is(err, errTooComplex) {
 		return documents, err
 	}
-	// The parser refuses some valid YAML. Try again with those forms rewritten, and report the
-	// first error if that does not help.
+	// The YAML library refuses some input that should be accepted: control characters in comments,
+	// and a few forms of YAML 1.2. Try again with those rewritten by sanitize and respell. Report
+	// the first error if that does not help, or if sanitize has changed a value.
 	documents, retryErr := parse(name, respell(strings.Map(sanitize, text)))
 	if retryErr == nil && !slices.ContainsFunc(documents, changesValues) {
 		return documents, nil
@@ -73,8 +74,8 @@ func changesValues(n *yaml.Node) bool {
 	return strings.ContainsRune(n.Value, utf8.RuneError) || slices.ContainsFunc(n.Content, changesValues)
 }
 
-// sanitize replaces a control character, which the parser refuses even in a comment. strings.Map
-// replaces bytes that are not UTF-8 in the same way.
+// sanitize replaces a control character with utf8.RuneError, because the parser refuses such
+// characters even in a comment. strings.Map replaces bytes that are not UTF-8 in the same way.
 func sanitize(r rune) rune {
 	if unicode.IsControl(r) && !strings.ContainsRune("\t\r\n", r) {
 		return utf8.RuneError
@@ -82,8 +83,13 @@ func sanitize(r rune) rune {
 	return r
 }
 
-// quotedOrList matches a quoted scalar with the indicator before it, or a list or mapping in
-// brackets without quotes.
+// quotedOrList matches the parts of a text that respell looks into. It has three alternatives:
+//   - a value in double or single quotes, with the character that introduces it, such as "[" or
+//     ": ";
+//   - a list in brackets that has no quotes in it;
+//   - a mapping in braces that has no quotes in it.
+//
+// A value in single quotes is matched only so that its content is left alone.
 var quotedOrList = regexp.MustCompile(`(?:[\[,{]|[:-]\s)\s*(?:"(?:[^"\\]|\\.)*"|'(?:[^']|'')*')|\[[^\[\]"'#]*\]|\{[^{}"'#]*\}`)
 
 var (
@@ -168,7 +174,8 @@ var commonMistakes = []struct {
 	{regexp.MustCompile(`^[^#]*"[^"]*\\`), "has a backslash in double quotes: use single ones"},
 }
 
-// explain adds a likely cause to a syntax error.
+// explain adds a likely cause to a syntax error. It looks for the first line with a common mistake.
+// Without one, it finds the line at fault if the parser has named only the block that contains it.
 func explain(name, text string, err error) error {
 	number := 0
 	for line := range strings.SplitSeq(text, "\n") {
@@ -295,6 +302,7 @@ func (r *reader) flatten(e *Entry, n *yaml.Node, depth int) (string, error) {
 			e.Items = append(e.Items, part)
 		}
 	}
+	// A mapping with one pair has two children too, its key and its value.
 	e.Compound = e.Compound || len(n.Content) > 1
 	return b.String(), nil
 }

@@ -19,6 +19,20 @@ import (
 
 // loadResult is the JSON of "bench keyspaces" and "bench etcd". docs/reference/bench.md
 // describes it.
+//
+// The embedded benchRow has the count and the latencies of all requests. Requests divides them by
+// kind, and Events has the times from a write until a watch has its event.
+//
+// A load runs at full speed, or is paced, which means that requests are due at a fixed rate. These
+// fields are only for a paced load:
+//   - Offered is that rate, over all tenants.
+//   - Missed counts the requests that were never sent, because too many waited before them.
+//   - Saturated says that the answers did not keep up with the rate.
+//   - Lateness is how late this process noticed that a request was due. It is part of the
+//     latencies.
+//
+// OwnCores is the CPU use of this process. Check says whether the keys and events that the load has
+// read back were right.
 type loadResult struct {
 	Load        string  `json:"load"`
 	Tenants     int     `json:"tenants"`
@@ -69,7 +83,7 @@ type processUse struct {
 	PerOp  float64 `json:"cpu_us_per_op,omitzero"`
 }
 
-// The results of a check.
+// The values of benchCheck.Verdict. A check is incomplete if an error kept it from finishing.
 const (
 	checkOK         = "ok"
 	checkWrong      = "wrong"
@@ -131,6 +145,8 @@ func (b *loadRun) summarize(measured workload.Result, own time.Duration) *loadRe
 	}
 
 	if b.Paced {
+		// Progress requests are left out, as they are in the measured rate, because a server need
+		// not answer them.
 		r.Offered = toDecimals(b.Mix.Without(workload.Progress).Rate()*float64(r.Tenants), 3)
 	}
 	if r.OwnCores > 0.8*float64(runtime.GOMAXPROCS(0)) {
@@ -155,6 +171,7 @@ func (b *loadRun) addServers(r *loadResult, seconds float64) {
 	for _, s := range b.meter.servers {
 		if s.err != nil {
 			unread = append(unread, s)
+			// The metrics of this server could not be read.
 			r.Servers = append(r.Servers, serverUse{Server: s.name, Error: s.err.Error()})
 			continue
 		}

@@ -9,8 +9,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// isList reports whether the placeholder of f has a comma, like HOST[,HOST]. Deciding by the
-// placeholder keeps the help and the parser in agreement.
+// isList reports whether f takes a list. That is so if its placeholder, the word for its value in
+// the help, has a comma, like HOST[,HOST]. Deciding by the placeholder keeps the help and the
+// parser in agreement.
 func isList(f cli.Flag) bool { return strings.Contains(describeFlag(f).placeholder, ",") }
 
 // isPath reports whether the placeholder of f names files or directories.
@@ -32,6 +33,7 @@ func combine(f cli.Flag, values []string) (value string, overridden []string) {
 			return v == last
 		})
 	}
+	// A path may contain commas and spaces, so do not split it here. Paths does that.
 	if isPath(f) {
 		return strings.Join(values, ","), nil
 	}
@@ -99,8 +101,9 @@ func (s *Settings) Paths(name string) (paths []string) {
 const maxCommas = 8
 
 // splitPaths returns the paths in text. Commas and spaces may separate paths or belong to one, so
-// the file system decides: the longest path that exists wins. If none exists, text stays whole, and
-// the error names what the user typed.
+// the file system decides: the longest path that exists wins. For example, "a,b,c" is the two paths
+// "a,b" and "c" if a file "a,b" exists. If none of the paths exists, text stays whole, so that a
+// later error names what the user typed.
 func splitPaths(text string) (paths []string) {
 	if exists(text) {
 		return []string{text}

@@ -6,17 +6,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ReplicaBroken reports that Node's replica of a group is corrupt on disk and out of service.
-// Generation identifies the data directory, and Since, the join index (Group.SinceOf), identifies
-// the replica. So a late report cannot affect a newer replica on the same node.
+// ReplicaBroken reports that Node's replica of the group ID is corrupt on disk and out of service.
+// Generation identifies the node's data directory. Since is the index at which the replica joined
+// the group (Group.SinceOf), and so identifies the replica. Therefore a late report cannot affect a
+// newer replica on the same node. Result.Value is Since.
 //
 // The replica then counts as lost: the group removes the node, the node destroys the replica, and
 // the group adds the node again. If the other voters are not a quorum, the outcome is RefusedQuorum
 // and the replica is kept for salvage.
 //
-// That check knows only of corruption that was reported earlier, so Done does not prove that there
-// is a quorum. The node therefore keeps the replica until the group has removed it. Result.Value
-// is Since.
+// The other voters may be corrupt too, and not have reported it yet. So the outcome Done does not
+// prove that there is a quorum. The node therefore keeps the replica until the group has really
+// removed it.
 type ReplicaBroken struct {
 	ID         wire.GroupID
 	Node       wire.NodeID
@@ -43,11 +44,12 @@ func (c ReplicaBroken) apply(s *pendingView, _ wire.Term) Result {
 	g := s.Groups[i]
 	switch {
 	case !g.Hosted(c.Node) || g.SinceOf(c.Node) != c.Since:
-		// The report is late: it is about a replica that was already marked as lost.
+		// The report is late. The replica is marked as lost already or was removed, or the node has
+		// a newer replica.
 		return Result{Unchanged, uint64(c.Since)}
 	case !s.DecidesWithout(&g, c.Node, func(wire.NodeID) bool { return true }):
-		// Count every other node as alive: a command must be deterministic, so it cannot ask who is
-		// reachable.
+		// The other voters are no quorum. They all count as alive in this check, because a command
+		// must be deterministic, and so cannot ask who is reachable.
 		return Result{RefusedQuorum, uint64(c.Since)}
 	}
 	s.putGroup(g.withCorruptReplica(c.Node))
@@ -62,8 +64,9 @@ type ReplaceNode struct{ AdmitNode }
 func (c ReplaceNode) Append(dst []byte) []byte { return appendChange(dst, kindReplaceNode, &c) }
 
 func (c ReplaceNode) apply(s *pendingView, term wire.Term) Result {
-	// Check the quorums only if the command would really replace the registered disk. AdmitNode
-	// handles a repeated or outdated command.
+	// Check the quorums only if the command would really replace the registered disk: c.Old is the
+	// registered generation, and c.Generation a new one. AdmitNode handles a repeated or outdated
+	// command. A group in which the node's replica is lost already has nothing more to lose.
 	if n, _ := s.Topology.Find(c.ID); n.Generation == c.Old && c.Old != c.Generation {
 		for g := range s.Live() {
 			if !slices.Contains(g.Lost, c.ID) && !s.DecidesWithout(g, c.ID, func(wire.NodeID) bool { return true }) {
@@ -78,9 +81,10 @@ func (c ReplaceNode) apply(s *pendingView, term wire.Term) Result {
 // it before it can be added again.
 func (g Group) withCorruptReplica(n wire.NodeID) Group {
 	g = g.withLost(n)
-	// Record the removal index, unless n has one. The index identifies this removal, because a node
-	// that is added again is reported at a higher index. It is at least 1, because LeftAt returns 0
-	// for a node that has not left.
+	// Left lists the nodes that must delete their old replica, each with the index of the
+	// membership at that time. Add n, unless it is there already. The index tells this removal from
+	// a later one, which comes at a higher index. It must be at least 1, because LeftAt returns 0
+	// for a node that is not listed.
 	if g.LeftAt(n) == 0 {
 		g.Left = insertNodeIndex(g.Left, Since{n, max(g.Members.Index, 1)})
 	}

@@ -7,12 +7,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Absence says how a voter goes missing. That determines the set in which the others must be a
+// Absence says how a voter goes missing. That determines of which set the other voters must be a
 // majority.
 //
-// The two kinds differ on purpose. One of two voters may leave: it helps to commit its own removal,
-// and the other is then a majority of one. One of two must not be wiped: the other could never
-// commit that removal alone.
+// The two kinds differ on purpose. Take a group of two voters. One may depart: it helps to commit
+// its own removal, and the other is then a majority of one. But neither may be wiped, because the
+// other could never commit that removal alone.
 type Absence uint8
 
 const (
@@ -25,11 +25,13 @@ const (
 	Departed
 )
 
-// QuorumWithout reports whether g still has a quorum when node n is absent. Package
-// internal/cluster/voters has the rule. If n is no voter, the answer is true.
+// QuorumWithout reports whether g still has a quorum when node n is absent. A voter counts towards
+// the quorum unless it was removed from the cluster, has lost its replica, or is not alive. If n is
+// no voter, the answer is true.
 //
-// Commands are refused by this answer when they are applied, so it must be the same in every
-// version for each group that a catalog can hold. No such group is in a joint configuration.
+// Replicas of the catalog use the answer to refuse commands when they apply them, and may run
+// different releases. So for each group that a catalog can hold, the answer must never change
+// between releases. A catalog holds no group in a joint configuration.
 func (s *View) QuorumWithout(g *Group, n wire.NodeID, how Absence, alive func(wire.NodeID) bool) bool {
 	if !g.Members.IsVoter(n) {
 		return true
@@ -79,8 +81,9 @@ func (s *View) LostVoters(g *Group) (lost int) {
 }
 
 // VotersDue returns a function that says how many voters a group needs in order not to be
-// under-replicated. That is the replication factor, or the number of nodes in a smaller cluster.
-// Draining nodes count, although placement has stopped using them.
+// under-replicated. That is the replication factor, or the number of nodes in a smaller cluster. It
+// is never less than the number of voters that placement wants for the group (g.Voters). Draining
+// nodes count as nodes, although placement has stopped using them.
 func (s *View) VotersDue() func(*Group) int {
 	var nodes uint64
 	for _, n := range s.Topology.Nodes {

@@ -19,10 +19,13 @@ const (
 // transferContext is MsgVote's Context when the leader ordered the election.
 const transferContext = 1
 
-// electable reports whether this node may campaign. It must be a voter, with a working disk and no
-// snapshot install in progress. It must have applied the change that added it (Config.Since), and
-// every change that it knows to be committed. With an outdated membership it could win a majority
-// that does not overlap the one that elected another leader (I13).
+// electable reports whether this node may campaign. All of these must hold:
+//   - It has applied the membership change that added it, whose index is Config.Since.
+//   - It is a voter, its disk does not hang, and it is not installing a snapshot.
+//   - It has applied every membership change that it knows to be committed. With an outdated
+//     membership it could win a majority that does not overlap the one that elected another leader
+//     (invariant I13 in the package comment).
+//   - Its term can still be raised.
 func (c *Core) electable() bool {
 	if c.membership.Index < c.cfg.Since {
 		return false
@@ -51,7 +54,8 @@ func (c *Core) LeaderGone(peer wire.NodeID) {
 		return
 	}
 	c.becomeFollower(c.term, wire.NoNode)
-	// Keep only the random part of the timeout, and one tick at least.
+	// The timeout was drawn as ElectionTicks plus a random part. Keep only the random part, plus
+	// one tick.
 	c.electionTimeout = 1 + c.electionTimeout - c.cfg.ElectionTicks
 }
 
@@ -69,19 +73,21 @@ func (c *Core) campaign(why campaignReason) {
 	for _, n := range c.membership.AllVoters() {
 		if n != c.self {
 			m.To = n
-			// A pre-vote promises nothing, so it need not wait for the disk.
+			// A pre-vote promises nothing, so it need not wait for a write to the disk. 0 sends it
+			// immediately.
 			c.sendAfter(m, 0)
 		}
 	}
 	c.decideElection()
 }
 
-// becomeCandidate asks for votes in the next term. The requests are held, and our own vote does not
-// count, until term and vote are on disk.
+// becomeCandidate asks for votes in the next term. Until the new term and our own vote are on disk,
+// the requests are held back, and our own vote does not count.
 func (c *Core) becomeCandidate(why campaignReason) {
 	c.setTermAndVote(c.term+1, c.self)
 	c.setRole(Candidate, wire.NoNode)
-	// The next write to the disk stores term and vote. Persisted counts the vote then.
+	// Tokens number the writes to the disk, and the next write stores term and vote. When Persisted
+	// reports that write as durable, it counts our own vote and clears ownVoteToken.
 	c.votes.ownVoteToken = c.persist.issued + 1
 	m := c.voteRequest(wire.MsgVote)
 	if why == byTransfer {
@@ -106,6 +112,7 @@ func (c *Core) voteRequest(t wire.MessageType) wire.Message {
 // countVote records a reply in the current election. Replies of earlier terms never get here, and
 // those of non-voters never count.
 func (c *Core) countVote(m wire.Message) error {
+	// The reply also carries its sender's commit index, which may be ahead of ours.
 	c.learnCommit(&m)
 	if m.Refused() {
 		c.votes.tally.Refuse(m.From)

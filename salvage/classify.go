@@ -11,9 +11,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// classify gives the verdict on a group: whether its history h has every acknowledged write. Such a
-// write is in the logs of a majority of the voters, and any two majorities overlap. So h has them
-// all if the logs of a majority were read, for every membership that may have been in effect.
+// classify gives the verdict on the group g: whether its history h has every acknowledged write.
+//
+// The history is the longest sequence of entries that could be put together from the data
+// directories. It begins at a base, which is a snapshot, a machine's own file (h.diskState) or, for
+// group 0, a catalog (h.view). It continues with ranges of the intact logs (h.replicas), up to
+// h.index. h.committed is the highest index that any file shows to be committed.
+//
+// An acknowledged write is in the logs of a majority of the voters, and any two majorities overlap.
+// So h has all such writes if the logs of a majority were read, for every membership that may have
+// been in effect.
 func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog.Topology) (Group, error) {
 	possible, err := h.memberships(ctx, g)
 	if err != nil {
@@ -50,26 +57,34 @@ func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog
 	reverted := slices.ContainsFunc(h.replicas, func(r *replica) bool { return r.dir.reverted })
 	switch {
 	case h.diskState != nil && len(h.diskState.loss.Notes) > 0:
+		// The base is a damaged file that could be repaired only in part.
 		out.Verdict = Incomplete
 		out.Damaged = true
 		out.LostKeys = h.diskState.loss.Keys
 	case hasMajority && !reverted && !h.cut && out.Index >= out.Committed:
-		// h.cut says that some log may continue the history, but was not followed.
+		// A majority was read, no directory is an older copy, and the history reaches the last
+		// entry that is known to be committed. h.cut would say that some log may continue the
+		// history, but was not followed.
 		out.Verdict = Complete
 	case out.Index == 0 && h.view == nil:
 		// Neither an entry nor, for group 0, a catalog was found.
 		out.Verdict = Missing
 	case out.Index < out.Committed:
+		// Entries that are known to be committed are missing.
 		out.Verdict = Incomplete
 	default:
+		// Nothing is known to be missing, but the logs that were read do not prove that.
 		out.Verdict = Uncertain
 	}
 	return out, nil
 }
 
-// hasVoter reports whether one of the logs holds all that the voter id has acknowledged. The log on
-// a replaced disk does not, and has another generation. Nor does that of a replica that was
-// rebuilt, until its commit index has reached ReplicaSince.
+// hasVoter reports whether one of the logs holds all that the voter id has acknowledged. A log of
+// that node does not count in three cases:
+//   - The catalog has the node's replica as lost.
+//   - The log is on a disk that has since been replaced, which shows as another generation.
+//   - The replica was rebuilt, and its commit index has not yet reached the index at which it
+//     joined the group again (ReplicaSince).
 func (h *history) hasVoter(id wire.NodeID, g *catalog.Group, nodes *catalog.Topology) bool {
 	node, _ := nodes.Find(id)
 	return !slices.Contains(g.Lost, id) && slices.ContainsFunc(h.replicas, func(r *replica) bool {
@@ -92,7 +107,8 @@ func (h *history) memberships(ctx context.Context, g *catalog.Group) ([]wire.Mem
 			last = r.Membership
 		}
 
-		// A catalog can be ahead of the membership that its log has stored, so read the entries in
+		// Group 0 may begin at a catalog, and h.ranges then has only the entries after it. The
+		// membership that a log has stored can be older than that catalog, so read the entries in
 		// between too.
 		if h.view != nil && r.commit >= h.view.Applied {
 			ranges = append(ranges, logRange{r, max(r.First, r.Membership.Index+1), h.view.Applied})

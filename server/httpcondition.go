@@ -13,8 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// entityTag matches the first element of a list of tags. A revision without quotes passes too,
-// because shells remove them.
+// entityTag matches the first element of a list of HTTP entity tags: *, "7", or the weak tag W/"7".
+// A revision without quotes passes too, because shells remove the quotes.
 var entityTag = regexp.MustCompile(`^(\*|(?:W/)?"[^"]*"|[1-9][0-9]*)[ \t]*(?:,|$)`)
 
 // tags is the value of If-Match or If-None-Match. A key's entity tag is its revision. given says
@@ -24,9 +24,10 @@ type tags struct {
 	revisions  []kv.Revision
 }
 
-// parseTags reads one header. Weak tags count only if weak is set. Tags that are not revisions
-// match nothing.
-func parseTags(h http.Header, name string, weak bool) (tags, *wire.Error) {
+// parseTags reads the header with the given name. Weak tags (W/"7") count only if allowWeak is set,
+// which RFC 9110 asks for If-None-Match and not for If-Match. Tags that are not revisions match
+// nothing.
+func parseTags(h http.Header, name string, allowWeak bool) (tags, *wire.Error) {
 	t := tags{given: len(h[name]) > 0}
 	rest := strings.Trim(strings.Join(h[name], ","), ", \t")
 	// Take one tag off the front in each round. A header that is present must hold at least one.
@@ -40,7 +41,7 @@ func parseTags(h http.Header, name string, weak bool) (tags, *wire.Error) {
 		t.any = t.any || tag == "*"
 		tag = strings.Trim(tag, `"`)
 		// Tags are compared as text, so a number with a leading zero is not a revision.
-		if n, err := strconv.ParseUint(tag, 10, 64); err == nil && tag[0] != '0' && (weak || !isWeak) {
+		if n, err := strconv.ParseUint(tag, 10, 64); err == nil && tag[0] != '0' && (allowWeak || !isWeak) {
 			t.revisions = append(t.revisions, kv.Revision(n))
 		}
 	}
@@ -66,21 +67,28 @@ func parseConditions(h http.Header) (c conditions, err *wire.Error) {
 // mismatch reports whether If-Match fails for a key at revision r.
 func (c conditions) mismatch(r kv.Revision) bool { return c.ifMatch.given && !c.ifMatch.match(r) }
 
-// proposeIf applies cmd if both c and cmd's own precondition hold at that moment. The state machine
-// can require only one exact revision. So proposeIf requires one that satisfies c, and tries again
-// if the key has moved on to another that does.
+// proposeIf applies cmd if both c and cmd's own precondition hold when it is applied. Otherwise the
+// result is a conflict, with the key's revision.
+//
+// The headers can allow many revisions, but a command can require only one exact revision. So
+// proposeIf picks a revision that satisfies all conditions, and has the command require it. If the
+// key is at another revision, the command fails and reports that revision. If that one satisfies
+// the conditions too, proposeIf tries again with it.
+//
+// An HTTP client does not follow a redirect to another node, so each request is retried at this
+// node instead (redirectsWaited).
 func (s *Server) proposeIf(ctx context.Context, g wire.GroupID, cmd kv.Command, c conditions) (kv.Result, *wire.Error) {
 	if !c.ifMatch.given && !c.ifNoneMatch.given {
 		return s.propose(ctx, g, redirectsWaited, kv.AppendCommand(nil, &cmd))
 	}
-	// exact says that cmd itself requires the key to be at the revision expected.
-	expected, exact := cmd.Require.Revision()
+	// If hasOwn is set, cmd itself requires the key to be at ownRevision.
+	ownRevision, hasOwn := cmd.Require.Revision()
 	satisfied := func(r kv.Revision) bool {
-		return !c.mismatch(r) && !c.ifNoneMatch.match(r) && (!exact || r == expected)
+		return !c.mismatch(r) && !c.ifNoneMatch.match(r) && (!hasOwn || r == ownRevision)
 	}
-	// at is the revision that the key is assumed to have. Guess it first, which saves a read for
-	// the usual conditions: the first revision in If-Match, or else 0 for a key that does
-	// not exist.
+	// at is the revision that the key is assumed to have. Begin with a guess: the first revision in
+	// If-Match, or else 0 for a key that does not exist. For the usual conditions that saves a
+	// read. Read the key only if the guess does not satisfy them.
 	var at kv.Revision
 	if len(c.ifMatch.revisions) > 0 {
 		at = c.ifMatch.revisions[0]
@@ -108,9 +116,9 @@ func (s *Server) proposeIf(ctx context.Context, g wire.GroupID, cmd kv.Command, 
 	return kv.Result{Status: kv.StatusConflict, Revision: at}, nil
 }
 
-// refuseHeaders answers a write whose headers ask for something that is not done here, and reports
-// whether it did. Range and If-Unmodified-Since pass: RFC 9110 says to ignore them for writes and
-// for resources without a date.
+// refuseHeaders refuses a write whose headers ask for something that this server does not support,
+// and reports whether it has refused. Range and If-Unmodified-Since are let through. RFC 9110 says
+// to ignore the first for writes, and the second for resources without a date.
 func (s *Server) refuseHeaders(w http.ResponseWriter, r *http.Request) bool {
 	h := r.Header
 	switch coding := strings.Join(h["Content-Encoding"], ","); {

@@ -125,7 +125,7 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 	for g := range v.Live() {
 		switch possibleVoters := min(v.ReplicationOf(g), eligible); {
 		case g.ID == wire.MetadataGroup:
-			// The replication setting does not apply to group 0.
+			// Group 0 is left out. Its number of voters follows rules of its own.
 		case nodesEver < 2 && (!birth.IsRestored(v) || v.ReplicationOf(g) == 1):
 			// A cluster that never had a second node has lost no redundancy, unless it was restored
 			// from a backup and its settings ask for more voters.

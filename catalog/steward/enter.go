@@ -16,8 +16,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Certify trades a join token for a certificate and writes it to tlsDir. It does nothing if tlsDir
-// has one.
+// Certify trades a join token for the node's certificate, and writes the certificate and its key to
+// tlsDir. It does nothing if tlsDir has a certificate already.
+//
+// A new node joins in two steps. It has no certificate at first, so Certify proves itself to a
+// member with the token's secret, and has a new key signed. Enter then uses the certificate to be
+// admitted. Each step sets j.Ask, the function that sends a request to a member, to use its own
+// credentials.
 func (j *Joiner) Certify(ctx context.Context, tlsDir, token string) error {
 	if _, err := os.Stat(filepath.Join(tlsDir, pki.NodeFile)); !errors.Is(err, fs.ErrNotExist) {
 		return nil // if the certificate is unusable, loading it will report that
@@ -54,9 +59,12 @@ func (j *Joiner) Certify(ctx context.Context, tlsDir, token string) error {
 	return key.WriteDir(tlsDir, t, c.Certificate, c.Authority)
 }
 
-// Enter asks a member to admit the node. It then writes the log of group 0 and, last, the catalog
-// in one transaction, so a crash leaves no half-joined node. Logs of earlier attempts are deleted,
-// because the cluster counts them as lost.
+// Enter asks a member to admit the node. The reply has a copy of the catalog, and a base: the
+// index, term and membership after which the node's log of group 0 begins.
+//
+// Enter writes that log first. It writes the catalog last and in one transaction, so a crash leaves
+// no half-joined node. Any logs of earlier attempts are deleted, because the cluster counts them
+// as lost.
 func (j *Joiner) Enter(
 	ctx context.Context,
 	tls *pki.Source,
@@ -73,8 +81,8 @@ func (j *Joiner) Enter(
 		err = c.Join(start.Identity, start.View)
 	}
 	if err != nil {
-		// Leave the marker file of a directory that is being replaced, so that the next start
-		// joins again.
+		// A directory that is being replaced has a marker file, which makes the next start join
+		// again. Leave it there. Unmark removes it after a success.
 		return start.Identity, err
 	}
 	return start.Identity, birth.Unmark(dir)

@@ -11,14 +11,19 @@ import (
 var errIO = errors.New("input/output error")
 
 // disk is a host's log store: an in-memory store with atomic commits and injected faults. A
-// successful commit is durable. Each commit also goes through the real journal, which must agree
-// with the store after a crash.
+// successful commit is durable.
+//
+// Each commit is also written to the product's journal (package journal), on a simulated file. At a
+// crash that file loses power, and what the journal then recovers must agree with the store. The
+// disk also reports all writes to the simulator's checkers, and failIf fails the run if one of them
+// returns an error.
 type disk struct {
 	*logstoretest.Memory
 	h *host
 	// full makes the disk refuse commits that add entries to a data group, except for the entry
-	// that closes the group. If noReserve is set too, all commits and the catalog's transactions
-	// are refused.
+	// that closes the group. Other commits still succeed, as they do in the product, which keeps a
+	// reserve of space for them. If noReserve is set too, all commits and the catalog's
+	// transactions are refused.
 	full, noReserve bool
 	// failing says that a commit failure was injected into this process.
 	failing bool
@@ -53,8 +58,9 @@ func (d *disk) Commit(batch []wire.LogUpdate) error {
 		}
 	}
 
-	// Check log matching before the write, because a later update in the batch may replace the
-	// entry that an earlier update follows.
+	// Check Raft's log matching: entries with the same index and term must follow the same entry on
+	// all nodes. Do so before the write, because a later update in the batch may replace the entry
+	// that an earlier update follows.
 	for i := range batch {
 		if u := &batch[i]; len(u.Entries) > 0 {
 			d.h.s.failIf("logs", d.h.s.checks.logs.Stored(d.h.id, u.Group, d.termBefore(batch[:i], u), u.Entries))
@@ -88,6 +94,8 @@ func (d *disk) write(batch []wire.LogUpdate) (err error) {
 	case err == nil:
 		d.h.s.failIf("journal", d.journal.commit(batch))
 	case errors.Is(err, errIO):
+		// The injected failure hits the journal too. With the outcome Kept, the batch reaches the
+		// disk although the commit fails.
 		d.journal.interrupt(d.journal.encode(batch), d.outcome == logstoretest.Kept)
 	}
 	return err
@@ -106,6 +114,7 @@ func (d *disk) termBefore(earlier []wire.LogUpdate, u *wire.LogUpdate) wire.Term
 		e := earlier[i].Entries
 		switch {
 		case earlier[i].Group != u.Group:
+			// Skip the update of another group.
 		case len(e) > 0 && e[0].Index <= at && at <= e[len(e)-1].Index:
 			return e[at-e[0].Index].Term
 		case earlier[i].ResetTo != 0 && earlier[i].ResetTo == at:
@@ -128,12 +137,15 @@ func (s *Sim) stored(h *host, batch []wire.LogUpdate) {
 			uint64(u.HardState.Commit),
 			uint64(len(u.Entries)),
 		)
-		// A sabotaged disk has not really synced, so the checkers must not be told that it has.
+		// A test may sabotage a disk so that it only pretends to sync. The checkers must not be
+		// told that such a write is durable, so that they notice when the node relies on it.
 		if h.fakesSyncs() {
 			continue
 		}
 
 		state, found := h.disk.State(u.Group)
+		// A forked host was lost in a disaster, and its history differs from that of the
+		// recovered group.
 		if found && !h.forked(u.Group) {
 			s.failIf("snapshots", s.checks.snapshots.CheckStoredMembership(
 				h.id, u.Group, state.Membership.Index, state.First,

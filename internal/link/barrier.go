@@ -65,7 +65,7 @@ func (f *Forwarder) askBarrier(ctx context.Context) (int64, error) {
 		return reply.Revision, nil
 	case errors.Is(err, ErrNoLink):
 		// The keyspace has no link. Count that as blocked, unless the check below explains
-		// retried.
+		// the failure.
 		err = errBlockedBySwitch
 	case err == nil:
 		err = reply.Blocked

@@ -8,12 +8,16 @@ import (
 	"flotilla/internal/replica/guard"
 )
 
-// liftAborted cleans up after attempts to switch that have failed. Each may have left its fence,
-// the alarm CORRUPT, at the source. liftAborted aborts an attempt that was abandoned, and lifts the
-// alarms of all aborted ones.
+// liftAborted cleans up after attempts to switch that have failed.
 //
-// If it does not find an attempt's alarm, the attempt stays in Link.Unlifted, because a paused
-// leader's request to raise the alarm may still arrive.
+// In a switch, the keyspace takes over from the source that it has followed. Each attempt has an
+// id, under which it raises the alarm CORRUPT at the source. That alarm is the fence, which stops
+// the source's writes. If the attempt is aborted, its alarm must be lifted. The link l, which is
+// part of the keyspace's replicated state, lists such attempts in Unlifted.
+//
+// liftAborted first aborts an attempt that was abandoned in the state Switching. Then it lifts the
+// alarms of all aborted attempts. If it does not find an attempt's alarm, the attempt stays in
+// Unlifted, because a paused leader's request to raise the alarm may still arrive.
 func (r *runner) liftAborted(ctx context.Context, l linkwire.Link) error {
 	if l.State == linkwire.Switching {
 		if _, err := r.change(ctx, linkwire.Change{Step: linkwire.Abort, Attempt: l.Attempt}); err != nil {
@@ -52,9 +56,9 @@ func (r *runner) liftAndRecord(ctx context.Context, aborted uint64) error {
 	return err
 }
 
-// awaitLift lifts the alarm of an attempt whose abort is committed. If this leader cannot reach the
-// source, it hands over meanwhile. So awaitLift also succeeds when the link shows that the next
-// leader has lifted the alarm.
+// awaitLift lifts the alarm of an attempt whose abort is committed. A leader that cannot reach the
+// source hands the leadership over, and the next leader then lifts the alarm. So awaitLift also
+// succeeds when the link shows that the alarm was lifted.
 func (r *runner) awaitLift(ctx context.Context, aborted uint64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -68,6 +72,8 @@ func (r *runner) awaitLift(ctx context.Context, aborted uint64) error {
 			cancel()
 		}
 	}()
+	// The link shows the lift if it still exists, and has the attempt neither as its current one
+	// nor in Unlifted.
 	recorded := r.awaitLink(ctx, func(l linkwire.Link) bool {
 		return l.State != linkwire.None && l.Attempt != aborted && !slices.Contains(l.Unlifted, aborted)
 	})

@@ -13,14 +13,22 @@ import (
 const maxBump = restore.MaxBumpRevision
 
 // promote makes the keyspace writable without its source, which the operator has declared lost.
-// Writes that have not reached the copy are lost with it. watchFence fences the source if it
-// comes back.
+//
+// The keyspace is a copy that has followed the source. A normal switch first fences the source, so
+// that it takes no more writes, and copies the rest. A promotion can do neither, so the writes that
+// have not reached the copy are lost. If the source comes back, watchFence fences it then.
+//
+// promote runs its checks, and stops if one has failed. That is no error: the caller sees it in
+// result.Checks. Otherwise it raises the keyspace's revision and commits the promotion. In the
+// result, Final is the last revision taken from the source, and Revision is the keyspace's own.
 func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchResult, err error) {
 	own := r.checkOwnAlarms(ctx)
-	if own.Verdict == Failed { // only warn: there is no working source to fall back on
+	// only warn of the keyspace's alarms: there is no source to fall back on
+	if own.Verdict == Failed {
 		own.Verdict = Warned
 	}
 
+	// Check that the source is really lost: the keyspace's voters try to reach it.
 	lost, voters := r.checkLost(ctx, o)
 	result.Checks = []Check{
 		r.checkReplicas(ctx).named("replicas"),
@@ -32,6 +40,7 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 	report := r.report()
 	result.Final = report.Revision
 	result.Revision = report.Revision
+	// r.ctx ends when this runner stops. ctx is the operator's request.
 	if r.ctx.Err() != nil {
 		return result, errInterrupted
 	}
@@ -39,9 +48,9 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 	if result.Refusal() != nil || ctx.Err() != nil {
 		return result, ctx.Err()
 	}
-	// The source's clients may have seen revisions that the copy lacks. Raise (bump) the keyspace's
-	// revision above any that the source can have made, which revisions.Fresh derives from
-	// the clock.
+	// The source's clients may have seen revisions that the copy lacks. So raise (bump) the
+	// keyspace's revision above any that the source can have reached. revisions.Fresh derives such
+	// a revision from the clock. The operator may ask for a larger bump.
 	highest := max(report.Revision, report.SourceRevision)
 	bump := max(revisions.Fresh(highest, time.Now())-report.Revision, o.Bump)
 	result.Notes = []string{
@@ -69,6 +78,8 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 	return result, nil
 }
 
+// checkPromotable checks that the copy has data, and warns if the data is doubtful or the
+// keyspace's clients may be writing to yet another place.
 func (r *runner) checkPromotable() Check {
 	switch l := r.link(); l.State {
 	case linkwire.Copying:
@@ -88,6 +99,7 @@ func mayBeMissing(r Report) string {
 	if r.SourceRevision > r.Revision {
 		text += fmt.Sprintf(", and it had reached at least revision %d", r.SourceRevision)
 	}
+	// r.Lag, the age of the copy, is known only once this leader has seen the copy catch up.
 	if !r.Confirmed {
 		return text + "; this leader has never seen the keyspace caught up, so it cannot tell how old that revision is"
 	}

@@ -65,6 +65,7 @@ func (s *Server) newHTTP() *http.Server {
 			Storage string `json:"storage"`
 		}{serverVersion, clusterVersion, clusterVersion})
 	})
+	// A gRPC call can arrive at this server too, and bypasses the paths above.
 	route := func(w http.ResponseWriter, r *http.Request) {
 		if isGRPC(r) {
 			s.serveGRPCOverHTTP(w, r)
@@ -93,6 +94,8 @@ func (s *Server) filterRequests(next http.HandlerFunc) http.HandlerFunc {
 		case fromWebPage(r):
 			refuseRequest(w, r, status.Error(codes.PermissionDenied, "flotilla: web pages may not use etcd's API"))
 		case s.enter():
+			// The server is not closing. enter has counted the request in s.running, for which
+			// Close waits.
 			defer s.running.Done()
 			// OPTIONS gets an empty response with status 200 for any path, as in etcd. It is
 			// HAProxy's default check.
@@ -108,6 +111,7 @@ func (s *Server) filterRequests(next http.HandlerFunc) http.HandlerFunc {
 				}
 			}
 		default:
+			// Close has begun.
 			refuseRequest(w, r, rpctypes.ErrGRPCStopped)
 		}
 	}
@@ -120,12 +124,17 @@ func refuseRequest(w http.ResponseWriter, r *http.Request, err error) {
 		return
 	}
 	w.Header().Set("Content-Type", grpcContentType)
+	// false says that no message was sent, so the status goes into the header and not the trailer.
 	setGRPCStatus(w.Header(), false, err)
 }
 
-// fromWebPage reports whether a web page sent r. Only POST reaches keys, and browsers send an
-// Origin with every POST. No page is served here, so a page of the same origin is one whose name
-// was rebound to this address.
+// fromWebPage reports whether a web page sent r. Such a request is refused, because any page could
+// otherwise reach keys through its visitor's browser.
+//
+// Only POST reaches keys, and browsers send an Origin with every POST. They also send
+// Sec-Fetch-Site, which is "none" only if the user has entered the address. Even a page of the same
+// origin is refused. No page is served here, so that page must come from a host name that was
+// pointed at this address afterwards (DNS rebinding).
 func fromWebPage(r *http.Request) bool {
 	site := r.Header.Get("Sec-Fetch-Site")
 	return r.Header.Get("Origin") != "" || site != "" && site != "none"

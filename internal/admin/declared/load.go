@@ -17,13 +17,15 @@ import (
 // are left alone.
 var extensions = []string{".yaml", ".yml", ".json"}
 
-// loader reads files into one description.
+// loader reads files into one description. A description is the YAML or JSON text in which an
+// operator declares settings and keyspaces for `flotilla apply`. The embedded parser merges the
+// texts. It also collects all mistakes, so that they are reported together.
 type loader struct {
 	*parser
 	stdin io.Reader
 	// bytes counts the text of all files.
 	bytes int
-	// seen has the files and directories that were read, without symbolic links.
+	// seen has the files and directories that were read, by their realPath.
 	seen map[string]bool
 	// subdirectories are those within the directories that were read.
 	subdirectories []string
@@ -42,6 +44,7 @@ func Load(paths []string, stdin io.Reader) (_ File, warnings []string, _ error) 
 		}
 	}
 
+	// Warn of a subdirectory that has a description which no path has led to.
 	for _, dir := range l.subdirectories {
 		files, _, _ := list(dir)
 		if slices.ContainsFunc(files, func(path string) bool { return !l.seen[realPath(path)] }) {
@@ -81,9 +84,11 @@ func (l *loader) refusePath(path string, err error) {
 	l.mistakes = append(l.mistakes, fmt.Sprintf("%s: %v", path, err))
 }
 
-// list returns the descriptions and the subdirectories in dir, by name. It follows symbolic links
-// and skips hidden names, because a mounted ConfigMap has a link for each file, and the files
-// themselves again below "..data".
+// list returns the paths of the descriptions and of the subdirectories in dir, sorted by name.
+//
+// It follows symbolic links and skips hidden names, so that it works on a mounted Kubernetes
+// ConfigMap. Such a directory has a link for each file, and the files themselves in a hidden
+// subdirectory, "..data".
 func list(dir string) (files, subdirectories []string, _ error) {
 	entries, err := os.ReadDir(dir)
 	for _, entry := range entries {
@@ -122,6 +127,7 @@ func (l *loader) readDirectory(dir string) {
 }
 
 func (l *loader) readFile(path string) {
+	// Read no further file once a limit is exceeded, which was reported then, and read none twice.
 	if l.bytes > MaxBytes || l.overLimit() || !l.isNew(path) {
 		return
 	}

@@ -13,14 +13,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A large reply would hold up the small ones behind it on the transport's forward lane, which all
-// calls share. So it is "parked": kept for a short time at the node that made it. The caller gets a
-// ticket in its place, and fetches the reply chunk by chunk.
+// All calls between two nodes share one stream of the transport, the forward lane. A large reply
+// would hold up the small ones behind it. So it is "parked": kept for a short time at the node that
+// made it. The caller gets a ticket in its place, which has a random number and the reply's size.
+// With that number it fetches the reply chunk by chunk, and other replies can pass between
+// the chunks.
 const (
 	// MaxInlineBytes is the size above which a reply is worth parking.
 	MaxInlineBytes = 16 << 10
-	// chunkBytes times chunksPerPeer bounds the bytes of large replies that a small reply may have
-	// to wait behind.
+	// A caller fetches at most chunksPerPeer chunks from one peer at a time. So a small reply waits
+	// behind at most chunkBytes times chunksPerPeer bytes of large ones.
 	chunkBytes    = 256 << 10
 	chunksPerPeer = 4
 	// maxParked bounds the total size of the replies that Park keeps. A single reply may be larger.
@@ -32,11 +34,13 @@ const (
 	fetchTries   = 20
 	fetchBackoff = 50 * time.Millisecond
 
-	// inlineTag begins a reply that was not parked. ticketTag begins a ticket. No msgpack value
-	// begins with ticketTag.
+	// The first byte of a reply is inlineTag if the reply itself follows, and ticketTag if a ticket
+	// follows. No msgpack value begins with ticketTag, so an untagged msgpack reply cannot be taken
+	// for a ticket either.
 	inlineTag = 0xc0
 	ticketTag = 0xc1
-	// chunkService answers [ticket number, offset] with a chunk.
+	// chunkService is the name of the service that returns a chunk. Its request is [ticket number,
+	// offset].
 	chunkService = ""
 )
 
@@ -97,7 +101,7 @@ func (p *parkedReplies) drop(number uint64) {
 	}
 }
 
-// chunk serves chunkService. The last chunk ends the ticket.
+// chunk serves chunkService. The reply is dropped when its last byte is fetched.
 func (p *parkedReplies) chunk(from wire.NodeID, request []byte) ([]byte, error) {
 	number, offset, err := readPair(request)
 	p.mu.Lock()
@@ -115,12 +119,15 @@ func (p *parkedReplies) chunk(from wire.NodeID, request []byte) ([]byte, error) 
 	return rest[:chunkBytes], nil
 }
 
-// IsTicket reports whether a reply is for Fetch.
+// IsTicket reports whether reply is a ticket, which must be passed to Fetch.
 func IsTicket(reply []byte) bool { return len(reply) > 0 && reply[0] == ticketTag }
 
 // Fetch returns the reply that the node at has parked. The request was carried out, so every error
-// is CodeUnknownOutcome. If ctx carries a reservation of a memory budget, the reply's size is taken
-// from it first. If the budget refuses, that refusal is the cause of the error.
+// is CodeUnknownOutcome.
+//
+// ctx may carry a reservation, through which the caller's memory counts against a budget. Fetch
+// then reserves the reply's size before it fetches anything. If the budget refuses, that refusal is
+// the cause of the error.
 func (x *Exchange) Fetch(ctx context.Context, at wire.NodeID, ticket []byte) ([]byte, error) {
 	if !IsTicket(ticket) {
 		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "the reply cannot be read"}
@@ -164,6 +171,7 @@ func (x *Exchange) Fetch(ctx context.Context, at wire.NodeID, ticket []byte) ([]
 }
 
 func (x *Exchange) fetchChunk(ctx context.Context, at wire.NodeID, request []byte) ([]byte, error) {
+	// Wait until fewer than chunksPerPeer chunks are being fetched from this peer.
 	slots := x.budgetOf(at).chunks
 	if slots.Acquire(ctx, 1) != nil {
 		return nil, context.Cause(ctx)

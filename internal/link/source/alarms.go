@@ -24,13 +24,19 @@ func (c *Client) Alarms(ctx context.Context) ([]*pb.AlarmMember, error) {
 	})
 }
 
-// Fence raises the alarm CORRUPT with attempt as its member id, after which the source refuses all
-// writes. The request is not repeated, so after a success no second copy of it can arrive late.
-// After an error the alarm may stand, or be raised later.
+// Fence raises the alarm CORRUPT, after which the source refuses all writes. That is how a keyspace
+// that has followed the source stops it, in order to take over (to switch).
+//
+// An alarm in etcd belongs to a member id. Fence passes attempt there, the id of this attempt to
+// switch, so that each attempt has an alarm of its own.
+//
+// The request is never repeated, so after a success no duplicate can arrive late and raise an alarm
+// that was lifted. After an error the alarm may be raised already, or be raised later.
 func (c *Client) Fence(ctx context.Context, attempt uint64) error {
 	return c.do(ctx, func(s *session) error {
-		// Check the cluster id first. At flotilla, a restore can put another keyspace behind the
-		// same connection, and that one must not be fenced.
+		// Read the revision first, because that also checks the source's cluster id. If the source
+		// is a flotilla cluster, a restore can put another keyspace behind the same connection, and
+		// that keyspace must not be fenced.
 		if _, err := s.revision(ctx); err != nil {
 			return err
 		}
@@ -95,6 +101,8 @@ func (c *Client) RefusesWrites(ctx context.Context, grace time.Duration) (bool, 
 			// This member has carried out the write, so the fence does not hold.
 			return false, nil
 		case KindOf(err) != Corrupt:
+			// The member has not answered, or has failed for another reason than the fence. Keep
+			// the most serious such error.
 			if failure == nil || severity(err) > severity(failure) {
 				failure = err
 			}
@@ -117,13 +125,14 @@ func (c *Client) revokeNothing(ctx context.Context) error {
 	})
 }
 
-// StopsRenewalsField is the field that a keyspace adds to a link's AlarmResponse if its fence also
-// refuses keep-alives.
+// StopsRenewalsField is the number of a protobuf field that etcd does not have. A flotilla keyspace
+// that serves as a source adds it to its AlarmResponse, if its fence also refuses the keep-alives
+// of leases.
 const StopsRenewalsField = 1000
 
-// FenceStopsRenewals reports whether a client that stays at the fenced source loses its locks
-// there. It does not at etcd, nor at a flotilla cluster whose upgrade to version 0.5 is not
-// finalized.
+// FenceStopsRenewals reports whether the fenced source refuses keep-alives, so that a client that
+// stays there loses its leases and locks. etcd does not refuse them. Nor does a flotilla cluster
+// whose upgrade to version 0.5 is not finalized.
 func (c *Client) FenceStopsRenewals(ctx context.Context) (bool, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (bool, error) {
 		if !s.conn.isFlotilla {

@@ -9,10 +9,19 @@ import (
 	"flotilla/internal/util/phrase"
 )
 
-// cause is one reason why some keyspaces are not protected as the standby's declaration says. In a
-// finding, its text follows the names of those keyspaces.
+// cause is one reason why some keyspaces are not protected as the standby's declaration says.
+//
+// A standby is a cluster that keeps copies of the keyspaces of another cluster, its source, so that
+// it can take over if the source is lost. The declaration is the operator's list of what to copy.
+// In the texts below, "here" is the standby and "there" is the source. A copy is a "follower" until
+// it switches, that is, begins to take writes itself. The keyspace that it has replaced is then
+// "fenced", and refuses writes.
+//
+// Status shows each cause as one finding: the names of the keyspaces, then text, and next as the
+// advice. In the advice, {keyspace} stands for a keyspace's name.
 type cause struct {
-	// kind is nil if the keyspace's link has a finding for it already.
+	// kind is the kind of the finding. It is nil if no finding is to be made, because the
+	// keyspace's link to its source reports the problem already.
 	kind *findings.Kind
 	text phrase.Phrase
 	next phrase.Step
@@ -103,8 +112,8 @@ func failed(work string, err error) cause {
 	}
 }
 
-// problems has the keyspaces of each cause, so that a thousand of them make one finding. The zero
-// value is ready.
+// problems collects the keyspaces of each cause, so that a thousand keyspaces with the same cause
+// make one finding. The zero value is ready for use.
 type problems struct {
 	causes []cause
 	names  map[cause][]string
@@ -140,6 +149,8 @@ func (p *problems) findings() (list []protocol.Finding) {
 	return list
 }
 
+// sentences returns each cause as plain text with its advice, if it has any. Unlike findings, it
+// includes the causes without a kind.
 func (p *problems) sentences() (list []string) {
 	for _, c := range p.causes {
 		text, next := p.describe(c)

@@ -27,7 +27,13 @@ var service = peerrpc.NewService(
 	peerrpc.Record[reply](&codec, protocol),
 )
 
-// step is what a request asks of a member. The package comment describes the steps.
+// step is what a request asks of a member. The leader of a group takes all members through these
+// steps, which make one round:
+//  1. stepAsk: can you take part, and has anything changed since your last check?
+//  2. stepBegin: hash your state at the next entry without commands. The leader then appends such
+//     an entry, so that all members hash the same state.
+//  3. stepPoll: have you got your hash? The hash is the member's vote.
+//  4. stepEnd: here are all votes. Each member then judges its own replica.
 type step uint8
 
 const (
@@ -77,29 +83,31 @@ type vote struct {
 	Sum    string `max:"sum"` // SHA-256, in hexadecimal
 }
 
-// serve answers a request from the node from. If the replica here does not know that node as its
-// leader, the request can only cancel the round that the node had begun.
+// serve answers a request from the node from. A node takes part in one round at a time, and
+// c.current is its session in that round, or nil.
 func (c *Checker) serve(ctx context.Context, from wire.NodeID, q request) (reply, error) {
 	var r reply
 	replica, here := c.cfg.Node.Replica(q.Group)
-	s := c.current.Load()
-	inRound := s != nil && s.leader == from && s.group == q.Group && s.round == q.Round
+	current := c.current.Load()
+	inRound := current != nil && current.leader == from && current.group == q.Group && current.round == q.Round
 	switch {
 	case c.off():
 		// This node takes no part in checks. The zero reply has the status unable.
 	case !here || replica.Leader != from:
+		// The sender is not the leader, as far as this node knows. If it has begun the current
+		// round, cancel that round by ending it without votes.
 		if inRound {
-			s.end(nil)
+			current.end(nil)
 		}
 	case q.Step == stepAsk:
 		r.Status = c.statusOf(q.Group)
 	case q.Step == stepBegin:
 		r.Status = c.begin(ctx, from, &q)
-	case !inRound: // a late request
+	case !inRound: // a late request, of a round that is over
 	case q.Step == stepPoll:
-		r = s.poll(ctx, c.cfg.ElectionTimeout)
+		r = current.poll(ctx, c.cfg.ElectionTimeout)
 	case q.Step == stepEnd:
-		s.end(q.Votes)
+		current.end(q.Votes)
 	}
 	return r, nil
 }

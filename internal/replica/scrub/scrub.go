@@ -40,14 +40,16 @@ type Config struct {
 	Interval  time.Duration
 	Log       *logstore.Store
 	Snapshots *snapshotstream.Store
-	// Keyspaces reads the files of keyspaces, and deals with the damage that it counts. It may
-	// be nil.
+	// Keyspaces reads the files of keyspaces, and handles any damage itself. It returns how many
+	// bytes it has read, and how many files were damaged. It calls wait with the size of each read,
+	// which keeps it to the pass's rate. It may be nil.
 	Keyspaces func(wait func(bytes int) error) (bytes int64, damaged int, err error)
-	// Catalog reads the catalog's file, and repairs it. It may be nil.
+	// Catalog reads the catalog's file, and repairs it if it is damaged. wait is as for Keyspaces.
+	// It may be nil.
 	Catalog func(wait func(bytes int) error) (repaired bool, err error)
 	// Busy says that something more urgent waits for the disk.
 	Busy func() bool
-	// Damaged takes a replica out of service whose log has lost something.
+	// Damaged is called for a replica whose log has lost something, and takes it out of service.
 	Damaged func(wire.GroupID, error)
 	// Remake replaces a snapshot that was set aside as damaged, by taking a new one.
 	Remake func(context.Context, wire.GroupID) error
@@ -67,14 +69,15 @@ type Passed struct {
 	Took    time.Duration
 }
 
-// LogDamaged says that the log of a replica has lost something: it is out of service.
+// LogDamaged says that the log of a replica has lost something, and that the replica was taken out
+// of service.
 type LogDamaged struct {
 	Group wire.GroupID
 	Err   error
 }
 
-// LogRenewed reports damage in the active log file, in parts that are also in memory. The store
-// starts a new file.
+// LogRenewed reports damage in the log file that is being written. Nothing is lost, because the
+// damaged parts are also in memory. The store starts a new file.
 type LogRenewed struct{}
 
 // FileMended reports damage on the disk in a file of the log or in the catalog. Memory had the

@@ -22,8 +22,9 @@ import (
 // maxPageBytes bounds a page of a listing, which has 1,000 keys of at most 1 KiB.
 const maxPageBytes = 16 << 20
 
-// transport carries the requests. After a server was not trusted it reads the CAs again, so that a
-// new one needs no restart.
+// transport carries the S3 client's requests. When a server's certificate is not trusted, it reads
+// the trusted CAs again, and replaces its http.Transport. So a CA that the operator adds takes
+// effect without a restart.
 type transport struct {
 	secure  bool
 	current atomic.Pointer[http.Transport]
@@ -35,6 +36,7 @@ func newTransport(secure bool, names *dnscache.Cache) (*transport, error) {
 	return t, t.renew()
 }
 
+// renew replaces the current http.Transport with a new one, which has the CAs as they are now.
 func (t *transport) renew() error {
 	next, err := minio.DefaultTransport(t.secure)
 	if err != nil {
@@ -53,7 +55,7 @@ func (t *transport) renew() error {
 			func(second net.Conn) { _ = second.Close() })
 	}
 	if t.secure {
-		system, _ := x509.SystemCertPool() // it is nil if the system's cannot be read
+		system, _ := x509.SystemCertPool() // nil if the system's CAs cannot be read
 		next.TLSClientConfig.RootCAs, err = trustedCAs(cmp.Or(next.TLSClientConfig.RootCAs, system))
 		if err != nil {
 			return err
@@ -77,8 +79,9 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func untrusted(err error) bool { return errors.As(err, new(*tls.CertificateVerificationError)) }
 
-// proxyFor follows HTTPS_PROXY, HTTP_PROXY and NO_PROXY, but not for a link-local address. A
-// metadata service has one, and the proxy would see its key or fetch that of another machine.
+// proxyFor follows HTTPS_PROXY, HTTP_PROXY and NO_PROXY, but uses no proxy for a link-local
+// address. A cloud's metadata service, which hands out this machine's key for S3, has such an
+// address. A proxy would see the key, or would fetch the key of its own machine instead.
 func proxyFor(r *http.Request) (*url.URL, error) {
 	if host, err := netip.ParseAddr(r.URL.Hostname()); err == nil && host.IsLinkLocalUnicast() {
 		return nil, nil
@@ -86,8 +89,9 @@ func proxyFor(r *http.Request) (*url.URL, error) {
 	return http.ProxyFromEnvironment(r)
 }
 
-// checkingTransport counts the requests that pass it, and checks the pages of listings. The client
-// takes any XML or HTML for an empty last page.
+// checkingTransport counts the requests that pass it, and checks that the answer to a listing is
+// really a page of an S3 listing. The S3 client would take any other XML or HTML, such as a proxy's
+// page, for an empty last page.
 type checkingTransport struct {
 	http.RoundTripper
 	requests *atomic.Int64
@@ -105,6 +109,7 @@ func (c checkingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
+	// Every real page has the element IsTruncated.
 	if !bytes.Contains(page, []byte("IsTruncated>")) {
 		return nil, errors.New("the endpoint's answer is not an S3 listing")
 	}

@@ -27,7 +27,8 @@ import (
 const (
 	// pageKeyspaces bounds the work of one request.
 	pageKeyspaces = 256
-	// pageBytes ends a page early. The largest keyspace still fits the reply after that.
+	// pageBytes is the size after which a page takes no further keyspace. It is half of the limit
+	// of a reply, so that even the largest keyspace fits if it is added last.
 	pageBytes = ops.MaxReplyBytes / 2
 )
 
@@ -35,11 +36,19 @@ const (
 type dryRun struct {
 	admin      *flotilla.Admin
 	now, after *catalog.View
-	// creates and trusts say that a declared keyspace or CA is missing.
+	// creates says that some declared keyspace does not exist yet. trusts says that some declared
+	// CA would change something.
 	creates, trusts bool
 }
 
-// Describe carries out ops.Describe.
+// Describe carries out ops.Describe. The request q has what an operator's file declares: settings
+// of the cluster, and keyspaces with their settings and trusted CAs. The reply has the present
+// state of those things, and says which of the changes would be refused. The client makes its plan
+// from that.
+//
+// The keyspaces come a page at a time, and More in the reply says that some were left out. If q.All
+// is set, the page has the existing keyspaces whose names sort after q.After, instead of the
+// declared ones.
 func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.Description, error) {
 	// Reading the settings brings this node's catalog up to date with group 0.
 	if _, err := host.Admin().Settings(ctx); err != nil {
@@ -79,13 +88,14 @@ func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.
 	if r.trusts {
 		d.FreeTrustBytes = freeTrustBytes(r.now)
 	}
+	// Add the quotas and sizes, which are not in the catalog, by asking the replicas.
 	measure(ctx, host, d.Keyspaces)
 	return d, nil
 }
 
-// keyspacesAfter returns the keyspaces whose names sort after name: a page and one more, so that
-// the caller can tell whether more follow. It leaves out the keyspaces that a restore has set
-// aside, which are deleted automatically.
+// keyspacesAfter returns the keyspaces whose names sort after name. It returns one more than fit on
+// a page, so that the caller can tell whether more follow. It leaves out the keyspaces that a
+// restore has set aside under a temporary name. Those are deleted automatically, at the time Until.
 func keyspacesAfter(v *catalog.View, name string) (page []ops.DeclaredKeyspace) {
 	all := v.Keyspaces()
 	first := sort.Search(len(all), func(i int) bool { return all[i].Name > name })
@@ -107,20 +117,23 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 		g, _ = r.now.FindGroup(id)
 		k.Group, k.Trials = id, tryExisting(r.now, r.after, g, want.Settings)
 		meta, _ := r.now.FindGroup(wire.MetadataGroup)
+		// Say whether a restore has failed to bring back the keyspace's trusted CAs.
 		k.TrustMissing = slices.ContainsFunc(meta.Missing, func(m catalog.Missing) bool {
 			return m.Keyspace == g.Name && m.Name == property.Trust
 		})
 	} else {
 		r.creates = true
-		// Try the settings on a copy, so that g still has the defaults.
+		// Try the settings on a copy of g. g itself must keep the defaults, which are
+		// reported below.
 		k.Trials = tryAll(r.after, new(g), want.Settings)
 		if _, taken := r.now.NameHolder(want.Name); taken {
 			k.NameRefusal = "a keyspace of this name is being imported or restored: apply again when that has ended"
 		} else if warning := r.admin.NameWarning(want.Name); warning != "" {
 			k.Warnings = append(k.Warnings, warning)
 		}
-		// A name that is being restored does not count as deleted. A restore repeats the name's
-		// revocations before its data arrives, and WasDeleted would take those for a deletion.
+		// WasDeleted takes a revocation of the name's certificates as a sign of a deletion. But a
+		// restore records those revocations before its data arrives. So a name that is being
+		// restored (NameRefusal is set) does not count as deleted.
 		k.Deleted = k.NameRefusal == "" && certauth.WasDeleted(r.now, want.Name)
 	}
 
@@ -136,8 +149,11 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 		})
 	}
 
-	// Check each declared CA that would change something: it is not trusted yet, or this keyspace
-	// is to become the home of its clients and is not so far.
+	// Several keyspaces may trust one CA. The CA's "home" is the keyspace that its clients reach if
+	// they name none.
+	//
+	// Check each declared CA that would change something: either it is not trusted yet, or this
+	// keyspace is declared as its home and is not its home so far.
 	for _, declared := range want.Trust {
 		ca, err := x509.ParseCertificate(declared.DER)
 		if err == nil {

@@ -24,6 +24,12 @@ var ErrSharedMachine = errors.New("one state machine was returned for several gr
 const sharedMachineAdvice = "have the constructor return a separate machine for each group, or found the cluster with Config.Groups = 1 in an empty directory"
 
 // machineUsers knows which groups use which object as their machine.
+//
+// A program gives the host a constructor, which is to return a new machine for each group. A common
+// mistake is to return the same machine each time. Groups then call it concurrently, and a snapshot
+// of one group replaces the state of all. To detect that, the host derives a key from each machine,
+// which stands for the memory that holds its state (objectOf). That key is called its object. Two
+// groups with the same object share a machine.
 type machineUsers struct {
 	mu      sync.Mutex
 	objects map[GroupID]any
@@ -31,7 +37,7 @@ type machineUsers struct {
 }
 
 // add records that group id uses object. It returns one of the other groups that use it, and how
-// many others there are.
+// many others there are. other means nothing if there are none.
 func (u *machineUsers) add(id GroupID, object any) (other GroupID, others int) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -63,8 +69,9 @@ func (u *machineUsers) remove(id GroupID) {
 	}
 }
 
-// registerMachine reports whether another group has m already, and logs that unless m is Shared. It
-// refuses nothing, because a program that predates Shared may share a machine on purpose.
+// registerMachine records that group id uses m, and reports whether another group uses m already.
+// If so it logs an error, unless m implements Shared. It refuses nothing, because a program that
+// was written without Shared may share a machine on purpose.
 func (h *Host) registerMachine(id GroupID, m StateMachine) bool {
 	h.machineUsers.remove(id)
 	object := objectOf(reflect.ValueOf(m), maxWrappers)
@@ -85,8 +92,11 @@ func (h *Host) registerMachine(id GroupID, m StateMachine) bool {
 const maxWrappers = 8
 
 // objectOf returns a map key that is equal for two machines if they have their state in the same
-// memory. It returns nil for a machine without state. It looks through up to depth wrappers: an
-// adapter whose only field has a method Apply counts as that field.
+// memory. For a pointer or a map, that is its address. It returns nil for a machine without state.
+//
+// A constructor may wrap the same machine in a new adapter each time. So objectOf looks through up
+// to depth wrappers. A wrapper is a pointer to a struct whose only field has a method Apply, or a
+// struct with one field that is passed by value.
 func objectOf(v reflect.Value, depth int) any {
 	if depth == 0 {
 		return nil
@@ -112,13 +122,15 @@ func objectOf(v reflect.Value, depth int) any {
 		}
 		return v.UnsafePointer()
 	case reflect.Struct:
-		// A struct that is passed by value shares state only through a field that has a key.
+		// A struct that is passed by value is copied for each group. It can share state only
+		// through a field such as a pointer, for which objectOf returns a key. If that is its only
+		// field, the struct is a wrapper.
 		for _, field := range v.Fields() {
 			if key := objectOf(field, depth-1); key != nil && v.NumField() == 1 {
 				return key
 			} else if key != nil && v.CanInterface() && v.Comparable() {
-				// The struct as a whole is the key, because another field, such as the group's id,
-				// may tell two machines apart.
+				// The struct has several fields, and can be a map key. Use it as a whole, because
+				// another field, such as the group's id, may tell two machines apart.
 				return v.Interface()
 			}
 		}

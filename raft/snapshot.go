@@ -19,8 +19,11 @@ var (
 	ErrSnapshotUseless = errors.New("snapshot does not reach the log")
 )
 
-// A follower whose next entry is compacted away is in state progress.Snapshot. The host owns the
-// data and carries it, in one transfer per follower at a time:
+// This file is the leader's side of a snapshot transfer; install.go is the follower's. A follower
+// needs a snapshot if the next entry that it lacks has been compacted out of the leader's log. The
+// leader then tracks it in the state progress.Snapshot. The core never sees a snapshot's data. The
+// host, which is the code that drives the core, sends the data, in one transfer per follower at
+// a time:
 //
 //	Ready.NeedSnapshot  names the follower; the host picks or makes a snapshot
 //	SendSnapshot        returns the message that precedes the data; the receiver gives it to
@@ -28,10 +31,13 @@ var (
 //	ReportSnapshot      tells the core of progress, completion or failure
 //	AwaitsSnapshot      tells the host whether to go on
 //
-// Only the follower ends the state, by an acknowledgement or by the commit index in a heartbeat
-// reply. So a lost, late or wrong report costs time but no data. Probing after SnapshotSent would
-// not help: a follower that is still installing would refuse the probe and be sent the same
-// snapshot again.
+// For each follower f, f.Sending is the index of the snapshot on its way, or 0 if there is no
+// transfer. f.Silent counts the ticks since the host last reported on that transfer.
+//
+// The host's reports never end the state progress.Snapshot. Only the follower does, by an
+// acknowledgement or by the commit index in a heartbeat reply. So a lost, late or wrong report
+// costs time but no data. The leader does not try an append after SnapshotSent either: a follower
+// that is still installing would refuse it, and be sent the same snapshot again.
 
 // SnapshotNeed is a follower that needs a snapshot, in Ready.NeedSnapshot.
 type SnapshotNeed struct {
@@ -53,7 +59,8 @@ const (
 	// acknowledge it.
 	SnapshotSent
 	// SnapshotFailed says that the transfer has ended and will not be continued. The follower is
-	// listed in Ready.NeedSnapshot again within an election timeout, unless it is silent.
+	// listed in Ready.NeedSnapshot again within an election timeout, unless it has stopped
+	// responding.
 	SnapshotFailed
 )
 
@@ -73,7 +80,7 @@ func (c *Core) SendSnapshot(n wire.NodeID, s wire.Snapshot) (wire.Message, error
 	m.From = c.self
 	m.Term = c.term
 	m.Index, m.LogTerm = s.Index, s.Term
-	m.Context = c.lead.follower(n).Life() // the follower's incarnation
+	m.Context = c.lead.follower(n).Life() // how often the node was removed in this term
 	return m, nil
 }
 
@@ -117,10 +124,13 @@ func (c *Core) AwaitsSnapshot(n wire.NodeID, term wire.Term) bool {
 		return false
 	}
 	f := c.lead.follower(n)
+	// The follower must still need a snapshot. If no transfer is in progress, it must also have
+	// been heard from within an election timeout.
 	return f != nil && f.State() == progress.Snapshot && (f.Sending() != 0 || !c.isInactive(f))
 }
 
-// needSnapshot lists n in the next Ready.NeedSnapshot.
+// needSnapshot lists n in the next Ready.NeedSnapshot. It also gives up a transfer of the
+// leadership to n, which is too far behind to lead.
 func (c *Core) needSnapshot(n wire.NodeID) {
 	c.abortTransferTo(n)
 	need := SnapshotNeed{Node: n, Term: c.term, Index: c.log.first() - 1}
@@ -145,8 +155,8 @@ func (c *Core) repeatSnapshotNeeds() {
 }
 
 // isSendingSnapshot reports whether a transfer to f is in progress. After snapshotTimeout election
-// timeouts without a report it is false, so that a new transfer may start. The old transfer is
-// still awaited until a new one replaces it, because the follower may just be slow.
+// timeouts without a report it is false, so that a new transfer may start. AwaitsSnapshot stays
+// true for the old transfer even then, because the follower may just be slow.
 func (c *Core) isSendingSnapshot(f *progress.Follower) bool {
 	return f.Sending() != 0 && f.Silent() < snapshotTimeout*c.cfg.ElectionTicks
 }

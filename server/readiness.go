@@ -15,12 +15,17 @@ import (
 // replicasCheck is the name of the check that the replicas on this node are in service.
 const replicasCheck = "replicas"
 
-// healthOf turns a node's condition into the checks of /livez and /readyz. replicas may omit the
-// sleeping ones.
+// healthOf turns a node's condition into the checks of /livez and /readyz. h is the host's summary
+// of that condition. replicas has the status of the node's replicas, and may omit the sleeping
+// ones, which totals counts.
 //
-// A group fails a check only if it is waiting for its replica on this node, and waiting helps. Any
-// other problem of a group only goes into a note. As a failure it could turn all nodes unready at
-// once, and so take them away from the other tenants. /readyz?whole does fail for such problems.
+// A check that has an Err fails, and makes the node unready. A Note is only shown. An unready node
+// gets no clients, and holds up a rolling restart.
+//
+// So a group's problem fails a check only if the group is waiting for its replica on this node, and
+// waiting helps, as when that replica is catching up. Any other problem of a group only goes into a
+// note. Such a problem may show at all nodes at once, and as a failure it would take them all away
+// from the other tenants. /readyz?whole does fail for such problems.
 func healthOf(
 	h flotilla.Health,
 	replicas []flotilla.GroupStatus,
@@ -29,8 +34,9 @@ func healthOf(
 	isKeyspace func(wire.GroupID) bool,
 ) Health {
 	leaders := leadersKnown(replicas, totals.Asleep)
-	// A node that knows no leader of its own groups is still useful unless it is isolated, because
-	// it can forward to the leaders of other groups. Turn the failure into a note.
+	// A node that knows no leader of its own groups is still useful, because it can forward to the
+	// leaders of other groups. So turn the failure into a note, unless the node reaches no leader
+	// at all (Isolated).
 	if leaders.Err != nil && !h.Isolated {
 		leaders.Note, leaders.Err = leaders.Err.Error(), nil
 	}
@@ -42,8 +48,8 @@ func healthOf(
 	if len(h.Behind) > 0 {
 		replicasResult.Err = fmt.Errorf("this node is behind in %s: keep the other nodes running", groupNames(h.Behind))
 	}
-	// Frozen means that group 0 has no leader. Rebuilding cannot finish then, so waiting does
-	// not help.
+	// Rebuilding are the groups whose replica here must catch up before it votes. Frozen means that
+	// group 0 has no leader. Rebuilding cannot finish then, so waiting does not help.
 	if len(h.Rebuilding) > 0 && h.Frozen {
 		replicasResult.Note = "until group 0 has a leader, this node cannot vote in " + groupNames(h.Rebuilding)
 	} else if len(h.Rebuilding) > 0 {
@@ -64,7 +70,8 @@ func healthOf(
 }
 
 // inService returns the check that lists the replicas which are out of service. The node forwards
-// their requests, so only the replica of group 0 fails the check.
+// their requests to other nodes, so they only go into the note. The exception is the replica of
+// group 0, without which the node learns of no change in the cluster.
 func inService(replicas []flotilla.GroupStatus) Check {
 	c := Check{Name: replicasCheck}
 	var out []wire.GroupID
@@ -87,8 +94,8 @@ func inService(replicas []flotilla.GroupStatus) Check {
 // deleted.
 func outOfService(err error) bool { return err != nil && !errors.Is(err, multiraft.ErrGroupClosed) }
 
-// certificateValid is the check that peers and clients can still connect. It carries a note once
-// the end is near.
+// certificateValid is the check that the node's certificates have not expired, so that peers and
+// clients can still connect. It carries a note once the expiry is near.
 func certificateValid(expiry pki.Expiry) Check {
 	c, now := Check{Name: "certificate"}, time.Now()
 	switch warning := expiry.Warning(now); {
@@ -100,9 +107,10 @@ func certificateValid(expiry pki.Expiry) Check {
 	return c
 }
 
-// leadersKnown checks that this node knows the leader of at least one of its groups. An isolated
-// node fails, because a leader without a majority steps down within an election timeout. An
-// election in one group does not fail a node that serves others.
+// leadersKnown checks that this node knows the leader of at least one of its groups. So an election
+// in one group does not fail a node that serves others. A node that is cut off fails even if it was
+// leading, because a leader without a majority steps down within an election timeout. asleep is the
+// number of sleeping replicas.
 func leadersKnown(replicas []flotilla.GroupStatus, asleep int) Check {
 	c := Check{Name: "leaders"}
 	var unknown []wire.GroupID
@@ -127,9 +135,10 @@ func leadersKnown(replicas []flotilla.GroupStatus, asleep int) Check {
 	return c
 }
 
-// ledProgress checks that every group led here accepts commands and applies its log. Contact with
-// the majority needs no check, because a leader without it steps down. A stuck keyspace does not
-// fail the check, and only goes into the note.
+// ledProgress checks that every group led here accepts commands and applies its log. led is the
+// number of those groups, and g.Stuck says why one makes no progress. Contact with the majority
+// needs no check, because a leader without it steps down. A stuck keyspace is one tenant's problem,
+// so it only goes into the note.
 func ledProgress(replicas []flotilla.GroupStatus, led int, isKeyspace func(wire.GroupID) bool) Check {
 	c := Check{Name: "progress"}
 	var stuck, keyspaces []wire.GroupID

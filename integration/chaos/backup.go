@@ -25,6 +25,7 @@ import (
 )
 
 const (
+	// recordedName is the keyspace whose states are recorded and restored (see recording).
 	recordedName = "recorded"
 	// checkpointMargin is how long the state must stay unchanged before and after a recorded time.
 	// It exceeds the precision of a restore by time.
@@ -32,7 +33,7 @@ const (
 	// restoreBackoff is the wait before a restore is tried again. It is long because each try
 	// starts a process that reads the bucket.
 	restoreBackoff = 2 * time.Second
-	// minRestores is the least number of restores with which a stretch of the recording is judged.
+	// minRestores is the least number of restores in one call of checkRestores.
 	minRestores = 10
 	// restoresAtOnce is how many restores run in parallel. That saves time, because a restore
 	// mostly waits.
@@ -57,13 +58,23 @@ type checkpoint struct {
 func (p checkpoint) byRevision() string { return "--revision=" + strconv.FormatInt(p.revision, 10) }
 func (p checkpoint) byTime() string     { return "--at=" + p.time.Format(time.RFC3339Nano) }
 
-// recording is the reference against which the backup is judged. One writer changes the keyspace
-// recordedName throughout the run, and notes a checkpoint after each change. The judge restores the
-// keyspace to the time or revision of a checkpoint, and compares the result with that checkpoint.
+// recording is the reference against which the continuous backup is judged. The backup must be able
+// to restore a keyspace as it was at any time or revision, whatever faults the run injects. That is
+// tested as follows:
+//
+//  1. One writer changes the keyspace recordedName throughout the run. After each change it notes a
+//     checkpoint: the time, the revision and a hash of the state.
+//  2. checkRestores waits until the backup has received (shipped) these changes.
+//  3. It restores the keyspace, under a new name, to the times or revisions of random checkpoints,
+//     and compares each copy with its checkpoint.
+//
+// A judge is a named check of the run, such as judgeBackup. A parameter called by names the judge
+// that rejects the run if a step fails. r.eventually repeats a step until it succeeds or the
+// cluster's time for healing is over.
 type recording struct {
 	started bool
 	// completeFrom is the time from which the backup must be able to restore every checkpoint. It
-	// is zero until the bucket loses objects.
+	// is zero, which means from the start, until a fault makes the bucket lose objects.
 	completeFrom time.Time
 	// restores counts the restores that checkRestores has judged.
 	restores int
@@ -105,8 +116,9 @@ func (r *run) startRecording(ctx context.Context) error {
 
 	r.recording.started = true
 	r.background.Go(func() {
-		// n counts the changes. turn selects the member to ask, and moves on after an error. The
-		// writer pauses while the churn writer does, so that the groups can sleep.
+		// n counts the changes. turn selects the node to ask, and moves on after an error. The run
+		// has quiet periods (r.churn.quiet) in which the groups are to fall asleep, and this writer
+		// pauses in them too.
 		for turn, n := 0, 0; testbed.Sleep(ctx, checkpointMargin); n++ {
 			write := func(ctx context.Context, conn *grpc.ClientConn) error {
 				return r.recording.write(ctx, conn, n)
@@ -125,8 +137,8 @@ func (r *run) startRecording(ctx context.Context) error {
 func (rec *recording) write(ctx context.Context, conn *grpc.ClientConn, n int) (err error) {
 	var put *pb.PutResponse
 	// The changes cycle over 17 keys. Of every five, the first grants a lease that outlasts the
-	// run, the second puts a key with that lease, the third deletes a key or now and then adds a
-	// user, and the last two are plain puts.
+	// run, with the id n+1. The second puts a key with that lease, whose id is n by then. The third
+	// deletes a key or now and then adds a user, and the last two are plain puts.
 	switch key := fmt.Appendf(nil, "key-%d", n%17); n % 5 {
 	case 0:
 		_, err = pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: int64(n + 1), TTL: 1_000_000})
@@ -203,14 +215,15 @@ func readCheckpoint(ctx context.Context, conn *grpc.ClientConn) (checkpoint, err
 	return p, nil
 }
 
-// takeBucketAway moves the backup's directory for a while, as if it were not mounted.
+// takeBucketAway makes the backup's directory refuse writes for a while, as if it were not mounted.
 func (r *run) takeBucketAway(ctx context.Context, fault *activeFault) error {
 	fault.noEffect = !r.recording.started
 	if fault.noEffect {
 		return nil
 	}
-	// Only the folder for new objects is moved. If the others were, the nodes would recreate them,
-	// which they could not do below a real mount point.
+	// Only the folder in which new objects are written is moved, which makes every write fail. If
+	// the whole directory were moved, the nodes would create it again, which they could not do if a
+	// real mount were missing.
 	folder := filepath.Join(r.bucketPath(), ".partial")
 	if err := os.Rename(folder, folder+"-away"); err != nil {
 		return err
@@ -324,8 +337,8 @@ func (r *run) clocksAreTrue() bool {
 	return !r.has(schedule.ClockJump) && !r.has(schedule.ClockDrift)
 }
 
-// checkLatest restores the latest states of a small keyspace that never changes, and of the
-// large one.
+// checkLatest restores and checks the latest states of two other keyspaces: originName, which is
+// small and never changes, and bulkName, which is large.
 func (r *run) checkLatest(ctx context.Context, by judge.Name) error {
 	name, err := r.restore(ctx, by, originName)
 	if err != nil {

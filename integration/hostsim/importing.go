@@ -16,7 +16,10 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// importCall imitates one call of Admin.ImportGroup, with random delays between its steps:
+// importCall imitates one call of Admin.ImportGroup in the simulation. Such a call makes a new
+// group from an export, which is the state of a group of another cluster. The export is first
+// staged, which means written to the node's disk. Then come these steps, with random delays
+// between them:
 //
 //  1. reserve has group 0 reserve a group id (BeginImport).
 //  2. assignSnapshot makes the staged export a snapshot of that group.
@@ -24,8 +27,12 @@ import (
 //  4. awaitLeadership waits until the replica commits.
 //  5. announce tells group 0 that the group exists (EndImport).
 //
-// The call dies with its process. The next process does not know the token, so its steward cancels
-// the import.
+// A token identifies the import in group 0. The node's steward knows the tokens of the imports that
+// are running (h.steward.imports), and cancels any other import of its node. The call dies with its
+// process, and the next process does not know the token, so that import is cancelled.
+//
+// s.checks.imports is the checker that is told of each outcome, and failIf ends the run if it
+// objects. The second argument of chance is a probability in thousandths.
 type importCall struct {
 	s           *Sim
 	h           *host
@@ -33,9 +40,11 @@ type importCall struct {
 	token       uint64 // its position in Sim.imports, from 1
 	export      *export
 	staged      *snapshotstream.Staged
-	answered    func()
-	id          wire.GroupID // the group's id, or 0 until this process knows it
-	at          wire.Snapshot
+	// answered tells the checker that the caller has got its answer.
+	answered func()
+	id       wire.GroupID // the group's id, or 0 until this process knows it
+	// at is the snapshot at which the new group's log begins.
+	at wire.Snapshot
 	// over is set once the caller has an answer or has left.
 	over bool
 	// announced is set once EndImport was proposed. It may be applied even after a restart.
@@ -46,7 +55,7 @@ type importCall struct {
 	reservedID wire.GroupID
 }
 
-// importGroup hands an export to some node.
+// importGroup begins an import at a random node, unless the run has had as many as its plan allows.
 func (s *Sim) importGroup() {
 	h := s.randomReadyMember()
 	if h == nil || len(s.imports) == s.plan.Imported {
@@ -101,7 +110,8 @@ func (im *importCall) after(d time.Duration, do func()) {
 	})
 }
 
-// next schedules a step. Sometimes the caller leaves instead.
+// next schedules a step after a random delay. Sometimes the caller gives up instead, as if its
+// deadline had passed.
 func (im *importCall) next(step func()) {
 	s := im.s
 	if chance(s.rng, s.rate(s.plan.Leave)) {
@@ -229,7 +239,9 @@ func (im *importCall) awaitLeadership() {
 	im.retry(attempt, im.onSuccess(im.announce))
 }
 
-// proposeEarly proposes a command before the import has finished. It must not be acknowledged yet.
+// proposeEarly proposes a command to the new group before the import has finished. The checker
+// fails the run if the command is acknowledged while group 0 does not yet count the import as
+// a group.
 func (im *importCall) proposeEarly() {
 	s, h, g := im.s, im.h, im.id
 	command := kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})
@@ -246,8 +258,10 @@ func (im *importCall) proposeEarly() {
 
 func (im *importCall) announce() {
 	s, h := im.s, im.h
-	// Give up if the new group could not survive the planned loss: either h holds its only replica,
-	// or the node that is removed by force may become the second of its two voters.
+	// The simulation may be in the middle of losing a node on purpose (s.loss), and a new group
+	// might not survive that. So give up in two cases. Either h is the node that is lost, and holds
+	// the group's only replica. Or a node is removed by force, and may become the second of the
+	// group's two voters.
 	if s.loss.victim == h || s.loss.forced {
 		im.answer(errDeadline)
 		return

@@ -13,11 +13,14 @@ import (
 	"flotilla/internal/sys/fileutil"
 )
 
-// This file reads certificates that were not issued here, and so carry no flotilla name.
+// This file reads foreign certificates: those that another tool or another cluster has issued, such
+// as a tenant's CA. Unlike this cluster's own certificates, they need not name a flotilla node or
+// role. A failed check is an *Error, whose Fault says what is wrong and whose field next has advice
+// for the user.
 
-// ParseAuthorities returns the CAs in a file of PEM or DER. A file may also hold keys, and
-// certificates that cannot sign or have expired. Those are left out, and skipped says why for each
-// certificate. It is an error if none is left, or if a block is damaged.
+// ParseAuthorities returns the CAs in a file of PEM or DER. The file may also hold keys, and
+// certificates that cannot sign or have expired. Those are left out, and skipped has the reason for
+// each such certificate. It is an error if no CA is left, or if a PEM block is damaged.
 func ParseAuthorities(file []byte) (cas []*x509.Certificate, skipped []error, err error) {
 	if len(file) > maxFile {
 		return nil, nil, fmt.Errorf("the file is larger than %d bytes", maxFile)
@@ -52,8 +55,9 @@ func ParseAuthorities(file []byte) (cas []*x509.Certificate, skipped []error, er
 func CheckAuthority(c *x509.Certificate) error {
 	switch e, failed := errors.AsType[*Error](checkCA(c, "")); {
 	case c.Version < 3 && !bytes.Equal(c.RawSubject, c.RawIssuer):
-		// Before version 3, a certificate cannot be marked as a CA, so only a self-signed one
-		// counts as such. openssl makes certificates of this kind for clients.
+		// Refuse c, with the error below. Before version 3 of X.509, a certificate cannot be marked
+		// as a CA, so checkCA accepts them all. Only a self-signed one should count, because
+		// openssl also makes client certificates of those versions.
 	case !failed || e.Fault == FaultNotYetValid:
 		return nil
 	case e.Fault == FaultExpired:
@@ -62,9 +66,12 @@ func CheckAuthority(c *x509.Certificate) error {
 	return fmt.Errorf("the certificate of %q is not a CA certificate: use that of its issuer, %q", c.Subject, c.Issuer)
 }
 
-// VerifyClient checks that a client's chain leads to ca, which is a CA of another cluster. Unlike
-// package x509, it accepts the key usage of a restricted certificate. The caller must check the
-// name and enforce the rights that RightsOf returns.
+// VerifyClient checks that a client's chain leads to ca, which is a CA of another cluster.
+//
+// A flotilla certificate with restricted rights has a private key usage in place of clientAuth, so
+// that programs which do not know about the rights refuse it. Unlike package x509, VerifyClient
+// accepts that usage. So the caller must check the name, and enforce the rights that RightsOf
+// returns.
 func VerifyClient(chain []*x509.Certificate, ca *x509.Certificate) error {
 	other := Credentials{pool: x509.NewCertPool()}
 	other.pool.AddCert(ca)
@@ -115,8 +122,9 @@ func LoadClientCertificate(certFile, keyFile string) (*tls.Certificate, error) {
 	return cert, withForeignAdvice(err, "client")
 }
 
-// withForeignAdvice replaces the usual next step, which is `flotilla cert`, for files that another
-// tool has made.
+// withForeignAdvice replaces the advice in err. The usual advice is to run `flotilla cert`, which
+// does not help with files that another tool has made. The advice for an unreadable file, for a
+// key's file mode and for a certificate that is not valid yet fits any file, and stays.
 func withForeignAdvice(err error, side string) error {
 	e, ok := errors.AsType[*Error](err)
 	if ok && !slices.Contains([]Fault{FaultUnreadable, FaultKeyMode, FaultNotYetValid}, e.Fault) {
@@ -143,7 +151,8 @@ func readKeyPair(certFile, keyFile, side string, usage x509.ExtKeyUsage) (*tls.C
 		return nil, withDamage(&Error{Fault: FaultKeyMismatch, Path: keyFile}, certFile)
 	}
 
-	// Some tools write the root first, but TLS wants the holder's certificate first.
+	// chain[i] is the certificate of the key. Some tools write the root first, but TLS wants this
+	// certificate first, so reverse the chain up to it.
 	slices.Reverse(chain[:i+1])
 	leaf := chain[0]
 	if err := checkTime(leaf, certFile); err != nil {
@@ -154,6 +163,7 @@ func readKeyPair(certFile, keyFile, side string, usage x509.ExtKeyUsage) (*tls.C
 	// A client certificate with restricted rights has restrictedUsage in place of clientAuth.
 	restricted := usage == x509.ExtKeyUsageClientAuth &&
 		slices.ContainsFunc(leaf.UnknownExtKeyUsage, restrictedUsage.Equal)
+		// A certificate that lists no extended key usage may be used for anything.
 	limitsUsage := len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) > 0
 	if limitsUsage && !restricted && !slices.ContainsFunc(leaf.ExtKeyUsage, serves) {
 		return nil, &Error{

@@ -7,10 +7,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The log is a series of files, the segments. Draining copies the live entries of the oldest
-// segment into the next commits, so that its file can be removed. An entry is live until it is
-// compacted, superseded or dropped with its group. Files are removed oldest first, so without
-// draining one idle group would keep every later file.
+// The log is a series of files, the segments, which all groups share. Each commit appends one blob
+// to the newest segment, with a record for each group's update. An entry is live until it is
+// compacted, superseded or dropped with its group.
+//
+// Files are removed oldest first, and only when they have no live entry. So the few old entries of
+// one idle group would keep that file and every later one. Draining prevents this:
+//
+//   1. chooseDrain decides whether the oldest segment is worth draining.
+//   2. Each later commit carries, beside its own updates, copies of some of that segment's live
+//      entries (appendDrained). The copies are called moved entries.
+//   3. Once nothing in the segment is live, its file can be removed.
 //
 // The index knows the live entries as spans. A span is a run of one group's entries that lie
 // together in one segment.
@@ -21,9 +28,14 @@ type drainState struct {
 	groups  []wire.GroupID // those that may have entries in that segment, ascending
 }
 
-// chooseDrain starts draining the oldest segment if Reclaim asks for that, if the segment is nearly
-// empty, or if the log holds more than twice its live data plus three files. This bounds the space
-// used, and copies about one byte per byte freed.
+// chooseDrain starts draining the oldest segment, unless that is the one being written. There are
+// three reasons to drain:
+//   - Reclaim has asked for space (reclaiming).
+//   - The segment is nearly empty, so draining it is cheap.
+//   - The log holds more than twice its live data plus three full files (RotateBytes each).
+//
+// The last rule bounds the space used. Since half of such a log is dead, it copies about one byte
+// per byte freed.
 func (s *Store) chooseDrain() {
 	w := &s.writer
 	w.drain = nil
@@ -44,8 +56,9 @@ func (s *Store) chooseDrain() {
 	s.opts.Events(Draining{Generation: oldest.num, LiveBytes: inOldest})
 }
 
-// measureUsage returns the bytes of live entries in the log and in its oldest segment, the bytes of
-// all blobs, and the groups that have entries in the oldest segment.
+// measureUsage returns the bytes of the live entries in the whole log and in its oldest segment,
+// the bytes of the whole log including dead entries, and the groups that have live entries in the
+// oldest segment.
 func (s *Store) measureUsage() (live, inOldest, total int64, groups []wire.GroupID) {
 	w := &s.writer
 	for id, g := range s.mu.groups {
@@ -84,8 +97,9 @@ func (s *Store) appendDrained(recs []record) []record {
 			var err error
 			recs, err = s.moveGroup(recs, g, drain.segment, &budget)
 			if err != nil {
-				// Keep the file. A scrub or the next start reports the loss, and the next rotation
-				// retries the drain.
+				// The entries cannot be read, so give up the drain and keep the file. A scrub or
+				// the next start reports the loss, and the drain is tried again when the next
+				// segment begins.
 				s.writer.drain = nil
 				return recs
 			}
@@ -94,8 +108,8 @@ func (s *Store) appendDrained(recs []record) []record {
 			break
 		}
 		// Take a group off the list only when it had nothing left to move, which shows in the
-		// untouched budget. Records that were just appended do not count as moved, because this
-		// commit may be refused.
+		// untouched budget. A group whose last entries were just appended to recs stays for one
+		// more commit, because this commit may be refused.
 		if budget == moveBytesPerCommit {
 			drain.groups = drain.groups[1:]
 		}

@@ -11,8 +11,14 @@ import (
 // snapshotSafety checks that a snapshot holds the state and membership of its index, that
 // installing one only moves a replica forward, and that the replica neither applies entries nor
 // campaigns during the install.
+//
+// It is shown each event of a simulation, together with the Model, which records what has happened
+// so far. The state of a simulated machine is the list of data entries that it has applied, and an
+// event carries a checksum of that list (e.Sum). The checker computes the checksum that the state
+// must have at each index from m.Committed, which has a fingerprint (Mark) of every committed
+// entry, and compares the two.
 type snapshotSafety struct {
-	// sums holds the checksum of the machine's state after each index, and memberships holds every
+	// sums[i-1] is the checksum of the machine's state after index i. memberships holds every
 	// membership that took effect, sorted by index.
 	sums        []uint64
 	memberships []wire.Membership
@@ -37,6 +43,7 @@ func (c *snapshotSafety) observe(m *Model, e *Event) error {
 		c.installing[e.Node] = true
 	case EventInstalled:
 		c.installing[e.Node] = false
+		// WasApplied is the replica's applied index from before this install.
 		if applied := m.Replica(e.Node).WasApplied; e.Snapshot.Index <= applied {
 			return fmt.Errorf("%s goes back from %d to snapshot %d", e.Node, applied, e.Snapshot.Index)
 		}
@@ -53,7 +60,8 @@ func (c *snapshotSafety) observe(m *Model, e *Event) error {
 	return nil
 }
 
-// start checks the state that a machine begins with.
+// start checks the state with which a machine begins, at the index e.Index. The first start of the
+// run also gives the initial membership.
 func (c *snapshotSafety) start(m *Model, e *Event) error {
 	if len(c.memberships) == 0 {
 		c.memberships = append(c.memberships, e.Membership)
@@ -92,6 +100,7 @@ func (c *snapshotSafety) checkSnapshot(m *Model, e *Event) error {
 		return fmt.Errorf("%s has snapshot %d with another state", e.Node, s.Index)
 	}
 
+	// Find the membership that was in effect at the snapshot's index.
 	at := len(c.memberships) - 1
 	for at >= 0 && c.memberships[at].Index > s.Index {
 		at--

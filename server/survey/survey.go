@@ -1,10 +1,11 @@
 // Package survey merges the reports of nodes into one view of their cluster, and evaluates its
-// health. The command line, /v1/status and the page only display the result. The package does no
-// I/O and reads no clock.
+// health. A report is the status that one node gives of itself. The command line, /v1/status and
+// the status page only display the result. The package does no I/O and reads no clock.
 //
 // The same reports give the same view, whichever node merges them. The exceptions are the fields
-// that protocol.Status defines as those of the answering node. A report without a verdict comes
-// from an older node; it still has leaders and indexes.
+// that protocol.Status defines as those of the answering node, which is the node that the client
+// has asked. A node of an older version gives a report without a verdict on its health. Such a
+// report still has leaders and indexes.
 package survey
 
 import (
@@ -65,7 +66,7 @@ func Merge(own *protocol.Status, others []*protocol.Status, failures map[wire.No
 	}
 
 	for _, n := range newest.Nodes {
-		if n.State == "removed" { // it may still run, but its votes are refused
+		if n.State == "removed" { // a removed node may still run, but its votes are refused
 			delete(m.up, n.ID)
 		}
 	}
@@ -95,7 +96,8 @@ func (m *merger) addReport(r *protocol.Status) {
 	}
 
 	for _, x := range r.Transfers {
-		// Both ends may report a transfer. List it once, preferably as the receiver sees it.
+		// Both ends may report a transfer of a snapshot. List it once: take the receiver's entry,
+		// and the sender's only if the receiver has none.
 		if x.Direction == "in" || !m.receives(x.Peer, r.Node, x.Group) {
 			m.view.AllTransfers = append(m.view.AllTransfers, protocol.NodeTransfer{Node: r.Node, TransferStatus: x})
 		}
@@ -122,7 +124,7 @@ func (m *merger) receives(node, sender wire.NodeID, g wire.GroupID) bool {
 }
 
 // mergeNode completes n, which is a copy from the report with the newest catalog. What the node
-// says about itself takes precedence.
+// says about itself takes precedence. It counts as up if any reporter reaches it.
 func (m *merger) mergeNode(n *protocol.NodeStatus) {
 	self := nodeIn(m.reports[n.ID], n.ID)
 	n.Report, n.Version = self.Report, cmp.Or(self.Version, n.Version)

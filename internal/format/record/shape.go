@@ -27,9 +27,21 @@ const (
 	kindMembership
 )
 
-// shape describes how one value in a record is encoded. It is derived from the value's Go type and
-// struct tags, and guides the checks of read.go and the rewriting of write.go. Shapes are finite
-// trees, since a record does not contain its own type. That bounds the depth of what is read.
+// shape describes how one value in a record is encoded. A record is a Go struct that is written as
+// a msgpack array, with one element for each field.
+//
+// The msgpack library ("the library") does the encoding, but checks too little. So this file
+// derives a shape from the value's Go type and struct tags. read.go checks incoming bytes against
+// that shape before the library sees them, and write.go uses it to adjust the library's output. The
+// tags are:
+//
+//   - max and cut name a limit in Codec.Limits. A reader refuses a value above the limit. With cut,
+//     a writer also truncates the value to fit.
+//   - binary marks a list of strings that are written as binary, and names the limit on each.
+//   - record:"-" leaves a field out, and record:",optional" allows it to be missing at the end.
+//
+// Shapes are finite trees, since a record does not contain its own type. That bounds the depth of
+// what is read.
 type shape struct {
 	kind kind
 	name string // of the type, for errors
@@ -43,7 +55,9 @@ type shape struct {
 	open     bool     // whether unknown fields may follow
 }
 
-// shapeOf returns the shape of v, and the pointer to hand to the library.
+// shapeOf returns the shape of v, and the pointer to hand to the library. That is v itself, unless
+// v is a boundedList, which wraps a list together with a limit on its length. Shapes are cached
+// by type.
 func (c *Codec) shapeOf(v any) (*shape, any) {
 	if bounded, ok := v.(boundedList); ok {
 		s, list := c.shapeOf(bounded.list)
@@ -71,6 +85,7 @@ func (c *Codec) describe(t reflect.Type, tag reflect.StructTag) *shape {
 		s.limit = c.limit(name)
 		s.cut = tag.Get("cut") != ""
 	} else if t == reflect.TypeFor[[]wire.NodeID]() {
+		// A list of node ids without a limit must be a set, as wire.ReadNodes reads it.
 		s.kind = kindNodeSet
 	}
 	if name := tag.Get("binary"); name != "" {
@@ -80,6 +95,7 @@ func (c *Codec) describe(t reflect.Type, tag reflect.StructTag) *shape {
 	return s
 }
 
+// describeType returns the shape of type t, with the widest limit that the type allows.
 func (c *Codec) describeType(t reflect.Type) *shape {
 	switch t {
 	case reflect.TypeFor[wire.NodeID](), reflect.TypeFor[wire.GroupID](), reflect.TypeFor[wire.Term](),
@@ -139,6 +155,7 @@ func (c *Codec) addFields(s *shape, t reflect.Type) *shape {
 	return s
 }
 
+// limit returns the limit that a tag names. The names "number" and "any" are predefined.
 func (c *Codec) limit(name string) uint64 {
 	switch limit, known := c.Limits[name]; {
 	case known:

@@ -7,8 +7,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// snapshot lets both halves of p, our core and the reference, store the same snapshot, provided
-// that they have applied the same entries.
+// This program compares our Raft core with etcd's, which is called the reference. Each simulated
+// node is a pair of two halves, or sides: ours and theirs. Both get the same inputs, and their
+// outputs are compared after each step. p.before and p.now are our half's state before and after
+// the present step. This file has the actions that take snapshots, compact logs, and report what
+// became of a snapshot that was sent.
+
+// snapshot lets both halves of p store the same snapshot, provided that they have applied the same
+// entries, and more than the last snapshot has.
 func (w *simulation) snapshot(p *pair) {
 	w.equalizeApplied(p)
 	if !p.alive || p.ours.applied != p.theirs.applied || p.ours.applied <= p.ours.snap.Index {
@@ -23,8 +29,9 @@ func (w *simulation) snapshot(p *pair) {
 	w.tracef("%5d %d stores snapshot %d\n", w.steps, p.id, s.Index)
 }
 
-// compact discards part of p's log below its snapshot. Our core chooses how much, and the
-// reference's storage follows.
+// compact discards part of p's log below its snapshot, and three times in four takes a new snapshot
+// first. Our core decides how much is really discarded, and the reference's storage is then
+// compacted to the same index.
 func (w *simulation) compact(p *pair) {
 	w.sync(p, all)
 	if !p.alive || w.failure != nil {
@@ -45,7 +52,8 @@ func (w *simulation) compact(p *pair) {
 	w.act(p, &stimulus{kind: doCompact}, func() { p.ours.core.Compact(to, to-1) })
 }
 
-// lag cuts p off while the others continue and compact the entries that it lacks.
+// lag makes p need a snapshot. The leader gets some proposals, up to 40 messages are delivered
+// while those to p are lost, and the leader then compacts the entries that p lacks.
 func (w *simulation) lag(p *pair) {
 	leader := w.leader()
 	if leader == nil || leader == p {
@@ -68,8 +76,8 @@ func (w *simulation) reportSnapshotLost(m *message) {
 	}
 }
 
-// reportSnapshotFailed tells one half of p that a snapshot which it sent in this term will not
-// arrive. It has no consequences in this step.
+// reportSnapshotFailed tells one half of p that the snapshot m, which it has sent, will not arrive.
+// It does nothing unless p still leads in the term of m. The report causes no output in this step.
 func (w *simulation) reportSnapshotFailed(p *pair, side int, m *message) {
 	if !p.alive || p.now.role != raft.Leader || p.now.term != m.term {
 		return
@@ -91,8 +99,10 @@ func (w *simulation) reportSnapshotSent(m *message) {
 	p.theirs.node.ReportSnapshot(uint64(m.to), etcd.SnapshotFinish)
 }
 
-// isValidSnapshot reports whether a snapshot is committed and has the membership of its index. Its
-// sender must lead, or have led until this step removed it from the voters.
+// isValidSnapshot reports whether m, a snapshot that p sends, is correct:
+//   - p leads in the term of m, or has led until this step removed it from the voters.
+//   - p has applied the snapshot's last entry, and has it in its log with the same term.
+//   - The snapshot is the one that p has stored, with the same membership.
 func (w *simulation) isValidSnapshot(p *pair, m *message) bool {
 	isLeader := leads(&p.now) || leads(&p.before) && !p.now.voting().has(p.id)
 	return isLeader && m.term == p.now.term && m.index <= p.now.applied && termAt(p.ours.log, m.index) == m.logTerm &&

@@ -21,11 +21,21 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// tenant is a keyspace or an etcd under load.
+// tenant is a keyspace or an etcd under load. This file has what a run does to each tenant before
+// and after the load:
+//
+//  1. It checks that the run's prefix (b.Prefix), below which all its keys lie, is empty.
+//  2. It opens the connections.
+//  3. It finds out how much of the quota is free, unless the user has limited the growth
+//     (b.maxGrowth).
+//  4. At the end, it removes the keys below the prefix.
+//
+// A temporary keyspace (b.temporary) is created for the run and deleted afterwards, so it needs
+// only the first two steps.
 type tenant struct {
 	name      string
 	endpoints []*etcdclient.Endpoint
-	// metrics has the members of an etcd whose metrics are read at their client URL.
+	// metrics has an entry for each endpoint of an etcd that serves its metrics at its client URL.
 	metrics map[*etcdclient.Endpoint]*meteredServer
 
 	conns     []*grpc.ClientConn
@@ -34,7 +44,8 @@ type tenant struct {
 	members int
 	// free is the unused part of the quota, in bytes.
 	free int64
-	// before and after are its usage around the run, or nil if that is unknown.
+	// before and after are the space that the tenant uses before and after the run, or nil if that
+	// is unknown.
 	before, after *usage
 	// needsCleanup says that the run may have made something that it must remove.
 	needsCleanup bool
@@ -87,8 +98,9 @@ func (b *loadRun) probe(ctx context.Context, t *tenant, conn *grpc.ClientConn) e
 // next byte.
 func (b *loadRun) prefixEnd() []byte { return []byte(strings.TrimSuffix(b.Prefix, "/") + "0") }
 
-// connect opens the connections of t. Each tenant begins at another endpoint, so that all servers
-// get their share.
+// connect opens the connections of t, going round its endpoints. Each tenant begins at a different
+// endpoint, so that all servers get their share. For an existing tenant, connect also reads its
+// usage and its free quota.
 func (b *loadRun) connect(ctx context.Context, t *tenant) error {
 	first := slices.Index(b.tenants, t)
 	for i := range b.Mix.Connections {
@@ -145,8 +157,8 @@ func (b *loadRun) readFreeQuota(ctx context.Context, t *tenant) error {
 		case st.GetDbSizeQuota() > 0:
 			free = append(free, st.DbSizeQuota-st.DbSize)
 		case m != nil && m.last.quota > 0:
-			// An etcd before 3.6 reports its quota only in its metrics, and may deny a user
-			// the status.
+			// Use the last reading of the metrics. An etcd before 3.6 reports its quota only there,
+			// and may refuse to show its status to this user.
 			free = append(free, int64(m.last.quota-m.last.size))
 		default:
 			return cmdline.Usagef("say how much it may grow, like --max-growth 500MiB")(
@@ -195,8 +207,8 @@ func (b *loadRun) removeSome(ctx context.Context, kv pb.KVClient) (more bool, _ 
 		return false, err
 	}
 
-	// Delete only up to and including the last key of the page. Check its prefix, so that a wrong
-	// answer cannot widen the range.
+	// If more keys follow the page, delete only up to and including its last key. Check that this
+	// key has the run's prefix, so that a wrong answer cannot widen the range.
 	if last := page.Kvs[len(page.Kvs)-1].Key; page.More && bytes.HasPrefix(last, from) {
 		to = append(last, 0)
 	}

@@ -120,9 +120,10 @@ func keyspaceOf(c connect.Connection, id wire.GroupID) string {
 	return ""
 }
 
-// unknownGroup replaces an unknown_group error by a clearer one if the status confirms that the
-// group does not exist. The client retries that refusal until the timeout, because another node
-// might know the group.
+// unknownGroup replaces an unknown_group error by a clearer one if the cluster's status confirms
+// that the group does not exist. The error alone does not prove that, because it may come from a
+// node that has yet to learn of the group. For the same reason the client has retried it until its
+// timeout, so the status is read with a new context.
 func unknownGroup(c connect.Connection, id wire.GroupID, err error) error {
 	if refused, ok := errors.AsType[*client.Error](err); !ok || refused.Code != "unknown_group" {
 		return err
@@ -183,8 +184,9 @@ func groupDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		loss := shell.Loss{Question: fmt.Sprintf("Delete group %d for good?", group), Yes: yes}
-		// Costs surveys the cluster. The data found there is a deletion, and not a cost, so the
-		// callback returns none. A cost remains only if the survey fails.
+		// The prompt lists costs, such as lost redundancy, apart from deletions of data. c.Costs is
+		// used here only to survey the cluster: the callback describes the group's data as a
+		// deletion, and returns no cost. If the survey fails, Costs returns a cost that says so.
 		var state []string
 		loss.Costs = c.Costs(ctx, func(st *client.Status) []string {
 			state = describeState(st, group)

@@ -112,12 +112,14 @@ var readers = map[uint64]func(*wire.Reader, int) Change{
 	kindSetIssuers:     read[SetIssuers],
 }
 
-// Change is one metadata command, a type of this package.
+// Change is one command of group 0, which changes the catalog. Only types of this package
+// implement it.
 type Change interface {
 	// Append appends the command's encoding [version, kind, fields...].
 	Append(dst []byte) []byte
-	// apply changes s, replacing slices rather than writing to them. It is deterministic, and
-	// decides by s and the entry's term alone.
+	// apply carries the command out on s. Earlier views share the slices of s, so apply replaces a
+	// slice rather than writing to it. It is deterministic, and decides by s and the entry's
+	// term alone.
 	apply(s *pendingView, term wire.Term) Result
 }
 
@@ -165,7 +167,8 @@ func ParseChange(b []byte) (Change, error) {
 	if len(b) > wire.MaxEntryData {
 		r.Fail("command", wire.ErrLimit)
 	}
-	// The two kinds for keyspaces must carry a name, and no other kind may.
+	// CreateGroup and BeginImport each have two kinds, one with the name of a keyspace and one
+	// without. The kind must agree with the name.
 	if hasName(change) != (kind == kindCreateKeyspace || kind == kindImportKeyspace) {
 		r.Fail("name of a keyspace", wire.ErrInvalid)
 	}

@@ -90,7 +90,7 @@ type deletions struct {
 	// file each time that they reach spill bytes in memory (largebatch.go).
 	index, spill int64
 
-	// numbers of keys; hashed counts the long ones, whose history is stored under a hash
+	// keys counts the keys, and hashed the long ones, whose history is stored under a hash.
 	keys, hashed int64
 	latest       int64 // bytes of the keys' entries in the index
 	added        int64 // bytes of the keys' new records and history entries

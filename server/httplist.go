@@ -92,7 +92,7 @@ func parseScan(query url.Values) (kv.Scan, *wire.Error) {
 	return scan, nil
 }
 
-// scanAll merges one page of each group that holds keys.
+// scanAll asks each group that holds keys for one page, and merges the pages.
 func (s *Server) scanAll(ctx context.Context, scan kv.Scan, c protocol.Consistency) (*keyMerger, *wire.Error) {
 	groups := make(map[wire.GroupID]bool)
 	for shard := range wire.Shard(wire.Shards) {
@@ -100,8 +100,9 @@ func (s *Server) scanAll(ctx context.Context, scan kv.Scan, c protocol.Consisten
 	}
 
 	m := &keyMerger{limit: scan.Limit, keys: []listedKey{}}
-	// Keys are spread by hash, so ask each group for about twice its share of the page. If a group
-	// holds more, the page ends early.
+	// Keys are spread over the groups by hash, so each group has about an equal share of the merged
+	// page. Ask each for twice that share, and a few more. If a group has more than that, the
+	// merged page ends early, and the next page continues from there.
 	scan.Limit = min(scan.Limit, 2*scan.Limit/len(groups)+8)
 	query := kv.AppendScan(nil, scan)
 	asking, ctx := errgroup.WithContext(ctx)
@@ -119,12 +120,17 @@ func (s *Server) scanAll(ctx context.Context, scan kv.Scan, c protocol.Consisten
 	return m, queryError(0, asking.Wait())
 }
 
-// keyMerger keeps the smallest keys of several groups' pages, without gaps.
+// keyMerger merges the pages of several groups into one page of the smallest keys.
+//
+// The merged page must have no gaps. Suppose that one group returns a and c and has more, and
+// another returns b and f. The first group may also have d, so the merged page is only a, b and c,
+// and the next page begins after c.
 type keyMerger struct {
 	mu    sync.Mutex
 	limit int
 	keys  []listedKey
-	// last is the key up to which keys is complete, or "" if no key is missing.
+	// last is the key up to which keys is known to be complete, and after which the next page
+	// begins. It is "" as long as no key has been left out.
 	last string
 }
 
@@ -149,7 +155,7 @@ func (m *keyMerger) add(page kv.Page) {
 		}
 	}
 
-	// Cut the keys at the limits of a page, or where a group's page has ended.
+	// Cut the keys at the limits on their number and bytes, or after m.last.
 	slices.SortFunc(m.keys, func(a, b listedKey) int { return strings.Compare(a.raw, b.raw) })
 	size := 0
 	for i, k := range m.keys {

@@ -8,8 +8,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Task is a list of actions that are performed in order, until one fails or group 0 refuses a
-// command.
+// Task is one piece of the steward's work, such as creating a replica or changing a group's
+// members. The steward brings its node in line with the catalog. Decide compares the two and
+// returns the tasks that are needed, and a Schedule says which of them may start.
+//
+// A task is a list of actions. They are performed in order, until one fails or group 0 refuses a
+// command. After a failure, no task with the same key starts for a while: the backoff.
 type Task struct {
 	Key TaskKey
 	// What describes the task in StepFailed.
@@ -26,8 +30,9 @@ func groupTask(id wire.GroupID, what string, actions ...Action) Task {
 	return Task{Key: TaskKey{Group: id}, What: what, Actions: actions, backoff: backoffAfterError}
 }
 
-// Stops reports whether the result of an action ends the task, and with what error. r is zero
-// except after Propose.
+// Stops reports whether the result of an action ends the task, and with what error. r is group 0's
+// result for a Propose, and zero for any other action. A refusal by group 0 ends the task, but
+// counts as an error only if t.refusal makes it one.
 func (t *Task) Stops(r catalog.Result, err error) (bool, error) {
 	if err == nil && r.Outcome.Refused() && t.refusal != nil {
 		return true, t.refusal(r.Outcome)
@@ -35,7 +40,8 @@ func (t *Task) Stops(r catalog.Result, err error) (bool, error) {
 	return err != nil || r.Outcome.Refused(), err
 }
 
-// TaskKey names what a task works on: a group, the plan or the disk. Only one task runs per key.
+// TaskKey names what a task works on: one group, the plan of where replicas should be, or the
+// replacement of this node's disk. Only one task runs per key.
 type TaskKey struct {
 	Group wire.GroupID
 	kind  taskKind
@@ -147,6 +153,6 @@ func (s *Schedule) forget(gone func(wire.GroupID) bool) {
 // Running reports whether a task with key is running.
 func (s *Schedule) Running(key TaskKey) bool { return s.running[key] }
 
-// Room returns the free capacity: for how many data groups a task can start. It leaves slots for
-// group 0 and the plan.
+// Room returns for how many more data groups a task can start. It leaves two slots free, one for
+// group 0 and one for the plan.
 func (s *Schedule) Room() int { return max(maxTasks-2-len(s.running), 0) }

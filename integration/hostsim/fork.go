@@ -16,14 +16,18 @@ import (
 // above this value, which ordinary elections never reach in a run.
 const firstRescueTerm = 1 << 19
 
-// dataHistory follows one data group through a disaster (see disaster.go).
+// dataHistory follows one data group through a disaster (see disaster.go). In a disaster, some
+// nodes are declared lost, and the others, the survivors, are recovered without them. The checkers
+// keep models of what each group must hold, which they build from its commands.
 //
-// The lost nodes may be the group's majority. They then keep serving clients, and the checkers
-// follow them, until a survivor wins a rescue election. At that moment the history forks: the
-// checkers go back to the winner's log, and ignore the lost nodes from then on.
+// The lost nodes may still run, and may be the group's majority. They then keep serving clients,
+// and the checkers follow them, until a survivor wins a rescue election. The winner's log may lack
+// commands that the lost nodes have committed. So at that moment the history forks: the models are
+// rebuilt from the commands in the winner's log, and the checkers ignore the lost nodes from
+// then on.
 //
-// A rescued keyspace must begin with a bump, a command that raises its revision above all that the
-// lost nodes may have given to clients.
+// The first command of a rescued keyspace must be a bump, which raises its revision above all
+// revisions that the lost nodes may have given to clients.
 type dataHistory struct {
 	// commands are the commands reported to the checkers before the fork. At the fork, the
 	// checkers' models are rebuilt from those that the winner has.
@@ -31,9 +35,10 @@ type dataHistory struct {
 	forked   bool
 	// givenOut is the highest revision of a keyspace that the lost nodes had reached at the fork.
 	givenOut int64
-	bumped   bool
-	// back says that the group has committed a barrier with a majority of survivors, which ends its
-	// recovery.
+	// bumped says that the bump has been applied.
+	bumped bool
+	// back says that the group has committed a barrier (an empty entry) with a majority of
+	// survivors, which ends its recovery.
 	back bool
 }
 
@@ -43,8 +48,9 @@ func (h *host) forked(g wire.GroupID) bool {
 	return h.lost() && (g == wire.MetadataGroup || h.s.disaster.groups[g].forked)
 }
 
-// sameHistory returns a function that reports whether g's history has not forked since this call.
-// The answer to a request from before the fork may show writes that the recovery has discarded.
+// sameHistory returns a function that reports whether g's history is still the one of this call,
+// with no fork in between. The answer to a request from before a fork may show writes that the
+// recovery has discarded.
 func (s *Sim) sameHistory(g wire.GroupID) func() bool {
 	was := s.disaster.groups[g].forked
 	return func() bool { return s.disaster.groups[g].forked == was }
@@ -100,7 +106,8 @@ func (s *Sim) forkIfRescued(h *host, g wire.GroupID, term wire.Term) {
 		return
 	}
 
-	// kept is the index of the last applied command that is in the winner's log.
+	// kept is the index of the last command that any node has applied and that is in the winner's
+	// log. The commands after it are given up.
 	kept := s.checks.machines.HeldBy(g, h.holds(g))
 	for _, other := range s.survivors() {
 		if held := s.checks.machines.HeldBy(g, other.holds(g)); held > kept {
@@ -142,6 +149,7 @@ func (s *Sim) rebuildModels(g wire.GroupID, commands []recorded) {
 	}
 	s.stats = stats
 	if s.isKeyspace(g) {
+		// Revisions that were acknowledged to clients may have been given up too.
 		k.acknowledged = min(k.acknowledged, k.revisions.Now())
 	}
 }

@@ -80,7 +80,7 @@ func LoadCA(dir string) (*Authority, error) {
 
 // checkCA fails if c may not sign certificates, or is not valid at this time.
 func checkCA(c *x509.Certificate, path string) error {
-	// certificates before X.509 version 3 cannot say that they are a CA
+	// A certificate before X.509 version 3 cannot say that it is a CA.
 	notCA := c.Version >= 3 && !c.IsCA
 	usageForbids := c.KeyUsage != 0 && c.KeyUsage&x509.KeyUsageCertSign == 0
 	if notCA || usageForbids {

@@ -29,9 +29,9 @@ const (
 
 var errHung = errors.New("its disk does not answer")
 
-// source identifies a class of events that share one rate limit. With separate limits, a flood
-// hides neither other keyspaces' events nor other kinds of the same keyspace, and anonymous callers
-// do not hide those with a certificate.
+// source identifies a class of events that share one rate limit: those of one kind, one keyspace,
+// and one role of the caller. So a flood of one class does not crowd out the others. Anonymous
+// callers, for example, cannot hide the events of callers with a certificate.
 type source struct {
 	Kind     Kind   `json:"of"`
 	Keyspace string `json:"keyspace,omitempty"`
@@ -40,7 +40,13 @@ type source struct {
 	Action string `json:"action,omitempty"`
 }
 
-// stream is the queue of one file. The goroutine of run is the only one that calls store.
+// stream is the queue of one file of the audit log. It keeps requests from waiting for the disk:
+// add only appends a line to the queue, and the goroutine of run writes the queue out in batches,
+// by calling store.
+//
+// An event is dropped if the queue is full, or if its source (its class of events) has exceeded its
+// rate limit. Dropped events are counted by source, and a later line in the file says how many
+// were lost.
 type stream struct {
 	store func(lines []byte) error
 	// rateLimit is the bytes that a source may add in one second, or 0 for no limit.
@@ -50,13 +56,14 @@ type stream struct {
 
 	mu    sync.Mutex
 	queue []byte
-	// used has the bytes of each source in the Unix second that is in progress.
+	// used has the bytes that each source has added in the current second. second is that second,
+	// in Unix time.
 	used   map[source]int
 	second int64
-	// lost counts the events that have got no line, until a line reports them.
+	// lost counts the dropped events of each source that no line has reported yet.
 	lost map[source]int
-	// storing is when the present call of store began, or zero. failure is the result of the
-	// last one.
+	// storing is when the present call of store began, or zero if there is none. failure is the
+	// result of the last call.
 	storing time.Time
 	failure error
 }
@@ -117,7 +124,8 @@ func appendLine(dst []byte, v any) []byte {
 }
 
 // run stores what is queued until ctx ends, and then once more. It keeps lines that the disk has
-// refused, and offers them again. While nothing is logged, it has no timer.
+// refused, and offers them again. While nothing is logged, it only waits for s.wake, so an idle log
+// costs nothing.
 func (s *stream) run(ctx context.Context) {
 	var batch []byte
 	var lossesReportedAt time.Time

@@ -50,12 +50,12 @@ type Config struct {
 	// ProgressInterval is the time between notifications to an idle watch that asks for them, by
 	// default DefaultProgressInterval. As in etcd, it is at least 100 ms.
 	ProgressInterval time.Duration
-	// Wrote, if set, is called with the outcome of each proposal, as server.Server.Wrote wants it.
-	// It must not block.
+	// Wrote, if set, is called with the outcome of each proposal. The method server.Server.Wrote
+	// fits. It must not block.
 	Wrote func(began time.Time, err error)
-	// Read, if set, is called with the duration of each read of keys, and Refused with the limit
-	// that has refused something of a keyspace. The methods of server.Server with these names fit.
-	// They must not block.
+	// Read, if set, is called with the duration of each read of keys. Refused, if set, is called
+	// with the name of a limit each time that the limit refuses something to a keyspace's client.
+	// The methods of server.Server with these names fit. They must not block.
 	Read    func(took time.Duration)
 	Refused func(limit string)
 	// Logger logs slow requests, refused connections, and clients whose access is set up wrongly.
@@ -72,8 +72,8 @@ type Config struct {
 	SlowRequest time.Duration
 	// LogNoKeys leaves the keys of slow requests out of the log.
 	LogNoKeys bool
-	// Links forwards the requests of keyspaces that follow a source. The flotilla program sets it.
-	// If it is nil, they are refused.
+	// Links forwards the requests of keyspaces that follow a source to that source. The flotilla
+	// program sets it. If it is nil, such requests are refused.
 	Links *link.Manager
 }
 
@@ -109,9 +109,9 @@ type Limits struct {
 	// responses that its clients have yet to read.
 	KeyspaceBytes int
 	// KeyspaceWrites is the number of one keyspace's puts, deletes and writing transactions that
-	// this node proposes at a time. Further ones wait in order. It caps the rate of every keyspace
-	// at this many for each commit time. By default a keyspace is throttled only while it competes
-	// with others for the processors.
+	// this node proposes at a time. Further ones wait in order. That caps the rate of every
+	// keyspace: with 10, and commits that take 5 ms, it is 2,000 writes a second through this node.
+	// By default a keyspace is throttled only while it competes with others for the processors.
 	KeyspaceWrites int
 }
 
@@ -157,6 +157,8 @@ func (c *Config) complete() error {
 		}
 	}
 
+	// The largest request must fit into the log, into its keyspace's limit, and into the half of
+	// Bytes that is not kept for keyspaces that use little.
 	if upperBound := min(MaxRequestBytes, limits.KeyspaceBytes, limits.Bytes/2); limits.RequestBytes > upperBound {
 		return fmt.Errorf("etcd: RequestBytes is %d, but MaxRequestBytes, KeyspaceBytes and Bytes allow %d",
 			limits.RequestBytes, upperBound)
@@ -179,9 +181,10 @@ func (c *Config) complete() error {
 	return nil
 }
 
-// fitFiles lowers the limits on connections for a process that may open that many files.
-// Connections get three eighths of them, handshakes one, and anonymous connections a sixteenth. The
-// rest is for the keyspaces' files, the log, snapshots and health checks.
+// fitFiles lowers the limits on connections for a process that may open the given number of files.
+// Connections get three eighths of the files. Elsewhere, handshakes get one eighth, and anonymous
+// connections a sixteenth. The rest is for the keyspaces' files, the log, snapshots and
+// health checks.
 func (l *Limits) fitFiles(files int) {
 	if upperBound := max(files/8*3, 2); l.Connections > upperBound {
 		l.Connections = upperBound

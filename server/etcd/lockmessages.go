@@ -17,9 +17,10 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// lockMessages describes the messages of the Lock and Election services, whose generated types are
-// in etcd's server module. Fields are numbered from 1. The descriptions are registered nowhere, so
-// a program may link etcd's types too.
+// lockMessages describes the messages of the Lock and Election services. Their generated types are
+// in etcd's server module, which flotilla does not import. Each field is given as "type name", and
+// the fields are numbered from 1. The descriptions are not put into protobuf's global registry, so
+// they cannot clash with etcd's types in a program that links those too.
 var lockMessages = describeMessages(map[string][]string{
 	"LockRequest":      {"bytes name", "int64 lease"},
 	"LockResponse":     {"etcdserverpb.ResponseHeader header", "bytes key"},
@@ -77,14 +78,16 @@ func emptyMessage(name protoreflect.Name) proto.Message {
 	return dynamicpb.NewMessage(lockMessages.ByName(name))
 }
 
-// campaignRequest is a CampaignRequest. A LockRequest, an UnlockRequest and a LeaderRequest have
-// its first fields.
+// campaignRequest is a CampaignRequest. A LockRequest, an UnlockRequest and a LeaderRequest consist
+// of its first one or two fields, so they are read into it too.
 type campaignRequest struct {
 	name  []byte
 	lease int64
 	value []byte
 }
 
+// readCampaign decodes a campaignRequest. mvccwire.Decode stores each field of a message at the
+// index of the field's number: numbers in ints, and bytes in blobs.
 func readCampaign(message []byte) (campaignRequest, error) {
 	var ints [etcdfield.CampaignRequestLease + 1]int64
 	var blobs [etcdfield.CampaignRequestValue + 1][]byte

@@ -14,6 +14,14 @@ import (
 )
 
 // Reader reads an archive sequentially and rejects anything that a Writer would not have written.
+// An archive has these parts:
+//   - a manifest, which says what was saved;
+//   - the snapshot of group 0, whose state is the catalog;
+//   - the snapshot of each data group in that catalog, by rising id;
+//   - a trailer with the number of groups, the length, and the checksum of all that precedes it.
+//
+// A short record with its length precedes each snapshot.
+//
 // Errors are permanent. Trust the data only after Next has returned io.EOF. A Reader is not safe
 // for concurrent use.
 type Reader struct {
@@ -148,7 +156,9 @@ func (ar *Reader) end() error {
 		return err
 	}
 	if want := appendTrailer(nil, ar.groups, at, sum); !bytes.Equal(b, want) {
-		// If magic, number of groups and length agree, a checksum differs.
+		// The trailer's first 16 bytes are its magic, the number of groups and the length. If they
+		// agree, a checksum differs (ErrWhole). Otherwise this is not the trailer that belongs here
+		// (ErrPlace).
 		why := snapshotstream.ErrPlace
 		if bytes.Equal(b[:16], want[:16]) {
 			why = snapshotstream.ErrWhole

@@ -8,26 +8,34 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Imports checks that an import is atomic (ADR 0008):
-//   - Its id is used once.
-//   - It becomes a group only after its first replica has the state.
+// Imports checks that an import is atomic (ADR 0008). An import makes a new group from an existing
+// state. One node reserves a group id (Begun), and restores the state into its own replica
+// (Restored). Only then does the group appear in the catalog (Made). An import can also be
+// cancelled before that (Ended). The simulation reports each of these steps, and Imports checks
+// these rules:
+//   - The id of an import is used once.
+//   - An import becomes a group only after its first replica has the state.
 //   - No machine applies a command before it has the state, and nothing is acknowledged before the
 //     group exists.
 //   - An import that was reported as failed never becomes a group, and a cancelled one leaves
 //     no files.
 type Imports struct {
+	// groups is indexed by group id, through the function at.
 	groups []imported
 }
 
-// imported is the state of one import.
+// imported is the progress of one import. node is the importing node, and index is the log index of
+// the imported state.
 type imported struct {
 	stage importStage
 	node  wire.NodeID
 	index wire.Index
-	// has lists the nodes that have restored the state. sum digests the imported value that is
-	// never overwritten.
-	has     []wire.NodeID
-	sum     uint64
+	// has lists the nodes that have restored the state. The state has one key that no client
+	// overwrites, and sum is the digest of its value. So sum shows at any later time whether a
+	// replica has got the imported state.
+	has []wire.NodeID
+	sum uint64
+	// refused says that the caller was told that the import has failed.
 	refused bool
 }
 
@@ -75,7 +83,8 @@ func (c *Imports) Restored(node wire.NodeID, g wire.GroupID, index wire.Index) {
 	}
 }
 
-// Applies checks a machine at index was that is about to apply a command.
+// Applies checks that a machine has the imported state before it applies a command. was is the
+// index that the machine has reached.
 func (c *Imports) Applies(node wire.NodeID, g wire.GroupID, was wire.Index) error {
 	if i := at(&c.groups, g); was < i.index {
 		return fmt.Errorf("node %d's machine of group %d is at %d and is given a command, and the group begins with a state at %d",
@@ -101,8 +110,8 @@ func (c *Imports) Made(g wire.GroupID, first wire.Index) error {
 	return nil
 }
 
-// Ended records that g was deleted or its import cancelled. working says that its node cancelled
-// the import while still running it.
+// Ended records that g was deleted or its import cancelled. working says that the importing node
+// has cancelled the import while it was still carrying it out, which is a violation.
 func (c *Imports) Ended(g wire.GroupID, working bool) error {
 	i := at(&c.groups, g)
 	if working {
@@ -135,7 +144,8 @@ func (c *Imports) Acknowledged(g wire.GroupID) error {
 	return nil
 }
 
-// CheckValue checks the digest of the imported value that is never overwritten.
+// CheckValue checks that a replica has the imported state. sum is the digest of its value of the
+// key that is never overwritten.
 func (c *Imports) CheckValue(node wire.NodeID, g wire.GroupID, sum uint64) error {
 	if i := at(&c.groups, g); i.stage == importMade && i.sum != sum {
 		return fmt.Errorf("node %d's machine of group %d has not got the state that was imported", node, g)
@@ -143,7 +153,9 @@ func (c *Imports) CheckValue(node wire.NodeID, g wire.GroupID, sum uint64) error
 	return nil
 }
 
-// Healed checks that a healed node has no unfinished import, stray snapshot or staged file.
+// Healed checks a node at the end of a run, when all faults are over. Its catalog v must have no
+// unfinished import. strays, the groups of which it has a snapshot but no replica, and staged, its
+// temporary files, must be empty.
 func (Imports) Healed(v *catalog.View, strays []wire.GroupID, staged []string) error {
 	switch {
 	case len(v.Imports) > 0:

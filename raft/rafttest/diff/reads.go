@@ -6,8 +6,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Our core has two shortcuts for reads that the reference, etcd's raft, lacks. Each is a departure,
-// an intended difference that departures.go lists:
+// This program runs each node twice, with our core and with the reference, etcd's raft, and
+// compares the two. A pair holds both halves of one node, and pair.now is our core's present state.
+//
+// Our core has two shortcuts for reads that the reference lacks. Each is a departure, an intended
+// difference that departures.go lists:
 //
 //   - asker-counts: a follower that forwards a read (the asker) counts towards the majority that
 //     confirms the leader. The leader may therefore answer sooner than the reference does.
@@ -15,7 +18,9 @@ import (
 //     known to equal the leader's.
 //
 // This file checks that our core takes these shortcuts only when they are safe. It does not trust
-// the core's state for that, but keeps its own record of the delivered messages.
+// the core's state for that, but keeps its own record of the delivered messages. In a message, read
+// is the number of a read. A round is one of the numbered rounds of heartbeats with which a leader
+// confirms reads.
 
 // recordReadMessage updates the harness' record of reads for m, which is about to be delivered to
 // p. A follower records the read indexes that it is given. A leader records which heartbeat rounds
@@ -33,6 +38,8 @@ func (p *pair) recordReadMessage(m *message) {
 	case m.typ == wire.MsgHeartbeatReply:
 		p.answered[m.from] = max(p.answered[m.from], m.round)
 	case m.typ == wire.MsgReadIndex && m.counts:
+		// The asker counts for this read. Record the last round that had begun when the request
+		// first arrived, or 0 if there was none.
 		if _, repeated := p.arrivals[m.read]; repeated {
 			return
 		}
@@ -54,7 +61,8 @@ func (p *pair) confirmedWithAsker(m *message) bool {
 			confirmers |= 1 << n
 		}
 	}
-	// The set of outgoing voters is empty outside of a joint configuration.
+	// A joint configuration needs a majority of the outgoing voters too. At other times that set is
+	// empty, and passes.
 	hasMajority := func(voters nodeSet) bool {
 		return voters == 0 || 2*bits.OnesCount8(uint8(voters&confirmers)) > bits.OnesCount8(uint8(voters))
 	}
@@ -77,6 +85,7 @@ func (w *simulation) applyReadIndex(p *pair, m *message) {
 	if m.typ == wire.MsgReadIndexReply {
 		verified = p.verified
 	}
+	// Our commit index may be ahead only if it is exactly what the shortcut allows.
 	if wire.Index(*theirs) < ours && ours == min(p.readIndex, verified) {
 		w.countDeparture(depReadCommits)
 		*theirs = uint64(ours)

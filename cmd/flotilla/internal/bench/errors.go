@@ -21,8 +21,8 @@ type statusError interface {
 	GRPCStatus() *status.Status
 }
 
-// withoutGRPCFrame returns the text of err without gRPC's "rpc error: code = ..." prefix. refusal
-// is the gRPC error that err wraps.
+// withoutGRPCFrame returns an error with the text of err, but without gRPC's "rpc error: code =
+// ..." prefix. refusal is the gRPC error that err wraps.
 func withoutGRPCFrame(err error, refusal statusError) error {
 	return errors.New(strings.Replace(err.Error(), refusal.Error(), etcdclient.ErrorMessage(refusal), 1))
 }
@@ -34,6 +34,8 @@ func (b *loadRun) classifyError(err error) error {
 		err = withoutGRPCFrame(err, refusal)
 	}
 
+	// The advice names the flags of the command in use. b.noun is "etcd" for a run against an etcd,
+	// and "keyspace" for one against flotilla.
 	access := "--credentials"
 	ports := "are these client URLs, with https:// if they have TLS?"
 	if b.noun == "keyspace" {
@@ -68,6 +70,8 @@ func (b *loadRun) classifyError(err error) error {
 		errors.Is(refusal, rpctypes.ErrGRPCUserEmpty), errors.Is(refusal, rpctypes.ErrGRPCAuthFailed):
 		return exit.Named(exit.Auth, "forbidden", err, "check "+access+"; the load reads and writes below --key-prefix")
 	case code == codes.NotFound && b.noun == "keyspace" && b.temporary:
+		// The run has created its keyspaces itself, through --endpoints, so the etcd endpoints
+		// should know them.
 		return exit.Named(
 			exit.Precondition,
 			"no_keyspace",

@@ -70,8 +70,9 @@ func (p *helpPage) flagRow(f cli.Flag) helpRow {
 	return row
 }
 
-// writeGroups writes each group of commands or flags as its Detail asks. Groups that show only
-// names come last, in one block.
+// writeGroups writes lists of commands or flags. Each group's Detail says how much --help shows of
+// it: a row for each item (Described), only the names (Named), or nothing. --help-all describes all
+// groups. The groups that show only names come last, in one block.
 func writeGroups[T any](p *helpPage, groups []filledGroup[T], rowOf func(T) helpRow) {
 	var described, named []helpRow
 	for _, group := range groups {
@@ -159,13 +160,12 @@ func (p *helpPage) writeFoot(call string, c *cli.Command) {
 	p.writeRows("", rows)
 }
 
-// wrap writes the prefix first and then text, in lines of helpWidth. Further lines begin
-// with indent.
-func (p *helpPage) wrap(first, indent, text string) {
-	// first may have several lines. Only its last line takes space from the text.
-	used := len(first[strings.LastIndex(first, "\n")+1:])
+// wrap writes prefix and then text, in lines of helpWidth. Further lines begin with indent.
+func (p *helpPage) wrap(prefix, indent, text string) {
+	// prefix may have several lines. Only its last line takes space from the text.
+	used := len(prefix[strings.LastIndex(prefix, "\n")+1:])
 	lines := breakLines(strings.Fields(text), helpWidth-used, helpWidth-len(indent))
-	p.WriteString(first + strings.Join(lines, "\n"+indent) + "\n")
+	p.WriteString(prefix + strings.Join(lines, "\n"+indent) + "\n")
 }
 
 // breakLines joins words into lines. The first line has at most firstWidth characters and the

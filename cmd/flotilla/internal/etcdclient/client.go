@@ -29,12 +29,14 @@ const (
 	RetryBackoff = 200 * time.Millisecond
 )
 
-// Client calls one keyspace over etcd's gRPC API, at one node at a time. It is for one goroutine.
+// Client calls one keyspace over etcd's gRPC API, at one node at a time. When that node fails, it
+// goes on to the next. It is for one goroutine.
 //
-// A write whose answer is lost may have been applied, so it must not be sent again. To make that
-// rare, every call begins with a linearizable read at the same node. That read is safe to repeat,
-// and succeeds only at a node that is up and reaches the keyspace's leader. So a node or a leader
-// that was lost before the command began costs time, but leaves no outcome unknown.
+// A write whose answer is lost may have been applied, so it must not be sent again, and the command
+// must report an unknown outcome. To make that rare, every call begins with a probe: a linearizable
+// read at the same node. The probe is safe to repeat, and succeeds only at a node that is up and
+// reaches the keyspace's leader. So if a node or the leader was lost before the command began, only
+// probes fail, and the write goes to a node that works.
 type Client struct {
 	// Name is the name of the keyspace.
 	Name string
@@ -48,8 +50,8 @@ type Client struct {
 	// cursor is the index of the node in use, and failures counts the nodes that have failed since
 	// one last answered.
 	cursor, failures int
-	// clusterID is what etcd's API calls the identity of the keyspace. It is 0 until a node has
-	// answered.
+	// clusterID identifies the keyspace, which etcd's API presents as a cluster. It is 0 until a
+	// node has answered.
 	clusterID uint64
 }
 
@@ -76,7 +78,8 @@ func Read[C, Q, R any](
 func Write[C, Q, R any](
 	ctx context.Context, k *Client, stub func(grpc.ClientConnInterface) C, method Method[C, Q, R], request Q,
 ) (R, error) {
-	// unknownOutcome makes the error permanent, so that Read does not send the write again.
+	// Read tries the next node after a transient error. unknownOutcome turns such an error into a
+	// permanent one, so that the write is not sent again.
 	once := func(client C, ctx context.Context, request Q, _ ...grpc.CallOption) (R, error) {
 		response, err := method(client, ctx, request)
 		if err != nil && mayBeApplied(err) {
@@ -139,6 +142,8 @@ func (k *Client) atAnyNode(ctx context.Context, call func(*Endpoint) error) erro
 			return classifyError(err)
 		}
 
+		// If this client has refused the node's certificate, report that error. gRPC has kept only
+		// its text.
 		if certErr := n.certErr.Load(); certErr != nil {
 			reasons[k.cursor] = certificateError{*certErr}
 		} else if ctx.Err() == nil || reasons[k.cursor] == nil {
@@ -177,8 +182,8 @@ func (k *Client) probe(ctx context.Context, n *Endpoint) (err error) {
 		return err
 	}
 
-	// Revisions and lease ids of one keyspace mean nothing in another that has taken its name, as
-	// after a restart of dev.
+	// Refuse a keyspace that has the same name but another identity, as after a restart of
+	// `flotilla dev`. The revisions and lease ids that the command has seen mean nothing there.
 	id := r.GetHeader().GetClusterId()
 	if k.clusterID != 0 && id != k.clusterID {
 		err := fmt.Errorf("keyspace %s at %s is not the one with which this command began", k.Name, n.Addr)

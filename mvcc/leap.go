@@ -7,17 +7,25 @@ import (
 
 // A watch that is far behind has two ways to catch up. A walk reads all records since its revision,
 // and filters them. A leap searches the index for the watched keys, and reads only their records.
-// The leap wins if few keys are watched and many others have changed. These limits make a search
-// give up when a walk would be cheaper.
+// The leap wins if few keys are watched and many others have changed.
+//
+// A record is one change of a key. It is stored under its position, which is a revision and a
+// number within that revision (sub). The index is sorted by key, and has a version for each record,
+// which gives that record's position. It consists of two tables: one with the latest version of
+// each key, and one with the replaced versions. A watch gets its records in slices, one for
+// each query.
+//
+// These limits make a search of the index give up when a walk would be cheaper.
 const (
 	// A search may scan minLeapKeys keys of the index, and keysPerRevision more for each revision
-	// that it spares the watch, up to maxLeapKeys. That takes about as long as one slice of a walk.
-	// A long key counts once more for each keyBytesPerKey of its length.
+	// that the watch is behind, up to maxLeapKeys. Scanning that many takes about as long as one
+	// slice of a walk. A long key counts once more for each keyBytesPerKey of its length.
 	minLeapKeys     = 2 << 10
 	maxLeapKeys     = 64 << 10
 	keysPerRevision = 128
 	keyBytesPerKey  = 128
-	// If the first revision alone has more than manyChanges changes, a search may scan maxLeapKeys.
+	// If the first revision that the watch needs has more than manyChanges changes, a walk is
+	// costly however few revisions follow. A search may then scan maxLeapKeys.
 	manyChanges = 2 << 10
 	// A search may find minLeapChanges changes, one more for each range, and one more for every
 	// revisionsPerChange revisions, up to maxLeapChanges. Each change takes two lookups, so a walk
@@ -28,7 +36,7 @@ const (
 	// bytesPerFound is how much a found change counts towards SliceQuery.MaxBytes. It is the memory
 	// of its position in a growing list.
 	bytesPerFound = 32
-	// fallbackBytes bounds the slice that answers a query for which the search has given up.
+	// If a search gives up, the query is answered by a short walk, of at most fallbackBytes.
 	fallbackBytes = 4 << 10
 )
 
@@ -39,12 +47,12 @@ type KeyRange struct {
 	From     int64
 }
 
-// findChanges returns the positions of the changes in ranges, from revision from on and in order.
-// It finds them in the tables of latest and replaced versions, so its work does not depend on the
-// changes of other keys. A deletion is a version too.
+// findChanges searches the index for the changes in ranges, from revision from on. It returns their
+// positions in order. Its work does not depend on the changes of other keys. Deletions are found
+// too, since they also have versions.
 //
-// It gives up if the ranges have too many keys or changes. It also does so below the compact
-// revision, where only eachChange can tell whether revisions were skipped.
+// It gives up, with ok false, if the ranges have too many keys or changes. It also does so below
+// the compact revision, where only a walk (eachChange) can tell whether revisions are missing.
 func (d *draft) findChanges(ranges []KeyRange, from int64, maxBytes int) (found []position, ok bool) {
 	if from < d.Compacted {
 		return nil, false
@@ -53,7 +61,8 @@ func (d *draft) findChanges(ranges []KeyRange, from int64, maxBytes int) (found 
 	// that the watch is behind. The constants above give the rules.
 	revisions := int(min(d.Revision-from, maxLeapChanges*revisionsPerChange))
 	keysLeft := min(minLeapKeys+revisions*keysPerRevision, maxLeapKeys)
-	// A record with the sub-revision manyChanges exists only if the first revision has that many.
+	// A record at position {from, manyChanges} exists only if revision from has more than
+	// manyChanges changes.
 	if keysLeft < maxLeapKeys && d.peek(recordKey(d.key[:0], position{from, manyChanges})) != nil {
 		keysLeft = maxLeapKeys
 	}
@@ -70,7 +79,9 @@ func (d *draft) findChanges(ranges []KeyRange, from int64, maxBytes int) (found 
 		d.data.Scan(latestKey(nil, keys.key), keys.tableEnd(), func(key, value []byte) bool {
 			keysLeft -= 1 + len(key)/keyBytesPerKey
 			if latest := readVersion(value); latest.revision >= first && add(key, value) {
-				// Add the key's earlier versions too, back to the revision first.
+				// Add the key's replaced versions too, back to the revision first. They are sorted
+				// newest first. key[1:] is the key without its table's prefix. d.key and d.value
+				// serve as buffers for the two bounds of the scan.
 				d.key = historyKey(d.key[:0], key[1:], latest.position)
 				d.value = historyKey(d.value[:0], key[1:], endOf(first-1))
 				d.data.Scan(d.key, d.value, add)
@@ -88,8 +99,9 @@ func (d *draft) findChanges(ranges []KeyRange, from int64, maxBytes int) (found 
 	return slices.Compact(found), true // ranges may overlap
 }
 
-// eachRecordAt yields the records at positions. Their pairs are valid during the call, even if it
-// peeks at other records.
+// eachRecordAt yields the records at positions. A record's pair (its encoded key and value) is
+// copied into a buffer, so that it stays valid until yield returns, even if yield reads other
+// records.
 func (d *draft) eachRecordAt(positions []position, yield func(record) bool) {
 	var pair []byte
 	for _, p := range positions {

@@ -17,22 +17,22 @@ import (
 // No random timeout keeps these candidates apart, so they give way to each other by rank. The
 // better log ranks higher, and between equal logs a pseudo-random number decides, which all
 // replicas compute alike (tieBreaker). If two ask each other, the lower one grants its pre-vote and
-// stops asking. The higher one does not grant and asks again, because its first request may have
-// come before the other was told of the loss. With five voters, two can still get their pre-votes
-// from the others before they hear of each other. If they then split the vote, they start again at
-// their next tick.
+// stops asking. The higher one does not grant its own. It repeats its request, which the lower one
+// may have ignored while it still believed in the leader. With five voters, two can still get their
+// pre-votes from the others before they hear of each other. If they then split the vote, they start
+// again at their next tick.
 //
-// The expedited election ends with the next leader, or after half an election timeout. So a replica
-// that ranks first and cannot win holds up no election that the timeouts would have brought. Safety
-// depends on none of this.
+// The expedited election ends with the next leader, or after half an election timeout
+// (c.expediteTicks counts that down). The ordinary timeouts are longer. So even if the replica that
+// ranks first cannot win, it does not delay an ordinary election. Safety depends on none of this.
 
 // LeaderDied tells the core that the process of peer seems to have died. If peer was the leader,
 // this node grants votes again and asks for pre-votes immediately. If the leader is heard from
 // after all, it is followed again.
 func (c *Core) LeaderDied(peer wire.NodeID) { c.expedite(peer) }
 
-// expedite begins an expedited election if peer is the leader, and reports whether it has restarted
-// the election timer.
+// expedite begins an expedited election if the lost peer is the leader, and reports whether it has
+// restarted the election timer.
 //
 // A replica whose own timeout came first is campaigning already, and has forgotten who led. It
 // takes part in the expedited election after the loss of any voter, because it may be the only one
@@ -40,14 +40,18 @@ func (c *Core) LeaderDied(peer wire.NodeID) { c.expedite(peer) }
 func (c *Core) expedite(peer wire.NodeID) (restarted bool) {
 	switch {
 	case c.err != nil, c.role == Leader, c.rescue != nil, peer == wire.NoNode:
+		// A stopped core and a leader do nothing, nor does a replica in a rescue, which has an
+		// election of its own (rescue.go).
 		return false
 	case c.role == Follower && c.leader == peer:
 		c.becomeFollower(c.term, wire.NoNode)
 		restarted = true
 	case c.role == Follower, !c.membership.IsVoter(peer):
+		// peer was not the leader: this follower does not follow it, or it has no vote.
 		return false
 	}
-	// A replica that may not or should not lead only forgets its leader, so that it grants votes.
+	// A replica that may not lead, or that avoids the leadership (unfit), only forgets its leader,
+	// so that it grants votes.
 	if !c.electable() || c.unfit {
 		return restarted
 	}
@@ -62,14 +66,17 @@ func (c *Core) expedite(peer wire.NodeID) (restarted bool) {
 }
 
 // tickExpedited repeats the requests of a candidate in an expedited election. They are easily lost
-// just now: thousands of groups may send theirs at the same time, and the election in group 0
-// raises the epoch, so that frames in flight are refused as stale.
+// just now, for two reasons. Thousands of groups may send theirs at the same time. And a new leader
+// of group 0 raises the cluster's epoch, after which nodes refuse the messages that were sent under
+// the old one.
 func (c *Core) tickExpedited() {
 	if c.expediteTicks == 0 {
 		return
 	}
 	c.expediteTicks--
-	// A follower has given way. A candidate whose own vote is not on disk yet has sent no requests.
+	// There is nothing to repeat for a follower, which has given way to another candidate. Nor is
+	// there for a candidate whose own vote is not on disk yet (ownVoteToken), which has sent no
+	// requests.
 	if c.role == Follower || c.votes.ownVoteToken != 0 {
 		return
 	}
@@ -84,9 +91,10 @@ func (c *Core) tickExpedited() {
 	}
 }
 
-// voteIsSplit reports whether this candidate was refused by a voter, and lacks the answer of one
-// voter at most, which is presumably the lost leader. Then no rival has a majority either, or this
-// candidate would have lost.
+// voteIsSplit reports whether this candidate's election has probably ended in a tie. That is so if
+// a voter has refused it, and at most one voter has not answered, which is presumably the lost
+// leader. No rival has a majority either: with that many refusals, this candidate would already
+// have given up.
 func (c *Core) voteIsSplit() bool {
 	if c.role != Candidate || c.rescue != nil {
 		return false
@@ -110,13 +118,14 @@ func (c *Core) resendVoteRequest(n wire.NodeID) {
 		c.send(m)
 		return
 	}
+	// A pre-vote is for the next term. It waits for no write to the disk (token 0).
 	m.Type, m.Term = wire.MsgPreVote, c.term+1
 	c.sendAfter(m, 0)
 }
 
 // outranks decides between this replica and the sender of the pre-vote m, if both ask for the same
-// term and this one's election is expedited. It reports whether this one goes first, in which case
-// m gets no reply.
+// term and this replica's election is expedited. It reports whether this replica goes first, in
+// which case m gets no reply. If the sender goes first, this replica becomes a follower.
 func (c *Core) outranks(m *wire.Message) (first bool) {
 	if c.expediteTicks == 0 || c.role != PreCandidate || m.Term != c.term+1 || !c.membership.IsVoter(m.From) {
 		return false

@@ -23,6 +23,10 @@ import (
 const lockWait = 200 * time.Millisecond
 
 // directory is a stopped node's data directory, open for reading.
+//
+// Salvage rebuilds the state of groups from what such directories still have. A directory offers up
+// to three things for a group: its Raft log, its snapshots, and the files that a state machine
+// keeps on disk (a diskState). view is the node's catalog, which is the state of group 0.
 type directory struct {
 	path      string
 	view      *catalog.View
@@ -40,8 +44,8 @@ type snapshot struct {
 
 func catalogPath(dir string) string { return filepath.Join(dir, "catalog.db") }
 
-// open opens all directories, checks that they are of one cluster, and lists their logs, snapshots
-// and machine states.
+// open opens all directories of this run of Save, checks that they are of one cluster, and lists
+// their logs, snapshots and machine states.
 func (j *job) open(ctx context.Context) error {
 	for _, path := range j.cfg.Dirs {
 		if err := context.Cause(ctx); err != nil {
@@ -74,6 +78,9 @@ func (j *job) open(ctx context.Context) error {
 
 // dropDiverged leaves out the snapshots and machine states of those replicas in d that a hash check
 // has found to differ from their group. Their logs are still used.
+//
+// The check has left a marker file for each such replica. ReplicaSince identifies the node's
+// present replica of a group, so that the marker of an earlier one is ignored.
 func (j *job) dropDiverged(d *directory) error {
 	groups, err := hashcheck.MarkedIn(d.path, func(id wire.GroupID) wire.Index {
 		g, _ := d.view.FindGroup(id)
@@ -94,7 +101,8 @@ func (j *job) dropDiverged(d *directory) error {
 
 func (j *job) openFiles(d *directory) (err error) {
 	d.log, err = logstore.OpenReader(filepath.Join(d.path, "log"), func(c logstore.Corrupted) {
-		// Damage to one group is reported later, with that group.
+		// Note only damage that has cost something and concerns no particular group. Damage to one
+		// group is reported later, with that group.
 		if !c.Harmless && len(c.Err.Groups) == 0 {
 			j.addNote("%v", c.Err)
 		}
@@ -136,11 +144,13 @@ func (d *directory) replica(g wire.GroupID) *replica {
 	if !found {
 		return nil
 	}
+	// The entries before First were compacted, so they are committed too.
 	r := &replica{GroupState: state, dir: d, commit: max(state.HardState.Commit, state.First-1)}
 
-	// The catalog, which is group 0's state, shows that the entries that it has applied are
-	// committed. That says nothing about this log if the catalog came from a snapshot, because a
-	// crash may have left the log with other entries at that index.
+	// For group 0 the catalog may prove more: the entries that it has applied are committed. But
+	// that holds for this log's entries only if the catalog was built from them. If a snapshot has
+	// the catalog's index, the catalog may have been installed from that snapshot. A crash during
+	// the install may then have left an old log, with other entries up to that index.
 	installed := slices.ContainsFunc(d.snapshots[g], func(s snapshot) bool {
 		return s.Header.Index == d.view.Applied
 	})
@@ -156,7 +166,8 @@ func (r *replica) term(i wire.Index) (wire.Term, bool) {
 	return t, err == nil
 }
 
-// read hands the snapshot's body to use, then checks whatever use has left unread.
+// read hands the snapshot's body to use. It then reads whatever use has left, so that the checksums
+// of the whole file are verified.
 func (s *snapshot) read(use func(io.Reader) error) error {
 	if s.Err != nil {
 		return s.Err

@@ -16,7 +16,16 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Imports is the part of a plan about Admin.ImportGroup (docs/internals/adr/0008).
+// Imports is the part of a simulation's plan about Admin.ImportGroup (docs/internals/adr/0008).
+//
+// An import makes a new group from the export of another cluster's group. Group 0 first reserves an
+// id (BeginImport), and the simulation then has the group in the state groupImported. The importing
+// node makes the group's only replica, and announces that to group 0 (EndImport). The group is then
+// live. An import that fails or is interrupted is cancelled, and its id counts as deleted.
+// importCall plays these steps.
+//
+// This file makes the exports, and reports each stage to the checkers (s.checks), which verify the
+// run. s.failIf fails the run if its error is not nil.
 type Imports struct {
 	// Imported is the maximum number of imports in a run. Each takes a group id.
 	Imported int
@@ -25,8 +34,8 @@ type Imports struct {
 	// StepMax bounds the delay between two steps. TimeoutMax bounds the timeout of a caller that
 	// has one.
 	StepMax, TimeoutMax time.Duration
-	// Damaged is the rate of damaged exports. Leave is the rate of steps at which the
-	// caller leaves.
+	// Damaged is the chance that an export is damaged. Leave is the chance that the caller gives up
+	// at a step. Both are in thousandths.
 	Damaged, Leave int
 }
 
@@ -34,6 +43,7 @@ type Imports struct {
 // change the rest of a seed's plan.
 func (p *Plan) drawImports() {
 	r := rand.New(rand.NewPCG(p.Seed, 0x589965cc75374cc3))
+	// Imports need a managed cluster that takes snapshots. Even then, three runs in ten have none.
 	if !p.Managed || p.SnapshotBytes == 0 || chance(r, 300) {
 		return
 	}
@@ -138,12 +148,13 @@ func (s *Sim) importBegun(im *importCall, g wire.GroupID) {
 	s.failIf("imports", s.checks.imports.Begun(g, im.h.id, exported.at.Index, sum, s.groupStates[g] != groupNotCreated))
 	im.reservedID = g
 	s.groupStates[g] = groupImported
+	// The new group begins where the export ends, with the importing node as its only voter.
 	at := exported.at
 	at.Membership = wire.Membership{Voters: []wire.NodeID{im.h.id}}
 	s.memberships[g] = at.Membership
 	s.membershipApplied(g, &at.Membership)
-	// Register the export as a snapshot without commands, and its keys as the group's
-	// initial values.
+	// Register the export as a snapshot that holds no commands of this cluster (the two zeros), and
+	// its keys as the group's initial values.
 	s.failIf("snapshots", s.checks.snapshots.Made(im.h.id, g, &at, check.Sum(exported.state), 0, 0))
 	s.checks.sessions[g].Begin(exported.last)
 	for _, item := range exported.items {
@@ -151,7 +162,8 @@ func (s *Sim) importBegun(im *importCall, g wire.GroupID) {
 	}
 }
 
-// importEnded records an applied EndImport.
+// importEnded records that group 0 has applied an EndImport. made says whether that has made the
+// group, or cancelled the import.
 func (s *Sim) importEnded(im *importCall, made bool) {
 	g := im.reservedID
 	if !made {
@@ -167,7 +179,7 @@ func (s *Sim) importEnded(im *importCall, made bool) {
 }
 
 // importCancelled records a cancelled import. working says that the import's node was still running
-// it, which makes the cancellation a violation.
+// it. The checker reports that as a fault, because only an abandoned import may be cancelled.
 func (s *Sim) importCancelled(im *importCall, working bool) {
 	s.stats.Cancelled++
 	s.traceAndHash("the import of group %d by node %d is cancelled", im.reservedID, im.h.id)
@@ -194,15 +206,17 @@ func (s *Sim) countInterruptedImports(h *host) {
 	}
 }
 
-// announcing reports whether an import whose only replica is on h may become a group at any moment.
+// announcing reports whether h has proposed an EndImport that is not applied yet. That import may
+// become a group at any moment, with its only replica on h.
 func (s *Sim) announcing(h *host) bool {
 	return slices.ContainsFunc(s.imports, func(im *importCall) bool {
 		return im.h == h && im.announced && s.groupStates[im.reservedID] == groupImported
 	})
 }
 
-// quarantineExpected reports whether a quarantine is expected: an import found no space, or a
-// deleted group's snapshot is already gone.
+// quarantineExpected reports whether err is a legitimate reason to take the replica of g on h out
+// of service. There are two: a group that is not live, as during its import, has found no space; or
+// the group is deleted, and its snapshot is already gone (ErrInconsistent).
 func (s *Sim) quarantineExpected(h *host, g wire.GroupID, err error) bool {
 	known, _ := h.catalog.FindGroup(g)
 	return s.groupStates[g] != groupLive && errors.Is(err, wire.ErrNoSpace) ||

@@ -16,40 +16,46 @@ import (
 // keyspace describes the client certificate for one of the keyspaces that the chart's value
 // "keyspaces" lists.
 //
-// The jobs create each listed keyspace once, with a Secret for its clients. They never create it a
-// second time, because its clients would take an empty keyspace for their data. So roster.Keyspaces
-// remembers each name: false while the keyspace is new, and true once it has existed.
+// The chart's jobs, which run at each install and upgrade, create each listed keyspace once. They
+// also make a Secret with this certificate for its clients. They never create a keyspace a second
+// time, because its clients would take the empty keyspace for their data.
+//
+// So the jobs must remember which keyspaces have existed. They keep that in the roster, a ConfigMap
+// that outlives them. roster.Keyspaces has each listed name: false while the keyspace is new, and
+// true once it has existed. noteKeyspaces adds the names, and provideKeyspaces creates the
+// keyspaces and sets their names to true.
 func (r *Release) keyspace(name string) certificate {
 	return r.client("keyspace-"+name, pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name})
 }
 
-func (r *Release) keyspaceCertificates() (list []certificate) {
+func (r *Release) keyspaceCertificates() (current []certificate) {
 	for _, name := range r.Keyspaces {
-		list = append(list, r.keyspace(name))
+		current = append(current, r.keyspace(name))
 	}
-	return list
+	return current
 }
 
-// noteKeyspaces adds the listed keyspaces that the roster does not know yet.
+// noteKeyspaces adds to the roster the listed keyspaces that it does not know yet.
 //
-// If a name has a Secret already, its keyspace counts as having existed: the Secret was made under
-// a roster that was lost, or by version 0.4. So the caller must store the roster before it creates
-// the Secret of a new name.
-func (r *Release) noteKeyspaces(ctx context.Context, list *roster) error {
+// If such a name has a Secret already, its keyspace counts as having existed: the Secret was made
+// under a roster that was lost, or by version 0.4. So the caller must store the roster before it
+// creates the Secret of a new name. Otherwise a job that is repeated would take the new keyspace
+// for a lost one.
+func (r *Release) noteKeyspaces(ctx context.Context, current *roster) error {
 	for _, name := range r.Keyspaces {
-		if _, noted := list.Keyspaces[name]; noted {
+		if _, noted := current.Keyspaces[name]; noted {
 			continue
 		}
 		_, err := r.readSecret(ctx, r.keyspace(name).secret)
 		if err != nil && !errors.Is(err, ErrNotFound) {
 			return err
 		}
-		if list.Keyspaces == nil {
-			list.Keyspaces = map[string]bool{}
+		if current.Keyspaces == nil {
+			current.Keyspaces = map[string]bool{}
 		}
 		hasSecret := err == nil
 		// A cluster that is still being bootstrapped cannot have had the keyspace.
-		list.Keyspaces[name] = hasSecret && !list.Founding
+		current.Keyspaces[name] = hasSecret && !current.Founding
 	}
 	return nil
 }
@@ -57,7 +63,7 @@ func (r *Release) noteKeyspaces(ctx context.Context, list *roster) error {
 // provideKeyspaces creates the listed keyspaces that are new, and records in the roster which ones
 // exist. It then returns a refusal if the clients of a listed keyspace cannot use it, because it is
 // lost or suspended.
-func (r *Release) provideKeyspaces(ctx context.Context, nodes Nodes, list *roster) error {
+func (r *Release) provideKeyspaces(ctx context.Context, nodes Nodes, current *roster) error {
 	if len(r.Keyspaces) == 0 {
 		return nil
 	}
@@ -66,7 +72,8 @@ func (r *Release) provideKeyspaces(ctx context.Context, nodes Nodes, list *roste
 		return err
 	}
 
-	// Sort the keyspaces into those that exist, those to create, and those that are lost.
+	// Sort the keyspaces into those that exist and those to create. faults gets a sentence for the
+	// operator about each that is suspended or lost.
 	var existing, toCreate, faults []string
 	for _, name := range r.Keyspaces {
 		switch actual, exists := state.Keyspaces[name]; {
@@ -78,7 +85,7 @@ func (r *Release) provideKeyspaces(ctx context.Context, nodes Nodes, list *roste
 					name,
 				))
 			}
-		case list.Keyspaces[name]:
+		case current.Keyspaces[name]:
 			// The roster says that the keyspace has existed.
 			faults = append(faults, fmt.Sprintf("keyspace %s was in use and no longer exists: bring it back with "+
 				"`flotilla keyspace restore %[1]s`, or start it without data with `flotilla keyspace create %[1]s`",
@@ -88,8 +95,8 @@ func (r *Release) provideKeyspaces(ctx context.Context, nodes Nodes, list *roste
 		}
 	}
 
-	// The cluster may know that a name had data although the roster does not. Report those
-	// names, and create the other keyspaces.
+	// The cluster may know that a name had data although the roster does not. createKeyspaces then
+	// creates nothing, and returns a HadDataError. Report those names, and try again without them.
 	err = r.createKeyspaces(ctx, nodes, toCreate)
 	if past, ok := errors.AsType[*declared.HadDataError](err); ok {
 		faults = append(faults, past.Error())
@@ -144,19 +151,19 @@ func (r *Release) createKeyspaces(ctx context.Context, nodes Nodes, names []stri
 // recordKeyspaces notes in the roster that these keyspaces exist. It reads the roster again,
 // because a later upgrade may have changed it while this job waited.
 func (r *Release) recordKeyspaces(ctx context.Context, names []string) error {
-	list, err := r.existingRoster(ctx)
+	current, err := r.existingRoster(ctx)
 	if err != nil {
 		return err
 	}
-	unrecorded := func(name string) bool { return !list.Keyspaces[name] }
+	unrecorded := func(name string) bool { return !current.Keyspaces[name] }
 	if !slices.ContainsFunc(names, unrecorded) {
 		return nil
 	}
 	used := map[string]bool{}
-	maps.Copy(used, list.Keyspaces)
+	maps.Copy(used, current.Keyspaces)
 	for _, name := range names {
 		used[name] = true
 	}
-	list.Keyspaces = used
-	return r.writeRoster(ctx, list)
+	current.Keyspaces = used
+	return r.writeRoster(ctx, current)
 }

@@ -6,27 +6,34 @@ import (
 	"time"
 )
 
-// lagMeter measures the lag, which is the age of the oldest write that the copy may lack. etcd's
-// events carry no time, and a watch that delivers nothing may be idle or stuck. So the meter relies
-// on probes, which are linearizable reads of the source's revision, and on this node's clock alone.
+// lagMeter measures how far a keyspace that follows a source (the copy) is behind that source. The
+// lag is the age of the oldest write that the copy may lack.
+//
+// etcd's events carry no time, and a watch that delivers nothing may be idle or stuck. So the meter
+// relies on probes, which are linearizable reads of the source's revision, and on this node's
+// clock alone.
 //
 //   - The age of a revision counts from the probe that first saw it.
 //   - If probes were missing before that, it counts from the last answered probe, since the
 //     revision may have been written right then.
 //   - While probes are missing, the lag grows for the same reason.
+//
+// For example, a probe at second 10 sees revision 7. If the copy is still at revision 6 at second
+// 12, the lag is two seconds.
 type lagMeter struct {
 	mu sync.Mutex
 	// pending has the revisions that the copy had not reached when last checked, in rising order.
 	pending []observation
-	// latest is the last probe that was answered, or the runner's start.
+	// latest is the last probe that was answered. Before the first, it has the time of start.
 	latest observation
 	// lastContact is when the source last answered anything.
 	lastContact time.Time
 	// connected says that no connection has failed since latest. confirmed says that the copy has
-	// reached some probe's revision.
+	// reached some probe's revision, so it has caught up with the source at least once.
 	connected, confirmed bool
-	// doubted, unless it is zero, is the time since which the tenant's clients may have written
-	// elsewhere than at the source.
+	// doubted is zero unless the keyspace's clients may have moved away from the source, and be
+	// writing somewhere else. Probes of the source cannot see such writes. doubted is the time
+	// since which that may be so.
 	doubted time.Time
 }
 
@@ -50,8 +57,10 @@ func (m *lagMeter) observe(sentAt time.Time, revision, applied int64) {
 	if m.probesMissing(sentAt) {
 		seen.at = m.latest.at
 	}
+	// If the list is full, its last entry takes the new revision and keeps its older time. That can
+	// only overstate the lag.
 	if n := len(m.pending); n == maxObservations {
-		m.pending[n-1].revision = revision // the list is full; merging only overstates the lag
+		m.pending[n-1].revision = revision
 	} else if n == 0 || revision > m.pending[n-1].revision {
 		m.pending = append(m.pending, seen)
 	}

@@ -12,13 +12,16 @@ import (
 // Kind is a kind of request.
 type Kind uint8
 
+// The kinds of requests. A "stored" key is one of the Mix.Keys keys that are written before the
+// load begins. A resource is the keys under one prefix (see Mix.Resources).
+//
 // Reads are linearizable by default. Update, Create and Delete are the transactions of a Kubernetes
 // API server.
 const (
 	Put Kind = iota // overwrites a stored key
 	Get             // reads a stored key, or a range of them
-	// Update overwrites a stored key if its revision is the known one. Otherwise it reads the key
-	// and tries again.
+	// Update overwrites a stored key if that still has the revision which the tenant knows.
+	// Otherwise it reads the key and tries again.
 	Update
 	Create // writes a new key if it does not exist
 	// Delete removes the oldest key that Create made. If there is none, a Create is sent instead.
@@ -71,16 +74,18 @@ type Request struct {
 	Do func(ctx context.Context, tenant int) error
 }
 
-// Mix is what one tenant holds and sends.
+// Mix is what one tenant holds and sends. A load simulates several tenants, each of which is a user
+// of etcd's API with its own keys, watches and connections. The load is either paced, which means
+// that it sends at the rates of the mix, or runs at full speed.
 type Mix struct {
-	// Connections is how many the caller should open for each tenant. They take the requests and
-	// the watches in turn.
+	// Connections is how many connections the caller should open for each tenant. Requests and
+	// watches are spread over them in turn.
 	Connections int
 	// Resources is the number of key prefixes, like the resources of Kubernetes, among which the
 	// keys are divided evenly. Zero means one for each watch, and at least one.
 	Resources int
-	// Watches take the resources in turn, and ask for previous values. Those of one connection
-	// share a stream.
+	// Watches is the number of watches. Each watches one resource, assigned in turn, and asks for
+	// previous values. The watches of one connection share a stream.
 	Watches int
 	// Keys are stored before the first request, with values of ValueBytes. All values are random,
 	// so they do not compress.

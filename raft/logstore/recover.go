@@ -14,12 +14,19 @@ import (
 	"flotilla/raft/logstore/journal"
 )
 
-// This file finds the segments in a directory, and replays their journals. After a crash, a
-// segment's journal may hold blobs (commits) that never reached its bbolt file. They are not copied
-// anywhere: the journal stays a read-only part of its segment and is removed with it. So a start
-// needs no free space, and offline tools read the log just as a start does.
+// This file finds the segments in a directory, and replays their journals.
+//
+// The log is a series of segments, each of which is a bbolt file with a journal beside it. Each
+// commit writes one blob, and blobs are numbered by a sequence that continues across segments. A
+// blob normally goes to the journal first, and reaches the bbolt file later. A replay reads the
+// segments oldest first, and r.next is the sequence that it expects next. Files that hold nothing
+// of use are listed in r.leftovers, to be removed.
+//
+// After a crash, a segment's journal may hold blobs that never reached its bbolt file. They are not
+// copied anywhere: the journal stays a read-only part of its segment and is removed with it. So a
+// start needs no free space, and offline tools read the log just as a start does.
 
-// replayDir replays all segments in dir, and returns the highest number in use.
+// replayDir replays all segments in dir, and returns the highest segment number in use.
 func (r *replay) replayDir(dir string) (last uint32, err error) {
 	names, err := r.fs.list(dir)
 	if err != nil {
@@ -64,15 +71,17 @@ func (r *replay) replayDir(dir string) (last uint32, err error) {
 }
 
 // checkOrphanJournal checks a journal whose bbolt file, at path, is missing or empty. If the
-// journal has the newest records of the log, the bbolt file was in use and is lost. All groups then
-// become suspect, which means that any of them may have lost data. Otherwise a crash interrupted
-// the preparation or removal of the segment, and the journal is a leftover, to be removed.
+// journal has a blob that is newer than all that were replayed, the bbolt file was in use and is
+// lost. All groups then become suspect, which means that any of them may have lost data. Otherwise
+// a crash interrupted the preparation or removal of the segment, and the journal is a leftover.
 func (r *replay) checkOrphanJournal(num uint32, path string) error {
 	f, err := r.fs.open(journalPath(path), os.O_RDONLY)
 	if err != nil {
 		return err
 	}
 
+	// image.Newest is the journal's highest sequence, or 0 if it has no blob. r.next is 0 too if no
+	// segment was replayed, so compare with at least 1.
 	image, err := readJournal(f, num)
 	err = errors.Join(err, f.Close())
 	if err != nil {
@@ -95,8 +104,9 @@ func readJournal(f *os.File, num uint32) (journal.Image, error) {
 	return journal.Image{ID: num, Bytes: b}, err
 }
 
-// journal replays the blobs in seg's journal that never reached bbolt. end is the end record of the
-// bbolt file, which says where those blobs begin.
+// journal replays the blobs in seg's journal that never reached bbolt. file has the segment's open
+// files. end is the end record of the bbolt file, which says where in the journal those
+// blobs begin.
 func (r *replay) journal(seg *segment, file *sealed, end endRecord) error {
 	// end.final says that all blobs have reached bbolt, so that the journal is not needed.
 	path := journalPath(seg.path)
@@ -120,6 +130,7 @@ func (r *replay) journal(seg *segment, file *sealed, end endRecord) error {
 		return err
 	}
 
+	// Scan returns the blobs up to any damage. file keeps their places, for later reads.
 	var damage error
 	file.journalled, damage = image.Scan(end.cursor, end.next)
 	part := &segment{num: seg.num, path: path} // so that errors name the journal's file
@@ -127,8 +138,8 @@ func (r *replay) journal(seg *segment, file *sealed, end endRecord) error {
 	for _, rec := range file.journalled {
 		blob, err := rec.Read(content, 0, int64(rec.Len))
 		if err == nil {
-			// r.blob takes the sequence at which the blobs end, and the key that the blob would
-			// have in bbolt.
+			// r.blob expects a blob as bbolt stores it, under a key. It accepts only sequences
+			// below its second argument, so pass the one after this blob's.
 			err = r.blob(part, rec.Seq+1, sequenceKey(rec.Seq), blob)
 		}
 		if err != nil {

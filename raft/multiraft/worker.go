@@ -10,12 +10,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// worker is the goroutine that runs the cores of a fixed share of the node's groups.
+// worker is the goroutine that runs the Raft cores of a fixed share of the node's groups.
 //
 // A goroutine and a timer per group would not scale to thousands of groups, and each would send and
 // sync on its own. A worker instead collects the work of all its groups in its inbox and deals with
-// it in one pass, a turn (turn.go). A turn makes one Send per peer and lane, and one batch for the
-// log writer.
+// it in one pass, a turn (turn.go). A turn makes one Send per peer and lane (class of traffic), and
+// one batch for the log writer.
 //
 // Invariants:
 //
@@ -23,9 +23,9 @@ import (
 //     the inbox.
 //   - A turn never waits for the network, the disk or a machine. Their results come back through
 //     the inbox.
-//   - A group is in ticking exactly if its sleep.ticking is set, and in active exactly if its
-//     active is set. A turn visits only the active groups and a tick only the ticking ones, so a
-//     sleeping group costs no time.
+//   - A group g is in w.ticking exactly if g.sleep.ticking is set, and in w.active exactly if
+//     g.active is set. A turn visits only the active groups and a tick only the ticking ones. So an
+//     idle group that has gone to sleep costs no time.
 //   - Every log batch is counted in outstanding from submitLog until the log writer reports it as
 //     durable.
 //   - Once halted is set, the worker takes no more output from its cores, so the node votes and
@@ -53,7 +53,8 @@ type worker struct {
 	batch       logBatch          // for persist
 	toApply     []applyJob        // for apply
 	readResults []readIndexResult // for handleReadIndexes
-	// peakTicking is the most groups that were ticking since freeBuffers last freed this memory.
+	// peakTicking is the most groups that were ticking since freeBuffers last freed the
+	// buffers above.
 	peakTicking int
 
 	// How far the disk is behind this worker.
@@ -62,7 +63,7 @@ type worker struct {
 	// stalled says that stallTicks has reached an election timeout, and that the leaderships were
 	// offered to other nodes.
 	stalled bool
-	sawFull bool // Engine.full as of the last tick
+	sawFull bool // whether the log's disk was full (Engine.full) at the last tick
 	halted  bool // the log has failed permanently
 
 	overload overload // whether turns take so long that ticks are withheld
@@ -111,10 +112,10 @@ func (w *worker) loop(done <-chan struct{}) {
 // the worker as soon as the first of them has woken it, so each would otherwise get a turn,
 // datagrams and a sync of its own.
 //
-// Callers that were just answered are expected back. A burst over many quiet groups comes
-// unannounced, so the worker also yields once for any request that may begin one.
+// There are two cases. Callers that have just got an answer are likely to send their next request,
+// so the worker waits briefly for them. A burst of requests to many quiet groups cannot be foreseen
+// like that. So the worker also yields once if the waiting request may be the first of a burst.
 func (w *worker) yieldToCallers() {
-	// Wait briefly until the expected callers have sent their requests.
 	w.inbox.callers.Gather(w.inbox.requests)
 	if w.inbox.mayStartBurst() {
 		runtime.Gosched()
@@ -143,6 +144,9 @@ func (w *worker) quarantineOnPanic(g *group) {
 func (w *worker) addGroup(g *group) {
 	g.position = len(w.groups)
 	w.groups = append(w.groups, g)
+	// Tell the beacons, which nodes exchange in place of the heartbeats of sleeping groups, about
+	// the group's members. Then let the replica campaign without waiting if it is configured to,
+	// and hand it a message that may have arrived before it existed.
 	w.e.beacons.setMembers(g, g.view.Load().members.Members())
 	w.withActiveCore(g, g.campaignEarly)
 	w.e.deliverEarly(g)
@@ -163,11 +167,14 @@ func (w *worker) removeGroup(g *group) {
 	}
 }
 
-// evict ends a quarantined group's part in the loop.
+// evict stops running the core of a group that is removed or quarantined. A quarantine takes a
+// replica out of service after a fault.
 func (w *worker) evict(g *group) {
 	g.core = nil
-	// Setting slept makes deactivate send the other members a wake-up. They may be asleep even if
-	// this replica never was, because it may have missed the leader's MsgSleep.
+	// The other members must wake up, since they cannot rely on this replica any more. deactivate
+	// publishes a new view, which sends them a wake-up if slept is set. Set it in any case: they
+	// may be asleep even if this replica never was, because it may have missed the leader's
+	// MsgSleep.
 	g.sleep.slept = true
 	g.deactivate(g.fault.Load())
 }

@@ -28,9 +28,15 @@ func isGRPC(r *http.Request) bool {
 		strings.HasPrefix(r.Header.Get("Content-Type"), grpcContentType)
 }
 
-// serveGRPCOverHTTP serves a gRPC call on a connection that may also carry JSON; see conn.onlyGRPC.
+// serveGRPCOverHTTP serves a gRPC call that has arrived at the HTTP server.
+//
+// The etcd port serves both gRPC and JSON. A connection that can only carry gRPC goes to the gRPC
+// server. One that may carry both, such as a proxy's, goes to the HTTP server (see conn.onlyGRPC).
+// For a gRPC call there, this file does gRPC's part by hand: it reads the metadata from the
+// headers, frames the messages, and puts the status in the trailer.
+//
 // It does not use grpc.Server.ServeHTTP, because that reads all that a client sends into memory,
-// whether or not the call has been admitted.
+// whether or not the node's limits have admitted the call.
 func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
 	m := s.methods[r.URL.Path]
 	if m == nil {
@@ -50,6 +56,8 @@ func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
 		c.ctx = ctx
 	}
 
+	// The reply flushes each message (true). t.window reserves memory for what HTTP/2 may buffer of
+	// the request.
 	t := &grpcOverHTTP{
 		httpReply:    newHTTPReply(w, true),
 		grpcReceiver: grpcReceiver{ctx: c.ctx, limit: s.cfg.messageBytes(), method: m},
@@ -63,9 +71,10 @@ func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
 		_ = t.control.SetReadDeadline(time.Time{})
 		defer c.conn.longLived.Add(-1)
 		if c.conn.longLived.Add(1) >= maxHTTP2Streams {
-			// A gRPC library would now queue all further calls permanently. net/http turns this
-			// header into a GOAWAY, after which the open streams continue, and new calls take a new
-			// connection.
+			// Long-lived calls, such as watches, now take all streams that this connection may
+			// have. A gRPC library would queue further calls until one of those ends, which may be
+			// never. net/http turns this header into a GOAWAY, after which the open streams
+			// continue, and new calls take a new connection.
 			w.Header().Set("Connection", "close")
 			// Send the header now. If the stream is broken, the call notices that itself.
 			_ = t.write()
@@ -114,6 +123,8 @@ type grpcOverHTTP struct {
 
 func (t *grpcOverHTTP) recv(admit admitFunc) ([]byte, error) { return t.recvFrom(t.body, admit) }
 
+// send writes one message. released, if it is not nil, is called once the message's memory is not
+// needed any more.
 func (t *grpcOverHTTP) send(message encoded, released func()) error {
 	if released != nil {
 		defer released()

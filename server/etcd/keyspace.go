@@ -13,8 +13,12 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// keyspace is what the server keeps of one keyspace. If a name is deleted and created again, it
-// gets a new keyspace value.
+// keyspace is what the etcd server keeps of one keyspace: its handle, and the limits and statistics
+// that its clients at this node share.
+//
+// keyspaceOf makes the value at the keyspace's first call. It stands for one group under one name.
+// When the group loses that name, because it is deleted or a restore replaces it, endIfRenamed ends
+// the value and its calls. If the name is then used again, it gets a new value.
 type keyspace struct {
 	// These fields identify the keyspace, and never change. group is nil in the placeholder that
 	// noKeyspace returns.
@@ -27,38 +31,47 @@ type keyspace struct {
 	ctx context.Context
 	end context.CancelCauseFunc
 
-	// All clients of the keyspace at this node share these fields, so more connections gain them
-	// nothing. Each is safe for concurrent use.
+	// All clients of the keyspace at this node share these fields, so a client gains nothing by
+	// opening more connections. Each is safe for concurrent use.
 
 	usage
-	tenant      *keyspaces.Tenant
-	traffic     traffic
-	clients     *diagnose.Table
+	// tenant has the keyspace's memory and its share of the processors.
+	tenant *keyspaces.Tenant
+	// traffic counts requests for the metrics, and clients records who makes them.
+	traffic traffic
+	clients *diagnose.Table
+	// tokens are the login tokens in use, and issued those that this node has just signed.
+	// tokenLookup is for asking other nodes about tokens.
 	tokens      tokensInUse
 	issued      issuedTokens
 	tokenLookup tokenLookup
+	// leaderCheck watches for the loss of the keyspace's leader.
 	leaderCheck leaderCheck
 	// writtenRevision is the highest revision with which this node has answered a write.
 	writtenRevision atomic.Int64
-	following       following
+	// following is what the server knows of the keyspace's link to a source.
+	following following
 
 	// Server.mu guards the fields below.
 
-	// strandedCtx is cancelled by cancelStranded when the node is found stuck in an old epoch
-	// (stranded.go). It is then nil until the next stream.
+	// strandedCtx ends the keyspace's streams when the node is found stuck in an old epoch
+	// (stranded.go). After cancelStranded it is nil, until the next stream makes a new one.
 	strandedCtx    context.Context
 	cancelStranded context.CancelFunc
-	// accessCtx is cancelled by cancelAccess when its clients are denied access. It is then nil
-	// until the next stream.
+	// accessCtx ends the keyspace's streams when its clients are denied access. After cancelAccess
+	// it is nil, until the next stream makes a new one.
 	accessCtx    context.Context
 	cancelAccess context.CancelCauseFunc
 }
 
-// keyspaceOf returns the keyspace that the catalog has under this name and id.
+// keyspaceOf returns the value for the keyspace with this name and group id, and makes it if
+// needed. It fails if the catalog does not have that name for that group any more.
 func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	view := s.host.View() // under the lock, so that followDeletions misses nothing
+	// Take the view under the lock. Otherwise followDeletions could handle a deletion just before
+	// the value is added here, and the value would never be ended.
+	view := s.host.View()
 	if now, found := view.Keyspace(name); !found {
 		return nil, noSuchKeyspace(name)
 	} else if now != id {
@@ -86,8 +99,8 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 	return k, nil
 }
 
-// noKeyspace returns a placeholder keyspace, which holds the limits for a role's calls that need no
-// keyspace.
+// noKeyspace returns a placeholder keyspace for calls that belong to no keyspace. There is one for
+// each role, which is the rights of the caller's certificate. It holds the limits for those calls.
 func (s *Server) noKeyspace(role pki.Rights) *keyspace {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -114,7 +127,9 @@ func (s *Server) followDeletions(was *catalog.View) {
 			_ = s.guard.Do(g.ID, "ending its clients", func() error {
 				s.mu.Lock()
 				defer s.mu.Unlock()
-				s.endIfRenamed(g.ID, s.host.View()) // view may be older than the keyspace's name
+				// Use the latest view. The keyspace may have got its name after the loop's view,
+				// and would then seem renamed.
+				s.endIfRenamed(g.ID, s.host.View())
 				return nil
 			})
 		}

@@ -16,14 +16,18 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// After a cold start the clients of one user log in at all nodes, and each node would hash the same
-// password. So a node that is already busy with a password sends further checks to another node,
-// which is chosen by the user's name. No login depends on that node: if it fails, is silent or has
-// an older version, the password is hashed here.
+// Checking a password against its bcrypt hash is slow. So s.checks lets logins with the same user
+// and password share one check, but only within a node. After a cold start the clients of one user
+// log in at all nodes, and each node would hash the same password.
+//
+// So a node that is already busy with a check sends further ones to another node. That node is
+// chosen by the user's name, so all nodes choose the same one, and their checks can be shared
+// there. No login depends on that node: if it fails, is silent or has an older version, the
+// password is hashed here.
 
 const (
-	// maxRemoteChecks bounds the checks that wait for other nodes, which leaves most calls between
-	// nodes to other work.
+	// maxRemoteChecks bounds the checks that wait for other nodes. It is a quarter of the calls
+	// that may be open to one peer, which leaves the rest to other work.
 	maxRemoteChecks = peerrpc.PerPeer / 4
 	// maxPasswordBytes is how much of a password bcrypt reads. Longer ones are not passed on.
 	maxPasswordBytes = 72
@@ -40,10 +44,12 @@ var (
 	)
 )
 
-// verify reports whether the password of a login at this node is right.
+// verify reports whether the password of a login at this node is right. Its plan says where the
+// password is hashed, if s.checks has no check that the login can share.
 func (s *Server) verify(ctx context.Context, q passwordRequest) (bool, error) {
 	plan := checkPlan{compare: s.compareHere(q)}
-	// Ask another node only if this one is busy with a check already.
+	// Ask another node only if this one is busy with a check already, but not with so many that too
+	// many calls could be open. A password that is too long is never sent.
 	if n := s.checks.pending(); n > 0 && n < maxRemoteChecks && len(q.Password) <= maxPasswordBytes {
 		if node := q.checker(s.host.Reached()); node != s.host.NodeID() {
 			plan = checkPlan{compare: s.compareAt(node, q), remote: true}
@@ -52,8 +58,9 @@ func (s *Server) verify(ctx context.Context, q passwordRequest) (bool, error) {
 	return s.checks.verify(ctx, q, plan)
 }
 
-// checker chooses one of nodes by rendezvous hashing, so nodes that reach different peers still
-// agree on most users.
+// checker chooses the node that checks the passwords of q's user. It uses rendezvous hashing: the
+// node with the highest hash of node and user wins. So two nodes that reach different sets of peers
+// still agree on most users.
 func (q passwordRequest) checker(nodes []flotilla.NodeID) flotilla.NodeID {
 	rank := func(node flotilla.NodeID) []byte {
 		sum := sha256.Sum256(fmt.Appendf(nil, "%d %d %x", node, q.Group, q.Name))
@@ -64,6 +71,8 @@ func (q passwordRequest) checker(nodes []flotilla.NodeID) flotilla.NodeID {
 	})
 }
 
+// compareHere returns a function that hashes the password at this node, once it is its turn in
+// the queue.
 func (s *Server) compareHere(q passwordRequest) comparer {
 	return func(ctx context.Context) (matches bool, err error) {
 		defer s.guard.Recover(q.Group, "a login", &err)
@@ -79,6 +88,7 @@ func (s *Server) compareHere(q passwordRequest) comparer {
 	}
 }
 
+// compareAt returns a function that has node check the password, and checks it here if that fails.
 func (s *Server) compareAt(node flotilla.NodeID, q passwordRequest) comparer {
 	return func(ctx context.Context) (_ bool, err error) {
 		defer s.guard.Recover(q.Group, "a login", &err)
@@ -111,7 +121,8 @@ func (s *Server) callWhileAlive(ctx context.Context, node flotilla.NodeID, q pas
 }
 
 func (s *Server) servePassword(ctx context.Context, _ flotilla.NodeID, q passwordRequest) (bool, error) {
-	// This also answers a liveness probe, which has no hash.
+	// Answer "no" without hashing if the hash is invalid or too costly to check. A liveness probe
+	// has no hash, so it gets this answer too.
 	if cost, err := bcrypt.Cost(q.Hash); err != nil || cost > maxCost {
 		return false, nil
 	}

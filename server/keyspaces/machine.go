@@ -19,19 +19,26 @@ import (
 const (
 	// unmeteredBytes is the memory of a query or a batch that is too small to be worth reserving.
 	unmeteredBytes = 8 << 10
-	// guaranteedAnswerBytes is the memory that the responses to a batch of commands always get, so
-	// that a keyspace's lists never cost its ordinary transactions their responses.
+	// guaranteedAnswerBytes is the memory that the responses to a batch of commands always get. So
+	// even while large reads have used up a keyspace's memory, its ordinary transactions are
+	// answered.
 	guaranteedAnswerBytes = 8 << 20
 	// changeCopies is how many times a change is counted in memory. It allows for the lists that
 	// are kept to undo the change and to write it.
 	changeCopies = 2
-	// queryWait bounds one wait of a query for memory. A replica cannot restore a snapshot
-	// meanwhile.
+	// queryWait bounds one wait of a query for memory. A replica cannot restore a snapshot while a
+	// query waits.
 	queryWait = 5 * time.Second
 )
 
 // machine is a keyspace's replica as the Raft engine sees it. It wraps mvcc.Machine, so that all
 // its work counts in the keyspace's memory and CPU share, whichever node asked for that work.
+//
+// tenant has the keyspace's accounts at this node: Memory is its part of the memory budget, Share
+// its part of the processors, and Meter measures its load. For each batch or query, machine makes a
+// memoryMeter. mvcc.Machine tells that meter before it allocates, and the meter takes the memory
+// from the account, as a reservation. A query also holds a slot, which is its turn at the
+// processors.
 type machine struct {
 	*mvcc.Machine
 	node     *Node
@@ -61,7 +68,7 @@ func (n *Node) openMachine(id flotilla.GroupID) (flotilla.StateMachine, error) {
 // by the node that delivers it to the client.
 func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	// Pace holds the batch back while the keyspace's file does not keep up with its writes. It
-	// comes before the meter starts, because that pause must not count as load.
+	// comes before Applying.Start, because that pause must not count as load.
 	m.Pace()
 	// A response counts twice, because the engine copies results.
 	meter := &memoryMeter{account: m.tenant.Memory, guaranteed: guaranteedAnswerBytes, copies: 2}
@@ -76,12 +83,16 @@ func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	results, err := m.ApplyMetered(batch, meter)
 	after := m.Summary()
 	m.node.recordApplied(m.group, before, after)
-	// A recovery or a promotion raises (bumps) the revision by a large step, and compacts up to
-	// there. That must not show as a burst of writes, so restart the write meter.
+	// A recovery, or the promotion of a keyspace that follows a source, raises (bumps) the revision
+	// by a large step, and compacts up to there. The node derives the keyspace's rate of writes
+	// from its revision, so restart that measurement. Otherwise the step would show as a burst
+	// of writes.
 	if after.Compacted > before.Revision && slices.ContainsFunc(batch, mayBump) {
 		m.node.meters.begin(m.group, after.Revision)
 	}
 
+	// Tell those who track the commands: the link to a source, the calls that wait for locks, and
+	// the shipper, which uploads changes to the continuous backup.
 	m.updateLinkAfter(batch, link)
 	m.node.lockWrites.recordBatch(m, batch, results)
 	m.notifyShipper(batch)
@@ -128,8 +139,8 @@ func (f fairFrozen) WriteTo(w io.Writer) (int64, error) {
 }
 
 // QueryContext implements multiraft.ContextQuerier. A query that is refused memory waits for it and
-// runs again. If ctx carries an empty budget.Reservation, that reservation holds the response's
-// memory afterwards.
+// runs again. The caller may pass an empty budget.Reservation in ctx. The response's memory then
+// stays reserved in it, until the caller closes it.
 func (m machine) QueryContext(ctx context.Context, request []byte) ([]byte, error) {
 	stack.Grow8KiB() // a query usually runs in a new goroutine
 	meter := &memoryMeter{

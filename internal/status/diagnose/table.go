@@ -33,8 +33,9 @@ type Table struct {
 
 // records are the contents of a Table.
 type records struct {
-	// Counts are kept in rings with a slot for each minute. minute is the latest minute in them,
-	// counted from Recorder.started.
+	// Counts are kept in rings with a slot for each minute: minute m has the slot m%minutes. minute
+	// is the latest minute in them, counted from Recorder.started. others is the ring for the
+	// requests of clients that have no record.
 	minute  int64
 	clients []ranked
 	others  [minutes]Counts
@@ -53,8 +54,8 @@ type ranked struct {
 // Count adds a request to its client. It allocates, and takes a lock of the node, only when the
 // table grows.
 func (t *Table) Count(r *Request) {
-	// The first request on a connection also counts the connection. The Load spares later requests
-	// a write.
+	// The first request on a connection (r.Peer) also counts the connection. The Load comes first
+	// so that later requests only read the shared flag.
 	if p := r.Peer; !p.counted.Load() && !p.counted.Swap(true) {
 		r.Connects = 1
 	}
@@ -66,6 +67,8 @@ func (t *Table) Count(r *Request) {
 	}
 	slot := int(t.records.minute % minutes)
 	if c := t.find(hash, r); c != nil {
+		// load is the request's estimated CPU time. A list gets extra weight, so that a client with
+		// cheap lists is not displaced by many writers.
 		c.weight += load + listWeight*r.Lists
 		c.count(r, slot, load)
 	} else {
@@ -73,8 +76,8 @@ func (t *Table) Count(r *Request) {
 	}
 }
 
-// open creates the records if necessary, and drops the expired ones. It reports false if the node
-// has no memory for them.
+// open creates the records if necessary, and drops the expired ones. It reports false if the
+// Recorder, which bounds the memory of all tables of the node, grants none for them.
 func (t *Table) open(now time.Time) bool {
 	if t.records == nil {
 		if !t.grow(tableMemory) {
@@ -104,8 +107,8 @@ func (t *Table) find(hash uint64, r *Request) *ranked {
 		all.clients = append(all.clients, ranked{client: new(client)})
 		lightest = &all.clients[len(all.clients)-1]
 	}
-	// Hand the record over to the new client. The old client's counts move to others, and its
-	// weight stays.
+	// lightest is now either the new, empty record or that of the lightest client. Hand it over to
+	// the new client. The old client's counts move to others, and its weight stays.
 	if lightest != nil {
 		for i := range minutes {
 			all.others[i].add(&lightest.counts[i])

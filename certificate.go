@@ -27,7 +27,7 @@ func (h *Host) openCertificate(ctx context.Context, bootstrapping bool) (*pki.So
 	case c.TLS != nil:
 		return c.TLS, nil
 	case c.CADir != "":
-		if bootstrapping { // only then: a joining node with a CA of its own could reach nobody
+		if bootstrapping { // not when joining: a node with a new CA of its own could reach nobody
 			if err := pki.EnsureCA(c.CADir, c.Cluster); err != nil {
 				return nil, err
 			}
@@ -44,8 +44,8 @@ func (h *Host) openCertificate(ctx context.Context, bootstrapping bool) (*pki.So
 	return pki.OpenNode(h.tlsDir(), c.Cluster, c.NodeID)
 }
 
-// hosts returns the hosts in the node's addresses. Nodes do not verify them, but clients of HTTPS
-// and of etcd do.
+// hosts returns the hosts in the node's addresses, for its certificate. Other nodes do not check
+// the hosts in a certificate, but clients of HTTPS and of etcd do.
 func (c *Config) hosts() (hosts []string) {
 	addrs := []string{c.Advertise, c.InitialCluster[c.NodeID], c.Listen, c.HTTPAddr}
 	if etcd, err := url.Parse(c.EtcdAddr); err == nil {
@@ -60,9 +60,10 @@ func (c *Config) hosts() (hosts []string) {
 	return hosts
 }
 
-// resetKey returns the secret with which a restarted node notifies peers and clients that their
-// connections are gone. It must be the same at each start. A certificate from CADir has a new key
-// each time, so the secret is then derived from the CA's key.
+// resetKey returns the secret for QUIC's stateless resets, with which a restarted node notifies
+// peers and clients that their connections are gone. It must be the same at each start, and is
+// normally derived from the key of the node's certificate. A certificate from CADir has a new key
+// at each start, so the secret is then derived from the CA's key.
 func (h *Host) resetKey() ([32]byte, error) {
 	if h.cfg.CADir == "" {
 		return birth.ResetKey(h.tls.Current())
@@ -99,8 +100,9 @@ const (
 	renewRetry  = time.Hour
 )
 
-// watchExpiry renews a certificate that the node has issued itself. It logs that the node's
-// certificate or its CA is about to expire or has expired, until the node closes.
+// watchExpiry runs until the node closes. It renews the node's certificate if the node issues that
+// itself, from CADir. It also logs when the certificate or its CA is about to expire or has
+// expired.
 func (h *Host) watchExpiry() {
 	var logged string
 	var loggedAt, renewedAt time.Time

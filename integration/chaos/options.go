@@ -145,8 +145,8 @@ func parseOptions(args []string, chosenSeed string) (o options, err error) {
 	return o, o.validate()
 }
 
-// defaultSize returns the default for --size, in MiB. It is above all thresholds of sizes.go,
-// unless the run is short.
+// defaultSize returns the default for --size, in MiB. Unless the run is short, it is large enough
+// to pass all the thresholds that sizes.go lists.
 func (o *options) defaultSize() int {
 	if o.Time < 10*time.Minute {
 		return minSizeMiB
@@ -182,8 +182,8 @@ func (o *options) fillDefaults() {
 		o.Replication = 3
 	}
 	if o.from == "" && o.has(schedule.Upgrade) {
-		// The seed chooses the release. It is halved because its lowest bit has chosen the
-		// replication.
+		// The seed chooses the release. The seed is halved first, because its lowest bit has
+		// already chosen the replication.
 		o.from = slices.Sorted(maps.Keys(releases))[o.Seed/2%uint64(len(releases))]
 	}
 }
@@ -224,7 +224,8 @@ func (o *options) validate() error {
 
 func (o *options) has(k schedule.Kind) bool { return slices.Contains(o.Kinds, k) }
 
-// leaveOut takes the kinds that match out of the run, and records why.
+// leaveOut takes the kinds of faults that match out of the run, and records why. It also appends
+// each to o.faults with a minus, for command.
 func (o *options) leaveOut(why string, matches func(schedule.Kind) bool) {
 	var left []string
 	o.Kinds = slices.DeleteFunc(slices.Clone(o.Kinds), func(k schedule.Kind) bool {
@@ -239,8 +240,8 @@ func (o *options) leaveOut(why string, matches func(schedule.Kind) bool) {
 	}
 }
 
-// command returns the command line that repeats this run's schedule. It names the faults that were
-// left out, so it gives the same schedule on a machine that supports more.
+// command returns the command line that repeats this run's schedule. Its --faults excludes the
+// faults that were left out here, so it gives the same schedule on a machine that supports more.
 func (o *options) command() string {
 	line := fmt.Sprintf("scripts/chaos.sh --time %v --nodes %d --faults %s --seed %d --replication %d",
 		o.Time, o.Nodes, strings.ReplaceAll(o.faults, " ", ""), o.Seed, o.Replication)

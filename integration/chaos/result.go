@@ -44,8 +44,9 @@ var colours = map[string]report.Family{
 	"standby":   report.Members,
 }
 
-// add records a fault that has ended. leads says that one of its nodes led a group whose gaps are
-// measured.
+// add records a fault that has ended. A gap is a time in which a group has acknowledged no write,
+// and the report shows the gaps for each kind of fault. leads says that one of the fault's nodes
+// led a group whose gaps are measured.
 func (rec *record) add(fault *activeFault, leads bool, start, end time.Duration) {
 	rec.count(fault.Kind, fault.noEffect)
 	if fault.noEffect {
@@ -53,8 +54,8 @@ func (rec *record) add(fault *activeFault, leads bool, start, end time.Duration)
 	}
 
 	kind := string(fault.Kind)
-	// The cost of these faults depends on whether they hit a leader, so the table of gaps has two
-	// rows for each.
+	// The cost of these faults depends on whether they hit a leader, so the report counts those
+	// that did as a kind of their own.
 	if leads && slices.Contains([]schedule.Kind{
 		schedule.Kill, schedule.Pause, schedule.Partition, schedule.OneWay, schedule.Bridge, schedule.Flap,
 		schedule.PowerCut, schedule.SlowDisk, schedule.HungDisk, schedule.FullDisk, schedule.EIO,
@@ -163,7 +164,9 @@ func (r *run) logf(format string, args ...any) {
 	)
 }
 
-// judges joins the results of the driver and of all loads, by judge.
+// judges returns the verdict of each judge for the report. A judge checks one guarantee. Both the
+// driver, which is this program's main loop (r.results), and the client loads (r.board) have
+// results, and those of the same judge are added up.
 func (r *run) judges() (judges []report.Judge) {
 	var joined []judge.Result
 	for _, result := range slices.Concat(r.results, r.board.Results()) {
@@ -199,8 +202,9 @@ func (r *run) judges() (judges []report.Judge) {
 	return judges
 }
 
-// conclude ends the cluster, writes the page and prints the result. cause is why the run has ended
-// early, if it has. abandoned says that a second interrupt has cut the run short.
+// conclude ends the run: it decides the result, shuts the cluster down, writes the report's page
+// and prints the result. cause is why the run has ended early, or nil. abandoned says that a second
+// interrupt has cut the run short, before all data was read back and judged.
 func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 	if uninjected := r.record.neverInjected(r.Kinds); len(uninjected) > 0 {
 		r.record.addFact("not met", strings.Join(uninjected, ", "))
@@ -212,7 +216,8 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 	for _, line := range r.sizes.lines() {
 		r.record.addFact("largest", line)
 	}
-	// Print failures immediately, because coverage and evidence take a while.
+	// Print failures immediately, because reading the coverage and saving the evidence take
+	// a while.
 	for _, j := range r.judges() {
 		if !j.Passed {
 			r.printf("FAILED: %s: %s", j.Name, j.Detail)
@@ -254,8 +259,8 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 		result = "INTERRUPTED, and passed until then"
 	}
 
-	// Shut everything down. The evidence of a failed run is saved first, and the working files of
-	// any other run are removed.
+	// Shut everything down. The evidence of a failed or broken run is saved first. The working
+	// files of any other run are removed.
 	keep := code == exitFailed || code == exitBroken
 	if keep {
 		err = r.keepEvidence()
@@ -270,6 +275,7 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 
 	// Print the result, and write it to the run's folder.
 	text := summarize(page)
+	// With a bug planted on purpose (--plant), the run succeeds if that bug was found.
 	if r.plant != "" && (code == exitPassed || code == exitFailed) {
 		code, result = r.plantResult(code, page.Judges)
 	}

@@ -10,11 +10,17 @@ import (
 )
 
 // This file reverts a node's disk to an older copy, as restoring a virtual machine's image would.
-// It does so in three steps: an image is taken, the node runs until every peer has seen it get
-// further than the image, and the image is put back.
+// It does so in three steps: an image is taken (takeImage), the node runs until every peer has seen
+// it get further than the image, and the image is put back (revertOnceDetectable). Meanwhile
+// s.loss.image holds the image.
 //
-// The product's starts.Record must detect the reverted disk at its next connection. The simulator
-// knows which directory is reverted, and fails the run if the record misses it or accuses another.
+// The product's starts.Record must detect the reverted disk at its next connection. Each node
+// records how far its own directory has come, and how far it has seen each peer's come. "How far"
+// is a wire.Start: the number of process starts (Incarnation), and the number of durable writes of
+// the log (Commits). A node whose peer has seen it further than its own record goes is reverted.
+//
+// The simulator knows which directory is reverted, and fails the run if the record misses it or
+// accuses another.
 
 // obsolete reports whether h runs from a directory that was replaced or reverted.
 func (h *host) obsolete() bool { return h.onStaleDir || h.reverted }
@@ -52,8 +58,9 @@ func (h *host) ownStart() wire.Start {
 	return h.starts.Own()
 }
 
-// handshake has each end of l compare its own start with the one that its peer last saw of it. It
-// reports whether the connection may open. A node that finds itself reverted rejoins instead.
+// handshake has each end of l compare its own record with the point at which its peer last saw it.
+// Then each end notes where its peer is now. handshake reports whether the connection may open. A
+// node that finds itself reverted rejoins instead.
 func (s *Sim) handshake(l *link) bool {
 	ends := [...]*host{l.a, l.b}
 	for _, h := range ends {
@@ -81,15 +88,16 @@ func (s *Sim) handshake(l *link) bool {
 
 // takeImage restarts h and keeps a copy of its directory, as of just before or just after the
 // start. A copy from after the start is harder to detect, because it differs from the running node
-// only in its count of commits. takeImage reports false if the disk is sabotaged.
+// only in its count of commits. takeImage does nothing and reports false if the run has a disk that
+// only pretends to sync.
 func (s *Sim) takeImage(h *host) bool {
 	if h.fakesSyncs() {
 		return false
 	}
 	s.traceAndHash("an image is taken of the disk of node %d", h.id)
 	s.crash(h)
-	// Each call of crash returns an independent copy of the disk: one for the node, and one for
-	// the image.
+	// Each call of disk.crash returns an independent copy of the disk, as a crash leaves it: one
+	// for the node, and one for the image.
 	was := h.disk
 	h.disk = was.crash()
 	image := &directory{
@@ -101,6 +109,7 @@ func (s *Sim) takeImage(h *host) bool {
 		shutOut:   h.shutOut,
 	}
 	s.start(h)
+	// In half of the cases, make the image look as if it was taken just after this start.
 	if chance(s.rng, 500) {
 		image.catalog.Incarnation = h.catalog.Incarnation
 		image.disk.starts = h.disk.starts
@@ -110,8 +119,9 @@ func (s *Sim) takeImage(h *host) bool {
 	return true
 }
 
-// revertOnceDetectable puts the image of h back once every other node has saved a start or commit
-// count of h that the image lacks.
+// revertOnceDetectable puts the image of h back, if every other node has saved a start or commit
+// count of h that the image lacks. Otherwise it does nothing, and is called again later. It gives
+// the image up once the run has begun to heal, or the wait has timed out.
 func (s *Sim) revertOnceDetectable(h *host) {
 	image := s.loss.image
 	if s.heal.begun || s.now > s.loss.until {
@@ -130,6 +140,8 @@ func (s *Sim) revertOnceDetectable(h *host) {
 			return
 		}
 	}
+	// A revert amounts to the loss of the disk, so wait until every group would survive that. An
+	// import that is about to become a group, with its only replica on h, would not.
 	if !s.lossIsSurvivable() || s.announcing(h) {
 		return
 	}

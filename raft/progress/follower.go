@@ -21,8 +21,17 @@ type Limits struct {
 }
 
 // Follower is what the leader knows of one other member of the group. It is the counterpart of
-// Progress in etcd-io/raft. The core reports events to it, and asks it what may be sent. These
-// events change its State:
+// Progress in etcd-io/raft. The core reports events to it, and asks it what may be sent.
+//
+// match is the last index up to which the follower's log is known to equal the leader's, and next
+// is the next index to send. The follower is in one of three states:
+//   - Probe: the leader looks for the place where the logs agree. It sends one append, the probe,
+//     which asks whether the follower has the entry at next-1, and waits for the answer.
+//   - Replicate: the leader sends appends without waiting. The window records those that are not
+//     acknowledged yet, and limits them.
+//   - Snapshot: the follower needs entries that are compacted, and gets no appends.
+//
+// These methods change the state:
 //
 //	Probe     -> Replicate   Acked, at or beyond the probed index
 //	Replicate -> Probe       Refused, Lost
@@ -44,7 +53,7 @@ type Follower struct {
 	// Unfit says that the follower's last heartbeat reply declined the leadership.
 	Unfit bool
 	// QuietNotices says that the follower accepts commit notices, which are empty appends that it
-	// does not acknowledge. Releases up to 0.3 do not ask for them.
+	// does not acknowledge. It is false for releases up to 0.3, which do not know them.
 	QuietNotices bool
 	// incarnation is how often the node was removed from the group in this term.
 	incarnation uint64
@@ -194,8 +203,8 @@ func (f *Follower) Acked(i wire.Index) bool {
 	if advanced {
 		f.match, f.matchAdvanced = i, true
 	}
-	// An acknowledgement that reaches the probed index ends the probe. One below it is late: it
-	// says nothing about the probe that is out.
+	// The probed index is next-1. An acknowledgement of that index or a later one ends the probing.
+	// One below it answers an earlier append, and says nothing about the probe that is out.
 	found := f.state == Probe && i+1 >= f.next
 	f.next = max(f.next, f.match+1)
 	f.window.free(i)
@@ -211,7 +220,7 @@ func (f *Follower) Acked(i wire.Index) bool {
 // after candidate.
 func (f *Follower) Refused(prev, candidate wire.Index) bool {
 	if f.state == Snapshot || prev <= f.match || prev >= f.next {
-		return false // late: since then more was acknowledged, or Next moved back
+		return false // outdated: since that append, more was acknowledged or Next has moved back
 	}
 	if f.state == Probe && prev != f.next-1 {
 		return false // the answer to an earlier probe
@@ -223,9 +232,12 @@ func (f *Follower) Refused(prev, candidate wire.Index) bool {
 	return true
 }
 
-// Lost records that the appends in flight are lost. The next append is a probe, sent once the
-// follower is heard again, so a dead follower costs only heartbeats. A lost probe is repeated at
-// the same index: Match may still be 0, and going back there could cause a needless snapshot.
+// Lost records that the appends in flight are lost. The next append is a probe, which is sent once
+// the follower is heard again. So a dead follower costs only heartbeats.
+//
+// In state Replicate, Next goes back to just after Match. In state Probe it stays, and the lost
+// probe is repeated. Match may still be 0 then, and going back there could cause a needless
+// snapshot.
 func (f *Follower) Lost() {
 	switch f.state {
 	case Snapshot:
@@ -260,9 +272,9 @@ func (f *Follower) Restored(i wire.Index) {
 	f.next = max(f.match, i) + 1
 }
 
-// Alive says that a heartbeat reply came. It reports whether appends may have been lost: there are
-// some in flight and none was acknowledged since the last heartbeat reply. Then the caller sends an
-// empty append, whose answer shows whether they were.
+// Alive records that a heartbeat reply has come. It reports whether appends may have been lost:
+// some are in flight, and none was acknowledged since the last heartbeat reply. The caller then
+// sends an empty append, whose answer shows whether they were lost.
 func (f *Follower) Alive() (stalled bool) {
 	// A probe that is still unanswered is to be sent again.
 	f.probeRetried = f.probeRetried || f.probeSent

@@ -12,14 +12,19 @@ import (
 )
 
 const (
-	// version is the version of the greeting, the first exchange of a transfer, in which sender and
-	// receiver agree on a snapshot. Any other version is refused.
+	// version is the version of the greeting. Any other version is refused.
+	//
+	// The greeting is the first exchange of a transfer, in which sender and receiver agree on a
+	// snapshot. The sender's request has its Raft message, which announces a snapshot's index, and
+	// offers the snapshots that it can send. The receiver's reply chooses one offer or refuses.
+	// Each is one frame: a length, and then that many bytes. Each also has the epoch.Stamp of its
+	// node, by which the other node recognizes a peer with an outdated view of the cluster.
 	version = 1
 	// maxFrame bounds a frame of the greeting: a message without entries and a few offers, or
 	// an error.
 	maxFrame = 4 << 10
-	// maxOffers bounds the snapshots in one greeting. A Store keeps two per group, and also any
-	// that are being read.
+	// maxOffers bounds the snapshots in one greeting. A Store keeps two snapshots per group, and
+	// older ones only while they are being read.
 	maxOffers = 8
 
 	// How many fields a request, an offer and a reply have.
@@ -60,8 +65,9 @@ func readStamp(r *wire.Reader) epoch.Stamp {
 	return epoch.Stamp{Observed: epoch.Epoch(r.Uint()), Applied: epoch.Epoch(r.Uint())}
 }
 
-// readVersion checks the version, then the number of fields, because another version may have
-// other fields.
+// readVersion reads the beginning of a request or a reply, which must be an array with that many
+// fields. It checks the version before the number of fields, so that another version with other
+// fields is reported as such.
 func readVersion(r *wire.Reader, fields int) error {
 	n := r.ArrayLen(maxFrame)
 	if v := r.Uint(); r.Err() == nil && v != version {
@@ -115,7 +121,8 @@ func parseGreeting(b []byte) (request greetingRequest, err error) {
 
 	request.m = msgs[0]
 	for _, o := range request.offers {
-		// The Raft core checks only the index in the message, so no offer may be newer than that.
+		// The receiver's Raft core checks only the index that the message announces. An offer that
+		// is newer than that would escape the check.
 		if o.index == 0 || o.index > request.m.Index {
 			return request, fmt.Errorf("snapshot %d was not announced, %d was: %w", o.index, request.m.Index, errFrame)
 		}

@@ -1,13 +1,19 @@
 // Package property defines what makes up a tenant and a cluster besides their keys, and what each
-// path of recovery does to each part. A property is one such part, like a quota, a setting or the
-// trusted CAs.
+// way of recovery does to each part.
 //
-// table.go names every field of the catalog and of a keyspace's head. The paths copy fields only
-// through Table.Carry, and announce what Table.Dropped returns. To add a field, give it a row
-// there: a test in internal/recovery/carry fails until it has one. docs/reference/properties.md is
-// generated from the table.
+// A property is one such part, like a quota, a setting or the trusted CAs. A path is one way of
+// recovery, like a restore over an existing keyspace. A path can have two origins for a property:
+// the saved state that it brings back, and the live cluster. For each property and path, a rule
+// says which origin wins, or that the property is dropped.
 //
-// Fields are found by name, so that package catalog can use the table too.
+// table.go has those rules. It names every field of the catalog and of a keyspace's head, which is
+// the part of its state that is not keys, leases or users. The code of a path copies fields only
+// through Table.Carry, and tells the operator what Table.Dropped returns. To add a field, give it a
+// row in table.go: a test in internal/recovery/carry fails until it has one.
+// docs/reference/properties.md is generated from the table.
+//
+// Fields are found by name, with reflection. So this package need not import package catalog, which
+// uses the table too.
 package property
 
 import (
@@ -53,9 +59,9 @@ const (
 	Newest
 	// Dropped leaves it unset.
 	Dropped
-	// Adjusted has the path's own code derive it, as its row in the table says.
+	// Adjusted means that the path's own code derives the property, as its row in the table says.
 	Adjusted
-	// Own has the path make it anew.
+	// Own means that the path gives the property a new value.
 	Own
 )
 
@@ -71,17 +77,17 @@ type Property struct {
 	Fields []string
 	Rules  Rules
 	// Bookkeeping marks a property that no operator has chosen. A change of it is not announced,
-	// and the reference leaves it out.
+	// and docs/reference/properties.md leaves it out.
 	Bookkeeping bool
 	// Back is the command that brings the property back, and Dismiss the command that says it is
 	// not wanted. NAME stands for the keyspace. If a property has these commands, status reports a
 	// finding while it is missing.
 	Back, Dismiss string
-	// Remark explains the rules in the reference.
+	// Remark explains the rules in docs/reference/properties.md.
 	Remark string
 }
 
-// Table is Tenant or Cluster.
+// Table is a list of properties. There are two, Tenant and Cluster.
 type Table []*Property
 
 // Find returns the property with that name, or nil.
@@ -103,8 +109,8 @@ func (t Table) Carry(path Path, to, saved, live any) {
 			if !target.IsValid() {
 				continue
 			}
-			// from starts as the live value, which is right for Live and usually for Newest. It is
-			// not valid if live is nil.
+			// from is the value to copy. It starts as the live value, which is right for Live, and
+			// for Newest if there is a live struct. It is the invalid reflect.Value if live is nil.
 			from, rule := field(live, name), p.Rules[path]
 			switch {
 			case rule == Dropped:
@@ -155,8 +161,8 @@ func (p *Property) Value(structs ...any) string {
 	return strings.Join(set, " ")
 }
 
-// field returns the named field of the struct that pointer points to. It is not valid if pointer is
-// nil or of another type.
+// field returns the named field of the struct that pointer points to. It returns the invalid
+// reflect.Value if pointer is nil, or if the name begins with another type than that of the struct.
 func field(pointer any, name string) reflect.Value {
 	v := reflect.Indirect(reflect.ValueOf(pointer))
 	root, path, _ := strings.Cut(name, ".")

@@ -5,9 +5,15 @@ import (
 	"time"
 )
 
-// client records the requests of one client (an Identity) over the last few minutes, and the key
-// ranges that it reads most. It has a fixed size, so a Table can reuse it for another client
+// client records the requests of one client (an Identity) over the last few minutes, and the keys
+// and ranges that it reads most. It has a fixed size, so a Table can reuse it for another client
 // without an allocation.
+//
+// All counts are kept in rings with one slot for each minute. When a minute begins, beginMinute
+// empties the oldest slot, so the sum of a ring covers the last few minutes.
+//
+// There is room for only a few keys and ranges. Each has a weight, which is the estimated cost (the
+// load) of reading it, and a new one replaces the lightest.
 type client struct {
 	peer  *Peer
 	login text
@@ -15,12 +21,14 @@ type client struct {
 	// counts has a slot for each minute, and is used as a ring.
 	counts [minutes]Counts
 	port   majority
-	// Single keys have slots of their own, so that a flood of gets displaces no list.
+	// lists has the ranges, and gets the single keys. They are separate, so that a flood of gets
+	// displaces no list.
 	lists [maxLists]rangeCount
 	gets  [maxGets]rangeCount
 }
 
-// text holds the beginning of a key or name, without a pointer.
+// text holds the beginning of a key or name, without a pointer. It has one byte more than is shown,
+// which tells whether the key goes on.
 type text struct {
 	size uint8
 	data [maxKeyBytes + 1]byte
@@ -30,7 +38,9 @@ func (t *text) set(b []byte)  { t.size = uint8(copy(t.data[:], b)) }
 func (t *text) bytes() []byte { return t.data[:t.size] }
 
 // majority finds the client's TCP port that causes more than half of the load, if there is one, by
-// the Boyer-Moore majority vote. Otherwise it holds a recent port.
+// the Boyer-Moore majority vote. Otherwise it holds a recent port. The port tells apart the
+// processes or connections of one client. lead is by how much the load of port exceeds that of the
+// other ports since it took over.
 type majority struct {
 	port uint16
 	lead int64
@@ -50,8 +60,9 @@ func (m *majority) vote(port uint16, load int64) {
 // rangeCount counts the reads of one range or key. times is the number of reads and keys the number
 // of keys returned, each with a slot for each minute.
 //
-// weight is the estimated cost of the reads. When all slots are taken, a new range replaces the one
-// with the lowest weight and inherits that weight, so that it is not the next to be replaced.
+// weight is the estimated cost of the reads. When there is no free rangeCount, a new range replaces
+// the one with the lowest weight and inherits that weight, so that it is not the next to be
+// replaced.
 type rangeCount struct {
 	key, end    text
 	times, keys [minutes]int64
@@ -85,9 +96,11 @@ func (c *client) count(r *Request, slot int, load int64) {
 	read.port.vote(r.Peer.port, 1)
 }
 
-// findRange returns the count of a range, which replaces the lightest one if it is new. The pages
-// of a paginated list begin at different keys and share their end, so ranges with the same end
-// count as one, from the lowest key.
+// findRange returns the count of a range among ranges. If the range has none, it takes the place of
+// the one with the lowest weight.
+//
+// The pages of a paginated list begin at different keys and share their end. So ranges with the
+// same end count as one range, which begins at the lowest of their keys.
 func findRange(ranges []rangeCount, key, end []byte) *rangeCount {
 	lightest := &ranges[0]
 	for i := range ranges {
@@ -111,7 +124,7 @@ func findRange(ranges []rangeCount, key, end []byte) *rangeCount {
 	return lightest
 }
 
-// ranges iterates over all slots for lists and gets, including the empty ones.
+// ranges iterates over all counts of lists and gets, including the unused ones.
 func (c *client) ranges(yield func(*rangeCount) bool) {
 	for i := range c.lists {
 		if !yield(&c.lists[i]) {
@@ -125,8 +138,9 @@ func (c *client) ranges(yield func(*rangeCount) bool) {
 	}
 }
 
-// beginMinute empties a slot of the rings for a new minute. It also restarts the votes on ports, or
-// a connection that has ended would keep its lead.
+// beginMinute empties a slot of the rings for a new minute, and computes each weight again from the
+// remaining minutes. It also restarts the votes on ports, or a connection that has ended would keep
+// its lead.
 func (c *client) beginMinute(slot int) {
 	c.counts[slot], c.port.lead = Counts{}, 0
 	for r := range c.ranges {
@@ -163,8 +177,8 @@ func (c *client) report(now time.Time, window time.Duration) Client {
 	out.Seconds = max(1, int64(min(window, now.Sub(c.since)).Round(time.Second)/time.Second))
 	for r := range c.ranges {
 		// Report a range or key that was read repeatedly. After a single read, report it only if it
-		// is a range, or the client's only get. A key that was read once among many gets is merely
-		// the latest one.
+		// is a range, or the client's only get. A key that was read once among many gets tells
+		// nothing, since it has its place only because it came last.
 		if times, keys := r.totals(); times > 1 || times == 1 && (r.end.size > 0 || out.Gets == 1) {
 			out.Reads = append(out.Reads, Read{
 				Range: rangeText(r.key.bytes(), r.end.bytes()),

@@ -14,10 +14,12 @@ import (
 	"flotilla/internal/util/phrase"
 )
 
-// Obstacle is what keeps the clients of a keyspace from reading or writing. It has no figures and
-// names no source, so it stays the same for as long as its cause does, and a tenant may see it.
+// Obstacle is what keeps the clients of a keyspace from reading or writing. Its texts are fixed:
+// they contain no figures and no address of a source. So an obstacle stays the same for as long as
+// its cause does, and reveals nothing that a tenant must not see.
 type Obstacle struct {
-	// Reason is one word for programs. Text continues "the keyspace ...".
+	// Reason is one word for programs. Text is for people, and completes the sentence "the
+	// keyspace ...".
 	Reason, Text string
 	// Next is the operator's next step. Its method For fills in the keyspace.
 	Next phrase.Step
@@ -121,7 +123,8 @@ var (
 	}
 )
 
-// stopForwarding has the problems of a link with which forwarded requests fail.
+// stopForwarding lists those problems of a link that make requests fail when the keyspace forwards
+// them to its source.
 var stopForwarding = []*findings.Kind{
 	findings.SourceUnreachable, findings.SourceCredentials, findings.SourceSuspended,
 	findings.SourceRestored, findings.SourceReplaced,
@@ -130,8 +133,8 @@ var stopForwarding = []*findings.Kind{
 
 // Check returns the obstacle that has to be removed first, or None.
 //
-// It does not look at etcd's Auth, because the user root keeps all rights for as long as Auth
-// is on.
+// etcd's Auth never counts as an obstacle, because the user root keeps all rights for as long as
+// Auth is on, so some client can always read and write.
 func Check(k protocol.KeyspaceStatus) Obstacle {
 	switch k.State {
 	case protocol.GroupLeaderless:
@@ -146,8 +149,9 @@ func Check(k protocol.KeyspaceStatus) Obstacle {
 		return Alarmed
 	}
 
-	// A lasting obstacle of the link comes before those below. A brief one is returned only if
-	// nothing else is wrong.
+	// An obstacle of the keyspace's link to a source comes before the remaining ones, unless it is
+	// brief. A brief one is returned only if nothing else is wrong. k.Measured says that some
+	// replica has reported its figures.
 	link := checkLink(k.Link)
 	switch {
 	case link != None && !link.Brief:
@@ -189,14 +193,16 @@ func checkLink(l *protocol.KeyspaceLink) Obstacle {
 	return None
 }
 
-// IsFull reports whether k has reached its quota. It compares the sizes too, because the alarm
-// alone is not enough: after the quota was lowered, the alarm is raised only by the next put.
+// IsFull reports whether k has reached its quota. k.Alarm is NOSPACE or empty. IsFull compares the
+// sizes too, because the alarm alone is not enough: after the quota was lowered, the alarm is
+// raised only by the next put.
 func IsFull(k protocol.KeyspaceStatus) bool {
 	return k.Alarm != "" || k.QuotaBytes > 0 && k.SizeBytes >= k.QuotaBytes
 }
 
-// HasLeader reports whether a keyspace in this state has a leader that commits. Only such a state
-// may be replaced by one that says why the keyspace still refuses clients, such as GroupSuspended.
+// HasLeader reports whether a keyspace in this state has a leader that commits. The first three
+// states describe its Raft group. The other four say why the keyspace refuses clients although its
+// group works, and a survey puts them only in the place of a state for which HasLeader is true.
 func HasLeader(state string) bool {
 	return slices.Contains([]string{
 		protocol.GroupOK, protocol.GroupLagging, protocol.GroupShort,

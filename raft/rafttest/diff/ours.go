@@ -10,14 +10,20 @@ import (
 
 // ours is one of our cores with its simulated disk. It plays the core's host, and is also its
 // LogReader. Its counterpart for etcd's raft is theirs.
+//
+// After each input, drain takes all that the core has ready. A write that the core asks for goes
+// into pending, and into replicaLog.log, the log with all writes. It reaches replicaLog.durable,
+// the log on the disk, only when the simulation calls sync. A crash before that loses it. Both
+// slices keep every entry from index 1 on, with entry i at [i-1]. Compaction only raises
+// replicaLog.first, below which the core may not read.
 type ours struct {
 	replicaLog
 	id         wire.NodeID
 	seed       uint64
 	core       *raft.Core
 	membership wire.Membership // as it is on disk
-	// applied is the state machine's index. The machine's state is durable immediately, and never
-	// ahead of the log on disk.
+	// applied is the state machine's applied index. The machine counts as durable without a sync,
+	// but after a crash it is never ahead of the log on disk.
 	applied   wire.Index
 	pending   []ourWrite
 	ready     raft.Ready
@@ -28,7 +34,8 @@ type ours struct {
 // produces more is spinning.
 const maxTurns = 1000
 
-// ourWrite is one update on its way to the disk.
+// ourWrite is one update on its way to the disk. stepNum is the step of the simulation in which the
+// core asked for it, and token is what Core.Persisted is told once it is durable.
 type ourWrite struct {
 	stepNum int
 	token   raft.Token
@@ -90,7 +97,8 @@ func (o *ours) drain(stepNum int, out *output) {
 		for i := range rd.Messages {
 			out.messages = append(out.messages, fromOurs(&rd.Messages[i]))
 			if m := &rd.Messages[i]; m.Type == wire.MsgReadIndex || m.Type == wire.MsgReadIndexReply {
-				// translateReadIDs turns this into the schedule's number of the read.
+				// Context is our core's own number for the read. translateReadIDs later replaces it
+				// by the simulation's number, which both sides share.
 				out.messages[len(out.messages)-1].read = m.Context
 			}
 		}

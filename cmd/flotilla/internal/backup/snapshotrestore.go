@@ -62,8 +62,10 @@ func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 
 	p.End()
 	return sh.Done("restored to "+cfg.Dir, func() error {
-		// Warn if revisions may be given out twice: always without a bump, and after an earlier
-		// restore if they are bumped only by a fixed number.
+		// A bump raises the revisions of the restored keyspaces, so that none that the lost cluster
+		// gave out after the save is given out again. Warn if that may still happen. Without a bump
+		// it always can. A bump by a fixed number is too small if the keyspace was itself restored
+		// after the save, since that restore has raised its revisions by far more.
 		if restored.Keyspaces > 0 && s.Text("bump-revision") == "" && cfg.BumpTime.IsZero() {
 			fmt.Fprintln(sh.Err, "flotilla: the keyspaces will reuse the revisions given out since the save, so watchers that resume (Kubernetes) can miss events")
 			fmt.Fprintln(sh.Err, "  -> restart all their clients, or use 'flotilla cluster restore', which raises the revisions")
@@ -79,6 +81,7 @@ func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		}
 		bumped := cfg.BumpRevision > 0 || !cfg.BumpTime.IsZero()
 		// Warn if the bump has made revisions so long that some clients round them.
+		// restored.Revision is the highest revision that a keyspace has got.
 		if restored.Keyspaces > 0 && bumped && revisions.Long(max(restored.Revision, cfg.BumpRevision+1)) {
 			sh.PrintNotes([]string{revisions.Warning})
 		}

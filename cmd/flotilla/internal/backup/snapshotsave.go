@@ -44,8 +44,9 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		if partial {
 			without, names = leaderless(c)
 			if len(without) > 0 {
-				// A suffix of Program marks the archive as partial. The version is cut to leave
-				// room for it.
+				// Program is the version of the saving program, and a suffix to it marks the
+				// archive as partial. The field may have 64 bytes, so the version is cut to leave
+				// room for the suffix.
 				manifest.Program = manifest.Program[:min(len(manifest.Program), 50)] + saved.PartialSuffix
 			}
 		}
@@ -56,8 +57,8 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		}
 
 		p := sh.Progress()
-		// There may be much to save, so there is no overall timeout. Save fails if data
-		// stops coming.
+		// There may be much to save, so use BaseCtx, which has no timeout. SaveWithout fails by its
+		// own timeout if data stops coming.
 		groups, err := c.SaveWithout(c.BaseCtx, file, without, func(now client.Saving) {
 			reportSaving(p, &now)
 		})

@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// nodeFlag is a flag that only the commands with a node's settings have, and so identifies them.
+// nodeFlag is a flag that every command with a node's settings has, such as serve, and no other. So
+// it tells whether a command is one of those.
 const nodeFlag = "etcd-listen"
 
 // equivalent tells a user who has typed a flag of etcd or etcdctl what to use instead.
@@ -17,8 +18,8 @@ type equivalent struct {
 	ours, text string
 }
 
-// advice says what to do. spell writes the name of a flag as the user would: with dashes, as a key,
-// or as a variable.
+// advice says what to do. spell writes the name of a flag in the form that the user has used: with
+// dashes for the command line, as a key of the configuration file, or as an environment variable.
 func (e equivalent) advice(spell func(flag string) string) string {
 	if e.ours == "" {
 		return e.text
@@ -40,9 +41,10 @@ func (table equivalents) find(name string) (equivalent, bool) {
 	return equivalent{}, false
 }
 
-// answerAll returns a line of advice for each of names that is in the table and not known to the
-// command, so that a whole command line of etcd is translated in one run. It returns "" if there is
-// no advice for the first name.
+// answerAll returns a line of advice for each of names that is in the table and is not among known,
+// the command's own flags. So a user who has pasted a whole command line of etcd gets all of it
+// translated in one run. The first name is the one that was refused, and if there is no advice for
+// it, answerAll returns "".
 func (table equivalents) answerAll(names, known []string, spell func(flag string) string) string {
 	var lines []string
 	for i, name := range names {
@@ -61,7 +63,8 @@ func (table equivalents) answerAll(names, known []string, spell func(flag string
 }
 
 // etcdServerFlags has the flags of etcd 3.4 to 3.7, and the keys of its configuration file. The
-// first match counts. Names that flotilla shares are here for their ETCD_ variables.
+// first match counts. It also lists flags that have the same name in flotilla, because their
+// environment variables, which begin with ETCD_, need advice too.
 var etcdServerFlags = equivalents{
 	{"name", "node-id", ", with a number from 1"},
 	{"data-dir", "data", ", with a new directory; to bring etcd's data along: flotilla explain migrate"},
@@ -184,8 +187,9 @@ var etcdctlCommands = map[string]string{
 }
 
 // etcdctlCommand returns the advice for a command of etcdctl that was typed after "flotilla" or
-// "flotilla etcd", or "". path is the part of the line that flotilla knows, and rest begins with
-// the first word that it does not.
+// "flotilla etcd", or "". path has the leading words that are commands of flotilla, and rest begins
+// with the first word that is not. For "flotilla member promote 4", path is "member" and rest is
+// "promote 4".
 func etcdctlCommand(path, rest []string) string {
 	if len(path) > 0 && path[0] == "etcd" {
 		path = path[1:]

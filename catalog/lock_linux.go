@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// holderOf returns the process that holds the lock on path, 0 when it cannot be determined. The
-// kernel is asked rather than a file with a number in it, which would outlive its writer. See
-// proc_locks(5).
+// holderOf returns the process that holds the lock on path, or 0 if that cannot be determined. It
+// reads the kernel's table of locks; see proc_locks(5). A pid file would not do, because it would
+// outlive the process that wrote it.
 func holderOf(path string) int {
 	file, err := os.Stat(path)
 	if err != nil {
@@ -30,9 +30,10 @@ func holderOf(path string) int {
 	return holderIn(locks, file)
 }
 
-// holderIn finds file in a table of locks. The inode alone does not identify it, since fresh
-// volumes give out the same numbers. Some file systems, such as btrfs, show another device there
-// than stat does. So a holder also counts if it has the file open.
+// holderIn finds the holder of file in a table of locks. The table identifies a file by its device
+// and inode. The inode alone is not enough, since different volumes give out the same numbers. But
+// some file systems, such as btrfs, show another device in the table than stat does. So a lock with
+// the right inode also counts if its holder has the file open.
 func holderIn(locks io.Reader, file os.FileInfo) int {
 	st := file.Sys().(*syscall.Stat_t)
 	inode := fmt.Sprint(":", st.Ino)

@@ -6,7 +6,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// transfer is leadership on its way to another voter (thesis section 3.10). The zero value is none.
+// transfer is a hand-over of the leadership to another voter (thesis section 3.10). The zero value
+// means that none is under way.
+//
+// The leader stops taking proposals, and waits until the voter has its whole log. It then sends
+// MsgTimeoutNow, which makes the voter campaign immediately. ticks counts the time since the
+// transfer began.
 type transfer struct {
 	to    wire.NodeID
 	ticks int
@@ -32,6 +37,7 @@ func (c *Core) TransferTo(to wire.NodeID) error {
 	f := c.lead.follower(to)
 	switch {
 	case c.rescue != nil:
+		// This node leads only to rescue a group that has lost its quorum (rescue.go).
 		return c.deny(wire.CodeOverloaded, duringRescue)
 	case f == nil || f.Kind() != voter:
 		return c.deny(wire.CodeBadRequest, "leadership goes to voters only")
@@ -40,6 +46,7 @@ func (c *Core) TransferTo(to wire.NodeID) error {
 	}
 
 	c.lead.transfer = transfer{to: to}
+	// Have the next Ready send the voter the entries that it lacks.
 	c.lead.dirty = true
 	c.continueTransfer(f)
 	return nil
@@ -90,8 +97,9 @@ func (c *Core) tickTransfer() {
 	}
 }
 
-// handleTimeoutNow obeys the leader's order to campaign. A node that may not campaign, or should
-// not, declines.
+// handleTimeoutNow obeys the leader's order to campaign. A node declines if it may not campaign. It
+// also declines if it is unfit to lead, unless the leader has said that it is unfit too. The
+// refusal is a heartbeat reply with a flag.
 func (c *Core) handleTimeoutNow(m wire.Message) error {
 	if m.From != c.leader {
 		return nil

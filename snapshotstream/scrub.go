@@ -108,7 +108,8 @@ func VerifyDir(dir string, report func(Finding)) error {
 
 	for _, f := range found.snaps {
 		if f.Err == nil {
-			// Passing a sealed checkpoint has the whole file verified.
+			// A complete snapshot has no checkpoint. Pass a sealed one, so that the whole file is
+			// verified.
 			f.Err = verifyFile(f.Path, &f.Header, checkpoint{state: sealed})
 		}
 		switch {
@@ -128,8 +129,9 @@ func VerifyDir(dir string, report func(Finding)) error {
 		})
 	}
 
-	// Damage to a partly received snapshot is harmless, because the transfer repeats those chunks.
-	// A sealed one, however, would be published at the next start.
+	// staged are the partly received snapshots. Damage to one is harmless, because the transfer
+	// repeats those chunks. The exception is one whose checkpoint is sealed, which marks it as
+	// complete and verified. The next start would publish it as it is.
 	for _, f := range found.staged {
 		if err := verifyFile(f.partPath, &f.header, f.checkpoint); errors.Is(err, ErrCorrupt) {
 			report(Finding{

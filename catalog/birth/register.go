@@ -25,9 +25,10 @@ type Meta interface {
 	ProposeMeta(ctx context.Context, command []byte) ([]byte, error)
 }
 
-// Register records this node's generation, HTTP address and program version in group 0. It retries
-// until ctx ends, so errors are final. The first data directory to register an id wins. Any other
-// gets an *UnsafeError and must not serve.
+// Register records in group 0 this node's HTTP address, its program version, and its generation,
+// which identifies its data directory. It retries until ctx ends, so the caller need not retry
+// after an error. The first data directory to register a node id wins. Any other gets an
+// *UnsafeError and must not serve.
 func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 	identity := meta.View().Identity
 	self, _ := meta.View().Topology.Find(identity.NodeID)
@@ -45,9 +46,10 @@ func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 		HTTP:       httpAddr,
 	}
 	result, err := proposeUntilDone(ctx, func(ctx context.Context) ([]byte, error) {
-		// RegisterNode writes the address too, so it must not use a stale one: the node may have
-		// been moved while it was down. ListNode serves as a barrier. It changes nothing for a
-		// known node, but once it is applied here, the view has the current address.
+		// RegisterNode also writes the node's address, which it must take from an up-to-date
+		// catalog: an operator may have changed the address while the node was down. So propose
+		// ListNode first, as a barrier. It changes nothing for a known node, but once it is applied
+		// here, the view has the current address.
 		if _, err := meta.ProposeMeta(ctx, catalog.ListNode{ID: c.ID, Addr: c.Addr}.Append(nil)); err != nil {
 			return nil, err
 		}

@@ -13,9 +13,15 @@ import (
 )
 
 // splitFile marks a data directory that must not serve, because it would form a second cluster
-// beside the real one (split brain). Either it has bootstrapped a cluster in the place of a member
-// of another cluster, or its cluster has gone on without it. The file's text names the peer that
-// reported this.
+// beside the real one (split brain). There are two ways to get there:
+//
+//   - The node has lost its disk, and was started with bootstrap instead of join. So it has founded
+//     a new cluster, while its peers still count it as a member of theirs (MarkSplit).
+//   - The cluster has gone on without the node, by removing it or by a recovery that has shut it
+//     out (Refusal).
+//
+// The node learns of either from a peer. The file's text names that peer, and its suffix tells the
+// cases apart. The first case has no suffix.
 const splitFile = "split"
 
 // The stored text of a Refusal ends with one of these, so they never change. Release 0.4 does not
@@ -43,7 +49,7 @@ type Refusal struct {
 // Store records r in dir. From then on CheckSplit returns r.Err(dir).
 func (r Refusal) Store(dir string) error { return writeSplit(dir, r.text()) }
 
-// Err says why the node in dir must not serve, and what to do. It is ErrRemoved.
+// Err says why the node in dir must not serve, and what to do. The error wraps ErrRemoved.
 func (r Refusal) Err(dir string) error { return splitError(dir, r.text()) }
 
 func (r Refusal) text() string {
@@ -68,8 +74,8 @@ func writeSplit(dir, text string) error {
 	return err
 }
 
-// CheckSplit refuses a directory that MarkSplit or Refusal.Store has marked. Only an operator can
-// tell which cluster's writes count.
+// CheckSplit refuses a directory that MarkSplit or Refusal.Store has marked. The mark is never
+// removed automatically, because only an operator can tell which cluster's writes count.
 func CheckSplit(dir string) error {
 	text, err := os.ReadFile(filepath.Join(dir, splitFile))
 	switch {

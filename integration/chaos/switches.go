@@ -20,12 +20,11 @@ import (
 )
 
 const (
-	// A switch moves a tenant's keyspace from the site that takes its writes, the source, to the
-	// site that follows it, the standby. plannedMoves is the number of switches of each tenant in
-	// one step. It is odd, because the planner expects the step to swap the roles of the sites.
+	// plannedMoves is the number of switches of each tenant in one step. It is odd, because the
+	// planner expects the step to swap the roles of the sites.
 	plannedMoves = 3
-	// quietPeriod is how long the source must have had no direct writer before a switch with
-	// forwarding.
+	// quietPeriod is how long no client may have written directly to the source before a switch. It
+	// applies if the clients write through the standby, which forwards their writes.
 	quietPeriod = "200ms"
 	// A run must make at least one switch per switchInterval on average. Its schedule has about ten
 	// times as many.
@@ -45,15 +44,25 @@ type switchResult struct {
 // before the faults of the step begin, so that those faults meet the switch itself and not its
 // preparation.
 //
+// The run has two sites, each a cluster. A tenant's keyspace takes writes at one, the source, and
+// has a copy that follows it at the other, the standby. A switch makes the standby take the writes,
+// and fences the source, which then refuses them. A planned switch loses no write. A forced one
+// goes ahead without the source, and may lose the latest writes. After either, turnAround makes the
+// old source the new standby.
+//
 // The first tenant is the steady one, which lasts for the whole run. A planned switch also moves a
-// new keyspace with one round of clients, whose whole history is checked for linearizability.
+// second one, called "round". That is a new keyspace whose clients run only during this step, so
+// that their whole history can be checked for linearizability.
+//
+// The waits in this file call r.restartDue, which restarts the nodes that other faults of the step
+// have ended. A switch may need those nodes.
 func (r *run) prepareSwitch(ctx context.Context, f schedule.Fault, rng *rand.Rand) ([]*movingTenant, error) {
 	if !f.Kind.Switches() {
 		return nil, nil
 	}
 	steady := r.standby.tenant
 	tenants := []*movingTenant{steady}
-	// With forward, the clients write through the standby. A switch with a crash does so half
+	// With forward, the clients write through the standby. A switch with a crash uses that half
 	// the time.
 	forward := f.Variant == schedule.Forwarded || f.Kind == schedule.CrashSwitch && rng.IntN(2) == 0
 	if f.Kind == schedule.Switch || f.Kind == schedule.CrashSwitch {
@@ -205,11 +214,11 @@ func (r *run) checkFailedSwitch(ctx context.Context, tenant *movingTenant) error
 	return tenant.tryFollow(ctx, tenant.forward)
 }
 
-// crashInSwitch is switchPlanned, while the leader of the standby kills itself at a step of the
-// first switch.
+// crashInSwitch is switchPlanned, during which the leader of the standby kills itself at a crash
+// point in the first switch.
 func (r *run) crashInSwitch(ctx context.Context, fault *activeFault) error {
-	// The crash runs as a fault of its own. If the schedule names no node, the standby is the
-	// other site.
+	// The crash runs as a fault of its own. The schedule names nodes only at the main site. If it
+	// names none, the standby is now at the other site, so take the nodes from there.
 	crash := &activeFault{Fault: fault.Fault, nodes: fault.nodes, rand: fault.rand}
 	if len(crash.nodes) == 0 {
 		crash.nodes = r.standby.site.Members()
@@ -250,7 +259,8 @@ func (r *run) loseSource(ctx context.Context, fault *activeFault) error {
 		return err
 	}
 
-	// Take the source away. end brings it back.
+	// Take the source away. If the schedule names no nodes, the source is now at the other site.
+	// end brings the source back.
 	lost := fault.nodes
 	if len(lost) == 0 {
 		lost = tenant.source.Members()
@@ -347,8 +357,8 @@ func (r *run) turnAround(
 	return r.follow(ctx, tenant, rng.IntN(2) == 0)
 }
 
-// awaitClientWrite waits until the source has a revision above after. This keeps a switch from
-// passing with clients that write nothing.
+// awaitClientWrite waits until the source has a revision above after, which shows that the clients
+// write there. Without this check, a switch would pass even if the clients could not write at all.
 func (r *run) awaitClientWrite(ctx context.Context, tenant *movingTenant, after int64) error {
 	hasAdvanced := func(ctx context.Context, kv pb.KVClient) error {
 		response, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("absent")})

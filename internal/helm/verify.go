@@ -11,8 +11,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// revocationsTimeout is short, because a job that repairs a cluster should not wait long for that
-// cluster to answer. Finish checks the revocations in any case.
+// revocationsTimeout bounds the reading of the revocations. It is short, because a job that repairs
+// a cluster should not wait long for that cluster to answer. Nothing is missed by giving up, since
+// Finish checks the revocations again at the end.
 const revocationsTimeout = 5 * time.Second
 
 // verifyCertificates returns a refusal unless each Secret of the release has a certificate that the
@@ -56,8 +57,9 @@ func (r *Release) verifyCertificates(ctx context.Context, nodes Nodes, list *ros
 	return nil
 }
 
-// replaceRevoked reissues the release's certificates that the cluster has revoked. That grants
-// nobody more than the next renewal would. It does nothing while the cluster does not answer.
+// replaceRevoked reissues the release's certificates that the cluster has revoked. That does not
+// defeat the revocation, because the next regular renewal would put a valid certificate into the
+// same Secret. It does nothing while the cluster does not answer.
 func (a *caIssuer) replaceRevoked(ctx context.Context, list *roster) error {
 	r := a.release
 	revoked, err := a.revocations(ctx, list)
@@ -81,6 +83,7 @@ func (a *caIssuer) replaceRevoked(ctx context.Context, list *roster) error {
 // nodes refuse the administrator's certificate, it replaces that first.
 func (a *caIssuer) revocations(ctx context.Context, list *roster) ([]catalog.Revocation, error) {
 	r := a.release
+	// The caller may know the revocations already, which saves a connection.
 	if r.Revoked != nil {
 		if revoked, known := r.Revoked(); known {
 			return revoked, nil

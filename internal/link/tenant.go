@@ -13,19 +13,25 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// A link pins two ids of its source, which means that it stores them and refuses answers
-// with others:
+// A link ties a keyspace, the copy, to the source that it follows. It "pins" two ids of that
+// source, which means that it stores them and refuses answers with other ids:
 //   - etcd's cluster id stands for one history. Every answer must have it.
-//   - The tenant id, which only a flotilla keyspace has, stays the same when a restore begins
-//     another history. A keyspace that is deleted and created again gets a new one.
+//   - The tenant id exists only if the source is a flotilla keyspace. A restore begins another
+//     history with another cluster id, but keeps the tenant id. A keyspace that is deleted and
+//     created again gets a new tenant id.
+//
+// The cluster id is a field of the link. The tenant id is in its leaderState, the part of the link
+// in which the keyspace's leaders keep what they have learned about the source.
 
 // ClusterID returns the cluster id that etcd's clients see for keyspace id.
 func ClusterID(view *catalog.View, id flotilla.GroupID) uint64 {
 	return catalog.EtcdClusterID(view.Identity.ClusterID, id)
 }
 
-// IdentityOf returns what keyspace id tells the links that ask for its status. It needs the
-// keyspace's quorum.
+// IdentityOf returns what keyspace id, as a source, tells the links that ask for its status. It
+// needs the keyspace's quorum. If the keyspace follows a source itself, the result names that
+// source. Otherwise it describes the switch by which the keyspace has taken over, if it still has
+// that link.
 func IdentityOf(ctx context.Context, n *keyspaces.Node, id flotilla.GroupID) (linkwire.Identity, error) {
 	l, _, err := n.ReadLink(ctx, id)
 	if err != nil {
@@ -46,16 +52,18 @@ func IdentityOf(ctx context.Context, n *keyspaces.Node, id flotilla.GroupID) (li
 	return i, nil
 }
 
-// sameTenant reports whether a keyspace that reports the tenant id got belongs to the tenant of a
-// link's source, as the source itself or as its successor after a restore. tenant and clusterID are
-// the ids that the link has pinned. If tenant is 0, the source may have stored no tenant id either.
-// Its successor then has the source's cluster id as its tenant id.
+// sameTenant reports whether a keyspace with the tenant id got is a link's source, or has replaced
+// that source in a restore. tenant and clusterID are the ids that the link has pinned.
+//
+// If tenant is 0, the source may have stored no tenant id either. A keyspace that replaces such a
+// source takes the source's cluster id as its tenant id, so got is compared with clusterID then.
 func sameTenant(got, tenant, clusterID uint64) bool {
 	return got != 0 && got == cmp.Or(tenant, clusterID)
 }
 
-// Pins reports whether l is a link to the keyspace with these ids, and not only to an earlier or
-// later one of its tenant.
+// Pins reports whether l is a link to exactly the keyspace with these ids. It is false for an
+// earlier or later keyspace of the same tenant. A tenant id of 0 on either side is unknown, and is
+// not compared.
 func Pins(l linkwire.Link, clusterID, tenant uint64) bool {
 	pinned := leaderStateOf(l).Tenant
 	return l.ClusterID == clusterID && (pinned == 0 || tenant == 0 || pinned == tenant)
@@ -70,8 +78,8 @@ func (m *Manager) storableTenant(tenant uint64) uint64 {
 	return tenant
 }
 
-// learnTenant pins the tenant id of a source that is known to continue the copy. The link lacks
-// that id if either side was at version 0.4 when the link was made.
+// learnTenant pins the tenant id of a source whose history is known to continue the copy's. The
+// link lacks that id if either side was at version 0.4 when the link was made.
 func (r *runner) learnTenant(ctx context.Context, s source.Standing) error {
 	if s.Tenant == 0 {
 		return nil
@@ -83,10 +91,12 @@ func (r *runner) learnTenant(ctx context.Context, s source.Standing) error {
 	return nil
 }
 
-// fenceTag returns the top 31 bits of a tenant id. They form the upper half of the id of each of
-// the tenant's attempts to switch, whose sign bit is thus clear. The attempt's id is in the alarm
-// that fences the source, so the fence shows which tenant has raised it, even after the link
-// has ended.
+// fenceTag returns the top 31 bits of a tenant id.
+//
+// In a switch, the copy fences its source by raising an alarm there, which makes the source refuse
+// writes. The alarm carries the 64-bit id of the attempt to switch. The upper half of that id is
+// the tenant's fenceTag, and the lower half is random. So the alarm shows which tenant has raised
+// it, even after the link has ended. The tag has only 31 bits, which keeps the id's sign bit clear.
 func fenceTag(tenant uint64) uint64 { return tenant >> 33 }
 
 // newAttemptID returns a random id with this tenant's fenceTag. It is never 0, which stands for no

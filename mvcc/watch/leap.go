@@ -14,9 +14,16 @@ type Range struct {
 	From     int64
 }
 
-// Leap is a plan with which some watches of a stream catch up. It names the events that they need,
-// so that a replica can find those in its index and skip all others. The alternative is to walk: to
-// read all events of the keyspace, and filter them.
+// Leap is a plan with which some watches of a stream catch up.
+//
+// A watch that is behind (in Stream.behind) needs events from the history. There are two ways to
+// get them. To "walk" is to read all events of the keyspace, and filter them. To "leap" is to name
+// the ranges of keys that the watches need, so that a replica can find their events in its index
+// and skip all others. The caller gets a plan from PlanLeap. It then passes the events to
+// Stream.Leap, or calls Stream.Walk if those watches should walk instead.
+//
+// Each plan has a serial number, which PlanLeap stores in the watches that the plan includes
+// (w.leap).
 type Leap struct {
 	// From is the lowest revision of the ranges.
 	From   int64
@@ -24,8 +31,8 @@ type Leap struct {
 	serial uint64
 }
 
-// has reports whether l was planned with the range of w. Other watches may have fallen behind
-// since. A nil leap has all watches.
+// has reports whether l includes w. A watch that has fallen behind since l was planned is not
+// included. A nil leap stands for a walk, and includes all watches.
 func (l *Leap) has(w *watch) bool { return l == nil || w.leap == l.serial }
 
 // PlanLeap returns a leap for the watches that are behind, or nil if they must all walk. It
@@ -54,8 +61,8 @@ func (s *Stream) PlanLeap() *Leap {
 // Leap is CatchUp for the watches of l alone. So b may lack the events outside the ranges of l.
 func (s *Stream) Leap(l *Leap, b Batch) { s.catchUp(b, l) }
 
-// Walk leaves the watches of l out of further leaps, until they have caught up or passed a large
-// revision.
+// Walk leaves the watches of l out of further leaps, so that they walk. That lasts until they have
+// caught up, or have passed a revision that is too large for one batch (see large.go).
 func (s *Stream) Walk(l *Leap) {
 	for _, w := range s.behind.all() {
 		w.walks = w.walks || l.has(w)

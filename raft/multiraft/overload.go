@@ -7,12 +7,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// If thousands of groups wake on a node that lacks the processor for their heartbeats, answers come
-// too late, leaders step down, and the elections keep the groups awake. So an overloaded worker
-// lets its groups' time pass more slowly until they sleep.
+// Thousands of groups may wake on a node that lacks the processor time for their heartbeats.
+// Answers then come too late, leaders step down, and the elections keep the groups awake, so the
+// overload never ends. To break that circle, an overloaded worker withholds some ticks from its
+// groups. Their time then passes more slowly, with fewer heartbeats and longer timeouts, until
+// they sleep.
 const (
-	// minOverloadGroups is how many groups a worker must be ticking before their ticks can be what
-	// overloads it.
+	// minOverloadGroups is how many awake groups a worker must have before it withholds ticks. With
+	// fewer, the ticks are not the cause of its overload.
 	minOverloadGroups = 256
 	// overloadElections is for how many election timeouts one slow turn marks a worker as
 	// overloaded.
@@ -27,16 +29,18 @@ type overload struct {
 	skipped int // how many ticks in a row were withheld
 }
 
-// recordTurn records a turn of duration d.
+// recordTurn records a turn, one pass of the worker through its loop, of duration d. A turn that
+// takes longer than a heartbeat marks the worker as overloaded.
 func (o *overload) recordTurn(cfg *Config, d time.Duration) {
 	if d > cfg.Heartbeat {
 		o.left = overloadElections * cfg.electionTicks()
 	}
 }
 
-// skips reports whether to withhold this tick from a worker that is ticking the given number of
-// groups. The slowdown is bounded, so that a follower whose time is not slowed still gets three
-// heartbeats per election timeout.
+// skips reports whether to withhold this tick from a worker that has the given number of awake
+// groups. The slowdown is at most maxSlowdown, and at most a third of the ticks in an election
+// timeout. So a follower on another node, whose time is not slowed, still gets three heartbeats per
+// election timeout.
 func (o *overload) skips(cfg *Config, ticking int) bool {
 	o.left = max(o.left-1, 0)
 	overloaded := o.left != 0 && ticking >= minOverloadGroups
@@ -49,8 +53,10 @@ func (o *overload) skips(cfg *Config, ticking int) bool {
 	return true
 }
 
-// tickLeaderlessMetadata gives group 0 a withheld tick if it has no leader to lose, because
-// readiness waits for its election. A candidate keeps the longer time for its votes.
+// tickLeaderlessMetadata is called for a withheld tick, and gives that tick to group 0 anyway if
+// the group has no leader. Slowing it down would protect no leadership, and would delay the
+// election for which the node's readiness waits. A candidate is still slowed, so that it has more
+// time to collect its votes.
 func (w *worker) tickLeaderlessMetadata() {
 	g := w.e.lookup(wire.MetadataGroup)
 	if g == nil || g.w != w || g.core == nil || !g.sleep.ticking {

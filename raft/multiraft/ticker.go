@@ -9,10 +9,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// While all is well, the nodes tick at the same instants, which saves them most wake-ups (package
-// ticks). But election timeouts are drawn in whole ticks. One time in ten, two followers would then
-// campaign at the same instant and split the vote. So a node that expects an election moves its
-// ticks to a random phase.
+// While all is well, the nodes tick at the same instants. Their heartbeats then arrive together,
+// which saves them most wake-ups (package ticks). But election timeouts are drawn in whole ticks.
+// One time in ten, two followers would draw the same one, campaign at the same instant and split
+// the vote. So a node that expects an election moves its ticks to a random phase, which means that
+// it shifts them by a random fraction of a tick.
 
 // randomPhaseElections is how long the node keeps the random phase after the last sign of an
 // election, in election timeouts. Three are enough, because even a replica that is unfit to lead,
@@ -51,8 +52,9 @@ func (e *Engine) tick() {
 	e.ticks.Add(1)
 	e.foreground.tick()
 	e.beacons.tick()
-	// Wake the worker of group 0 last, because Go first runs the goroutine that was woken last. Its
-	// heartbeats then usually reach QUIC in time to share the beacons' datagrams.
+	// Wake the worker of group 0 last, because Go first runs the goroutine that was woken last. The
+	// heartbeats of group 0 then usually reach QUIC in time to go into the same datagrams as the
+	// beacons, the messages that this node has just sent to each peer.
 	last := e.workerOf(wire.MetadataGroup)
 	for _, w := range e.workers {
 		if w != last {

@@ -35,14 +35,16 @@ func (s *Shipper) serveClock(context.Context, flotilla.NodeID, clockReading) (cl
 // jumpWatch compares the wall clock with the time that has really passed.
 type jumpWatch struct {
 	mu sync.Mutex
-	// zero is the trusted wall time of the process's start. It is unset before the first reading.
+	// zero is the wall time at which the process started, according to the last trusted reading. It
+	// is unset before the first reading.
 	zero time.Time
 	// trustedAt is the uptime at which the wall clock last agreed with zero.
 	trustedAt time.Duration
 }
 
 // observe takes a reading of the wall clock, and returns by how much the clock has recently jumped.
-// It returns 0 while the clock is trusted.
+// It returns 0 while the clock is trusted. A jump stops counting once jumpTrustedAfter has passed
+// since the last trusted reading, and the new time is trusted from then on.
 func (w *jumpWatch) observe(wall time.Time, uptime time.Duration) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()

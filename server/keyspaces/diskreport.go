@@ -14,8 +14,9 @@ import (
 const (
 	// A keyspace must leave some space unused for smaller keyspaces on the same disk. That space is
 	// the sum of two parts: as many bytes as the keyspace has, but at most neighbourHeadroom; and
-	// its size divided by neighbourShare. The second part keeps growing with the size, so that
-	// among large keyspaces too the largest is refused first.
+	// its size divided by neighbourShare. For example, a keyspace of 8 MiB leaves 8+1 MiB, and one
+	// of 800 MiB leaves 32+100 MiB. The second part keeps growing with the size, so that among
+	// large keyspaces too the largest is refused first.
 	neighbourHeadroom = 32 << 20
 	neighbourShare    = 8
 	// A report has the sizes of the maxListed largest keyspaces that have minListed bytes or more.
@@ -27,9 +28,10 @@ const (
 	newKeyspace flotilla.GroupID = 0
 )
 
-// diskReport is a node's response to headroomService: the space on its disk, and the sizes of its
-// keyspaces. The asking node needs the sizes for headroomFor, because it also admits writes to
-// keyspaces of which it has no replica.
+// diskReport is a node's response to headroomService. It has the node's headroom, which is the disk
+// space that keyspaces may still use, and the sizes of its keyspaces. Any node admits writes to any
+// keyspace, and refuses them if the keyspace's voters lack space. It may have no replica of that
+// keyspace, so the report must tell it the size, which headroomFor needs.
 type diskReport struct {
 	headroom int64
 	sizes    map[flotilla.GroupID]int64

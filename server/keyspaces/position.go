@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// positionTimeout is how long Position waits for a quorum. After a timeout it asks no quorum
-	// for positionBackoff.
+	// positionTimeout is how long Position waits for a quorum. After such a timeout, it does not
+	// try again for positionBackoff, and answers from the local replica meanwhile.
 	positionTimeout = 2 * time.Second
 	positionBackoff = 5 * time.Second
 )
@@ -66,9 +66,10 @@ func (p *sharedPosition) get(
 	return now, err == nil
 }
 
-// Position returns the keyspace's current position. A node may acknowledge a forwarded write before
-// its own replica applies it, so a node that does not lead asks the leader. Without a quorum the
-// response is that of LocalPosition.
+// Position returns the keyspace's current position, which includes every acknowledged write. A node
+// may acknowledge a forwarded write before its own replica has applied it. So only a leader whose
+// replica serves answers from that replica, and any other node makes a linearizable read. Without a
+// quorum the result is that of LocalPosition.
 func (f *Feed) Position(ctx context.Context) watch.Position {
 	host, group := f.node.Host(), f.replicas
 	if replica, _ := host.Replica(f.group); group.Condition().Serves() && replica.Leader == host.NodeID() {

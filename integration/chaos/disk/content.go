@@ -36,8 +36,15 @@ func copyOf(p *page) *page {
 // The zero value is an empty file. The volume's lock guards it.
 //
 // The current version is size and pages. The durable version is syncedSize and the same pages,
-// except where synced has an entry. In both versions, all bytes beyond the size are zero. minSize
-// is never above size or syncedSize.
+// except where synced has an entry. In both versions, all bytes beyond the size are zero. A power
+// cut makes a random mix of the two.
+//
+// minSize records truncations since the last sync. The durable bytes from minSize on have been cut
+// off in the current version, even if the file has grown again since. minSize is never above size
+// or syncedSize.
+//
+// The nodes use this file through FUSE, so the kernel's page cache lies above it. After a failed
+// sync, that cache may still hold bytes that the disk has lost. cached tracks those pages.
 type content struct {
 	size  int64
 	pages map[int64]*page // by number; a missing page is a hole
@@ -109,7 +116,8 @@ func (c *content) change(number int64) *page {
 	if c.saveDurable(number) || p == nil {
 		p = copyOf(p)
 	}
-	if lost := c.cached[number]; lost != nil { // Linux writes back the whole page from its cache.
+	// The kernel still has the lost page, and writes all of it back.
+	if lost := c.cached[number]; lost != nil {
 		p = lost
 		delete(c.cached, number)
 	}
@@ -205,7 +213,8 @@ func (c *content) powerCut(rng *rand.Rand, chance float64, lost *losses) {
 		}
 	}
 
-	// For the report, count whether the size was unsynced, and whether it is forgotten.
+	// For the report, count whether the size had changed since the last sync, and whether that
+	// change is forgotten.
 	lost.sizes.count(c.size != c.syncedSize, size != c.size)
 
 	// Then build each changed page: begin with its durable version, and add the sectors that

@@ -13,10 +13,18 @@ const (
 	keyCopies = 3
 )
 
-// Encoder turns the events of a watch on all keys into replay commands, which must be proposed in
-// order. Small revisions share a command. A large one is cut into parts, which the keyspace stages
-// and applies together with the last. The zero value is ready.
+// Encoder turns the events of a watch on all keys of a source into replay commands, which repeat
+// those events in the keyspace that follows it. The commands must be proposed in order. The zero
+// value is ready.
+//
+// A command is a list of items. An item is the grant of a lease, or a Chunk, which holds the
+// encoded events of one revision. Small revisions are whole items, and share a command. A revision
+// above commandBytes is cut into parts, each in a command of its own. For example, one of 1,200 KiB
+// becomes parts of 512, 512 and 176 KiB. The keyspace stores (stages) the parts, and applies them
+// together when the last one arrives. Each part has a checksum that also covers the parts
+// before it.
 type Encoder struct {
+	// done has the complete commands that Take has not returned yet.
 	done    [][]byte
 	command []byte // the one that is being filled
 	// chunk holds the events of the current revision that are in no command yet. Its Index is the
@@ -35,7 +43,7 @@ func (e *Encoder) Lease(id, ttl int64) {
 func (e *Encoder) Event(kv mvccwire.KeyValue, deleted bool) {
 	chunk := &e.chunk
 	if kv.ModRevision < 1 {
-		kv.ModRevision = -1 // the keyspace refuses -1, whereas 0 would mean a chunk of users
+		kv.ModRevision = -1 // make the keyspace refuse it; 0 would mark a chunk of users
 	}
 	if chunk.Revision != 0 && chunk.Revision != kv.ModRevision {
 		e.endChunk()

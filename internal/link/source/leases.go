@@ -13,9 +13,9 @@ import (
 // Lease is a lease of the source, with its times in seconds. If Granted is 0, it does not exist.
 type Lease struct{ ID, Granted, Remaining int64 }
 
-// Leases returns the ids of all leases in rising order. A member lists them from its own state, so
-// a linearizable read at the same member goes first. The list is at least as new as the revision of
-// that read.
+// Leases returns the ids of all leases in rising order. A member of the source lists them from its
+// own state, which may be stale. So Leases first makes a linearizable read at the same member, and
+// returns the revision of that read. The list is at least as new as that revision.
 func (c *Client) Leases(ctx context.Context) (ids []int64, revision int64, err error) {
 	var list pb.LeaseLeasesResponse
 	err = c.do(ctx, func(s *session) (err error) {
@@ -51,9 +51,9 @@ func (c *Client) TimeToLive(ctx context.Context, ids ...int64) ([]Lease, error) 
 	})
 }
 
-// Renew gives the leases their full time, and returns it in the order of ids. It is 0 for a lease
-// that is gone. etcd serves the keep-alives of a stream one after the other, so many are spread
-// over several streams.
+// Renew restarts the time of the leases, and returns their TTLs in the order of ids. The TTL is 0
+// for a lease that is gone. etcd serves the keep-alives of one stream one after the other, so Renew
+// spreads many leases over several streams.
 func (c *Client) Renew(ctx context.Context, ids ...int64) (ttls []int64, err error) {
 	ttls = make([]int64, len(ids))
 	batches := slices.Collect(slices.Chunk(ids, renewalsPerStream))
@@ -64,6 +64,9 @@ func (c *Client) Renew(ctx context.Context, ids ...int64) (ttls []int64, err err
 	})
 }
 
+// renew renews the leases ids on one stream to one member, and puts their TTLs into ttls. It first
+// confirms with a read that the member works, because a failed read can safely be repeated at
+// another member.
 func (s *session) renew(ctx context.Context, ids, ttls []int64) error {
 	if err := s.confirm(ctx); err != nil {
 		return err

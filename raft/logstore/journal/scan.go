@@ -38,8 +38,8 @@ func (m Image) Newest() uint64 {
 }
 
 // newest returns two sequences. seq is the highest in any trailer. record is the highest in a
-// trailer of a real record. It leaves out the marks that Writer.Trace writes for records that
-// bypass the journal.
+// trailer of a real record. The two differ because a record may bypass the journal, and
+// Writer.Trace then writes only a mark with its sequence and the length traceLength.
 func (m Image) newest() (seq, record uint64) {
 	for off := int64(0); off < int64(len(m.Bytes)); off += SectorBytes {
 		if s, ok := m.trailer(off); ok {
@@ -52,12 +52,18 @@ func (m Image) newest() (seq, record uint64) {
 	return seq, record
 }
 
-// Scan returns the records from sequence next on. The record next is expected at the cursor after,
-// or at the start of the file if the ring has wrapped. Scan leaves out a last record that was torn
-// by a crash.
+// Scan returns the records from sequence next on. It leaves out a last record that was torn by a
+// crash. An error means that acknowledged records may be missing after those returned. A crash
+// never causes an error.
 //
-// An error means that acknowledged records may be missing after those returned. A crash never
-// causes it.
+// The file is a ring of records with consecutive sequence numbers. A record begins at a block
+// boundary, and consists of sectors. Each sector ends in a trailer with the sequence and length of
+// its record. A crash may keep any subset of the sectors being written, and the others then still
+// have the intact trailers of older records. Corruption, in contrast, leaves trailers that are
+// not intact.
+//
+// The cursor after is the position up to which the caller has the records already. The record next
+// begins there, or at the start of the file if the ring has wrapped.
 func (m Image) Scan(after Cursor, next uint64) ([]Record, error) {
 	var records []Record
 	for end := after.End; ; next++ {
@@ -73,7 +79,8 @@ func (m Image) Scan(after Cursor, next uint64) ([]Record, error) {
 	}
 
 	// Make sure that the scan has stopped at the true end. A torn write may have left trailers of
-	// record next, but none of a later record.
+	// record next, but none of a later record. The file must also still reach the record at
+	// the cursor.
 	switch newest, lastRecord := m.newest(); {
 	case newest > next:
 		return records, fmt.Errorf("record %d is missing, and %d was written after it", next, newest)

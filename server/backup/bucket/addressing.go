@@ -18,9 +18,10 @@ const addressingStyleEnv = "AWS_S3_ADDRESSING_STYLE"
 // S3 has no standard code for that.
 var demandsHost = regexp.MustCompile(`(?i)path.?style|virtual.?host|SecondLevelDomain|InvalidPathAccess`)
 
-// addressing decides between HOST/BUCKET and BUCKET.HOST. It never tries the second on a guess,
-// because that name may be someone else's: the operator or the server must ask for it, or the
-// client must know the provider.
+// addressing decides how a request names the bucket: in the path, as HOST/BUCKET, or in the host
+// name, as BUCKET.HOST. It never tries BUCKET.HOST on a guess, because that name may belong to
+// someone else. It uses it only if the operator asks for it (style), if the server has demanded it
+// (demanded), or if the S3 client knows that the provider supports it (the style auto).
 type addressing struct {
 	style    minio.BucketLookupType
 	demanded atomic.Bool
@@ -39,7 +40,7 @@ func newAddressing() (*addressing, error) {
 	}
 }
 
-// lookup is what the client asks before each request.
+// lookup returns the style to use. The S3 client calls it before each request.
 func (a *addressing) lookup(url.URL, string) minio.BucketLookupType {
 	if a.demanded.Load() {
 		return minio.BucketLookupDNS
@@ -60,7 +61,8 @@ func (a *addressing) do(call func() error) error {
 	}
 	a.demanded.Store(true)
 	err = call()
-	// Nothing answers at BUCKET.HOST, so the next call asks the endpoint again.
+	// An error without an S3 code means that nothing answers at BUCKET.HOST. Go back to the earlier
+	// style for the next call.
 	if err != nil && minio.ToErrorResponse(err).Code == "" {
 		a.demanded.Store(false)
 	}

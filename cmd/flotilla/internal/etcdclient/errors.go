@@ -26,7 +26,8 @@ func IsTransient(err error) bool {
 }
 
 // mayBeApplied reports whether a write that has failed with err may have taken effect, or may yet.
-// Only a refusal by the node proves that it has not (docs/reference/keyspaces.md#serving).
+// Only a refusal by the node proves that it has not. The refusals are the codes below, and the
+// error that there is no leader (docs/reference/keyspaces.md#serving).
 func mayBeApplied(err error) bool {
 	switch status.Code(err) {
 	case codes.InvalidArgument, codes.NotFound, codes.OutOfRange, codes.FailedPrecondition, codes.ResourceExhausted,

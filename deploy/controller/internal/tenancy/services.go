@@ -11,11 +11,15 @@ import (
 	kube "sigs.k8s.io/controller-runtime/pkg/client"
 )
 
-// A node chooses the keyspace by the first label of the host that a client dials. So each shard
-// gets a Service with its keyspace's name, which is only a DNS alias of the release's Service. The
-// main keyspace needs none, because the CA is bound to it.
+// A Kubernetes resource of this controller owns a main keyspace, and may own further ones, its
+// shards. It has a claim for each, and the main keyspace's claim has an empty Shard.
+//
+// A node chooses the keyspace by the first label of the host name that a client dials. So each
+// shard gets a Service with its keyspace's name, which is only a DNS alias of the Service of the
+// Helm release. The main keyspace needs no Service. The CA of the tenant's clients is bound to it,
+// so their certificates lead there by default.
 
-// etcdPort is that of the chart's Service.
+// etcdPort is the etcd port of the release's Service.
 const etcdPort = ":2379"
 
 func (c *Config) mainAddress() string {

@@ -23,6 +23,8 @@ func (g *Group) WaitLeader(ctx context.Context) (NodeID, error) {
 		if err == nil {
 			return leader, nil
 		}
+		// Give up only if the cluster really has no such group. Otherwise wait, and try again.
+		// sleep returns an error only if ctx ends or the node stops.
 		err = g.confirmUnknown(ctx, err)
 		if CodeOf(err) != CodeUnknownGroup {
 			err = g.sleep(ctx, delay, err)
@@ -74,10 +76,12 @@ func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context))
 	}
 }
 
-// LimitLeaders names the only voters to which this node gives the group's leadership for the sake
-// of balance or of leader zones. It is for a leader whose work needs something that other nodes
-// lack. nil ends the limit. Elections, Group.TransferLeader and a leader that is unhealthy, removed
-// or stopping ignore it. So does a draining node, unless it names another voter.
+// LimitLeaders names the only voters to which this node gives the group's leadership when it
+// balances the leaders or moves them to their preferred zones. It is for a leader whose work needs
+// something that other nodes lack. nil ends the limit.
+//
+// The limit does not bind elections, Group.TransferLeader, or a leader that is unhealthy, removed
+// or stopping. A draining node ignores it too, unless allowed has another voter that can take over.
 func (g *Group) LimitLeaders(allowed []NodeID) {
 	if allowed == nil {
 		g.host.allowedLeaders.Delete(g.id)
@@ -106,8 +110,8 @@ func (h *Host) barredLeaders(s GroupStatus) []NodeID {
 }
 
 // HandOver gives the leadership that this node has to another voter. Unlike TransferLeader it needs
-// no group 0, and leaves the preferred leader as it is. So the leadership moves back, unless the
-// next leader calls LimitLeaders.
+// no group 0, and does not change which node the catalog prefers as the leader. So the leadership
+// later moves back to that node, unless the next leader prevents that with LimitLeaders.
 func (g *Group) HandOver(ctx context.Context, to NodeID) error {
 	if g.ledTerm() == 0 {
 		return &Error{Code: CodeNotLeader, Group: g.id}

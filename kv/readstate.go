@@ -24,9 +24,12 @@ func (m *Machine) Restore(at wire.Index, state io.Reader) error {
 	return nil
 }
 
-// read fills an empty machine. A state is a sequence of records: a header with the version, the
-// revision, the last session id and two counts; then the sessions, the most recently used first;
-// and then the items, by rising key.
+// read fills an empty machine from a snapshot. That is a sequence of msgpack records:
+//  1. A header with the version, the revision, the last session id, and the numbers of sessions and
+//     of items.
+//  2. The sessions, the most recently used first. A session remembers the results of one client's
+//     recent writes, so that a repeated write is not applied twice.
+//  3. The items, by rising key. Each is a key, its value and its revision.
 func (m *Machine) read(s *stateReader) error {
 	var sessions, items uint64
 	err := s.record(func(r *wire.Reader) {
@@ -63,19 +66,24 @@ func (m *Machine) read(s *stateReader) error {
 	return err
 }
 
-// readSession reads a session, and checks that it is new to the table and fits in it. The record is
-// an array of the id, the sequence below which the client has acknowledged all results, the size of
-// the ring that holds the later results, and a status and a revision for each of those results.
+// readSession reads a session, and checks that it is new to the table of sessions and fits in it.
+//
+// A client numbers its writes with a sequence. The session keeps their results in a ring. The
+// record is an array that begins with three elements: the id, the sequence below which the client
+// has acknowledged all results (acked), and the size of the ring. Two elements follow for each
+// result from acked on: its status and its revision.
 func (m *Machine) readSession(r *wire.Reader) *session {
 	n := r.ArrayLen(3 + 2*MaxWindow)
 	s := &session{id: SessionID(r.UintMax(uint64(m.sessions.last))), acked: Sequence(r.Uint())}
+	// The ring must fit the limit for one session, and what is left of the limit for all sessions.
 	size := int(r.UintMax(uint64(min(MaxWindow, MaxResults-m.sessions.results))))
 	kept := (n - 3) / 2
 	if r.Err() != nil {
 		return nil
 	}
 	validLength := n%2 != 0 && kept >= 0 && kept <= size
-	validSize := size == 0 || size >= firstResults && size&(size-1) == 0 // a power of two
+	// A ring is either absent, or its size is a power of two from firstResults on.
+	validSize := size == 0 || size >= firstResults && size&(size-1) == 0
 	isNew := s.id != NoSession && m.sessions.byID[s.id] == nil
 	if !validLength || !validSize || !isNew || s.acked == 0 {
 		r.Fail("session", wire.ErrInvalid)
@@ -90,8 +98,8 @@ func (m *Machine) readSession(r *wire.Reader) *session {
 			status:   Status(r.UintMax(uint64(StatusInvalid))),
 			revision: Revision(r.UintMax(uint64(m.revision))),
 		}
-		// Status 0 is an empty slot. It has no revision, and a writer leaves out the empty slots at
-		// the end.
+		// Status 0 is an empty slot of the ring. It must have no revision. It cannot be the last
+		// one, because a snapshot leaves out the empty slots at the end.
 		if o.status == 0 && (o.revision != 0 || i == kept-1) {
 			r.Fail("result of a session", wire.ErrInvalid)
 		}
@@ -100,7 +108,7 @@ func (m *Machine) readSession(r *wire.Reader) *session {
 	return s
 }
 
-// readItem reads the item that follows key last; key and value alias the buffer.
+// readItem reads an item, whose key must sort after last. key and value alias the buffer.
 func (m *Machine) readItem(r *wire.Reader, last string) (key, value []byte, revision Revision) {
 	r.Array(3)
 	key, value = r.Bytes(), r.Bytes()
@@ -112,8 +120,8 @@ func (m *Machine) readItem(r *wire.Reader, last string) (key, value []byte, revi
 	return key, value, revision
 }
 
-// join copies key and value into one string: one allocation for both, and nothing of the frame they
-// came in stays alive.
+// join returns key and value as two parts of one new string. That takes one allocation for both,
+// and keeps no reference to the buffer that they came from.
 func join(key, value []byte) (k, v string) {
 	var both strings.Builder
 	both.Grow(len(key) + len(value))

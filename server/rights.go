@@ -18,6 +18,14 @@ import (
 
 // This file lists what restricted certificates may do, except for the administrative operations,
 // whose rights are in package ops. A request that is not listed needs all rights.
+//
+// A certificate states its rights in a flotilla URI, and is restricted if it has less than all
+// rights. Its scope says what it is for:
+//   - ScopeCluster covers the whole cluster. A restricted certificate with this scope is read-only.
+//   - ScopeMetrics is for reading metrics and health over HTTP.
+//   - ScopeKeyspace, ScopeProxy and ScopeStandby are for the etcd port, and allow nothing here.
+//
+// "Native" is flotilla's own protocol over QUIC, as opposed to HTTP and to etcd's API.
 
 // rightsOf returns the rights of the caller on a connection; state is nil without TLS. If the
 // caller has no certificate with a flotilla URI, it has all rights: a token or the listener's own
@@ -35,8 +43,8 @@ func forbidden(rights pki.Rights, action string) *wire.Error {
 	return &wire.Error{Code: wire.CodeForbidden, Detail: rights.Refusal(action)}
 }
 
-// permitConn refuses a native connection on which no request is allowed. Such a client gets no
-// welcome and displaces nobody.
+// permitConn refuses a native connection on which no request would be allowed. It is refused before
+// the server's welcome message, and takes no other client's place among the connections.
 func permitConn(rights pki.Rights) *closeReason {
 	if rights.Scope == pki.ScopeCluster {
 		return nil
@@ -85,7 +93,7 @@ func permitHTTP(r *http.Request) *wire.Error {
 		return nil
 	}
 
-	// These paths only read. Their only POST is a login.
+	// The paths below browsePrefix only read, so any method is allowed. Their only POST is a login.
 	if strings.HasPrefix(path, browsePrefix) && rights.Scope == pki.ScopeCluster {
 		return nil
 	}

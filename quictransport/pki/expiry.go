@@ -23,8 +23,9 @@ type Expiry struct {
 	Authority bool
 }
 
-// Expiry returns when others stop accepting c. A path to a CA is valid until its first certificate
-// expires. If there are several paths, the one that lasts longest counts.
+// Expiry returns when others stop accepting c. That is when its certificate expires, or earlier if
+// its chain to a trusted CA does. Such a chain, or path, is valid until the earliest expiry among
+// its certificates. If there are several paths, the one that lasts longest counts.
 func (c *Credentials) Expiry() Expiry {
 	var pathsEnd time.Time
 	for _, path := range c.paths {
@@ -72,8 +73,10 @@ func (n Name) holder() string {
 	return "a client"
 }
 
-// chainError explains why a chain did not verify. Package x509 has one reason for "too early" and
-// "too late", in any certificate of the chain.
+// chainError explains why a chain of certificates did not verify. path is the file that it came
+// from, or "". Package x509 gives the reason Expired both for a certificate that has expired and
+// for one that is not valid yet, and for any certificate of the chain. chainError tells these
+// cases apart.
 func chainError(err error, path string) *Error {
 	e := &Error{Fault: FaultUnknownCA, Path: path, Cause: err}
 	switch invalid, ok := errors.AsType[x509.CertificateInvalidError](err); {

@@ -11,28 +11,38 @@ import (
 	"flotilla/raft/logstore/journal"
 )
 
-// preparedTx is the last transaction of a file that holds the empty buckets and nothing else: bbolt
-// counts from 1, and the first blob is written by the next one.
+// preparedTx is the id of the bbolt transaction that prepares a segment's file with empty buckets.
+// A file whose last transaction has this id holds no data, because the next one writes the
+// first blob.
 const preparedTx = 2
 
-// sealed reads a segment that nobody writes any more. It uses preads (package boltfile) instead of
-// bbolt, so that damage gives errors and not crashes. Its methods are safe for concurrent use.
+// sealed reads a segment that nobody writes any more. Its methods are safe for concurrent use.
+//
+// A segment is one bbolt file of the log. Each commit is stored in it as one value, a blob, under
+// the commit's sequence number. A blob holds the commit's records one after another. A commit goes
+// first to the segment's journal, a separate file, so after a crash the last blobs may be
+// only there.
+//
+// sealed reads the file with plain reads (package boltfile) instead of through bbolt, so that
+// damage gives errors and not crashes.
 type sealed struct {
 	*boltfile.File
-	// blobs holds the location of each blob (one commit's records) from sequence base on; a zero
-	// location means missing. Reads use this table instead of the tree, whose pointers have no
-	// checksum. It is filled before the file is shared.
+	// blobs[i] is the location of the blob with the sequence number base+i. A zero location means
+	// that the blob is missing. Reads use this table instead of bbolt's tree, whose pointers have
+	// no checksum. It is filled before other goroutines use the file.
 	base  uint64
 	blobs []boltfile.Place
-	// journal is nil unless a crash left one. journalled are its blobs that bbolt lacks.
+	// journal is nil unless a crash has left one. journalled are the blobs in it that the bbolt
+	// file lacks, with consecutive sequence numbers.
 	journal    *os.File
 	journalled []journal.Record
 }
 
 // openSealed opens path and its journal for reading. Damage comes as a *CorruptionError.
 func openSealed(fs fileSystem, path string) (*sealed, error) {
-	// The journal is opened first and removed last, so a concurrent removal never looks like a lost
-	// journal.
+	// Open the journal first. A removal of the segment deletes the journal last. So if the
+	// segment's file can still be opened below, a concurrent removal cannot have made the journal
+	// look lost.
 	j, err := fs.open(journalPath(path), os.O_RDONLY)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("open journal: %w", err)
@@ -73,7 +83,7 @@ func (s *sealed) damage(key, detail string) *CorruptionError {
 }
 
 // recordBlob records where the blob under key is. If corruption has made two keys equal, the first
-// counts, as in a replay.
+// counts, as it does when the log is read at a start.
 func (s *sealed) recordBlob(key []byte, at boltfile.Place) {
 	// A valid key is a sequence number of eight bytes.
 	if len(key) != 8 {
@@ -100,6 +110,8 @@ func (s *sealed) locate(base uint64) error {
 	if err != nil || !ok {
 		return corruption(err)
 	}
+	// A blob may be wrapped in a bucket of its own, under blobKey (Own). The walk passes each
+	// blob's location to Note, and ends at the first damage (Bad).
 	w := boltfile.Walker{
 		Own:  blobKey,
 		Note: s.recordBlob,

@@ -8,7 +8,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// inboxItems is what other goroutines queue for a worker between two of its turns.
+// inboxItems is what other goroutines queue for a worker between two of its turns. A turn is one
+// pass of the worker through its loop: it takes all items, steps the Raft cores of its groups, and
+// submits what they want written as one batch to the log writer.
 type inboxItems struct {
 	ticks     int
 	messages  []inboundMessage
@@ -18,7 +20,7 @@ type inboxItems struct {
 	batches   int // log batches of this worker that became durable
 	applied   []appliedNotice
 	tasks     []task
-	bytes     int // of messages
+	bytes     int // the size of messages
 }
 
 // inboundMessage is one message for a group of this worker.
@@ -27,8 +29,8 @@ type inboundMessage struct {
 	m wire.Message
 }
 
-// durableNotice says that g's log is durable up to token. For an update from commitUpdates, the
-// worker calls done instead.
+// durableNotice says that the write with token of g's core is durable. A write that comes from no
+// core (commitUpdates) has done in place of g and token, and the worker calls that.
 type durableNotice struct {
 	w     *worker
 	g     *group
@@ -62,6 +64,9 @@ func (in *inboxItems) reset() {
 
 // inbox collects a worker's pending items, which each turn swaps for an empty set. After close it
 // accepts nothing, so every request is either answered by the shutdown or refused immediately.
+//
+// While the disk is behind with the worker's earlier batches, proposals are held: a turn takes the
+// other items, and leaves the proposals here (see swap).
 type inbox struct {
 	wake chan struct{} // capacity 1
 	// maxBytes bounds the messages waiting; more of them are dropped, which raft survives.
@@ -93,7 +98,7 @@ func (b *inbox) put(f func(in *inboxItems)) bool {
 	return b.putNoWake(f)
 }
 
-// putNoWake is put for items that can wait until something else wakes the owner.
+// putNoWake is put for items that can wait until something else wakes the worker.
 func (b *inbox) putNoWake(f func(in *inboxItems)) bool {
 	b.mu.Lock()
 	open := !b.mu.closed
@@ -104,8 +109,8 @@ func (b *inbox) putNoWake(f func(in *inboxItems)) bool {
 	return open
 }
 
-// propose queues p; false after close. While proposals are held it does not wake the worker: the
-// log writer will.
+// propose queues p. It returns false after close. While proposals are held it does not wake the
+// worker, because the log writer will do so when a batch is durable.
 func (b *inbox) propose(p *proposal) bool {
 	b.mu.Lock()
 	open, proposalsHeld := !b.mu.closed, b.mu.proposalsHeld
@@ -126,9 +131,10 @@ func (b *inbox) requests() int {
 	return len(b.mu.in.proposals) + len(b.mu.in.reads)
 }
 
-// mayStartBurst guesses whether more requests are about to arrive. It reports whether exactly one
-// request waits, and its group differs from that of the last request that came alone. A single
-// client that repeats its requests to one group is thus never taken for the start of a burst.
+// mayStartBurst guesses whether more requests are about to arrive. It reports true if exactly one
+// request waits, and its group differs from that of the last request that came alone. That suggests
+// clients of several groups. A single client that repeats its requests to one group is never taken
+// for the start of a burst.
 func (b *inbox) mayStartBurst() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -182,10 +188,10 @@ func (b *inbox) tick() { b.put(func(in *inboxItems) { in.ticks = 1 }) }
 
 // persisted tells the worker that the given number of its log batches are durable, and which
 // updates were in them.
-func (b *inbox) persisted(notices []durableNotice, turns int) {
+func (b *inbox) persisted(notices []durableNotice, batches int) {
 	b.put(func(in *inboxItems) {
 		in.durable = append(in.durable, notices...)
-		in.batches += turns
+		in.batches += batches
 	})
 }
 
@@ -194,8 +200,9 @@ func (b *inbox) applied(notice appliedNotice) {
 	b.put(func(in *inboxItems) { in.applied = append(in.applied, notice) })
 }
 
-// appliedNoWake is applied, but leaves the notice for the worker's next turn. That comes within a
-// tick, because a group is ticked until its worker knows that all is applied.
+// appliedNoWake is like applied, but does not wake the worker. The notice waits for the next turn.
+// That turn comes within a tick, because a group keeps getting ticks until its worker knows that
+// all its entries are applied.
 func (b *inbox) appliedNoWake(notice appliedNotice) {
 	b.putNoWake(func(in *inboxItems) { in.applied = append(in.applied, notice) })
 }

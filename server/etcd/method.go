@@ -16,11 +16,13 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// method is one RPC of etcd's API. It has either unary or stream.
+// method is one RPC of etcd's API, as a row of the table api. It has exactly one of the handlers
+// unary and stream. Its flags tell the code that serves all calls which checks and limits apply.
 type method struct {
 	// name is gRPC's, as in "/etcdserverpb.KV/Put".
 	name string
-	// paths are those of the JSON gateway, which translates with the types of request and response.
+	// paths are the method's URL paths at the JSON gateway. The gateway needs the types of request
+	// and response, to translate between JSON and protobuf.
 	paths             []string
 	request, response proto.Message
 	// messages is the X of the types XRequest and XResponse, if they are not named after
@@ -29,12 +31,15 @@ type method struct {
 
 	unary  func(c *call, request []byte) (encoded, error)
 	stream func(c *call) error
-	// ofNode, if set, takes the place of unary for a caller who asks about the node (nodeprobe.go).
+	// ofNode, if set, takes the place of unary when an administrator's health check names no
+	// keyspace and the keyspace "default" has never existed. It answers from the state of the node
+	// (nodeprobe.go).
 	ofNode func(c *call, request []byte) (encoded, error)
 
 	// clientStreams marks a method whose client sends any number of messages. All others take one.
 	clientStreams bool
-	// writes refuses the method to read-only certificates.
+	// writes refuses the method to read-only certificates. Txn lacks it, because a transaction may
+	// only read.
 	writes bool
 	// needsSlot makes each write wait for a slot within the keyspace's fair share and
 	// Limits.KeyspaceWrites. Leases, locks and compactions need none, because they must not wait
@@ -47,12 +52,13 @@ type method struct {
 	// beforeLogin marks a method that is served without a keyspace to a caller who has yet to
 	// log in.
 	beforeLogin bool
-	// secret marks a method whose request may have a password.
+	// secret marks a method whose request may have a password, which no error may quote.
 	secret bool
-	// kind says how its requests count for their client.
+	// kind says as what the method's requests count in the statistics of their client.
 	kind requestKind
 }
 
+// clusterOnly begins the refusal of a call that would change the members.
 const clusterOnly = "members belong to the whole cluster: "
 
 // api and authAPI have every method that is served.
@@ -246,7 +252,8 @@ var api = []method{
 
 	{name: ops.SiteMethod, nodeLevel: true, unary: (*call).describeSite},
 
-	// These report on the node. As in etcd, the only service is "".
+	// These methods of gRPC's health service report on the node. As in etcd, they know only the
+	// service name "".
 	{name: healthpb.Health_Check_FullMethodName, nodeLevel: true, unary: (*call).checkHealth},
 	{name: healthpb.Health_List_FullMethodName, nodeLevel: true, unary: (*call).listHealth},
 	{name: healthpb.Health_Watch_FullMethodName, nodeLevel: true, stream: (*call).watchHealth},
@@ -271,11 +278,12 @@ func methodsByName() map[string]*method {
 // isLongLived reports whether a call of m can last for as long as its client likes.
 func (m *method) isLongLived() bool { return m.stream != nil || m.waits }
 
-// blocks reports whether a call of m takes long by design, and so is never a slow request. A
-// streamed range is a list like any other.
+// blocks reports whether a call of m takes long by design, and so is never reported as a slow
+// request. A streamed range is the exception among the streams: it is timed like any other range.
 func (m *method) blocks() bool { return m.isLongLived() && m.kind != rangeKind }
 
-// encoded is a protobuf message in parts. They must not change once they are sent.
+// encoded is a protobuf message as a list of byte slices that are sent one after another. They must
+// not change once they are sent.
 type encoded [][]byte
 
 func (e encoded) size() (n int) {
@@ -304,7 +312,7 @@ func malformed(err error) error {
 	return status.Errorf(codes.InvalidArgument, "flotilla: malformed message: %v", err)
 }
 
-// reply puts the header before a response.
+// reply turns a keyspace's answer into a response, by putting etcd's response header before it.
 func (c *call) reply(answer mvccwire.Answer, err error) (encoded, error) {
 	if err != nil {
 		return nil, err

@@ -32,6 +32,15 @@ import (
 const MaxCommand = flotilla.MaxKeyspaceCommand
 
 // Node holds the keyspaces of one host. After Start, its methods are safe for concurrent use.
+//
+// The host replicates groups, and knows nothing of what a keyspace is. The Node supplies the state
+// machines (store), and does the work around them: it expires leases, compacts history, feeds
+// watches, and answers other nodes' requests about keyspaces. Host and Node each need the other, so
+// they are set up in this order:
+//  1. Open makes the Node, and registers it in the host's Config.
+//  2. flotilla.Open makes the host. It already calls the Node, to create machines.
+//  3. Start gives the Node the host, and begins the background work.
+//  4. Close follows the host's Close.
 type Node struct {
 	// Set by Open, and never changed.
 
@@ -71,7 +80,7 @@ type Node struct {
 	changes changeSignals
 	polls   atomic.Int32 // calls that wait at other nodes for a revision
 	hung    hungReads
-	// Machine.Slice, unless a test replaces it
+	// slice reads a part of a machine's history. It is Machine.Slice, unless a test replaces it.
 	slice func(*mvcc.Machine, mvcc.SliceQuery) (mvcc.Slice, error)
 
 	// These fields feed the status, as the meters do. Each is safe for concurrent use.
@@ -79,25 +88,27 @@ type Node struct {
 	events        events
 	prefixCounts  *prefixCounts
 	backupFigures atomic.Pointer[func(flotilla.GroupID) *protocol.KeyspaceBackup]
-	// retired has the last response of Retired, by group, for the keyspaces that a restore has
-	// replaced.
+	// retired caches the last result of the method Retired, by group, for the keyspaces that a
+	// restore has replaced.
 	retired sync.Map
 
-	// Proposals consult these fields. Each is safe for concurrent use.
+	// Proposals consult these fields: which request has written a lock's key, and which keyspaces
+	// follow a source. Each is safe for concurrent use.
 
 	lockWrites lockWriteTracker
 	links      links
 
-	// requestLimits are for the notes of imports and the checks of links. Likewise safe for
-	// concurrent use.
+	// requestLimits has the limits that the nodes' etcd ports put on requests. Imports and links
+	// check against them. It is safe for concurrent use.
 	requestLimits requestLimits
 
-	// shipper is nil without a continuous backup.
+	// shipper is the continuous backup, or nil if there is none.
 	shipper atomic.Pointer[Shipper]
 }
 
-// Open adds the kind of keyspaces to cfg. Call it once cfg is complete, before flotilla.Open. A
-// Node serves one host, once.
+// Open makes a Node, and adds keyspaces to cfg as a kind of state machine. Call it once cfg is
+// complete, before flotilla.Open. A Node serves only one host, and cannot be used again
+// after Close.
 func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	if _, taken := cfg.Kinds[mvccwire.Kind]; taken {
 		return nil, fmt.Errorf("keyspaces: the Config already has the kind %q", mvccwire.Kind)
@@ -151,7 +162,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	n.compactor = newCompactor(n, filepath.Dir(dir))
 	n.register(cfg)
 	n.observeLinks()
-	n.changes.observe(n.store) // the link from Apply to the watches
+	n.changes.observe(n.store) // so that watches learn of what Apply has done
 	return n, nil
 }
 
@@ -163,7 +174,8 @@ func (n *Node) nameOf(g flotilla.GroupID) string {
 	return n.host.View().NameOf(g)
 }
 
-// register adds the kind to a copy of cfg.Kinds, which the caller may share among hosts.
+// register adds the kind of keyspaces to cfg, and has cfg.OpenKind open their machines. It changes
+// a copy of cfg.Kinds, because the caller may share that map among hosts.
 func (n *Node) register(cfg *flotilla.Config) {
 	// The Kind needs no validator, because each machine validates its own commands in Vet.
 	kinds := map[string]flotilla.Kind{mvccwire.Kind: {}}
@@ -189,7 +201,7 @@ func (n *Node) Start(host *flotilla.Host) {
 	n.host = host
 	n.hasHost.Store(true)
 	n.started()
-	n.tempFiles.removeScratch() // a crash may have left it
+	n.tempFiles.removeScratch() // a crash may have left temporary files
 	n.leases.start()
 	n.compactor.start()
 	historyService.Serve(host, n.serveHistory)
@@ -222,8 +234,9 @@ func (n *Node) runLoop(work string, loop func()) {
 
 var _ hooks.Keyspaces = (*Node)(nil)
 
-// Identify implements flotilla.KeyspaceFiles. It also has Start begin the removal of the files that
-// were set aside.
+// Identify implements flotilla.KeyspaceFiles. It tells the keyspaces' files the cluster's id. It
+// also has Start begin the periodic removal of damaged files that were set aside and have been
+// replaced.
 func (n *Node) Identify(cluster wire.ClusterID) {
 	n.store.Identify(cluster)
 	n.compactor.file.cluster = cluster

@@ -9,14 +9,20 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// slowRecord is the slowest of the slow requests that share a slowKey, with a count of the others.
+// slowRecord is the slowest of the slow requests that share a slowKey. Its field Similar counts
+// the others.
+//
+// A keyspace's Table does two things with a slow request. It keeps it in a short list of such
+// records, which "keyspace show" prints. And it writes a line to the node's log, unless too many
+// have been written lately (logLimit).
 type slowRecord struct {
 	slowKey
 	SlowRequest
 }
 
-// slowKey groups similar slow requests. client and rangeEnd are hashes. The request's key is left
-// out on purpose: when a disk stalls, all puts of one client then share one record.
+// slowKey groups similar slow requests: those of one minute, client, method and error that end
+// their range at the same key. client and rangeEnd are hashes. The request's first key is left out
+// on purpose: when a disk stalls, all puts of one client then share one record.
 type slowKey struct {
 	minute           int64
 	client, rangeEnd uint64
@@ -45,6 +51,7 @@ func (t *Table) keepSlow(r *Request, timing *Timing, failure string) (skipped in
 	took := timing.Total()
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	// open reports false if the node has no memory for the table's records.
 	if t.open(r.Ended) {
 		// Under overload every request comes here, so format a request only if it will be kept: if
 		// its record is new (Method is still empty), or if it is slower than the recorded one.
@@ -58,8 +65,9 @@ func (t *Table) keepSlow(r *Request, timing *Timing, failure string) (skipped in
 }
 
 // findSlow returns the record for key, and counts the request as similar if the record exists.
-// Otherwise it adds an empty record. If there is no room, that replaces the oldest record which is
-// not among the slowest. It returns nil if there is no memory at all.
+// Otherwise it adds an empty record. If the list is full or gets no more memory, the new record
+// replaces the oldest one that is not among the keptSlowest slowest. It returns nil if there is no
+// memory and nothing to replace.
 func (t *Table) findSlow(key slowKey) *slowRecord {
 	all := t.records
 	for _, s := range all.slow {
@@ -135,10 +143,13 @@ type logLimit struct {
 	skipped  int64
 }
 
-// allow decides whether to log a slow request, under the keyspace's limit and the node's.
+// allow decides whether to log a slow request. If so, it also returns how many were skipped since
+// the last line. A line needs a token from the keyspace's limiter and one from the node's, with two
+// refinements:
 //   - A request that took four times as long as the last logged one may exceed the keyspace's
 //     limit, since the request that causes a pile-up often ends after those that it delays.
-//   - Half of the node's burst is kept for keyspaces without a line in the last minute.
+//   - Half of the node's burst is kept for quiet keyspaces, which have had no line in the
+//     last minute.
 func (l *logLimit) allow(node *rate.Limiter, now time.Time, took time.Duration) (skipped int64, allowed bool) {
 	if l.lines == nil {
 		l.lines = rate.NewLimiter(rate.Every(keyspaceLogInterval), keyspaceLogBurst)

@@ -28,7 +28,8 @@ type File interface {
 // disk is full.
 var ErrFull = errors.New("journal is full")
 
-// Cursor is the position after a record. The zero value is the start of a new file.
+// Cursor is the position after a record: Seq is the record's sequence number, and End the offset at
+// which it ends. The zero value is the start of a new file.
 type Cursor struct {
 	Seq uint64
 	End int64
@@ -38,9 +39,12 @@ type Cursor struct {
 // and each of its sectors ends in a trailer with the record's sequence number and length. After a
 // crash, Scan finds the records by their trailers.
 //
-// A record is live, and is not overwritten, until the caller releases it. A record is never split:
-// if it does not fit before the end of the file, it begins at offset 0. A Writer is not safe for
-// concurrent use.
+// The journal makes a record durable quickly, but holds it only for a while. The caller later
+// copies the record to a store of its own, and then releases it. Until then the record is live, and
+// is not overwritten.
+//
+// A record is never split: if it does not fit before the end of the file, it begins at offset 0. A
+// Writer is not safe for concurrent use.
 type Writer struct {
 	file File
 	id   uint32
@@ -92,9 +96,11 @@ func (w *Writer) Append(seq uint64, data []byte) (Cursor, error) {
 }
 
 // Trace tells the journal that the caller's own store has made all records up to seq durable,
-// although seq was never appended. It releases those records and leaves a trace in the file. If
-// Scan is later asked for seq, the caller's store must have lost its end, and the trace makes
-// Scan fail.
+// although seq was never appended here. It releases those records and leaves a trace in the file.
+//
+// The trace detects a store that loses data. After a crash, the caller asks Scan for the records
+// from the first one that its store lacks. If that is seq or earlier, the store has lost its end.
+// Scan then fails, because the trace shows that a later record was begun.
 //
 // The trace is one sector with the trailer of a record seq+1, and so looks like the remnant of a
 // torn write. It lies where that record cannot begin, so that Scan does not take it for the record
@@ -143,8 +149,9 @@ func (w *Writer) allocate(n int64) (int64, error) {
 		}
 	}
 
-	// The file must hold the record and one unused block after it. If it has to grow, it grows by
-	// its own size more than that, up to maxStepBytes. On a full disk, try to wrap around instead.
+	// The file must hold the record and one unused block after it. If it has to grow, it grows
+	// further than needed: by its present size, but by at most maxStepBytes. On a full disk, try to
+	// wrap around instead.
 	need := head + n + BlockBytes
 	if need > w.size && need <= w.limit {
 		err := w.grow(min(w.limit, need+min(w.size, maxStepBytes)))
@@ -158,16 +165,17 @@ func (w *Writer) allocate(n int64) (int64, error) {
 	case need <= w.size:
 		return head, nil
 	case n <= oldest:
+		// Wrap around. The record fits before the oldest live one.
 		return 0, nil
 	}
 	return 0, ErrFull
 }
 
-// grow writes unused sectors up to size. A record then overwrites allocated blocks, and its sync
-// has no metadata to write.
+// grow extends the file to size, with sectors that belong to no record. A record then overwrites
+// allocated blocks, and its sync has no metadata to write.
 //
-// It writes block by block. After one large write Linux would cache the range in large folios,
-// which make each small sync more costly.
+// It writes block by block. After one large write, Linux would cache the range in large units
+// (folios), which make each small sync more costly.
 func (w *Writer) grow(size int64) error {
 	for off := w.size; off < size; off += BlockBytes {
 		if err := w.write(off, 0, nil); err != nil {

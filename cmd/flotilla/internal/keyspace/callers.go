@@ -15,8 +15,8 @@ import (
 // Such a client has used many source ports, and the table shows only a recent one.
 const manyConnects = 10
 
-// withDetails formats t with details[i], if it is not empty, on an indented line under row i. In a
-// column, long keys would make the table too wide.
+// withDetails formats t with details[i], if it is not empty, on an indented line under row i. The
+// details may have long keys, which as a column would make the table too wide.
 func withDetails(t *shell.Table, details []string) string {
 	lines := strings.Split(t.String(), "\n")
 	for i, text := range details {
@@ -80,8 +80,9 @@ func userText(i diagnose.Identity) string {
 	return i.User
 }
 
-// shortSerial abbreviates a serial, which tells apart certificates with the same name. It keeps
-// both ends, because some CAs count up from a random number.
+// shortSerial abbreviates a certificate's serial number, which tells apart certificates with the
+// same name. It keeps both ends, because some CAs count up from a random number, so that their
+// serials differ only at the end.
 func shortSerial(serial string) string {
 	if len(serial) <= 12 {
 		return shell.OrDash(serial)

@@ -1,6 +1,6 @@
 // Package manual shows the embedded manual: as web pages at a node's HTTP port, and one section at
-// a time for "flotilla explain". Findings and alerts link into it, so their links work in the image
-// and without internet.
+// a time for "flotilla explain". Findings and alerts link into it, so their links work in the
+// container image and without access to the internet.
 package manual
 
 import (
@@ -32,7 +32,8 @@ type Section struct {
 	inner []*Section
 	// lead is Text up to the first subsection.
 	lead string
-	// prose is the text without subsections, blocks of code and the targets of links, in one line.
+	// prose is the text up to the first subsection, in one line, without blocks of code and without
+	// the targets of links.
 	prose string
 	// messages are the error texts that the section itself quotes, in blocks marked "text". Three
 	// dots stand for a part that varies.
@@ -75,7 +76,8 @@ func (m *Manual) sections(page string) []*Section {
 	return m.pages[page]
 }
 
-// splitPage splits a page at its headings.
+// splitPage splits a page at its headings. It goes through the Markdown line by line, and adds each
+// line to all sections that are open. It drops the fences around blocks of code, and HTML comments.
 func splitPage(page, source string) (list []*Section) {
 	var open []*Section // the current section, after those that contain it
 	var fence string    // the line that has opened the current block of code

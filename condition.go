@@ -8,8 +8,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Condition says whether a replica can serve and lead. Query it with Serves, CanLead and HasState;
-// package raft/multiraft names its values.
+// Condition says whether a replica can serve and lead. Package raft/multiraft names its values.
+// Three methods ask for rising degrees of health:
+//   - HasState: its state may be shown to a client that accepts an old one. That is not so while it
+//     is out of service, or still replays its log after a start.
+//   - Serves: it also keeps applying what its group commits.
+//   - CanLead: it is also fit to be the leader.
 type Condition = multiraft.Condition
 
 // Progressor is a StateMachine that shows that a long call is still at work. Without that, a call
@@ -24,8 +28,8 @@ type Condition = multiraft.Condition
 type Progressor = multiraft.Progressor
 
 // Condition returns the condition of this node's replica. It takes no lock and does not wake the
-// group, so it is cheap enough to call for each request. While the replica is awake, Host.Follow
-// names the group within a heartbeat of a change.
+// group, so it is cheap enough to call for each request. If the condition changes while the replica
+// is awake, the feeds of Host.Follow report the group within a heartbeat.
 //
 // A replica that is new in its group counts as replaying until it has applied the change that
 // added it.
@@ -46,18 +50,20 @@ func (g *Group) isJoining() bool {
 	return !s.Members.Contains(self) || s.Applied < entry.ReplicaSince(self)
 }
 
-// QuerySerializable answers request from a state that may be old, and needs no majority. Unlike
-// QueryStale, it avoids a replica that does not serve:
+// QuerySerializable answers request from a state that may be old, and needs no majority. Normally
+// the replica on this node answers. Unlike QueryStale, it avoids a replica that does not serve:
 //
-//   - If the replica here has stopped applying, the leader answers. Without one, the replica does.
-//   - If it still replays after a start, the call is Query. An older state than before the start is
-//     never shown.
+//   - If the replica here has stopped applying, the leader answers. Without a leader, the replica
+//     here does.
+//   - If the replica here still replays its log after a start, the call is Query. So it never shows
+//     an older state than before the start.
 //   - If there is no replica here, or one that is new or out of service, the call is Query. Without
 //     a leader, any voter answers.
 //   - On a handle from Monotonic, no replica answers that is behind what the handle has seen.
 func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, error) {
 	c := g.Condition()
 	if !c.HasState() {
+		// The replica is an established member, so it is replaying after a start.
 		if g.inService() && !g.isJoining() {
 			return g.Query(ctx, request)
 		}
@@ -68,9 +74,10 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 	// replica may answer that is behind it.
 	floor := g.seen.floor()
 	caughtUp := g.hasApplied(ctx, floor)
-	// Ask the leader if the local replica does not serve, or if it knows of the commits up to floor
-	// and is only slow to apply them. A replica that does not know of them may be partitioned from
-	// the leader.
+	// Ask the leader in two cases: the local replica does not serve, or it knows of the commits up
+	// to floor and is only slow to apply them. A replica that does not know of them may be
+	// partitioned from the leader, so the leader is not asked then. The argument true lets the
+	// leader answer from its own state, without a majority.
 	if s, _ := g.host.engine.GroupStatus(g.id); !c.Serves() || !caughtUp && s.Commit >= floor {
 		if s.Leader != wire.NoNode && s.Leader != g.host.identity.NodeID {
 			if response, err := g.queryAt(ctx, s.Leader, request, true); !retryableElsewhere(err) {
@@ -95,8 +102,8 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 	})
 }
 
-// queryAnywhere is Query for a caller that accepts an old state. If that fails for lack of a
-// majority, any voter answers.
+// queryAnywhere is Query for a caller that accepts an old state. If Query fails in a way that
+// another member may not, as for lack of a majority, any voter answers.
 func (g *Group) queryAnywhere(ctx context.Context, request []byte) ([]byte, error) {
 	response, err := g.Query(ctx, request)
 	if !retryableElsewhere(err) || ctx.Err() != nil {
@@ -109,7 +116,7 @@ func (g *Group) queryAnywhere(ctx context.Context, request []byte) ([]byte, erro
 // it returns failure.
 func (g *Group) queryVoters(ctx context.Context, request []byte, failure error) ([]byte, error) {
 	entry, _ := g.host.catalog.View().FindGroup(g.id)
-	for _, voter := range entry.Members.Voters { // a learner may still be empty
+	for _, voter := range entry.Members.Voters { // not the learners, which may still be empty
 		if voter == g.host.identity.NodeID {
 			continue
 		}

@@ -98,8 +98,10 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 		}
 	}
 
-	// Once the barrier is applied here, so is everything acknowledged before the call. A
-	// best-effort export of group 0 needs no leader, and takes the newest catalog in reach.
+	// Commit a barrier, which is an empty entry. Once that is applied here, so is everything
+	// acknowledged before the call. There is one exception, which ctx asks for: a best-effort
+	// export of group 0 must work without a leader, so it only catches up with the newest catalog
+	// that this node can reach.
 	if g.id == wire.MetadataGroup && catalogsync.IsBestEffort(ctx) {
 		if err := g.host.meta.CatchUp(ctx); err != nil {
 			return snapshotstream.Header{}, err
@@ -108,8 +110,9 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 		return snapshotstream.Header{}, err
 	}
 
-	// Try again while the snapshot has become invalid (ErrNotHeld) before anything was written to
-	// w, which an empty header shows. err starts as ErrNotHeld so that the first try is made.
+	// Take a snapshot, and write it to w. If the snapshot has become invalid in between
+	// (ErrNotHeld), try again, but only if nothing was written to w yet. The header is still empty
+	// in that case. err starts as ErrNotHeld so that the first try is made.
 	var header snapshotstream.Header
 	err := snapshotstream.ErrNotHeld
 	for try := 0; try < exportTries && errors.Is(err, snapshotstream.ErrNotHeld) && header.Index == 0; try++ {

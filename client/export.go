@@ -29,7 +29,8 @@ func (c *Client) Export(ctx context.Context, g wire.GroupID, consume func(io.Rea
 	return c.export(ctx, links, g, wire.NoNode, consume)
 }
 
-// exportLinks holds the connections of one goroutine's exports while they are idle.
+// exportLinks holds idle connections by node, so that a series of exports in one goroutine can
+// reuse them.
 type exportLinks map[*peer]*link
 
 func (links exportLinks) close() {
@@ -38,7 +39,7 @@ func (links exportLinks) close() {
 	}
 }
 
-// export is Export over links. likely is a guess at the leader, or NoNode.
+// export is Export with the idle connections in links. likely is a guess at the leader, or NoNode.
 func (c *Client) export(
 	ctx context.Context,
 	links exportLinks,
@@ -97,8 +98,8 @@ func (c *Client) exporter(g wire.GroupID, likely wire.NodeID, last error) *peer 
 	if ok && refused.Code == wire.CodeNotLeader && c.knowsAddr(refused.Leader) {
 		return c.peerOf(refused.Leader)
 	}
-	// On the first try, if the routes know no leader, use the caller's guess if that node is
-	// connected.
+	// On the first try, if the client's routing table has no leader for g, use the caller's guess,
+	// provided that that node is connected.
 	if last == nil && c.routes.Load().leaders[g] == wire.NoNode {
 		if p := c.peerOf(likely); c.ensureDialing(p) {
 			return p
@@ -111,7 +112,8 @@ func (c *Client) exporter(g wire.GroupID, likely wire.NodeID, last error) *peer 
 // called for exportTimeout. Close waits until end is called.
 func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, onData, end func(), _ error) {
 	ended := make(chan struct{})
-	// Close joins this goroutine, and so waits for the transfer.
+	// Close waits for all goroutines of spawn. This one does nothing but make it wait for the
+	// transfer.
 	if !c.spawn(func() { <-ended }) {
 		return nil, nil, nil, ErrClosed
 	}
@@ -166,6 +168,7 @@ func (c *Client) exportOnce(
 	if err == nil {
 		_, err = io.Copy(io.Discard, chunks) // consume may have stopped before the end
 	} else if chunks.err == nil && !errors.Is(err, snapshotstream.ErrCorrupt) {
+		// Neither the stream nor the snapshot is at fault, so the error is consume's own.
 		return true, err
 	}
 	// If the stream failed, the error of consume is only a consequence.
@@ -189,9 +192,10 @@ func (c *Client) connectExport(ctx context.Context, p *peer) (*link, error) {
 	return l, nil
 }
 
-// hintFromEndpoints caches the address of each connected endpoint under the name of the node that
-// answers there. So with endpoints that are IP addresses, an export reaches the leaders while their
-// names cannot be looked up.
+// hintFromEndpoints helps when DNS fails. The cluster reports its nodes by host name, but the
+// client's configured endpoints may be IP addresses. For each connected endpoint, hintFromEndpoints
+// puts its IP address into the cache of names, under the host name of the node that answers there.
+// An export can then reach that node without a lookup.
 func (c *Client) hintFromEndpoints() {
 	for _, addr := range c.endpoints {
 		if cn := c.peer(addr).connected(); cn != nil {

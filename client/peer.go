@@ -16,7 +16,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// peer is one address: its connection, or the backoff before the next attempt.
+// peer is one address of a node, with the state of the client's connection to it. A peer is
+// connected, is being dialled, is backing off after a failed attempt, or is idle. It is dialled on
+// demand, in the background, and all callers wait for the same attempt.
+//
+// A connection has two layers. A link is a QUIC connection with one stream, on which requests and
+// replies are exchanged one at a time. A conn adds goroutines to a link, so that many calls can
+// share it. A peer holds a conn, while an export uses a link of its own.
 type peer struct {
 	addr string
 	mu   struct {
@@ -26,7 +32,7 @@ type peer struct {
 		failed   error         // how the last attempt ended
 		backoff  time.Duration
 		nextDial time.Time
-		avoided  time.Time // when it last could not help
+		avoided  time.Time // the time of the last call of avoid
 		gone     bool      // forgotten by the client; never dialled again
 	}
 }
@@ -43,7 +49,7 @@ const (
 	rankBackingOff          // asking would fail immediately
 )
 
-// rank returns the rank of p, and for rankAvoided since when.
+// rank returns the rank of p. For rankAvoided, it also returns since when p is avoided.
 func (p *peer) rank(now time.Time) (rank peerRank, since time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -65,8 +71,8 @@ func (p *peer) rank(now time.Time) (rank peerRank, since time.Time) {
 	return rank, since
 }
 
-// avoid records that p could not help. It may be cut off from its cluster, so other nodes are asked
-// first for a while.
+// avoid records that a request to p has failed in a way that another node might not. p may be cut
+// off from its cluster, so other nodes are asked first for a while.
 func (p *peer) avoid() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -202,14 +208,14 @@ func (c *Client) establish(addr string) (*conn, error) {
 	return cn, nil
 }
 
-// link is a connection on which the hellos have been exchanged.
+// link is a connection on which client and node have exchanged their first messages (the hellos).
 type link struct {
 	qc      *quic.Conn
 	stream  *quic.Stream
 	frames  *protocol.FrameReader
 	version protocol.Version
 	node    wire.NodeID
-	cluster string // its id; empty if unknown
+	cluster string // the id of the node's cluster; empty if unknown
 	frame   []byte // the buffer of send
 }
 
@@ -250,8 +256,8 @@ func (l *link) explain(ctx context.Context, err error) error {
 	return fmt.Errorf("%w: %w", errLost, cmp.Or(context.Cause(l.qc.Context()), err))
 }
 
-// connect makes one connection within dialTimeout, to whichever address of HOST:PORT answers first
-// for the client's cluster.
+// connect makes one connection within dialTimeout. The host in addr may resolve to several IP
+// addresses. connect takes the first at which a node of the client's cluster answers.
 func (c *Client) connect(ctx context.Context, addr string) (*link, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, dialTimeout, protocol.NoAnswer(dialTimeout))
 	defer cancel()
@@ -289,12 +295,14 @@ func (c *Client) connectTo(ctx context.Context, addr *net.UDPAddr) (*link, error
 
 	l := &link{qc: qc}
 	err = l.handshake(ctx)
+	// Ask the node for its cluster's id, unless the client accepts any cluster.
 	if err == nil && !c.anyCluster {
 		err = l.identify(ctx)
 	}
 	if err != nil {
-		// A refused certificate shows only now, because a TLS 1.3 client finishes its
-		// handshake first.
+		// If the node has closed the connection, its reason says more than err. A node's refusal of
+		// the client's certificate shows only here, because in TLS 1.3 the client finishes its
+		// handshake before the node checks the certificate.
 		err = cmp.Or(context.Cause(qc.Context()), err)
 		l.close()
 		return nil, err

@@ -36,6 +36,15 @@ type Kept struct {
 }
 
 // diskState is a Kept and the directory that holds it.
+//
+// A salvage reconstructs the state of each group from the data directories of nodes. It builds a
+// history for the group: a base, which is a state at some index, and the log entries that follow
+// it. A disk state is one possible base. It is worth using if it is ahead of what the snapshots and
+// the committed log entries reach.
+//
+// A log continues a base if it has the base's last entry, with the same index and term. The entries
+// of such a log that are not known to be committed are its tail. A new leader would commit them, so
+// a salvage includes them, unless Config.CommittedOnly is set.
 type diskState struct {
 	Kept
 	dir  *directory
@@ -72,9 +81,9 @@ func (j *job) listDiskStates(ctx context.Context, d *directory, cluster wire.Clu
 	return err
 }
 
-// startAtDiskState looks for an intact machine state that is ahead of the committed entries in h.
-// If there is one, it makes the newest the base of h, the state to which log entries are applied,
-// and reports true. It considers only the states whose Doubtful equals doubtful.
+// startAtDiskState looks for an intact disk state that is ahead of the committed entries in h. If
+// there are any, it makes the newest of them the base of h, and reports true. It considers only the
+// states whose Doubtful equals doubtful.
 func (j *job) startAtDiskState(ctx context.Context, h *history, doubtful bool) bool {
 	all := j.diskStates[h.group]
 	slices.SortStableFunc(all, func(a, b diskState) int { return cmp.Compare(b.Index, a.Index) })
@@ -82,8 +91,8 @@ func (j *job) startAtDiskState(ctx context.Context, h *history, doubtful bool) b
 		if state.Doubtful != doubtful || !j.leadsFurther(h, &state) {
 			continue
 		}
-		// Even a damaged state shows that its index was committed. Then test it by writing it to a
-		// counter.
+		// Even a damaged state shows that its index was committed, so record that first. Then test
+		// the state by writing it out, to a writer that only counts the bytes.
 		h.committed = max(h.committed, state.Index)
 		err := retryRead(ctx, func() error {
 			state.size = 0
@@ -100,15 +109,17 @@ func (j *job) startAtDiskState(ctx context.Context, h *history, doubtful bool) b
 }
 
 // leadsFurther reports whether state is a better base than the one that h has. It must be ahead of
-// h. If the state's term is unknown, no log can be shown to continue it, so it loses against an
-// uncommitted tail of a log that reaches as far, unless such tails are not used.
+// h. If the state's term is unknown, no log can be shown to continue it, so choosing it gives up
+// any tail. Such a state is therefore not better if h has a tail that reaches at least as far, and
+// tails are used.
 func (j *job) leadsFurther(h *history, state *diskState) bool {
 	tail := h.bestTail()
 	return state.Index > h.index && (state.Term != 0 || j.cfg.CommittedOnly || tail == nil || tail.Last < state.Index)
 }
 
-// startAt makes state the base of h, and drops the log entries that h had.
+// startAt makes state the base of h, and drops the ranges of log entries that h had.
 func (j *job) startAt(h *history, state diskState) {
+	// A terse job does not note where it has found a state, unless that state may be damaged.
 	if !j.terse || state.Doubtful {
 		j.addNote("group %d: the state up to entry %d is taken from %s", h.group, state.Index, state.Path)
 	}
@@ -123,7 +134,9 @@ func (j *job) startAt(h *history, state diskState) {
 			h.term = term
 		}
 	}
-	h.cut = h.term == 0 // without the term, no log can be shown to continue the state
+	// cut says that a log may continue the history, but is not followed. Without the term, no log
+	// can be shown to continue the state.
+	h.cut = h.term == 0
 }
 
 // restore gives the state to machine.

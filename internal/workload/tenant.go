@@ -17,13 +17,18 @@ import (
 // was made.
 const stampBytes = 8
 
-// tenant remembers enough of the acknowledged writes to check reads and events, in memory that
-// grows only with the number of keys.
+// tenant is the load on one keyspace, or on one etcd. It remembers enough of the acknowledged
+// writes to check reads and watch events, in memory that grows only with the number of keys:
+//   - For each key it keeps the revision and a checksum of the latest write, to check reads.
+//   - For each resource it keeps a summary of all writes, to check the events. A resource is a key
+//     prefix, as in Kubernetes.
 //
-// Keys have numbers. Those below Mix.Keys are the stored ones, and Create takes the later ones. Key
-// n belongs to resource n modulo Mix.Resources. Writes to one key may overlap, and the one with the
-// highest revision counts. A write that failed may be applied at any later time, so it makes its
-// key and its resource uncertain from then on.
+// Keys have numbers. Those below Mix.Keys are stored before the load begins, and are then only
+// updated. Requests of the kind Create take the later numbers, and Delete removes those keys again.
+// Key n belongs to resource n modulo Mix.Resources.
+//
+// Writes to one key may overlap, and the one with the highest revision counts. A write that failed
+// may be applied at any later time, so it makes its key and its resource uncertain from then on.
 type tenant struct {
 	Tenant
 	index   int
@@ -37,13 +42,15 @@ type tenant struct {
 	// contradiction is the first wrong answer.
 	contradiction atomic.Pointer[error]
 
-	mu        sync.Mutex
+	mu sync.Mutex
+	// stored has the versions of the keys below Mix.Keys, and created those of the later keys.
 	stored    []version
 	created   map[int]version
 	deletable []int     // the created keys, oldest first
 	written   []summary // by resource, since the watches began
 	uncertain []int64   // failed writes by resource
-	// revision is that of the latest write, and compactAt is what it was at the last Compact.
+	// revision is that of the latest write. compactAt is the value that revision had when the last
+	// Compact was sent.
 	revision, compactAt int64
 }
 
@@ -54,7 +61,8 @@ type version struct {
 	uncertain bool
 }
 
-// summary sums up writes, or their events, in a way that does not depend on their order.
+// summary sums up writes, or their events, in a way that does not depend on their order. So a watch
+// has seen exactly the writes of its resource if the two summaries are equal.
 type summary struct {
 	count, latest int64
 	digest        uint64
@@ -88,8 +96,8 @@ func newTenant(l *Load, given Tenant) *tenant {
 // prepare uses each connection once, stores the keys, and starts the watches.
 func (t *tenant) prepare(ctx context.Context) error {
 	for i := range t.Conns {
-		// Reads take the connections in turn. Only the revision from the last read is used, so the
-		// others can be serializable.
+		// Each read goes to the next connection, so this loop uses them all. Only the revision from
+		// the last read is kept, so the others can be serializable.
 		r, err := t.read(ctx, &pb.RangeRequest{Key: t.key(0), Serializable: i < len(t.Conns)-1})
 		if err != nil {
 			return err
@@ -152,8 +160,8 @@ func (t *tenant) value(size int) []byte {
 	return value[:size]
 }
 
-// spend counts some writes against MaxGrowth. It counts each twice, because the pages of a database
-// may be half empty.
+// spend counts the estimated bytes of some writes against MaxGrowth, the bound on the growth of the
+// tenant's database. It counts each byte twice, because the pages of a database may be half empty.
 func (t *tenant) spend(writes, valueBytes int) error {
 	const overhead = 80 // the rest of the key, the revisions, and an entry in a page
 	if t.MaxGrowth > 0 && t.spent.Add(2*int64(writes)*int64(len(t.prefix)+valueBytes+overhead)) > t.MaxGrowth {
@@ -185,6 +193,7 @@ func (t *tenant) acknowledge(kind Kind, n int, v version) {
 	case kind == Delete:
 		delete(t.created, n)
 	case v.revision > t.stored[n].revision:
+		// An update of a stored key. It is ignored if a later update was acknowledged before it.
 		t.stored[n].revision = v.revision
 		t.stored[n].checksum = v.checksum
 	}

@@ -7,10 +7,14 @@ import (
 	"slices"
 )
 
-// Most bytes of flotilla's large files are free pages, padding or superseded data, and damage there
-// tests nothing. The functions here find the bytes that are in use. They do not use flotilla's own
-// readers, since a file may be damaged already or be changing. They parse what they can, and skip
-// the rest.
+// The chaos tests damage flotilla's files on purpose. Most bytes of the large files are free pages,
+// padding or superseded data, and damage there tests nothing. The functions here find the bytes
+// that are in use, for three kinds of file: a bbolt file, the journal that takes the log's writes
+// before its bbolt file, and a keyspace's file.
+//
+// They do not use flotilla's own readers, since a file may be damaged already or be changing. They
+// parse what they can, and skip the rest. Comments give layouts as fields with their sizes in
+// bytes, such as "id:8".
 
 // span is a run of bytes in a file.
 type span struct{ offset, length int64 }
@@ -80,7 +84,8 @@ func inUseOfBolt(f io.ReaderAt, size int64) (spans []span) {
 		at := start + boltHeader
 		elements := bytesAt(f, size, span{at, count * boltElement})
 		for element := range slices.Chunk(elements, boltElement) {
-			// These three have a meaning only in a leaf. key is an offset in the file.
+			// key, keyLength and valueLength have a meaning only in a leaf. An element gives its
+			// key's position relative to itself, and key is that position in the file.
 			key := at + int64(order.Uint32(element[4:]))
 			keyLength := int64(order.Uint32(element[8:]))
 			valueLength := int64(order.Uint32(element[12:]))
@@ -107,11 +112,12 @@ func inUseOfBolt(f io.ReaderAt, size int64) (spans []span) {
 }
 
 const (
-	// journalData is how many bytes of a record's blob one sector of the journal holds. They are
-	// followed by the trailer sequence:8 blob-length:4 check:4.
+	// A record of the journal holds one blob, the data of one commit of the log. journalData is how
+	// many bytes of a blob fit into one sector. They are followed by the trailer sequence:8
+	// blob-length:4 check:4.
 	journalData = 496
-	// journalRecords is how many of the latest records count as in use. Earlier ones are more
-	// likely to be in the log's file too.
+	// journalRecords is how many of the latest records count as in use. Earlier ones have more
+	// likely been copied to the bbolt file already.
 	journalRecords = 4
 )
 
@@ -140,7 +146,9 @@ func inUseOfJournal(f io.ReaderAt, size int64) (spans []span) {
 	return spans
 }
 
-// The layout of a keyspace's file.
+// The layout of a keyspace's file. It begins with two headers of treeHeader bytes each, and the
+// nodes of its tree follow. A header has the number of its commit, and a ref to the root. A ref is
+// a pointer to a node.
 const (
 	treeHeader           = 4096
 	treeCommit, treeRoot = 9, 17 // offsets in a header

@@ -8,10 +8,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Snapshots checks that all snapshots at one index are equal, and hold the state and the membership
-// as of that index. It also checks that machines restore only such snapshots, and never go
-// backwards (I7).
+// Snapshots checks that all snapshots of a group at one index are equal, and hold the state and the
+// membership as of that index. It also checks that machines restore only such snapshots, and never
+// go backwards (invariant I7).
 type Snapshots struct {
+	// groups is indexed by group id, through the function at.
 	groups []states
 }
 
@@ -45,7 +46,8 @@ func (c *Snapshots) MembershipApplied(g wire.GroupID, m *wire.Membership) {
 }
 
 // Forget drops the snapshots of group g that lie outside the history which a recovery has kept.
-// They were lost with the group's majority.
+// They were lost with the group's majority. kept reports whether that history has the entry of a
+// given index and term.
 func (c *Snapshots) Forget(g wire.GroupID, kept Holds) {
 	maps.DeleteFunc(at(&c.groups, g).made, func(i wire.Index, m *made) bool {
 		return !kept(i, m.s.Term)
@@ -97,7 +99,9 @@ func (c *Snapshots) Made(node wire.NodeID, g wire.GroupID, s *wire.Snapshot, sum
 	return nil
 }
 
-// Restored checks that a machine at index was has restored a later, known snapshot.
+// Restored checks the snapshot that a machine has restored. Its index must be above was, the index
+// that the machine had reached. Its digest sum must be that of the snapshot which some node has
+// made at that index.
 func (c *Snapshots) Restored(node wire.NodeID, g wire.GroupID, was, index wire.Index, sum uint64) error {
 	if index <= was {
 		return fmt.Errorf("node %d's machine of group %d goes back from %d to %d", node, g, was, index)
@@ -108,7 +112,7 @@ func (c *Snapshots) Restored(node wire.NodeID, g wire.GroupID, was, index wire.I
 	return nil
 }
 
-// Applies checks that a machine at index was is given a later command.
+// Applies checks that the index of a command is above was, the index that the machine has reached.
 func (c *Snapshots) Applies(node wire.NodeID, g wire.GroupID, was, index wire.Index) error {
 	if index <= was {
 		return fmt.Errorf("node %d's machine of group %d is at %d and is given %d", node, g, was, index)
@@ -116,7 +120,8 @@ func (c *Snapshots) Applies(node wire.NodeID, g wire.GroupID, was, index wire.In
 	return nil
 }
 
-// Bounded checks the size of a log in a healed cluster.
+// Bounded checks that a log of the given bytes is no larger than largest. It is for the end of a
+// run, when all faults are over.
 func (c *Snapshots) Bounded(node wire.NodeID, g wire.GroupID, bytes, largest int64) error {
 	if bytes > largest {
 		return fmt.Errorf("node %d holds %d bytes of group %d's log, %d at most", node, bytes, g, largest)

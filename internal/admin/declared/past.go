@@ -44,10 +44,19 @@ func Past(ctx context.Context, c ops.Sender, names ...string) (all ops.Pasts, _ 
 	return all, nil
 }
 
-// CheckPast refuses a plan that creates an empty keyspace under the name of one that had data.
-// There are two exceptions: the entry has AllowEmpty, or a Keyspace resource takes the name of a
-// keyspace that was deleted while no resource used it. CheckPast returns the earlier keyspaces that
-// are replaced in these ways. It sends no request if the plan creates no keyspace.
+// CheckPast guards against a loss of data that would go unnoticed. A file that declares a keyspace
+// creates it if it does not exist. If the keyspace was deleted or lost, applying the file again
+// would silently put an empty keyspace in its place.
+//
+// So CheckPast refuses a plan that creates a keyspace under the name of one that had data. There
+// are three exceptions:
+//   - The keyspace's entry in f has AllowEmpty.
+//   - f stands for a Keyspace resource of Kubernetes, and the earlier keyspace was deleted while no
+//     resource used it.
+//   - f is no real file, but was built by a single command (any origin but fromFile).
+//
+// In these cases it adds a warning to p.Costs, and returns the earlier keyspaces. It sends no
+// request if the plan creates no keyspace.
 func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastKeyspace, error) {
 	var created []string
 	allowed := map[string]bool{}
@@ -65,7 +74,7 @@ func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastK
 
 	var refused []ops.PastKeyspace
 	for _, k := range pasts.Keyspaces {
-		// A single command (any origin but fromFile) is never refused, and only gets the warning.
+		// givenUp is the second exception.
 		givenUp := f.FromResource && k.Deleted && !k.InUse
 		if !allowed[k.Name] && !givenUp && f.origin == fromFile {
 			refused = append(refused, k)
@@ -76,8 +85,10 @@ func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastK
 		return nil, &HadDataError{refused}
 	}
 
+	// Unread says why the backup could not be searched. That matters only for a file, since a
+	// single command would not be refused anyway.
 	p.Replaced = pasts.Keyspaces
-	if pasts.Unread != "" && f.origin == fromFile { // A command would not be refused anyway.
+	if pasts.Unread != "" && f.origin == fromFile {
 		p.Notices = append(
 			p.Notices,
 			"cluster: the backup was not searched for earlier keyspaces with the new names: "+pasts.Unread,

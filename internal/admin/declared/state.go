@@ -12,7 +12,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// State is the current state of everything in a cluster that a File can declare.
+// State is the current state of everything in a cluster that a File can declare. A File is the
+// operator's description of the settings and keyspaces that the cluster should have.
 type State struct {
 	Level level.Level
 	// Settings are those of the cluster.
@@ -33,7 +34,8 @@ type Actual struct {
 	Settings        map[string]string
 	Trust           []*x509.Certificate
 	Open, Suspended bool
-	// TrustMissing says that a restore has brought the data back, and not yet the trust.
+	// TrustMissing says that a restore has brought the keyspace's data back, but not yet the CAs
+	// that it trusted.
 	TrustMissing bool
 
 	// home[i] says whether this keyspace is known to be the home of Trust[i], that is, the keyspace
@@ -66,8 +68,9 @@ func read(ctx context.Context, c ops.Sender, q ops.Declaration) (*State, error) 
 
 // describe sends q in as many requests as it takes, and joins the replies.
 func describe(ctx context.Context, c ops.Sender, q ops.Declaration) (all ops.Description, _ error) {
-	// rest has the named keyspaces that are not described yet. With q.All, the node sets More while
-	// it has further keyspaces, and the next request continues at q.After.
+	// A reply may describe fewer keyspaces than were asked for. If q names keyspaces, rest has
+	// those that are not described yet. If q asks for all (q.All), the node sets More while it has
+	// further keyspaces, and the next request continues after the name q.After.
 	for rest := q.Keyspaces; ; {
 		q.Keyspaces = firstRequest(rest)
 		d, err := ops.Describe.Call(ctx, c, q)
@@ -116,7 +119,7 @@ func StateOf(d *ops.Description) (*State, error) {
 		if k.Deleted {
 			s.Deleted = append(s.Deleted, k.Name)
 		}
-		// The keyspace does not exist.
+		// Without a group, the keyspace does not exist.
 		if k.Group == 0 {
 			continue
 		}

@@ -7,9 +7,11 @@ type Place struct {
 	Off, N int64
 }
 
-// Walker visits all keys of a tree in order.
+// Walker visits all keys of a B+tree in a bbolt file, in order. It reads the pages itself, and can
+// go on past damage. The caller sets Bad, and either Use or Note.
 type Walker struct {
-	// Own is the key of the only value in a nested bucket. Such a bucket is visited as if it were
+	// Own is for large values, each of which the log stores in a nested bucket of its own. Own is
+	// the key of the value within that bucket. The walk presents such a bucket as if it were
 	// that value.
 	Own []byte
 	// buf holds the leaf that is being visited. inner holds the leaf of a nested bucket.
@@ -34,8 +36,8 @@ func (w *Walker) Walk(root Page) error {
 }
 
 func (w *Walker) walk(pg Page, depth int) error {
-	// A damaged pointer could form a cycle. An inline page has no id of its own, and is not
-	// tracked.
+	// A damaged pointer could form a cycle, so remember the pages that were visited. An inline page
+	// lies within another page and has no id, so it is not tracked.
 	if !pg.inline {
 		if _, again := w.seen[pg.id]; again || depth > maxDepth {
 			return w.Bad(pg.p.corrupt(pageKey(pg.id), "page is reached twice"))
@@ -67,6 +69,7 @@ func (w *Walker) walk(pg Page, depth int) error {
 }
 
 func (w *Walker) leaf(pg Page) error {
+	// Use needs the values, so read the whole page.
 	if w.Use != nil {
 		var err error
 		w.buf, err = pg.fill(w.buf)

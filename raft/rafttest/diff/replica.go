@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// maxNodes is the largest cluster of a schedule.
+// maxNodes is the largest cluster of a schedule, which is the list of steps of one run.
 const maxNodes = 5
 
 // group is the id of the only Raft group in a schedule.
@@ -18,8 +18,8 @@ const group wire.GroupID = 1
 // does not matter that the two sides count towards the next heartbeat differently.
 const electionTicks = 10
 
-// state is the part of a replica that is compared between our core and the reference after
-// each step.
+// state is the part of a replica that is compared after each step. Each node runs twice, on two
+// sides: with our core, and with the reference, etcd's raft.
 type state struct {
 	role             raft.Role
 	term             wire.Term
@@ -31,16 +31,16 @@ type state struct {
 	// the outgoing voters that become learners.
 	outgoing, demoted nodeSet
 	match             [maxNodes + 1]wire.Index // a leader's match index for each follower
-	// next is the leader's next index for followers in state replicate, and 0 for others. The two
-	// sides may enter that state at different steps, but once both have, they must send the same
-	// entries.
+	// next is the leader's next index for each follower that it streams entries to (the progress
+	// state replicate), and 0 for others. The two sides may begin to stream at different steps, but
+	// once both have, they must send the same entries.
 	next [maxNodes + 1]wire.Index
 }
 
 // voting returns all voters, including the outgoing ones.
 func (s *state) voting() nodeSet { return s.voters | s.outgoing }
 
-// sameVoters reports whether the same nodes vote in the same halves.
+// sameVoters reports whether s and o have the same voters, and the same outgoing voters.
 func (s *state) sameVoters(o *state) bool {
 	return s.voters == o.voters && s.outgoing == o.outgoing
 }
@@ -96,7 +96,7 @@ type replicaLog struct {
 	// snap is the newest snapshot stored, with an Index of 0 for none.
 	snap wire.Snapshot
 	// pendingResets counts the snapshots that have replaced the log but are not durable yet. before
-	// is the applied index from before the first of them.
+	// is the applied index from before the first of them, to which a crash goes back.
 	pendingResets int
 	before        wire.Index
 	// committedUpTo returns this side's committed entries up to an index.
@@ -107,7 +107,9 @@ func newReplicaLog(committedUpTo func(wire.Index) []wire.Entry) replicaLog {
 	return replicaLog{first: 1, committedUpTo: committedUpTo}
 }
 
-// beginReset replaces the pending log by the entries that snapshot s covers.
+// beginReset records that the replica has begun to install snapshot s. The harness keeps whole
+// logs, so it replaces l.log by the committed entries that s covers. applied is the applied index
+// before s.
 func (l *replicaLog) beginReset(s *wire.Snapshot, applied wire.Index) {
 	if l.pendingResets == 0 {
 		l.before = applied

@@ -14,7 +14,8 @@ import (
 )
 
 // Past carries out ops.ShowPast: it reports which of the given unused names once belonged to a
-// keyspace with data. It asks the backup, and adds what the catalog remembers.
+// keyspace with data. It asks the backup, and adds what the catalog remembers. parts has the node's
+// services, among them the backup if there is one.
 func Past(
 	ctx context.Context,
 	host *flotilla.Host,
@@ -33,7 +34,7 @@ func Past(
 			return pasts, &wire.Error{Code: wire.CodeBadRequest, Detail: err.Error()}
 		}
 	}
-	if _, err := host.Admin().Settings(ctx); err != nil { // This catches up with group 0.
+	if _, err := host.Admin().Settings(ctx); err != nil { // called only to catch up with group 0
 		return pasts, err
 	}
 	if parts.Backup != nil {
@@ -60,6 +61,8 @@ func Past(
 	}
 
 	for i := range pasts.Keyspaces {
+		// InUse says that a Keyspace resource of Kubernetes still used the keyspace when it was
+		// deleted.
 		pasts.Keyspaces[i].InUse = certauth.WasInUse(view, pasts.Keyspaces[i].Name)
 	}
 	return pasts, nil
@@ -67,8 +70,10 @@ func Past(
 
 // recordedPasts returns, by name, the former keyspaces that the catalog knows of. There are
 // two kinds:
-//   - a deleted keyspace, of which a copy that an earlier restore set aside still exists
-//   - a keyspace that a restore of the cluster left out
+//   - A deleted keyspace of which an older copy still exists. When a restore replaces a keyspace,
+//     it keeps the old group under another name, and FormerName has the original name.
+//   - A keyspace that a restore of the cluster has left out. The catalog then lists its data
+//     (property.Keys) as missing.
 func recordedPasts(v *catalog.View) map[string]ops.PastKeyspace {
 	pasts := map[string]ops.PastKeyspace{}
 	for g := range v.Live() { // The ids rise, so the last copy of a name wins.

@@ -46,6 +46,7 @@ func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		// Ask first if the certificates of an earlier keyspace of this name would open the new one.
 		if err := sh.ConfirmRights(c.BaseCtx, "Import it?", c.ReusedNames(sh, yes, name), yes); err != nil {
 			return err
 		}
@@ -58,7 +59,8 @@ func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			options := client.RestoreOptions{Quota: quota, Bump: bump}
 			imported, err = c.RestoreKeyspace(c.BaseCtx, name, io.TeeReader(in, sent), options)
 		} else {
-			// Use the plain import where possible, because a node of version 0.2 knows no other.
+			// Without a bump, use the plain import, because a node of version 0.2 does not know
+			// RestoreKeyspace.
 			imported, err = c.ImportKeyspace(c.BaseCtx, name, io.TeeReader(in, sent), quota)
 		}
 

@@ -59,12 +59,19 @@ func (c *Client) ExportKeyspace(ctx context.Context, name string, w io.Writer) (
 }
 
 // longOp is an import or an export of a keyspace, or another operation that may take long. It runs
-// on a connection of its own. The client sends one request. For an import, the node then asks for
-// the file, and the client uploads what it reads from op.from. For an export, the node sends
-// chunks, which the client writes to op.to. A last reply has the outcome.
+// on a connection of its own:
+//  1. The client sends one request.
+//  2. For an import, the node asks for the file, and the client uploads what it reads from op.from.
+//     For an export, the node sends chunks, which the client writes to op.to.
+//  3. A last reply has the outcome.
+//
+// Two flags decide what follows a failure. If sent is set, the change may have been made, so the
+// outcome is unknown unless the node has clearly refused. If begun is set, a part of the file was
+// read or written, which cannot be repeated. With neither, the client may try another node.
 type longOp struct {
 	keyspaceOp protocol.Keyspace
-	// command names an ops.Untimed command, which is sent in place of keyspaceOp.
+	// command, if set, names an administrative command that has no time limit (ops.Untimed). It is
+	// sent in place of keyspaceOp.
 	command  string
 	value    []byte // the request's Value
 	from     io.Reader
@@ -92,11 +99,13 @@ func (op *longOp) request() *protocol.Request {
 	}
 }
 
+// operation returns op's entry in the table of operations. The entry says which versions of the
+// protocol have the operation, and whether it may be repeated.
 func (op *longOp) operation() *ops.Op { return requestop.Of(op.request()) }
 
-// isFinal reports whether a command was refused for a reason other than the state of the node that
-// was asked. Such a command has waited and retried at the node already, so another try would only
-// delay the message.
+// isFinal reports whether op is a command, and was refused for a reason that another node would
+// give too. The node has waited and retried before it refused, so another try would only delay the
+// error message.
 func (op *longOp) isFinal(refusal *wire.Error) bool {
 	if op.command == "" || refusal == nil {
 		return false
@@ -134,6 +143,7 @@ func (c *Client) runLongOp(ctx context.Context, op *longOp) error {
 			// The node may have had all that it needs, and has not clearly refused.
 			return aboutKeyspace(op.keyspaceOp.Name, uncertainChange(action, err))
 		case at != nil:
+			// Prefer the other nodes for a while.
 			at.avoid()
 		}
 
@@ -168,7 +178,8 @@ func (c *Client) tryLongOp(ctx context.Context, p *peer, op *longOp, onData func
 		return tooOld(p, 0)
 	}
 
-	// For such an operation the request alone makes the change; no file has to follow.
+	// An operation of the kind ops.Once must not be repeated. Its request alone makes the change,
+	// and no file has to follow.
 	op.sent = op.operation().Retry == ops.Once
 	if err := l.send(ctx, op.request()); err != nil {
 		return err
@@ -182,6 +193,7 @@ func (c *Client) tryLongOp(ctx context.Context, p *peer, op *longOp, onData func
 		case r.Kind == protocol.ReplyError:
 			return r.Err
 		case lacksCommand(r):
+			// The node is too old to know the command, so it has changed nothing.
 			op.sent = false
 			return tooOld(p, 0)
 		case r.Kind == protocol.ReplyKeyspace && !r.More, r.Kind == protocol.ReplyCommand && op.command != "":

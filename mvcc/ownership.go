@@ -7,16 +7,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// fileOwner names the cluster and group that a file belongs to. It is stored in the header, so that
-// a file which was put back under the wrong number, or into another cluster, does not serve one
-// tenant the keys of another. A zero cluster stands for any. A fileOwner is never changed in place.
+// fileOwner names the cluster and group that a keyspace's file belongs to. It is stored in the
+// file's header. An operator may put a file back under the name of another group, or into another
+// cluster. Without the owner, that file would serve one tenant the keys of another.
+//
+// A zero cluster stands for any. A fileOwner is never changed in place.
 type fileOwner struct {
 	cluster wire.ClusterID
 	group   wire.GroupID
 }
 
-// The fields that the metadata in a file's header has after those of state.Head. A version that
-// does not know them skips them.
+// The metadata in a file's header is a protobuf message. These are the numbers of its fields after
+// those of state.Head. A release that does not know them skips them.
 const (
 	metadataAuthBytes = 12
 	metadataTerm      = 13
@@ -24,7 +26,8 @@ const (
 	metadataCluster   = 15
 )
 
-// appendOrigin appends the size of the users and roles, the term and the owner of h.
+// appendOrigin appends those fields of h, the state's counters, to the metadata in b. They are the
+// size of the users and roles, the term of the last applied entry, and the owner.
 func (h *head) appendOrigin(b []byte) []byte {
 	b = mvccwire.AppendInt(b, metadataAuthBytes, h.authBytes)
 	b = mvccwire.AppendInt(b, metadataTerm, h.term)
@@ -35,7 +38,8 @@ func (h *head) appendOrigin(b []byte) []byte {
 	return mvccwire.AppendBytes(b, metadataCluster, h.owner.cluster[:])
 }
 
-// readOrigin reads what appendOrigin wrote. The owner stays nil in the file of an earlier version.
+// readOrigin reads what appendOrigin wrote. The owner stays nil if the file is from a release that
+// stored none.
 func (h *head) readOrigin(b []byte) error {
 	var n [metadataGroup + 1]int64
 	var blobs [metadataCluster + 1][]byte
@@ -49,7 +53,7 @@ func (h *head) readOrigin(b []byte) error {
 	return err
 }
 
-// foreignError says that a file is intact, but not that of the keyspace whose number it has.
+// foreignError says that a file is intact, but belongs to another keyspace than its name says.
 type foreignError struct {
 	path        string
 	found, want fileOwner

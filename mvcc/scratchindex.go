@@ -7,23 +7,28 @@ import (
 	"flotilla/mvcc/internal/tree"
 )
 
-// scratchIndex holds the index (all tables but the records) of a file that is being restored, once
-// the index has outgrown the memory.
+// scratchIndex holds the index of a file that is being restored, once the index has outgrown the
+// memory. The file's records are the changes of keys, in the order of their revisions. The index is
+// all its other tables, such as the one that leads from a key to its records.
 //
-// Records come by revision, so their keys may come in any order, and each merge may write the whole
-// index again. In the new file that garbage would grow with the square of the size, and a keyspace
-// could not be rebuilt on the disk that has held it. So the index is built in temporary files,
-// which are unlinked as soon as they are open. Each is freed when the next is complete, and the
-// finished index is copied to the new file once.
+// The restore gathers index entries in memory, in a layer, and merges each full layer into a tree
+// on disk. Records come by revision, so their keys may come in any order, and one merge may rewrite
+// the whole tree. A tree's file is only appended to, so the old tree stays in it as garbage. In the
+// keyspace's new file that garbage would grow with the square of the size, and a keyspace could not
+// be rebuilt on the disk that has held it.
+//
+// So the index is built in temporary files, which are unlinked as soon as they are open. Each is
+// freed when the next is complete, and the finished index is copied to the new file once.
 type scratchIndex struct {
-	store     *Store
-	path      string
+	store *Store
+	path  string
+	// version is the tree in the current temporary file. Its File is nil before the first layer.
 	version   tree.Version
 	scattered bool // a merge has left much garbage, so each further layer makes a new file
 }
 
-// add merges a layer into the index: in place while that leaves little garbage, and otherwise by
-// copying both into a fresh temporary file.
+// add merges a layer into the index. It does so in place until the garbage exceeds a quarter of the
+// live data. From then on it copies index and layer into a fresh temporary file each time.
 func (x *scratchIndex) add(layer tree.Layer) (err error) {
 	old := x.version
 	x.scattered = x.scattered || old.Garbage() > old.Live/4
@@ -61,6 +66,7 @@ func (x *scratchIndex) copyTo(to tree.Version, layer tree.Layer) (_ tree.Version
 		batch.Reset()
 		return err == nil
 	}
+	// Scan all keys, which are below 0xff. Once makes the scan bypass the cache.
 	from := tree.Reader{Map: tree.Map{Recent: layer, Stored: x.version}, Once: true}
 	from.Scan(nil, []byte{0xff}, func(key, value []byte) bool {
 		batch.Add(key, value)

@@ -37,14 +37,17 @@ func (d *Verdict) Reached(self wire.NodeID, v *catalog.View) bool {
 	return 2*refusing > others
 }
 
-// Unopposed reports whether a refusal stands unopposed: some node refuses self, and self and the
-// peers that accept it are not a quorum of group 0 in v. This complements Reached: nodes that were
-// removed together accept each other, so the refusals alone may never reach a majority.
+// Unopposed reports whether this node, self, should believe a refusal although only a minority
+// refuses it. It should if at least one node refuses it, and self and the peers in accepting are
+// not a quorum of group 0 in v.
+//
+// This complements Reached. Nodes that were removed together still accept each other, so the
+// refusals alone may never reach a majority.
 func (d *Verdict) Unopposed(self wire.NodeID, v *catalog.View, accepting []wire.NodeID) bool {
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	voters := meta.Members.Voters
 	accepted := 0
-	if len(voters) == 0 { // no leader has reported them yet
+	if len(voters) == 0 { // no leader has reported the members yet, so take the planned voters
 		voters = meta.Voters
 	}
 	for _, id := range voters {

@@ -9,10 +9,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// NoteMissing records that a restore has not brought back some properties of a keyspace, or of the
-// cluster if the name is empty. Status reports them until they are set. It first removes the
-// records of the properties named in back, which are not missing any more. It needs upgrade level
-// 5, and is exported for flotilla's own packages, as are the next two functions.
+// NoteMissing records that a restore has not brought back the properties in missing, such as the
+// backup. They are those of the named keyspace, or of the cluster if keyspace is empty. Status
+// reports them until an operator sets them.
+//
+// It first removes the records of the properties named in back, which are not missing any more. The
+// cluster must have finalized its upgrade to release 0.5. NoteMissing, SettleMissing and SettingOf
+// are exported for flotilla's own packages.
 func (a *Admin) NoteMissing(ctx context.Context, keyspace string, missing []catalog.Missing, back ...string) error {
 	if err := catalog.CheckKeyspaceName(keyspace); err != nil && keyspace != "" {
 		return badRequest("%v", err)
@@ -49,13 +52,14 @@ func (a *Admin) SettleMissing(ctx context.Context, keyspace string, names ...str
 	return a.NoteMissing(ctx, keyspace, nil, names...)
 }
 
-// SettingOf returns the setting name of w as the text that Admin.SetKeyspace takes. It is empty if
-// there is no such setting.
+// SettingOf returns the value that the named setting has in the keyspace's settings w, as the text
+// that Admin.SetKeyspace takes. It is empty if there is no such setting.
 func SettingOf(w catalog.Wishes, name string) string {
 	s, found := keyspaceSettings[name]
 	if !found {
 		return ""
 	}
-	// Any id but that of group 0 makes show treat the group as a keyspace.
+	// show formats the setting of a group, so make up a group. Any id but that of group 0 makes
+	// show treat it as a keyspace.
 	return s.show(&catalog.View{}, &catalog.Group{ID: wire.MetadataGroup + 1, Wishes: w})
 }

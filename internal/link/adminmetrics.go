@@ -11,7 +11,7 @@ import (
 	"flotilla/internal/replica/guard"
 )
 
-// labelledLinks bounds the links that have series of their own in one scrape.
+// labelledLinks bounds how many keyspaces get a lag series of their own in one scrape.
 const labelledLinks = 100
 
 var (
@@ -58,6 +58,7 @@ func collect(ch chan<- prometheus.Metric, led []protocol.KeyspaceStatus) {
 		}
 	}
 
+	// Send a series for every state and every kind of problem, even if its count is 0.
 	for state := linkwire.Copying; state <= linkwire.Diverged; state++ {
 		ch <- prometheus.MustNewConstMetric(linksDesc, prometheus.GaugeValue, byState[state.String()], state.String())
 	}

@@ -29,13 +29,17 @@ func (s *Server) livez(w http.ResponseWriter, r *http.Request) {
 		return nil
 	}
 	name := "node"
-	// This is the name of etcd's only liveness check, which probes may ask for.
+	// etcd's only liveness check is called serializable_read, and a probe may ask for it by name.
+	// Answer under that name then.
 	if r.PathValue("check") == "serializable_read" {
 		name = "serializable_read"
 	}
 	serveChecks(w, r, check{name, alive})
 }
 
+// readyz serves /readyz, with the checks that etcd has. s.probe reads the alarms of the client's
+// keyspace. With true, that read is stale and needs no leader, and two of the checks share its
+// result. With false, it is linearizable.
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	stale := sync.OnceValues(func() ([]string, error) { return s.probe(r, true) })
 	serveChecks(w, r,
@@ -59,7 +63,7 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 }
 
 // serveChecks runs the check that the path names, or else all that are not excluded. It stops at
-// the first failure, since each check could wait for the same cause.
+// the first failure, because the later checks might each wait for a timeout with the same cause.
 func serveChecks(w http.ResponseWriter, r *http.Request, checks ...check) {
 	only, query := r.PathValue("check"), r.URL.Query()
 	checks = slices.DeleteFunc(checks, func(c check) bool {

@@ -21,13 +21,14 @@ type leaderCheck struct {
 	end context.CancelCauseFunc
 }
 
-// leaderContext returns a context that ends with k, or when k has been leaderless for a while. The
-// caller must call k.leaderCheck.leave.
+// leaderContext returns a context that ends with the keyspace k, or when k has been leaderless for
+// a while. When its stream ends, the caller must call k.leaderCheck.leave.
 func (s *Server) leaderContext(k *keyspace) context.Context {
 	l := &k.leaderCheck
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.streams++
+	// No check is running, so start one. It looks for the leader once per election timeout.
 	if l.ctx == nil || l.ctx.Err() != nil {
 		ctx, end := context.WithCancelCause(k.ctx)
 		l.ctx, l.end = ctx, end

@@ -12,9 +12,12 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// SameHistory reports whether the local replica of g and a snapshot of its source have the same
-// records up to the revision last. Either may be compacted, so it compares only the records above
-// the later compact revision, which it returns as after. The error is mvccwire.ErrCompacted if that
+// SameHistory reports whether the local replica of g has the same history as its source, the etcd
+// that it follows, up to the revision last. snapshot is an etcd snapshot of the source.
+//
+// It hashes the records of each side, where a record is one change of one key, and compares the
+// hashes. Either side may be compacted, so only the records above the higher of the two compact
+// revisions count. That revision is returned as after. The error is mvccwire.ErrCompacted if it
 // leaves nothing to compare.
 func (n *Node) SameHistory(
 	ctx context.Context,
@@ -27,13 +30,16 @@ func (n *Node) SameHistory(
 		return false, 0, notServing(g)
 	}
 
-	// The temporary file is as large as that of an import, so it takes an import's slot.
+	// The snapshot is stored in a temporary file to be read, as in an import. So it counts against
+	// the limit on concurrent imports.
 	if err := n.tempFiles.imports.Acquire(ctx, 1); err != nil {
 		return false, 0, err
 	}
 	defer n.tempFiles.imports.Release(1)
 
 	share := n.Tenant(g).Share
+	// A producer writes a state in the keyspace's own format, so both sides are read in the same
+	// way. The snapshot's size is not limited.
 	source := n.etcdSnapshotProducer(share, snapshot, math.MaxInt64)
 	theirs, after, err := hashRecords(ctx, source, machine.Summary().Compacted, last)
 	if err != nil {
@@ -49,9 +55,9 @@ func (n *Node) SameHistory(
 	return ours == theirs, max(after, 0), err
 }
 
-// hashRecords hashes the records of a state whose revisions are in (after, last]. If the state is
-// compacted beyond after, the compact revision takes the place of after. It returns the lower bound
-// that it has used.
+// hashRecords hashes the records that produce writes, as far as their revisions are in (after,
+// last]. If the state's compact revision is higher than after, that revision is the lower bound
+// instead. It returns the hash, and the lower bound that it has used.
 func hashRecords(ctx context.Context, produce producer, after, last int64) (sum [sha256.Size]byte, _ int64, err error) {
 	h := sha256.New()
 	err = scanState(ctx, produce, func(saved *state.Reader) error {
@@ -62,6 +68,7 @@ func hashRecords(ctx context.Context, produce producer, after, last int64) (sum 
 				return nil
 			}
 			kv, _ := mvccwire.ReadKeyValue(record.KV) // the reader has checked it
+			// Only the key of a deletion counts.
 			if record.Deleted {
 				kv = mvccwire.KeyValue{Key: kv.Key}
 			}

@@ -10,21 +10,33 @@ import (
 	"flotilla/internal/util/budget"
 )
 
-// memoryMeter implements mvcc.Meter for one query or batch: it takes the memory that the machine
-// asks for from the keyspace's account. It never waits inside the machine. A query that is refused
-// ends, waits in await, and runs again.
+// memoryMeter implements mvcc.Meter for one query, or one batch of commands. The machine calls it
+// before it allocates, with the total that the call will then hold. The meter takes that memory
+// from the keyspace's account in the node's memory budget.
+//
+// A reservation can take memory in several ways:
+//   - TryTake fails if none is free, and Take waits for it.
+//   - Overdraw is like TryTake, but may go a little beyond the account's share.
+//   - Count always succeeds. It is for what a committed command needs, and makes other requests
+//     wait longer.
+//
+// The meter never waits for memory inside the machine. A query that is refused ends, waits in
+// await, and runs again.
 type memoryMeter struct {
 	ctx         context.Context
 	account     *budget.Account
-	reservation *budget.Reservation // nil until it is needed
-	changes     *budget.Reservation // likewise, for the changes of a batch
-	slot        fair.Slot
-	// stopwatch is that of a query whose client is at this node, and otherwise nil.
+	reservation *budget.Reservation // for the response; nil until it is needed
+	changes     *budget.Reservation // for the changes of a batch; nil until it is needed
+	// slot shares the processors with other keyspaces during a long query.
+	slot fair.Slot
+	// stopwatch records where a query's time goes. It is nil unless the query's client is at
+	// this node.
 	stopwatch *diagnose.Stopwatch
-	// copies is how many times the response will be in memory.
+	// copies is how many copies of the response will be in memory at a time, as when the engine
+	// copies a result. Each total is multiplied by it.
 	copies int64
-	// These are totals in bytes for one copy, as mvcc counts them. Up to guaranteed, memory is
-	// never refused. covered is what the reservation covers, and refused is the last total that was
+	// These are totals in bytes, for one copy of the response. Up to guaranteed, memory is never
+	// refused. covered is the total that is reserved so far, and refused is the last total that was
 	// refused.
 	guaranteed, covered, refused int64
 }
@@ -58,8 +70,9 @@ func (m *memoryMeter) Insist(total int64) {
 	m.covered = total
 }
 
-// Stage sets the memory of a batch's unwritten changes to total bytes. If no memory is free, it
-// overdraws the budget, which delays other requests until the batch has written its changes.
+// Stage sets the memory of a batch's unwritten changes to total bytes, and reports whether that
+// much was available. The changes are committed, so the memory is counted even if it was not. That
+// delays other requests, and the result false makes the batch write its changes early.
 func (m *memoryMeter) Stage(total int64) (available bool) {
 	if m.changes == nil {
 		m.changes = m.account.Reservation()
@@ -87,9 +100,9 @@ func (m *memoryMeter) shrink(total int64) {
 	}
 }
 
-// await is where a query waits for memory, for queryWait at most. It first gives back what the
-// query had, so that two queries never wait for each other, and then asks for the whole amount that
-// was refused.
+// await waits until the memory that a query was refused is granted, for queryWait at most. It first
+// gives back what the query has, so that two queries never wait for each other's memory. Then it
+// asks for the whole amount that was refused.
 func (m *memoryMeter) await() error {
 	m.stopwatch.Enter(diagnose.Admission)
 	m.shrink(0)

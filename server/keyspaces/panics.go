@@ -12,15 +12,18 @@ import (
 )
 
 const (
-	// panicIsFault is how long status shows a panic as a fault, and not as a warning. It exceeds
-	// the longest backoff of work that keeps panicking.
+	// panicIsFault is how long status shows a panic as a fault. After that it is a warning. It
+	// exceeds the longest pause between two tries of work that keeps panicking, so such work stays
+	// a fault.
 	panicIsFault = 2 * time.Minute
-	// maxPanicFindings bounds those of one node, because one bug may hit a thousand keyspaces.
+	// maxPanicFindings bounds how many panics one node reports, because one bug may hit a thousand
+	// keyspaces.
 	maxPanicFindings = 8
 )
 
-// Guard returns the guard under which all work for this node's keyspaces runs. It is exported for
-// the host and the servers, and of no use to other programs.
+// Guard returns the guard under which all work for this node's keyspaces runs. The guard catches
+// and records panics, so that one keyspace cannot end the process. It is exported for the host and
+// the servers, and of no use to other programs.
 func (n *Node) Guard() *guard.Guard { return n.guard }
 
 func (n *Node) isSuspended(g flotilla.GroupID) bool {

@@ -65,7 +65,7 @@ func (n *Node) LowestRequestLimits(ctx context.Context) (RequestLimits, error) {
 	defer cancel()
 	var lowest *RequestLimits
 	for _, l := range limitsService.Gather(ctx, n.host, n.host.Reached(), peerrpc.None{}) {
-		// Begin with the limits of the first node that has an etcd port. Other nodes answer nil.
+		// A node without an etcd port answers nil. Begin with the first answer that is not nil.
 		lowest = cmp.Or(lowest, l)
 		if l != nil {
 			lowest.Bytes = min(lowest.Bytes, l.Bytes)
@@ -77,8 +77,8 @@ func (n *Node) LowestRequestLimits(ctx context.Context) (RequestLimits, error) {
 	return r.lowest, nil
 }
 
-// LargestWrites returns the largest writes in this node's replica of g. It reads all keys and the
-// history.
+// LargestWrites returns the sizes of the largest writes that this node's replica of g still has in
+// its keys and history. It reads all of them.
 func (n *Node) LargestWrites(ctx context.Context, g flotilla.GroupID) (largest etcdfile.Largest, _ error) {
 	m := n.store.Lookup(g)
 	if m == nil {
@@ -97,10 +97,13 @@ func (n *Node) LargestWrites(ctx context.Context, g flotilla.GroupID) (largest e
 	return largest, err
 }
 
-// Excess returns a sentence for each limit that some write in a history has exceeded. Each sentence
-// says what to do. The size of a revision is only a strong hint at the size of its request: nested
-// transactions can put more keys than the limit, and a put with ignore_value stores bytes that it
-// does not send.
+// Excess returns a sentence for each of the limits l that one of the largest writes of some data
+// has exceeded. Clients that repeat such a write would be refused, so each sentence says which flag
+// to raise.
+//
+// The data shows only what each revision has stored, and not the request that made it. That is a
+// strong hint, but no proof. Nested transactions can put more keys than the limit on operations,
+// and a put with ignore_value stores bytes that it does not send.
 func (l RequestLimits) Excess(largest etcdfile.Largest) (sentences []string) {
 	switch {
 	case largest.PairBytes > l.Bytes:
@@ -117,7 +120,8 @@ func (l RequestLimits) Excess(largest etcdfile.Largest) (sentences []string) {
 	return sentences
 }
 
-// BytesAdvice ends a sentence about requests of a size above the limit.
+// BytesAdvice returns the end of a sentence about requests of needed bytes, which is above
+// the limit.
 func (l RequestLimits) BytesAdvice(needed int64) string {
 	text := fmt.Sprintf("and this cluster refuses requests over %s: raise --etcd-max-request-bytes at every node",
 		textutil.FormatSize(l.Bytes))

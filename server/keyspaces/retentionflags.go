@@ -14,16 +14,22 @@ import (
 	"flotilla/internal/util/phrase"
 )
 
+// The retention says how much history automatic compaction keeps. A keyspace takes it from its own
+// settings, or else from the cluster's, or else from the flags of the node that leads it. If the
+// nodes' flags differ, such a keyspace's retention changes with its leader, and status warns
+// of that.
+//
 // compareFlagsInterval is how often a node whose flags set a retention compares it with the other
-// nodes' flags. The other nodes need not compare: if any two nodes differ, at least one of them has
-// a retention.
+// nodes' flags. A node without such a flag need not compare: if any two nodes differ, at least one
+// of them has a retention.
 const compareFlagsInterval = 15 * time.Second
 
 func (c *compactor) serveFlags(context.Context, flotilla.NodeID, struct{}) (retention.Policy, error) {
 	return *c.flags.Load(), nil
 }
 
-// flagsApply reports whether any keyspace follows the nodes' flags.
+// flagsApply reports whether any keyspace takes its retention from the nodes' flags, because
+// neither the cluster's settings (Wishes) nor its own have one. Only keyspaces have a Name.
 func (c *compactor) flagsApply() bool {
 	v := c.node.host.View()
 	if _, set := retention.Stored(v.Wishes()); set {

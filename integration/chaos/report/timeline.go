@@ -23,8 +23,20 @@ const (
 	maxLeaderLanes      = 8
 )
 
-// A timeline is a picture of a stretch of the run. Its lanes are drawn from the top down, and
-// Height is where the next one begins.
+// A timeline is an SVG picture of a stretch of a chaos run. Time runs from left to right, and
+// window is the stretch that is shown.
+//
+// From the top down, it has the injected faults by node, the leaders by group, the gaps in service,
+// and charts of the samples. A lane is one horizontal strip with a name at its left. Each drawing
+// method adds its lanes at Height, and then raises Height, so Height is always where the next
+// lane begins.
+//
+// A gap is a period in which a group gave no service, and an outage is a set of overlapping gaps
+// with the same causes. A fault's family is its broad kind, such as network or disk, and gives it
+// its colour.
+//
+// The picture of a long stretch is dense: its faults are thin stripes without labels. The small
+// numbers in the code are margins and text offsets, in the units of the picture.
 type timeline struct {
 	Caption string
 	Height  float64
@@ -51,7 +63,8 @@ func (r Run) timeline(window span, outages []outage) *timeline {
 	t.gaps(outages)
 	t.charts(r.Samples)
 	t.axis()
-	// A busy machine has so many shorter gaps that shading them would hide the rest.
+	// Only outages of at least minShaded are shaded. A busy machine has so many shorter ones that
+	// shading them would hide the rest.
 	const minShaded = 500 * time.Millisecond
 	// All shading is one path, so that it is no darker where outages overlap.
 	shade := shape{Class: "shade"}
@@ -65,7 +78,8 @@ func (r Run) timeline(window span, outages []outage) *timeline {
 	return t
 }
 
-// dense reports whether a fault of a few seconds is too narrow for a label.
+// dense reports whether the window is so long that a fault of a few seconds is too narrow for
+// a label.
 func (t *timeline) dense() bool { return t.window.to-t.window.from > closeUpAbove }
 
 // x returns the horizontal position of a time, clamped to the plot.
@@ -94,8 +108,8 @@ func (t *timeline) fits(s string, during span) bool {
 
 func width(s string) float64 { return float64(len(s))*letterWidth + 5 }
 
-// placeLabel puts a fault's name into its bar, or else after it, or else before it. It returns
-// where the name starts, and the stretch of x that name and bar take together.
+// placeLabel puts a fault's name into its bar, or else after it, or else before it. It returns the
+// x at which the name starts, and the range of x that name and bar take together.
 func (t *timeline) placeLabel(f Fault) (name, left, right float64) {
 	left, right = t.x(f.Start), max(t.x(f.end()), t.x(f.Start)+minBar)
 	switch w := width(f.Kind); {
@@ -213,8 +227,8 @@ func (t *timeline) faultLane(name string, faults []Fault) {
 	}
 }
 
-// rows gives each fault of a lane the first row that is free. In a dense picture each family has a
-// row, or the colours would mix.
+// rows returns the row of each fault of a lane: the first row that is free at the fault's position.
+// In a dense picture each family has a row of its own instead, or the colours would mix.
 func (t *timeline) rows(faults []Fault) (rows []int) {
 	var taken []float64 // for each row, the x up to which it is taken
 	for _, f := range faults {
@@ -257,6 +271,7 @@ func (t *timeline) leaders(leaders []Leader) {
 			if i+1 < len(changes) {
 				during.to = changes[i+1].At
 			}
+			// Draw nothing for a period without a leader (node 0), or outside the window.
 			if l.Node == 0 || during.to <= t.window.from || during.from >= t.window.to {
 				continue
 			}
@@ -286,6 +301,7 @@ func (t *timeline) gaps(outages []outage) {
 		longest = outages[0].Length().Seconds()
 	}
 
+	// y turns a number of seconds into a vertical position.
 	y := t.linearChart("Gaps in service, seconds", 56, longest)
 	// labelled has the x of each label so far. The longest outages come first, and a label is left
 	// out if it would run into an earlier one.
@@ -299,6 +315,7 @@ func (t *timeline) gaps(outages []outage) {
 		crowded := slices.ContainsFunc(labelled, func(other float64) bool {
 			return math.Abs(other-x) < 8*letterWidth
 		})
+		// A dense picture labels only as many outages as the report shows in close-up.
 		if !crowded && (!t.dense() || len(labelled) < closeUps) {
 			t.write("value", o.Lasted, x, top-3)
 			labelled = append(labelled, x)

@@ -127,7 +127,7 @@ func (l *loader) readDirectory(dir string) {
 }
 
 func (l *loader) readFile(path string) {
-	// Read no further file once a limit is exceeded, which was reported then, and read none twice.
+	// Read no further file once a limit is exceeded, and read no file twice.
 	if l.bytes > MaxBytes || l.overLimit() || !l.isNew(path) {
 		return
 	}

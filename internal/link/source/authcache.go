@@ -9,15 +9,18 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// authCache has a connection's last answers about users and roles. etcd answers those reads through
-// its log, so each costs every member an fsync. The cached answers stay valid as long as the log
-// has gained no entries but those of these reads. So polling an idle etcd writes nothing.
+// authCache has a connection's last answers about the source's users and roles.
+//
+// etcd answers reads of those through its log, so each read adds an entry and costs every member an
+// fsync. But an answer can only change with a new entry. So the cache remembers etcd's commit
+// index, and its answers stay valid while the log has gained no other entries than those of the
+// cache's own reads. Polling an idle etcd then writes nothing.
 type authCache struct {
-	// mu guards the fields below. It is held during the reads, so that each entry is counted in the
-	// call that has made it.
+	// mu guards the fields below. It is held during the reads, so that no other read on this
+	// connection adds an entry that the holder does not count.
 	mu ctxMutex
-	// index is the commit index up to which auth and access are known to hold. Either is nil if it
-	// has not been read.
+	// index is etcd's commit index up to which auth and access are known to hold. auth says whether
+	// Auth is on, and access has the users and roles. Each is nil if it is not cached.
 	index  uint64
 	auth   *Auth
 	access *Access
@@ -41,8 +44,9 @@ func (r *authReader) logged(ctx context.Context, method string, request proto.Me
 	return err
 }
 
-// cachedAuthRead returns the answer in slot, a field of the connection's authCache. If that is out
-// of date, it calls read.
+// cachedAuthRead returns the cached answer in slot, which points to the field auth or access of the
+// connection's authCache. If that answer is missing or out of date, it calls read, which must send
+// each request that goes through etcd's log with authReader.logged.
 func cachedAuthRead[T any](
 	ctx context.Context,
 	s *session,
@@ -65,6 +69,7 @@ func cachedAuthRead[T any](
 	if err != nil {
 		return answer, err
 	}
+	// RaftIndex is the commit index. If it has moved, anything may have changed.
 	if r.before.RaftIndex != cache.index {
 		cache.index = r.before.RaftIndex
 		cache.auth = nil

@@ -34,10 +34,18 @@ type Config struct {
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// Keeper is one node's part in keeping the cluster the standby of another, as an operator has
-// declared in catalog.Standby (the declaration). While the node leads group 0, the Keeper runs a
-// loop whose passes compare both clusters and repair the differences. It is safe for
+// Keeper is one node's part in keeping the cluster the standby of another. It is safe for
 // concurrent use.
+//
+// A standby holds copies of the keyspaces of another cluster, its source. An operator asks for that
+// with a declaration (catalog.Standby). Every node watches the declaration, but only the leader of
+// group 0 acts on it. The leader runs two loops:
+//   - keep makes passes. Each compares the two clusters, repairs the differences, and publishes as
+//     findings those that it cannot repair. Status shows the findings.
+//   - watchVoters asks the voters of group 0 whether they can read the source, and moves the
+//     leadership to one that can.
+//
+// All loops run under Guard.Keep, which starts a loop again after a panic.
 type Keeper struct {
 	cfg   Config
 	host  *flotilla.Host
@@ -46,7 +54,7 @@ type Keeper struct {
 	report atomic.Pointer[report]
 	// last is the result of the last pass that could read the source, or nil.
 	last atomic.Pointer[ops.StandbyPlan]
-	// digest is the digest of the source's description in that pass, or nil.
+	// digest is a hash of what the source has said about itself in that same pass, or nil.
 	digest atomic.Pointer[[]byte]
 
 	cancel  context.CancelFunc
@@ -59,8 +67,8 @@ type report struct {
 	findings []protocol.Finding
 }
 
-// Start keeps the cluster's declaration true whenever this node leads group 0. Without a
-// declaration, it has no timer.
+// Start returns a Keeper that acts on the cluster's declaration whenever this node leads group 0.
+// While there is no declaration, the Keeper has no timer.
 func Start(cfg Config) *Keeper {
 	k := &Keeper{cfg: cfg, host: cfg.Keyspaces.Host()}
 	k.local = localCluster{k.host.Admin(), cfg.Keyspaces}
@@ -99,14 +107,15 @@ func (k *Keeper) watchDeclaration(ctx context.Context) {
 	}
 }
 
-// withoutLife returns the part of a declaration that the operator has written. The loop itself
-// stores Life, which identifies the source's history.
+// withoutLife returns the part of a declaration that the operator has written. The field Life,
+// which identifies the source's history, is stored by the Keeper itself. A change of it must not
+// count as a new declaration.
 func withoutLife(d catalog.Standby) catalog.Standby {
 	d.Life = 0
 	return d
 }
 
-// startKeeping runs the loop for d and the survey of the voters whenever this node leads group 0.
+// startKeeping runs keep and watchVoters for the declaration d whenever this node leads group 0.
 // stop ends both, and waits for them.
 func (k *Keeper) startKeeping(ctx context.Context, d catalog.Standby) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -130,7 +139,8 @@ func (k *Keeper) startKeeping(ctx context.Context, d catalog.Standby) (stop func
 	}
 }
 
-// Findings says why the declaration is not true. Only the leader of group 0 has any.
+// Findings says where the cluster is not the standby that it is declared to be. Only the leader of
+// group 0 has any.
 func (k *Keeper) Findings() []protocol.Finding {
 	d := withoutLife(k.host.View().Standby())
 	if replica, _ := k.host.Replica(wire.MetadataGroup); d.IsZero() || replica.Leader != k.host.NodeID() {
@@ -153,7 +163,8 @@ func (k *Keeper) Collector() prometheus.Collector {
 	}, func() float64 { return float64(len(k.Findings())) })
 }
 
-// publish replaces the findings, and logs each one whose next step is new.
+// publish replaces the findings. It logs a finding only if none of the previous ones had the same
+// advice (next step), so that a lasting problem is not logged at every pass.
 func (k *Keeper) publish(d catalog.Standby, list ...protocol.Finding) {
 	old := cmp.Or(k.report.Swap(&report{d, list}), &report{})
 	for _, f := range list {

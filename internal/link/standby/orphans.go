@@ -10,12 +10,17 @@ import (
 	"flotilla/internal/replica/guard"
 )
 
-// An orphan is the copy of a keyspace that was deleted at the source. A failover must leave it out.
-// By then the source is lost, and group 0 may have another leader, so the deletion is stored in the
-// copy's link.
+// A standby holds copies of the keyspaces of another cluster, its source. An orphan is the copy of
+// a keyspace that was deleted at the source. A failover, in which the standby takes over, must
+// leave orphans out.
+//
+// By then the source is lost and cannot be asked. The node that has noticed the deletion may not
+// lead group 0 any more. So the deletion is stored in the copy's link, which is part of the copy's
+// replicated state.
 
-// storeOrphans records the deletions that c has found. It clears the record once the source has a
-// keyspace of that name again.
+// storeOrphans records the deletions that c, a comparison of the two clusters, has found. It clears
+// the record once the source has a keyspace of that name again. c.local has this cluster's
+// keyspaces by name, and c.remote those of the source.
 func (k *Keeper) storeOrphans(ctx context.Context, c *comparison) error {
 	// A copy without a quorum must not delay the next pass for long.
 	ctx, cancel := context.WithTimeout(ctx, pollInterval)
@@ -23,13 +28,13 @@ func (k *Keeper) storeOrphans(ctx context.Context, c *comparison) error {
 	var storing errgroup.Group
 	storing.SetLimit(maxCopies)
 	for name, here := range c.local {
-		stored := link.SourceDeleted(here.link)
-		recreated := stored && c.remote[name] != nil && c.isCopy(name)
-		newlyDeleted := !stored && slices.Contains(c.problems.names[deletedThere], name)
+		isRecorded := link.SourceDeleted(here.link)
+		recreated := isRecorded && c.remote[name] != nil && c.isCopy(name)
+		newlyDeleted := !isRecorded && slices.Contains(c.problems.names[deletedThere], name)
 		if recreated || newlyDeleted {
 			storing.Go(func() error {
 				return guard.Catch(func() error {
-					return k.cfg.Links.SetSourceDeleted(ctx, here.Group, !stored)
+					return k.cfg.Links.SetSourceDeleted(ctx, here.Group, !isRecorded)
 				})
 			})
 		}

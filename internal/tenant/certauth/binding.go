@@ -15,12 +15,12 @@ const (
 	// minKeyID is the length from which a key identifier is taken to be a hash of the key. Shorter
 	// ones are often constants that were copied from a tutorial, so unrelated CAs share them.
 	minKeyID = 16
-	// inheritedRank is the rank of a CA that was trusted before bindings were stored. The lowest
-	// rank wins. A CA that is trusted later gets a higher rank, so it yields to the older ones. A
-	// CA whose home an operator moves gets a lower rank, so it wins.
+	// inheritedRank is the rank of a CA that has no stored binding, because a release that stored
+	// none has trusted it. See Binding for ranks. A CA that is trusted later gets a higher rank, so
+	// it yields to the older ones. A CA whose home an operator moves gets a lower rank, so it wins.
 	//
-	// A rank is stored as the expiry time of a revocation, in Unix seconds. This value is in the
-	// year 6325, so the record never expires.
+	// A binding is stored in the form of a revocation, and its rank as that record's expiry time,
+	// in Unix seconds. This value is in the year 6325, so the record never expires.
 	inheritedRank = 1 << 37
 )
 
@@ -48,12 +48,20 @@ func keyOf(ca *x509.Certificate) []byte {
 }
 
 // Binding says to which keyspace the clients of one CA are routed if they name none. That keyspace
-// is the CA's "home". The zero value has no home, and yields to any other binding.
+// is the CA's "home". It is needed because several keyspaces may trust the same CA.
+//
+// A client's certificate may have several CAs in its chain, such as a root and an intermediate, and
+// they may have different homes. So each binding has a rank, and the binding with the lowest rank
+// wins (Merge).
+//
+// The catalog stores bindings as special entries in its list of revoked certificates (stored.go).
+// The zero value has no home, and yields to any other binding.
 type Binding struct {
 	// home is the keyspace's name, as shorten returns it. It is "" if clients have to name a
 	// keyspace.
 	home string
-	// rank decides between the CAs of one certificate. The lowest wins, but 0 means no binding.
+	// rank decides between the CAs of one certificate. The lowest wins. 0 stands for no binding,
+	// and never wins.
 	rank uint64
 	// generation rises each time that the binding is replaced. It is 0 if the binding is
 	// not stored.
@@ -70,12 +78,13 @@ func Inherited(keyspaces []string) (b Binding) {
 	return b
 }
 
-// Merge returns the binding of a certificate that has both CAs, such as a root and an intermediate.
-// The lower rank wins. Between equal ranks the default keyspace wins, and two other homes
-// cancel out.
+// Merge returns the binding of a certificate whose chain has the CAs of both b and other. The lower
+// rank wins. Between equal ranks, a home in the default keyspace wins. If the ranks are equal and
+// the homes are two different other keyspaces, the result has no home.
 func (b Binding) Merge(other Binding) Binding {
 	switch {
 	case other.rank == 0, b.rank != 0 && b.rank < other.rank:
+		// Either other is no binding, or b has the winning rank.
 		return b
 	case b.rank != other.rank, other.home == defaultKeyspace:
 		// Either other has the winning rank, or the ranks are equal and its home is the default

@@ -34,9 +34,15 @@ const (
 	activeFor = 2 * time.Second
 )
 
-// Scheduler maintains the window of one node. It has no goroutine: the requests that it might
-// throttle poll the processors. Its methods, and those of its shares and lanes, are safe for
-// concurrent use.
+// Scheduler maintains the window of one node. Its methods, and those of its shares and lanes, are
+// safe for concurrent use.
+//
+// It has no goroutine. Instead, a request that asks for the window also checks whether the
+// processors are saturated, if the last such poll is pollInterval ago.
+//
+// It only needs to know whether two keyspaces are active. So it remembers just the keyspace of the
+// latest request, and the last time at which any other keyspace was active. If that time is recent,
+// there are two.
 type Scheduler struct {
 	// floor is the narrowest window.
 	floor     int64
@@ -68,7 +74,7 @@ func New(processors int, saturated func() bool) *Scheduler {
 
 func (s *Scheduler) now() int64 { return int64(time.Since(s.started) + activeFor) }
 
-// Contended reports whether busy keyspaces are being throttled as far as they ever are.
+// Contended reports whether the window is at its narrowest.
 func (s *Scheduler) Contended() bool { return s.currentWindow() == s.floor }
 
 // currentWindow returns how much work a lane may have under way.
@@ -93,7 +99,8 @@ func (s *Scheduler) adjust(since time.Duration) {
 	window := s.window.Load()
 	switch saturated := s.saturated(); {
 	case since > activeFor:
-		// The last poll is too long ago, so the answer is about an earlier load.
+		// saturated covers the whole time since the last poll. That was so long ago that the answer
+		// says little about the present load.
 		window = open
 	case saturated:
 		window = s.floor
@@ -108,12 +115,12 @@ func (s *Scheduler) adjust(since time.Duration) {
 // Share has the lanes of one keyspace. Requests of one kind do not wait behind those of another.
 type Share struct {
 	Writes, Reads, StaleReads, Lists Lane
-	// long is the lane of Slots.
+	// long is the lane of long computations, which enter it through a Slot.
 	long      Lane
 	scheduler *Scheduler
 }
 
-// Share returns the lanes of another keyspace. They need no closing.
+// Share returns a new set of lanes, for one keyspace. They need no closing.
 func (s *Scheduler) Share() *Share {
 	share := &Share{scheduler: s}
 	for _, l := range [...]*Lane{&share.Writes, &share.Reads, &share.StaleReads, &share.Lists, &share.long} {

@@ -11,22 +11,29 @@ import (
 const (
 	// slice is how long a computation runs before Yield lets others.
 	slice = time.Millisecond
-	// slotSleepFactor is how many times as long as its slice a Slot sleeps. Sending and reading
-	// what a scan has built costs more than the scan.
+	// slotSleepFactor says how long a Slot sleeps after a slice, as a multiple of the slice's
+	// duration. It is more than 1 because the slice causes further work: sending and reading the
+	// result of a scan costs more than the scan.
 	slotSleepFactor = 5
 	// Slots sleep until the Scheduler's window has widened to noSleepFactor times its narrowest
-	// size. They must not stop as soon as it begins to widen: their own sleeps free the processors
-	// immediately, so they would run at full speed after every other poll.
+	// size. They must not stop sleeping as soon as it begins to widen. Their own sleeps make the
+	// processors look idle, which widens the window at the next poll. They would then run at full
+	// speed after every other poll.
 	noSleepFactor = 32
 	// maxSleep bounds the sleep after one slice. A slice that took longer has waited for something
 	// else than a processor.
 	maxSleep = 20 * time.Millisecond
 )
 
-// Slot is the right to run one slice of a long computation: a scan, a catch-up or an import. Under
-// contention a keyspace has one slot at a time, and sleeps after each slice for a multiple of its
-// time. A Slot belongs to one goroutine, which must not wait for a client, a peer or another Slot
-// while it has it.
+// Slot is the right to run one slice of a long computation: a scan, a catch-up or an import.
+//
+// There is contention if the processors are saturated while several keyspaces are active. The
+// Scheduler then narrows its window, which is how much work each lane of a keyspace may have under
+// way. At the narrowest window a keyspace has one slot at a time, and sleeps after each slice for a
+// multiple of the slice's duration.
+//
+// A Slot belongs to one goroutine. While that goroutine holds it, it must not wait for a client, a
+// peer or another Slot, because the keyspace's other computations wait for it.
 type Slot struct {
 	share *Share
 	began time.Time // zero while it is not held
@@ -96,7 +103,7 @@ type throttled struct {
 func (r *throttled) Read(p []byte) (int, error)  { return r.pass(p) }
 func (r *throttled) Write(p []byte) (int, error) { return r.pass(p) }
 
-func (r *throttled) pass(p []byte) (int, error) {
+func (r *throttled) pass(buf []byte) (int, error) {
 	if !r.returned.IsZero() {
 		r.worked += time.Since(r.returned)
 	}
@@ -107,7 +114,7 @@ func (r *throttled) pass(p []byte) (int, error) {
 		}
 		r.worked = 0
 	}
-	n, err := r.move(p)
+	n, err := r.move(buf)
 	r.returned = time.Now()
 	return n, err
 }

@@ -7,12 +7,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// checkReopen checks that a reopened machine has the same state and index and continues from there,
-// also right after a Restore.
+// checkReopen checks that a machine that is closed and opened again has the same state and applied
+// index, and continues from there. It also checks that right after a Restore.
 func checkReopen(t *checkRun) {
-	// replica gets the same commands as m, and is never reopened. t.last is the index of the last
-	// command made so far.
-	m, replica := t.machine(nil), t.machine(nil)
+	// reference gets the same commands as m, and is never reopened. t.next makes new commands, and
+	// t.last is the index of the last one made so far. t.Reopen returns the reopened machine and
+	// its applied index.
+	m, reference := t.machine(nil), t.machine(nil)
 	m, at := t.Reopen(t.TB, m)
 	if at != 0 {
 		t.Fatalf("an empty machine has applied %d", at)
@@ -20,9 +21,9 @@ func checkReopen(t *checkRun) {
 
 	for range 4 {
 		cmds := t.next(historyCommands / 4)
-		want := t.apply(replica, cmds)
+		want := t.apply(reference, cmds)
 		got := t.apply(m, cmds)
-		state := t.stateOf(replica)
+		state := t.stateOf(reference)
 		m, at = t.Reopen(t.TB, m)
 		if at != t.last {
 			t.Fatalf("reopened at %d after everything up to %d was applied", at, t.last)
@@ -30,6 +31,7 @@ func checkReopen(t *checkRun) {
 
 		t.must(sameResults(want, got), "reopened at %d", at)
 		t.wantState(m, state, "reopened at %d", at)
+		// Restore the state into a new machine and reopen that. The next round goes on with it.
 		other := t.restored(state)
 		other, at = t.Reopen(t.TB, other)
 		if at != t.last {
@@ -40,8 +42,8 @@ func checkReopen(t *checkRun) {
 	}
 }
 
-// checkCrashes checks that a crash leaves an earlier state with the matching index, from which the
-// log can be replayed. Nothing before a Freeze or a Restore may be lost.
+// checkCrashes checks that a crash leaves some earlier state together with that state's index, so
+// that the log can be replayed from there. Nothing before a Freeze or a Restore may be lost.
 func checkCrashes(t *checkRun) {
 	m, reference := t.machine(nil), t.machine(nil)
 	stateAt := map[wire.Index][]byte{0: t.stateOf(reference)} // what the state is after each batch
@@ -64,6 +66,7 @@ func checkCrashes(t *checkRun) {
 			minIndex = t.last
 		}
 
+		// found is a machine on what a crash would leave on the disk now. m itself goes on.
 		found, at := t.Crash(t.TB, m)
 		state, existed := stateAt[at]
 		if !existed || at < minIndex {

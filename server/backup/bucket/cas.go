@@ -17,8 +17,8 @@ const (
 )
 
 // trustedCAs returns the CAs that may sign a server's certificate: the system's, and those in the
-// file that caBundleEnv names. It adds to system. If the system has none, as in an image with
-// nothing but the program, the public ones take their place.
+// file that caBundleEnv names. It modifies the pool system. If that pool is nil or empty, as in a
+// container image with nothing but the program, the built-in public CAs take its place.
 func trustedCAs(system *x509.CertPool) (pool *x509.CertPool, err error) {
 	pool = system
 	if pool == nil || pool.Equal(x509.NewCertPool()) {
@@ -45,7 +45,8 @@ func trustedCAs(system *x509.CertPool) (pool *x509.CertPool, err error) {
 	return pool, nil
 }
 
-// publicCAs returns Mozilla's list. Importing package fallback would parse it at the start of every
+// publicCAs returns Mozilla's list of CAs, which is built into the program. The usual way to use it
+// is to import x509roots/fallback, but that package would parse the list at the start of every
 // command.
 func publicCAs() (*x509.CertPool, error) {
 	pool := x509.NewCertPool()

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// Steps is the length of a history.
+	// Steps is the number of steps in a history.
 	Steps    = 60
 	stepTime = protocol.StepSeconds * time.Second
 )
@@ -67,7 +67,8 @@ type Meter struct {
 	idle  int
 }
 
-// timings counts requests of one kind. slowest begins again with each step.
+// timings counts requests of one kind, and their time in microseconds. count and micros only rise,
+// while slowest is reset at the end of each step.
 type timings struct{ count, micros, slowest atomic.Int64 }
 
 func (t *timings) add(took time.Duration) {
@@ -76,8 +77,8 @@ func (t *timings) add(took time.Duration) {
 	syncutil.StoreMax(&t.slowest, took.Microseconds())
 }
 
-// step is a protocol.Load in half the memory, with its fields in the order that load shows. The
-// seven digits of a float32 are more than any chart shows.
+// step is a protocol.Load in half the memory. The method load shows which element is which field.
+// The seven digits of a float32 are more than any chart shows.
 type step [9]float32
 
 func (s step) load() protocol.Load {
@@ -156,7 +157,7 @@ func (m *Meter) Total() protocol.Load {
 	}
 }
 
-// Usage returns the figures of the meter. The recent ones lack the step in progress.
+// Usage returns the figures of the meter. Its Recent load does not include the step in progress.
 func (m *Meter) Usage() protocol.KeyspaceUsage {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -193,7 +194,8 @@ func (m *Meter) LastRefused(by Limit) time.Time {
 	return m.refusedAt[by]
 }
 
-// sample ends a step, and reports whether the sampler must come again.
+// sample ends a step, and reports whether the meter is still in use, so that the sampler must visit
+// it again.
 func (m *Meter) sample() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -265,8 +267,8 @@ func (s *Sampler) take() []*Meter {
 // Run samples until ctx ends. Steps end at even seconds of the clock, so that those of different
 // nodes can be added up.
 func (s *Sampler) Run(ctx context.Context) {
-	// ended is when the previous step ended. Each call of add signals woken, so the loop goes on
-	// for as long as a meter is in use.
+	// ended is when the previous step ended. Each call of add signals woken, and the end of a step
+	// adds the meters that are still in use. So the loop goes on for as long as there is one.
 	for ended := (time.Time{}); ; {
 		select {
 		case <-s.woken:

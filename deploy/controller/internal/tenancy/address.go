@@ -9,14 +9,14 @@ import (
 	"net"
 )
 
-// verifyServers checks the nodes' certificate as a tenant's client would that dials address and
-// trusts serverCAs. It returns why that client would refuse the certificate, or "". One node that
-// passes is enough, because clients try again. If no node answers, it returns last, the
-// previous result.
+// verifyServers checks whether a tenant's client would accept the nodes' certificate, if it dialled
+// address and trusted serverCAs. It returns why the client would refuse the certificate, or "". One
+// node that passes is enough, because clients try again. If no node answers, it returns previous,
+// the result of the check before.
 //
-// The nodes are dialled directly, because the address may be that of a load balancer which pods
-// cannot reach.
-func (o *observer) verifyServers(ctx context.Context, address, serverCAs, last string) (fault string) {
+// The nodes are dialled directly, and address only supplies the host name to verify. It may be the
+// address of a load balancer which pods cannot reach.
+func (o *observer) verifyServers(ctx context.Context, address, serverCAs, previous string) (fault string) {
 	host, _, _ := net.SplitHostPort(address)
 	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: handshakeTimeout}, Config: &tls.Config{
 		ServerName: host, RootCAs: x509.NewCertPool(), NextProtos: []string{"h2"},
@@ -24,7 +24,7 @@ func (o *observer) verifyServers(ctx context.Context, address, serverCAs, last s
 		Certificates: []tls.Certificate{o.cfg.Credentials.Current().Certificate},
 	}}
 	dialer.Config.RootCAs.AppendCertsFromPEM([]byte(serverCAs))
-	fault = last
+	fault = previous
 	for _, endpoint := range o.cfg.EtcdEndpoints {
 		conn, err := dialer.DialContext(ctx, "tcp", endpoint)
 		if err == nil {
@@ -44,8 +44,12 @@ func (o *observer) verifyServers(ctx context.Context, address, serverCAs, last s
 	return fault
 }
 
-// readAddresses verifies the nodes' certificates for the main address, and for the address of a
-// made-up shard. That stands for all shards, because one wildcard covers them.
+// readAddresses verifies the nodes' certificates for the addresses that tenants get, and stores the
+// faults in into.
+//
+// A tenant has a main keyspace, which is reached at the main address. It may have further
+// keyspaces, its shards, each with a host name of its own. One wildcard in the certificate covers
+// all of those, so a made-up shard stands for them.
 func (o *observer) readAddresses(ctx context.Context, into *observation) {
 	ctx, cancel := context.WithTimeout(ctx, pollInterval/2)
 	defer cancel()
@@ -59,6 +63,7 @@ func (p *reconciliation) checkAddresses() error {
 	case p.observed.mainFault != "":
 		return refuse(reasonServerCertificate, "%s", p.observed.mainFault)
 	case p.observed.shardFault != "" && len(p.record.active()) > 1:
+		// The resource has shards: active lists its main keyspace, and then those.
 		return refuse(reasonServerCertificate, "shards need a certificate for %s, but %s",
 			p.Release.host("*"), p.observed.shardFault)
 	}

@@ -1,10 +1,16 @@
 package mvcc
 
-// Changes stay in memory until a flush has written them. A flush in turn waits until the sweep
-// (which removes compacted history) and the rewrite (which copies a file that is mostly garbage)
-// have done the work that the last flush has caused. In a large keyspace such a round takes
-// seconds. This file bounds the changes that may pile up meanwhile. Machine.Pace (pace.go) slows
-// the writes down so that they do not reach that bound.
+// This file bounds the changes that a machine holds in memory, which are called dirty.
+//
+// Changes stay dirty until a flush has written them to the keyspace's file. Normally Store.Tick,
+// which runs periodically, makes the flushes, along with two other maintenance tasks: the sweep
+// removes compacted history, and the rewrite copies a file that is mostly garbage. A flush waits
+// until those two have done the work that the previous flush has caused. In a large keyspace such a
+// round takes seconds, and changes pile up meanwhile.
+//
+// There are three remedies. startMaintenance begins a flush without waiting for Tick. Machine.Pace
+// (pace.go) slows the writes down. If the machine still runs out of room, Apply waits for a flush
+// (catchUp).
 
 // overfullShare bounds a machine's changes in memory, as a multiple of Options.FlushBytes. Beyond
 // it, Apply waits for the disk. A machine that makes larger flushes gets more; see room.
@@ -24,14 +30,16 @@ func (m *Machine) room() int64 {
 	plannedFlush := m.flushBytes()
 	limit := plannedFlush + o.FlushBytes + max((overfullShare-2)*o.FlushBytes, plannedFlush*2/3)
 
-	// The node's limit is MaxDirtyBytes for all keyspaces together. A keyspace may fill a small
-	// flush regardless, until the node holds twice MaxDirtyBytes.
+	// The node's limit is MaxDirtyBytes for all keyspaces together. Even beyond it, a keyspace may
+	// hold enough for a small flush (FlushBytes/smallFlushPart). That exception ends when the node
+	// holds twice MaxDirtyBytes.
 	nodeRoom := max(o.MaxDirtyBytes-nodeBytes, o.FlushBytes/smallFlushPart-ownBytes)
 	return min(limit-ownBytes, nodeRoom, 2*o.MaxDirtyBytes-nodeBytes)
 }
 
 // behind reports whether the machine's flush is long overdue, as happens when Tick is busy with
-// other keyspaces.
+// other keyspaces. That is so if its dirty bytes exceed the planned flush by FlushBytes. It is also
+// so if the node is within an eighth of its limit, and the machine has enough for a small flush.
 func (m *Machine) behind() bool {
 	o, own := &m.store.options, m.view.Load().dirty()
 	if own >= m.flushBytes()+o.FlushBytes {
@@ -48,12 +56,12 @@ func (m *Machine) startMaintenance() bool {
 	if !m.fileMu.TryLock() {
 		return true
 	}
-	// Time is counted in ticks. It must not be 0, which in a plan means that a task is not
-	// scheduled.
+	// Maintenance is scheduled in ticks, and the time 0 means that a task is not scheduled. So now
+	// must be at least 1.
 	now, isDue := max(m.store.ticks.Load(), 1), false
 
-	// Start nothing on a full disk. As in Tick, parallel tasks would each count on the same
-	// free space.
+	// Start nothing if the disk is low on space, because parallel tasks would each count on the
+	// same free space. Otherwise schedule an urgent flush (true), which is due immediately.
 	if !m.store.lowSpace.Load() {
 		m.runGuarded(func() { isDue = m.failure() == nil && m.schedule(now, true) })
 	}
@@ -76,8 +84,9 @@ func (m *Machine) flushBacklog() error {
 	return m.catchUp()
 }
 
-// catchUp flushes for a writer that Tick does not keep up with. It does the other maintenance tasks
-// too, because Tick skips a machine that is writing its file. The caller holds m.fileMu.
+// catchUp flushes on behalf of a writer that Tick does not keep up with. It also does the other
+// maintenance tasks that are due. Tick skips a machine that is writing its file, so they might
+// otherwise never run. The caller holds m.fileMu.
 func (m *Machine) catchUp() error {
 	if err := m.flush(); err != nil {
 		return err

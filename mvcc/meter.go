@@ -12,9 +12,9 @@ type Meter interface {
 	// must have.
 	Insist(total int64)
 	// Stage is called before a batch makes changes, with the total size of the changes that the
-	// batch will then have in memory. That total is separate from those of Reserve and Insist, and
-	// cannot be refused. If Stage returns false, the batch writes its changes to the file as soon
-	// as that is worthwhile.
+	// batch will then have in memory. That total is separate from those of Reserve and Insist. The
+	// changes are made whatever Stage returns. False asks the batch to free their memory, by
+	// writing them to the file as soon as it has enough of them.
 	Stage(total int64) (ok bool)
 	// Yield is called between the slices of a long query, and may block. An error ends the query,
 	// which returns it.
@@ -29,7 +29,15 @@ var ErrNoMemory = errors.New("the query needs more memory")
 // takes 0.1 to 2 ms.
 const yieldSteps = 1024
 
-// metering is a draft's part of a metered call. The zero value bounds nothing.
+// metering is the part of a draft that reports to the Meter. A draft is the working copy of the
+// keyspace on which one query or batch runs. The zero value bounds nothing.
+//
+// The draft's memory has three parts: the responses to earlier commands of the batch (kept), the
+// response that is being built (d.out), and what an operation gathers on the way (scratch).
+//
+// Processor time is counted in steps, one for each key or record that is passed. After yieldSteps
+// of them, the Meter may pause or end a query. It cannot do so to a command, which every replica
+// must apply in full.
 type metering struct {
 	meter   Meter
 	isQuery bool
@@ -54,8 +62,9 @@ func (d *draft) reserveScratch(bytes int64) bool {
 	return true
 }
 
-// requireScratch is reserveScratch for memory that decides the outcome. A command always gets it,
-// because all replicas must decide alike.
+// requireScratch is reserveScratch for memory without which the operation would fail. A query may
+// be refused that memory. A command always gets it, because its outcome must be the same at all
+// replicas, however much memory each has.
 func (d *draft) requireScratch(bytes int64) error {
 	if d.reserveScratch(bytes) {
 		return nil
@@ -78,7 +87,9 @@ func (d *draft) step() {
 
 // yield gives the meter a chance to pause or end a query.
 func (d *draft) yield() {
-	d.reportProgress() // a command that reads much is at work too
+	// Signal that Apply is making progress, so that a command which reads for a long time is not
+	// taken for one that hangs.
+	d.reportProgress()
 	d.steps = 0
 	if d.isQuery && d.meter != nil && d.data.Err == nil {
 		d.stopped = d.meter.Yield()

@@ -64,7 +64,8 @@ func (p *Plan) Of(self wire.NodeID) catalog.Birth {
 	return b
 }
 
-// listed returns the nodes of the initial topology, none of which has registered yet.
+// listed returns the nodes of the initial topology. They are in the state NodeListed until each
+// starts for the first time and registers.
 func (p *Plan) listed() (nodes []catalog.Node) {
 	for _, id := range p.ids() {
 		nodes = append(nodes, catalog.Node{ID: id, Addr: p.Nodes[id], State: catalog.NodeListed})
@@ -111,8 +112,9 @@ func AuthorityOf(c *pki.Credentials) *x509.Certificate {
 	return c.CAs[max(i, 0)]
 }
 
-// ResetKey derives the transport's stateless reset key from the node's private key. So the key is
-// secret, and the same at each start.
+// ResetKey derives the transport's stateless reset key from the node's private key. With it, a
+// restarted process tells its peers that their old connections are gone. For that, the reset key
+// must be secret, and the same at each start.
 func ResetKey(c *pki.Credentials) ([32]byte, error) {
 	der, err := x509.MarshalPKCS8PrivateKey(c.Certificate.PrivateKey)
 	if err != nil {
@@ -123,8 +125,9 @@ func ResetKey(c *pki.Credentials) ([32]byte, error) {
 	return [32]byte(mac.Sum(nil)), nil
 }
 
-// place gives group 0 to every node, with the lowest ids as voters and the others as learners, and
-// the data groups to Replication nodes each, round robin.
+// place returns the initial groups. Group 0 is on every node, with the lowest ids as voters and the
+// others as learners. Each data group is on Replication nodes, round robin. Founded makes those
+// nodes the group's initial members.
 func (p *Plan) place() []catalog.Group {
 	out := []catalog.Group{p.meta()}
 	for g := range p.Groups {

@@ -6,8 +6,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// joinVersion is the first value of every request and reply. To add a field, add a new kind or
-// version.
+// A node that joins a cluster (the joiner) sends its requests to a member. This file has their
+// encoding, and that of the replies. There are three requests:
+//   - certify gets a certificate for a node that has only a join token.
+//   - admit makes a node a member, and returns the catalog that it begins with.
+//   - replace admits a new disk in place of a node's partly readable one.
+//
+// A request is an array of the version, the kind, and the fields of its struct. A reply has no
+// kind. A Generation identifies a node's data directory.
+//
+// joinVersion is that version. To add a field, add a new kind or version.
 const joinVersion = 1
 
 // The kinds of requests of a joiner. Values never change.
@@ -15,8 +23,9 @@ const (
 	kindAdmit   = 1
 	kindCertify = 2
 	kindReplace = 3
-	// kindAdmitWithKeyspaces is sent only after errNeedsKeyspaces, because other members may not
-	// know it.
+	// kindAdmitWithKeyspaces is kindAdmit from a node that hosts keyspaces. Older members do not
+	// know this kind, so a joiner sends it only after a member has asked for it with
+	// errNeedsKeyspaces.
 	kindAdmitWithKeyspaces = 4
 )
 
@@ -27,7 +36,7 @@ type admitRequest struct {
 	Node          wire.NodeID
 	Generation    wire.Generation
 	Addr, Version string `max:"text"`
-	// Keyspaces says that the node hosts keyspaces.
+	// Keyspaces says that the node hosts keyspaces. It is not encoded as a field, but by the kind.
 	Keyspaces bool `record:"-"`
 }
 
@@ -35,14 +44,16 @@ type admitRequest struct {
 // as soon as the disk is admitted.
 type replaceRequest admitRequest
 
-// certifyRequest asks for a certificate of Node by a token's secret.
+// certifyRequest asks for a certificate for Node. Secret comes from a join token, and CSR is the
+// certificate signing request.
 type certifyRequest struct {
 	Node   wire.NodeID
 	Secret []byte
 	CSR    []byte // DER
 }
 
-// admitReply is the reply to admitRequest: everything that the node begins with.
+// admitReply is the reply to admitRequest: everything that the node begins with. View is its first
+// catalog, and Base says where its log of group 0 begins.
 type admitReply struct {
 	ClusterID wire.ClusterID
 	Cluster   string `max:"text"`

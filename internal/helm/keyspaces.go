@@ -28,11 +28,11 @@ func (r *Release) keyspace(name string) certificate {
 	return r.client("keyspace-"+name, pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name})
 }
 
-func (r *Release) keyspaceCertificates() (current []certificate) {
+func (r *Release) keyspaceCertificates() (list []certificate) {
 	for _, name := range r.Keyspaces {
-		current = append(current, r.keyspace(name))
+		list = append(list, r.keyspace(name))
 	}
-	return current
+	return list
 }
 
 // noteKeyspaces adds to the roster the listed keyspaces that it does not know yet.

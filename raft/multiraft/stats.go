@@ -15,7 +15,8 @@ var turnBounds = [...]time.Duration{
 	2500 * time.Microsecond, 5 * time.Millisecond, 10 * time.Millisecond, 50 * time.Millisecond, 250 * time.Millisecond,
 }
 
-// codes is one more than the largest error code counted by its own number.
+// codes is the number of counters for errors. Each error code below it has its own, and higher
+// codes count in the last.
 const codes = 32
 
 // counters are the source of Stats. They are atomic, so counting takes no lock.
@@ -44,8 +45,10 @@ type counters struct {
 
 // Stats is a copy of the engine's counters since its start, and a few present figures.
 type Stats struct {
-	// Turns counts passes of the workers; TurnTime is their sum, TurnMax the longest. TurnTimes[i]
-	// counts those up to TurnBounds[i], its last element the rest.
+	// Turns counts the passes of the workers through their loop. TurnTime is their total duration,
+	// and TurnMax the longest. TurnTimes is a histogram: element i counts the turns that took
+	// longer than the previous bound and at most TurnBounds[i], and the last element counts
+	// the rest.
 	Turns             uint64
 	TurnTime, TurnMax time.Duration
 	TurnTimes         []uint64
@@ -54,28 +57,33 @@ type Stats struct {
 	// count the replicas that fell asleep and woke. Beacons counts the frames sent in place of
 	// their heartbeats.
 	Visits, Sleeps, Wakes, Beacons uint64
-	// Sends counts other calls of Transport.Send, MessagesOut what they carried, SendFailures peers
-	// out of reach, once per turn. MessagesIn counts messages received, Dropped those that found
-	// the inbox or the queue of the disk full, Foreign those whose sender or receiver is not the
-	// connection's.
+	// Sends counts the calls of Transport.Send other than for beacons, and MessagesOut the messages
+	// that they carried. SendFailures counts how often a peer was out of reach, at most once per
+	// peer and turn. MessagesIn counts the messages received. Dropped counts those that found a
+	// worker's inbox or the queue of the disk full. Foreign counts those that named another sender
+	// or receiver than their connection has.
 	Sends, MessagesOut, SendFailures uint64
 	MessagesIn, Dropped, Foreign     uint64
 	// RefusedHere counts messages for groups not served here, RefusedByPeers the refusals that
 	// came back.
 	RefusedHere, RefusedByPeers uint64
-	// Commits counts disk commits, CommitTurns the turns they made durable, CommitEntries the log
-	// entries.
+	// Commits counts the commits of the log to disk. One commit makes the writes of several turns
+	// durable: CommitTurns counts those turns, and CommitEntries their log entries. CommitTime is
+	// the total duration of the commits, and CommitTimes a histogram of it.
 	Commits, CommitTurns, CommitEntries uint64
 	CommitTime                          time.Duration
 	CommitTimes                         latency.Counts
-	// CommandsApplied counts what the machines were given, Applied local proposals that succeeded,
-	// Reads queries answered, ReadRetries read rounds refused and asked again, Forwarded requests
-	// sent to other nodes.
+	// CommandsApplied counts the commands that the state machines were given. Applied counts the
+	// local proposals that succeeded, and Reads the queries that were answered. ReadRetries counts
+	// the requests for a read index that were refused and made again. Forwarded counts the requests
+	// that were sent on to other nodes.
 	CommandsApplied, Applied, Reads, ReadRetries, Forwarded uint64
-	// Work is the sum of all that TakeWork has returned.
+	// Work is the sum of all that TakeWork has returned: the requests of the data groups, where a
+	// large one counts as several.
 	Work uint64
-	// Errors counts failed requests by code; StepErrors messages and ChangeErrors changes that
-	// cores refused.
+	// Errors counts the failed requests by code. StepErrors counts the messages that Raft cores
+	// refused, and ChangeErrors the membership changes. Promotions counts the proposals to make a
+	// learner a voter. Stalls counts how often a worker found that the disk hangs.
 	Errors                   map[wire.Code]uint64
 	StepErrors, ChangeErrors uint64
 	Promotions, Stalls       uint64
@@ -90,7 +98,7 @@ type Stats struct {
 	WaitingBytes                      int64
 	// Leaderless counts the replicas in service that know no leader, Asleep those that sleep.
 	Leaderless, Asleep int
-	// Up is true from Start to Close while the log takes commits.
+	// Up is true from Start to Close, unless the log has failed permanently.
 	Up bool
 }
 
@@ -106,7 +114,7 @@ func (c *counters) turn(d time.Duration) {
 	c.turnTimes[i].Add(1)
 }
 
-// commit counts turns that became durable together after d.
+// commit counts one commit of the log, which took d and made the writes of these turns durable.
 func (c *counters) commit(turns []logTurn, d time.Duration) {
 	c.commits.Add(1)
 	c.commitTimes.Observe(d)

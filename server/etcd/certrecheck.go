@@ -24,9 +24,11 @@ const (
 	// idleTime is how long a connection must have had no request, so that its last response
 	// has left.
 	idleTime = 250 * time.Millisecond
-	// The time from the first warning to the expiry, divided by recheckDivisor, is the longest time
-	// by which the disconnect precedes that warning. That is still after the usual renewal at two
-	// thirds of the lifetime.
+	// The disconnect falls into a window that ends when the warning begins. The window's length is
+	// the time from the first warning to the expiry, divided by recheckDivisor. For example, a
+	// certificate of 32 days is warned of from day 24, so the window begins at day 23. That is
+	// after the usual renewal at two thirds of the lifetime, so the client already has its
+	// new files.
 	recheckDivisor = 8
 )
 
@@ -52,7 +54,7 @@ func (c *conn) scheduleRecheck() {
 }
 
 // disconnectWhenIdle closes the connection once it has had no call for idleTime, and no response
-// waits to be read.
+// waits to be read. Calls that clients resume (see resumes) do not count.
 func (c *conn) disconnectWhenIdle() {
 	for {
 		ended := c.callsEnded.Load()

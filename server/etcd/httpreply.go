@@ -10,11 +10,12 @@ import (
 )
 
 const (
-	// writeTimeout bounds the writing of writeChunkBytes bytes, so a large message may take longer
+	// A write gets writeTimeout for each writeChunkBytes bytes, so a large message may take longer
 	// on a slow link.
 	writeTimeout    = time.Minute
 	writeChunkBytes = 256 << 10
-	// lastWriteTimeout is what remains of writeTimeout once the call has ended.
+	// lastWriteTimeout is how long a write that is still in progress may take once the call
+	// has ended.
 	lastWriteTimeout = time.Second
 )
 
@@ -26,9 +27,11 @@ type httpReply struct {
 	control *http.ResponseController
 	// flushes says that each write must reach the client at once.
 	flushes bool
-	// finished keeps goroutines that outlive the handler away from the request.
+	// finished is set when the call has ended, and refuses further writes. A goroutine of the call
+	// may outlive the handler, and must not use w then.
 	finished atomic.Bool
 
+	// writing is held during a write. It guards sent, which says that a write has begun.
 	writing sync.Mutex
 	sent    bool
 }

@@ -27,7 +27,17 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// Server serves etcd's API at one node. Its methods are safe for concurrent use.
+// Server serves etcd's API at one node, for all keyspaces of the cluster. Its methods are safe for
+// concurrent use.
+//
+// The listener accepts connections on one port, checks the clients' certificates, and puts each
+// connection into one of three queues: for the gRPC server, for the HTTP server, or for a server
+// that only tells rejected clients why. A call then finds its keyspace, is counted against the
+// limits, and is carried out through node.
+//
+// Background loops follow the catalog, and end the calls of keyspaces that were deleted and of
+// clients that have lost access. guard keeps a panic in one keyspace's work from ending the
+// process, and guard.Keep restarts a loop after a panic.
 type Server struct {
 	// Set by Serve, and never changed.
 
@@ -42,22 +52,26 @@ type Server struct {
 	listener    *listener
 	grpc        *grpc.Server
 	http        *http.Server
-	contact     *certauth.Contact
+	// contact stops the serving of clients once the node's catalog may have been out of date for
+	// too long. The node might otherwise miss a revocation while it is cut off.
+	contact *certauth.Contact
 	// methods are found by their gRPC name.
 	methods map[string]*method
 
 	// The limits that all keyspaces share. Each is safe for concurrent use.
 
 	// usage is the sum over all keyspaces.
-	usage      usage
+	usage usage
+	// unassigned counts the calls that belong to no keyspace, such as health checks.
 	unassigned unassignedCalls
-	// passwords hashes and checks passwords, and signatures checks the proofs of tokens.
+	// passwords and signatures queue work that takes much processor time: hashing passwords, and
+	// checking the signatures of login tokens.
 	passwords, signatures *slowWork
-	// checks lets logins share their hashes.
+	// checks lets logins with the same password share one run of bcrypt.
 	checks *passwordChecks
 	// tokens counts the tokens in use here, and learnedTokens those in use only at other nodes.
 	tokens, learnedTokens gauge
-	// recorder has the memory and the log for the records of clients.
+	// recorder keeps the records of each keyspace's clients and slow requests, for diagnoses.
 	recorder *diagnose.Recorder
 	// browsing bounds the reads of the status page's browser of keys.
 	browsing *fair.Gate
@@ -71,19 +85,21 @@ type Server struct {
 	running sync.WaitGroup
 	closed  sync.Once
 
-	// stuck says that the node stays behind the cluster's epoch. Only followEpoch writes it.
+	// stuck says that the node stays behind the cluster's epoch, which counts the leaderships of
+	// group 0. Only followEpoch writes it.
 	stuck atomic.Bool
 	// notices are reported by Findings.
 	notices notices
 
-	// mu guards the fields below, and the contexts of each keyspace that say so.
+	// mu guards the fields below, and each keyspace's strandedCtx and accessCtx.
 	mu sync.RWMutex
 	// administrable is host.Administrable. Tests replace it to put the node behind.
 	administrable func() error
 	// keyspaces are those that were asked for here. followDeletions removes each when it is
 	// deleted.
 	keyspaces map[flotilla.GroupID]*keyspace
-	// roles hold the limits of calls that need no keyspace.
+	// roles has a placeholder keyspace for each set of a certificate's rights. It holds the limits
+	// of the calls that need no keyspace.
 	roles map[pki.Rights]*keyspace
 }
 
@@ -126,6 +142,8 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	s.listener.memory = func(id flotilla.GroupID) *budget.Account { return node.Tenant(id).Memory }
 	s.listener.meter = func(id flotilla.GroupID) *activity.Meter { return node.Tenant(id).Meter }
 	s.browsing = fair.NewGate(maxBrowsing)
+	// Clients without a certificate share one memory account, which bounds their connections
+	// and calls.
 	connections, calls := anonymousCapacity(node.Tenant(anonymousGroup).Memory)
 	s.listener.maxAnonymous = min(s.listener.maxAnonymous, connections)
 	s.unassigned.all.limit, s.unassigned.of = calls, map[netip.Prefix]*gauge{}

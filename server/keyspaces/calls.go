@@ -11,7 +11,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// The services that nodes call at each other on behalf of keyspaces. Node.Start, leases.start and
+// The services that nodes call at each other on behalf of keyspaces. Each is declared with its name
+// on the wire, and the codecs of its request and of its reply. Node.Start, leases.start and
 // compactor.start register their handlers.
 var (
 	// headroomService asks how much disk space a node has for keyspaces.
@@ -24,9 +25,10 @@ var (
 	// recentService takes a keyspace's name, and answers with the node's own part of its recent
 	// load and events.
 	recentService = peerrpc.NewService("keyspace.recent", peerrpc.Bytes, recordOf[protocol.KeyspaceHistory]())
-	// historyService gives a node without a replica the events for its watches. The reply is an
-	// encoded history: the handler must encode it while it holds the memory for it, and
-	// decodeHistory needs the request to check it.
+	// historyService gives a node without a replica the events for its watches. The reply is
+	// declared as plain bytes, because no codec could handle it. The handler must encode it while
+	// it still holds the memory for it, and the caller's decodeHistory needs the request to
+	// check it.
 	historyService = peerrpc.NewService("keyspace.history", historyRequestCodec, peerrpc.Bytes)
 	// spaceService says what the size of a replica consists of. It needs no quorum.
 	spaceService = peerrpc.NewService(
@@ -38,14 +40,14 @@ var (
 	// own state.
 	permitService = peerrpc.NewService("keyspace.permit", recordOf[permitRequest](), peerrpc.Bytes)
 
-	// agesService answers with the timelines that a node has of some keyspaces. Versions before 0.4
-	// lack this service and the next.
+	// agesService answers with what a node knows of the age of some keyspaces' revisions, for
+	// automatic compaction. Versions before 0.4 lack this service and flagsService.
 	agesService = peerrpc.NewService(
 		"keyspace.ages",
 		peerrpc.Record[agesRequest](&agesCodec),
 		peerrpc.Record[[]keyspaceAges](&agesCodec),
 	)
-	// flagsService answers with the retention in a node's flags.
+	// flagsService answers with the setting for automatic compaction in a node's flags.
 	flagsService = peerrpc.NewService("keyspace.retention", peerrpc.Empty, recordOf[retention.Policy]())
 	// limitsService answers with the limits of a node's etcd port, or with nil if it has none.
 	// Versions before 0.5 lack it.
@@ -53,20 +55,20 @@ var (
 
 	// renewService carries out keep-alives at the keyspace's leader.
 	renewService = peerrpc.NewService("keyspace.renew", recordOf[renewRequest](), recordOf[renewReply]())
-	// timeToLiveService answers with the nanoseconds that a lease has left, or with nil if its time
-	// has not begun.
+	// timeToLiveService answers with the nanoseconds that a lease has left, or with nil if that
+	// node has not begun to count the lease's time.
 	timeToLiveService = peerrpc.NewService(
 		"keyspace.ttl", recordOf[leaseRequest](), peerrpc.Optional(recordOf[uint64]()),
 	)
-	// lockAbandonedService asks whether all the requests at a node that wrote the key of a lock
-	// were cancelled. The request is a KeyValue with that key, whose lease field carries the
-	// keyspace's group id instead of a lease.
+	// lockAbandonedService asks a node whether the key of a lock is abandoned, which means that all
+	// requests that wrote the key were cancelled. The request is a KeyValue with that key, whose
+	// lease field carries the keyspace's group id instead of a lease.
 	lockAbandonedService = peerrpc.NewService("keyspace.claim", keyValueCodec, flagCodec)
 
 	// exportService has a replica catch up and create an export.
 	exportService = peerrpc.NewService("keyspace.export", peerrpc.GroupID, recordOf[exportHandle]())
-	// staleExportService is exportService without catching up: it exports whatever the replica has,
-	// including the unapplied tail of its log.
+	// staleExportService is exportService for a keyspace without a quorum, which cannot catch up.
+	// It exports whatever the replica has, including the entries in its log that are not applied.
 	staleExportService = peerrpc.NewService("keyspace.export.remains", peerrpc.GroupID, recordOf[exportHandle]())
 	// exportChunkService answers with a chunk of an export. A read at the end frees the file.
 	exportChunkService = peerrpc.NewService("keyspace.export.read", recordOf[chunkRequest](), peerrpc.Bytes)
@@ -82,7 +84,8 @@ var (
 	copyService = peerrpc.NewService("keyspace.copy", recordOf[copyRequest](), recordOf[flotilla.Imported]())
 	// hashService has a replica hash its state.
 	hashService = peerrpc.NewService("keyspace.hash", peerrpc.GroupID, recordOf[flotilla.StateHash]())
-	// retireService answers once the group is retired.
+	// retireService retires a keyspace that a restore has replaced, after which it refuses clients'
+	// commands. It answers when that is done.
 	retireService = peerrpc.NewService("keyspace.retire", peerrpc.GroupID, peerrpc.Empty)
 )
 
@@ -129,8 +132,9 @@ func callReplica[Q, R any](
 			}
 		}
 	case flotilla.CodeStorage:
-		// If the members have refused the call too, return the local storage error. It tells the
-		// operator more than their refusals.
+		// The local replica cannot be read, so ask the members. Their result counts if the call has
+		// succeeded, or may have taken effect. Otherwise return the local storage error, which
+		// tells the operator more than their refusals.
 		other, failure := service.CallMember(ctx, host.Group(id), request)
 		if failure == nil || flotilla.CodeOf(failure) == flotilla.CodeUnknownOutcome {
 			return other, failure

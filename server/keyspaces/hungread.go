@@ -36,13 +36,16 @@ func (r *hungReads) add(m *mvcc.Machine, change int) int {
 	return count
 }
 
-// readOrAbandon calls read and returns its result. read uses the file of m, and takes roughly the
-// given number of bytes of memory.
+// readOrAbandon calls read and returns its result. read uses the file of m, the local replica's
+// machine, and takes roughly the given number of bytes of memory.
 //
 // Nothing can interrupt a read of a disk that hangs, so read runs in its own goroutine.
-// readOrAbandon stops waiting for it if ctx ends, or if it takes long while m does not serve. The
-// memory of an abandoned read stays counted until it returns. In the second case the read counts as
-// hung, and m gets no further read until it returns, so that hanging reads do not pile up.
+// readOrAbandon abandons it, which means that it stops waiting, in two cases:
+//   - ctx ends.
+//   - The read takes long, and the replica is out of service meanwhile. The read then counts as
+//     hung. m gets no further read until it returns, so that hanging reads do not pile up.
+//
+// In both cases, the memory of the read stays counted until it returns.
 func (n *Node) readOrAbandon(
 	ctx context.Context,
 	g flotilla.GroupID,

@@ -13,17 +13,22 @@ import (
 	"flotilla/mvcc"
 )
 
-// A follower learns that a write is committed only after the client does, and may forget it in a
-// crash. So without a leader, the last acknowledged writes are in the tail of its log, which it
-// never applies. An export applies that tail to a copy of the state. The replica itself must stay
-// as it is, because its leader may return and overwrite the tail.
+// This file exports a keyspace that has no leader, without losing its last writes.
+//
+// A client is told that a write is committed before the followers are, and a follower may forget
+// that news in a crash. So once the leader is gone, a follower's log may end with acknowledged
+// writes that it will never apply. The entries after the applied ones are called the tail.
+//
+// An export must include the tail. But the replica itself must not apply it, because the leader may
+// return and overwrite those entries. So the export copies the replica's state into a scratch
+// store, applies the tail there, and writes out the result.
 
 const (
-	// scratchDir holds that copy, in the data directory. One name is enough, because exports are
-	// made one at a time.
+	// scratchDir holds the scratch store, in the data directory. One name is enough, because
+	// exports are made one at a time.
 	scratchDir = "export.tmp"
-	// scratchMemory is the copy's mvcc.Options.Memory. Its cache and its unwritten changes each
-	// take a sixteenth of that.
+	// scratchMemory is the scratch store's mvcc.Options.Memory. Its cache and its unwritten changes
+	// each take a sixteenth of that.
 	scratchMemory = 128 << 20
 )
 
@@ -48,7 +53,8 @@ func (f *tempFiles) removeScratch() {
 }
 
 // writeWithTail is a stateWriter. It writes the state that results from applying the whole local
-// log, including its tail. The caller holds tempFiles.converting.
+// log, including its tail. live is the replica's own machine. The caller holds
+// tempFiles.converting, which lets only one export run.
 func (n *Node) writeWithTail(ctx context.Context, id flotilla.GroupID, live *mvcc.Machine, w io.Writer) error {
 	last, _, err := n.host.Group(id).LogEnd()
 	if err != nil {
@@ -79,8 +85,10 @@ func (n *Node) writeWithTail(ctx context.Context, id flotilla.GroupID, live *mvc
 		return err
 	}
 	copied := scratch.Lookup(id)
+	// The replica may apply the tail itself meanwhile, if the group gets a leader. It may then also
+	// compact its log, so that the replay fails. In that case use the replica's state.
 	err = n.replayTail(ctx, id, live, copied)
-	if hasAppliedAll() { // the group has a leader after all, and may have compacted its log
+	if hasAppliedAll() {
 		return live.WriteState(w)
 	} else if err != nil {
 		return err
@@ -90,8 +98,8 @@ func (n *Node) writeWithTail(ctx context.Context, id flotilla.GroupID, live *mvc
 
 // replayTail gives copied the state of live, and applies the rest of the log to it.
 func (n *Node) replayTail(ctx context.Context, id flotilla.GroupID, live, copied *mvcc.Machine) error {
-	// Read the status before the capture, so that the capture has every command up to
-	// status.Applied.
+	// The capture is a frozen copy of live's state. Read the status first, so that the capture has
+	// every command up to status.Applied.
 	status, _ := n.host.Replica(id)
 	capture, err := live.Capture()
 	if err != nil {

@@ -30,8 +30,8 @@ const (
 func fullnessOf(s mvccwire.Summary) fullness {
 	switch {
 	case s.NoSpace && s.Quota-s.Size < MaxCommand:
-		// The alarm alone proves nothing, because a tenant can raise it at will. The keyspace is
-		// full only if the largest command would not fit.
+		// The alarm NOSPACE alone proves nothing, because a tenant can raise it at will. The
+		// keyspace counts as full only if the largest command would not fit either.
 		return full
 	case float64(s.Size) >= nearlyFull*float64(s.Quota):
 		return filling
@@ -45,7 +45,8 @@ type quotaLogger struct {
 	loggedAt time.Time
 }
 
-// update logs a line if the fullness has changed since the last line.
+// update logs a line if the fullness has changed since the last line. A rise is logged immediately,
+// and a fall only after freedLogInterval.
 func (q *quotaLogger) update(log *slog.Logger, g flotilla.GroupID, s mvccwire.Summary) {
 	now := fullnessOf(s)
 	if now == q.logged || now < q.logged && time.Since(q.loggedAt) < freedLogInterval {

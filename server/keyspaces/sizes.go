@@ -10,8 +10,8 @@ import (
 )
 
 // serveSizes returns the quotas and sizes of the local replicas of ids, for `flotilla apply`. It
-// answers from memory, so it wakes no group and opens no file. A replica that still replays its log
-// is left out.
+// answers from memory, so it wakes no group and opens no file. It leaves out a replica that has
+// failed, or has no usable state yet, such as one that still replays its log after a start.
 func (n *Node) serveSizes(_ context.Context, _ flotilla.NodeID, ids []flotilla.GroupID) (sizes []dryrun.Size, _ error) {
 	for _, id := range ids {
 		replica, here := n.host.Replica(id)
@@ -27,6 +27,9 @@ func (n *Node) serveSizes(_ context.Context, _ flotilla.NodeID, ids []flotilla.G
 				Leads:   replica.Leader == n.host.NodeID(),
 			}
 			if n.host.View().Level() >= level.Version05 {
+				// Also report whether the keyspace follows a source, whether an alarm has stopped
+				// its writes (Fenced), and whether it is empty. A keyspace that was never written
+				// to has revision 1.
 				empty := s.Revision <= 1 && s.Leases == 0 && s.AuthRevision == 0
 				size.Tenant = ops.Tenant{
 					Known:  true,

@@ -1,5 +1,6 @@
 // Package rig puts clusters of flotilla or etcd on a testbed so that they serve etcd's API, and
-// connects etcd's client to them.
+// connects etcd's client to them. Package testbed runs the nodes as processes, and gives them
+// addresses, directories and certificates.
 package rig
 
 import (
@@ -38,14 +39,15 @@ type Options struct {
 	Nodes int
 	// FastElections shortens elections, for tests that restart nodes.
 	FastElections bool
-	// TLS makes flotilla ask etcd's clients for certificates. Etcd then needs Flags that name its
-	// certificate.
+	// TLS makes flotilla ask etcd's clients for certificates, and leaves it to the caller to
+	// connect with one. Etcd then needs Flags that name its certificate.
 	TLS bool
-	// Secure gives either system certificates, which Cluster.Connect uses. Clients and etcd's peers
-	// then speak TLS, as flotilla's peers always do. It needs neither TLS nor Flags.
+	// Secure sets up TLS completely, for flotilla or etcd, so it needs neither TLS nor Flags. The
+	// nodes get certificates, and Cluster.Connect uses one too. Clients and etcd's peers then speak
+	// TLS, as flotilla's peers always do.
 	Secure bool
 	// Plaintext makes flotilla treat its clients as anonymous, although they are on loopback. The
-	// keyspace Default is then opened.
+	// keyspace Default is then opened to anonymous clients.
 	Plaintext bool
 	// Places has the place in the network of each node, or is empty for loopback. Off loopback,
 	// flotilla needs Secure.
@@ -155,8 +157,8 @@ func (c *Cluster) start(ctx context.Context, bin string) error {
 		}
 	}
 
-	// With TLS, do not wait. Creating the keyspace has already waited for a leader of flotilla, and
-	// only the caller knows how to reach an etcd with TLS.
+	// With Options.TLS, only the caller knows how to connect, so skip the wait for the nodes to
+	// answer. For flotilla, creating the keyspace has already waited for a leader.
 	if c.TLS {
 		return nil
 	}
@@ -173,8 +175,8 @@ func (c *Cluster) addEtcdFlags(m *Member) {
 	}
 
 	m.AddFlags("--enable-grpc-gateway=false")
-	// With TLS, a port that also serves HTTP takes gRPC through net/http, which is slower. Debian's
-	// etcd cannot separate them.
+	// With TLS, a port of etcd that also serves HTTP takes gRPC through net/http, which is slower.
+	// So give HTTP a port of its own. Debian's etcd lacks the flag for that.
 	if c.Build != DebianEtcd {
 		m.AddFlags("--listen-client-http-urls", "http://"+m.HTTP)
 	}

@@ -8,8 +8,13 @@ import (
 	"time"
 )
 
-// copyQueue makes links in the background, so that a large first copy delays no revocation. It is
-// safe for concurrent use.
+// copyQueue makes the links of a standby cluster in the background. It is safe for concurrent use.
+//
+// A standby keeps a copy of each keyspace of a source cluster. A link makes one keyspace follow its
+// source, and begins by copying all its data, which can take long. The standby also takes over
+// other changes of the source, such as revocations, and those must not wait for a copy. So it only
+// tells the queue which keyspaces lack a link (want), and up to maxCopies workers make them. A
+// keyspace that fails is tried again after a backoff.
 type copyQueue struct {
 	// follow makes one link, and returns when its copy is complete.
 	follow  func(ctx context.Context, name string) error
@@ -18,7 +23,7 @@ type copyQueue struct {
 	mu      sync.Mutex
 	waiting []string
 	running map[string]bool
-	// started is the number of workers.
+	// started is the number of workers that have not ended.
 	started  int
 	failures map[string]failure
 }

@@ -9,14 +9,21 @@ import (
 	"flotilla/catalog"
 )
 
-// A binding says which keyspace the clients of a CA reach if they name none (see Binding). Bindings
-// must work before an upgrade is finalized, so nodes of version 0.3 have to replicate and store
-// them. They are therefore stored as records in the list of revocations, where they look like
-// foreign certificates that nobody has. The names of deleted keyspaces are stored in the same way.
-// docs/internals/format.md has the layout.
+// This file stores two kinds of facts in the catalog: bindings, and the names of deleted keyspaces.
+// A binding says which keyspace the clients of a CA reach if they name none (see Binding). That
+// keyspace is called the CA's home.
 //
-// A repeated Revoke keeps the note of the first. So if two nodes bind one CA at the same time, the
-// first in the log wins.
+// Bindings must work before an upgrade is finalized, so nodes of version 0.3 have to replicate and
+// store them. They are therefore disguised as revocations of foreign certificates that nobody has.
+// Such a revocation is called a record here. Its fields are used as follows
+// (docs/internals/format.md has the layout):
+//   - Name is the record's key, followed by a generation.
+//   - Note is the home.
+//   - Until is the binding's rank, which decides between several CAs of one certificate.
+//
+// A revocation cannot be changed. So a binding is replaced by writing a record with the next
+// generation, and the highest generation counts. If two nodes write the same generation at the same
+// time, the first in the log wins, because a repeated Revoke keeps the note of the first.
 
 // The name of a record is hexadecimal: one of these prefixes, an ID, and a generation of 16 digits,
 // which begins at offset generationAt. The prefix and the ID together are the record's key.
@@ -81,8 +88,9 @@ func drop(all []catalog.Revocation) (changes []catalog.Change) {
 	return changes
 }
 
-// deletedKey returns the key of the record about a deleted keyspace's name. The home in that record
-// is the name, or "" once the operator has had the name forgotten.
+// deletedKey returns the key of the record about a deleted keyspace's name. That record has the
+// form of a binding. Its home is the name, or "" once the operator has told the cluster to forget
+// the name.
 func deletedKey(name string) string { return deletedPrefix + string(hash([]byte(name))) }
 
 // IsKeyspaceName reports whether a keyspace has this name, or is known to have had it.
@@ -96,11 +104,11 @@ func IsKeyspaceName(v *catalog.View, name string) bool {
 	return WasDeleted(v, name)
 }
 
-// WasDeleted reports whether the catalog remembers deleting a keyspace with this name, which must
-// be free.
+// WasDeleted reports whether the catalog remembers deleting a keyspace with this name. Call it only
+// for a name that no keyspace has now.
 func WasDeleted(v *catalog.View, name string) bool {
-	// HadTenant alone is not enough: once the certificates of a deleted keyspace are revoked, the
-	// catalog remembers its name only in that revocation.
+	// HadTenant knows of a deletion only until the keyspace's certificates are revoked. From then
+	// on, the catalog remembers the name only in that revocation.
 	_, revoked := v.FindRevocation(catalog.RevokedKeyspace, name)
 	return revoked || v.HadTenant(name)
 }

@@ -7,20 +7,24 @@ import (
 )
 
 const (
+	// maxCacheNode is the size of the largest node that is cached.
 	maxCacheNode = 8 << 10
 	// cacheOverhead is the memory of a cached node besides its bytes.
 	cacheOverhead = 64
 )
 
-// cache holds verified nodes of one file. The caches of all files share the bound Pool.MaxCached. A
-// cache is emptied when its file is idle.
+// cache holds nodes of one file's tree whose checksums have been verified, by their place in the
+// file (ref). Each keyspace has its own file. The caches of all files belong to one Pool, which
+// lists those that are not empty and bounds their total size by Pool.MaxCached. A cache is emptied
+// when its file is idle.
 type cache struct {
 	mu    sync.RWMutex
 	nodes map[ref]node // nil while empty; a change needs both mu and Pool.mu
 	index int          // its position in Pool.caches
 
-	// bypassed counts the bytes of the leaves that were not cached although there was space, since
-	// the cache was last emptied. See Version.admits.
+	// bypassed counts the bytes of the leaves that were read but not cached, although there was
+	// space, since the cache was last emptied. A high count shows that leaves are read repeatedly,
+	// and Version.admits then begins to cache them.
 	bypassed atomic.Int64
 }
 
@@ -38,8 +42,9 @@ func (f *File) CacheHasSpace() bool {
 	return f != nil && f.pool.cached.Load()+2*maxCacheNode <= f.pool.MaxCached
 }
 
-// addToCache caches n. If the caches are full, it evicts random nodes from the larger of c and a
-// random cache. So a large keyspace cannot push the small ones out.
+// addToCache caches n in c. While the pool is over its bound, it picks a random cache, and evicts a
+// random node from that cache or from c, whichever has more nodes. So a large keyspace cannot push
+// the small ones out.
 func (p *Pool) addToCache(c *cache, r ref, n node) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

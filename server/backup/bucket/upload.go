@@ -31,12 +31,16 @@ func md5Of(content []byte) string {
 	return base64.StdEncoding.EncodeToString(sum[:])
 }
 
-// Put needs one request if the object has less than partBytes. The client can upload in parts
-// itself, but it refuses to at Google's endpoint, takes io.ErrUnexpectedEOF for the end of the
-// object, and may outlast its context by a minute.
+// Put uploads an object. One of less than partBytes takes a single request, and a larger one is
+// sent in parts, as a multipart upload.
 //
-// If the abort fails or the process dies, parts stay at the server. No listing shows them. A
-// lifecycle rule of the bucket can remove them.
+// minio's client could make the parts itself, but has three faults: it refuses to at Google's
+// endpoint, it takes io.ErrUnexpectedEOF from r for the end of the object, and it may outlast its
+// context by a minute.
+//
+// If a multipart upload fails, Put aborts it. If that fails too, or the process dies, the parts
+// stay at the server. No listing of objects shows them. A lifecycle rule of the bucket can
+// remove them.
 func (b *s3) Put(ctx context.Context, key string, r io.Reader) error {
 	core, key := minio.Core{Client: b.client}, b.prefix+key
 	part, err := io.ReadAll(io.LimitReader(r, b.partBytes))

@@ -15,10 +15,16 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// checkPast refuses to create an empty keyspace under a name that has had data according to the
-// backup. The exception is a keyspace that an earlier resource had given up before the keyspace was
-// deleted. Even that deletion may have been a mistake, so checkPast returns a warning for each,
-// which says how to restore it.
+// checkPast keeps the controller from replacing a lost keyspace with an empty one.
+//
+// The controller creates the keyspaces that a Kubernetes resource (p.resource) declares. If the
+// backup shows that such a name has had data, the keyspace may have been lost, and its clients
+// would take the empty one for their data. checkPast then returns a refusal.
+//
+// The exception is a keyspace that was deleted while no resource used it. Even that deletion may
+// have been a mistake, so checkPast returns a warning for each, which says how to restore it.
+//
+// The check lists the backup's bucket, which is costly. So its refusals are remembered for a while.
 func (p *reconciliation) checkPast(
 	ctx context.Context,
 	plan *declared.Plan,
@@ -39,7 +45,8 @@ func (p *reconciliation) checkPast(
 	deleted, err := plan.CheckPast(ctx, p.observed.client, file)
 	if past, had := errors.AsType[*declared.HadDataError](err); had {
 		err = refuse(reasonKeyspaceMissing, "%v", past)
-		// Remember only a refusal that is certain.
+		// Uncertain means that the backup could not be read. Do not remember such a refusal,
+		// because the next try may succeed.
 		if !slices.ContainsFunc(past.Keyspaces, func(k ops.PastKeyspace) bool { return k.Uncertain }) {
 			p.pastRefusals.add(question, err)
 		}

@@ -17,22 +17,27 @@ import (
 	"flotilla/snapshotstream/courier"
 )
 
-// Lower packages emit typed events and never log; here they become log lines.
+// The packages from which a Host is built never write to the log. They call the Host with typed
+// events instead. This file has those callbacks: each turns an event into a log line, and some also
+// pass it on, to the listeners of Host.Events or to other parts of the Host.
 
 func (h *Host) logEvent(e logstore.Event) { eventlog.Write(h.log, nodelog.Level(e), "log", e) }
 
 func (h *Host) engineEvent(e multiraft.Event) {
 	level := nodelog.Level(e)
 	if q, ok := e.(multiraft.GroupQuarantined); ok && errors.Is(q.Err, ErrRemoved) {
-		// This happens to all replicas, and the node's own failure reports it once.
+		// When the node is removed from the cluster, every replica is quarantined with this error.
+		// The node logs its removal once, so these events need not be seen.
 		level = slog.LevelDebug
 	}
 
-	// Many groups can have the same event at once, so log through the filter for such bursts.
+	// Many groups can have the same event at the same time, so log through the filter for
+	// such bursts.
 	h.bursts.Write(h.log, level, "raft", uint64(nodelog.BurstGroup(e)), e)
 	h.events.Publish(e)
 	switch e := e.(type) {
 	case multiraft.RequestPanicked:
+		// The guard keeps a record of panics. It ignores an error that is no panic.
 		h.guard.RecordCaught(e.Group, "the state machine's "+e.Method, e.Err)
 	case multiraft.GroupQuarantined:
 		h.guard.RecordCaught(e.Group, "the state machine", e.Err)
@@ -69,8 +74,8 @@ func (h *Host) Events(ctx context.Context) iter.Seq2[Event, int] {
 }
 
 // Topology yields the current catalog, and a newer one after each change of nodes, groups or
-// routing, until ctx ends or the node closes. Applied rises with each view, but views may be
-// skipped. They are immutable.
+// routing, until ctx ends or the node closes. Each view has a higher Applied than the one before,
+// but views may be skipped. They are immutable.
 func (h *Host) Topology(ctx context.Context) iter.Seq[*catalog.View] {
 	changes := h.views.Listen(ctx, 1)
 	return func(yield func(*catalog.View) bool) {
@@ -109,7 +114,9 @@ func (h *Host) transportEvent(e quictransport.Event) {
 		h.log.Log(context.Background(), level, "peer "+e.Kind.String(), args...)
 	}
 
-	// The event may say whether the peer still counts this node as a member.
+	// The event may be a peer's answer to whether this node is still a member. handleRefusal stops
+	// the node if it is not, and must come first. noteAnswer counts the answers, and the last one
+	// lets the replicas start.
 	h.handleRefusal(e)
 	h.noteAnswer(e)
 	if e.Kind == quictransport.EventConnected {
@@ -127,7 +134,8 @@ func (h *Host) keyspaceName(id GroupID) string {
 	return ""
 }
 
-// logOverdue is steward.Config.Overdue.
+// logOverdue is the callback steward.Config.Overdue. It reports a node that has been down for so
+// long that its replicas are replaced.
 func (h *Host) logOverdue(id NodeID) {
 	h.log.Warn("a node has been down for replace-after: its replicas grow again elsewhere, unless status says why not",
 		"node", id,

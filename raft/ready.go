@@ -18,7 +18,8 @@ func (r Role) String() string {
 	return [...]string{"follower", "pre-candidate", "candidate", "leader"}[r]
 }
 
-// Token names one batch handed out for persistence. Tokens rise; 0 names nothing.
+// Token identifies one Update that a core has handed out to be written to disk. Tokens rise, and 0
+// stands for none.
 type Token uint64
 
 // Read is the answer to one ReadIndex call.
@@ -32,13 +33,20 @@ type Read struct {
 	Err error
 }
 
-// Ready is everything a core wants done, filled by Core.Ready into buffers the caller owns and may
-// reuse. After the call the core regards Messages as sent, Entries and HardState as on their way to
-// disk under Token, and Committed as on its way to the state machine. Several tokens may be
-// outstanding.
+// Ready is everything that a core wants done. A core does no I/O, so its caller repeats
+// these steps:
+//
+//  1. It gives the core its inputs, such as messages, proposals and ticks.
+//  2. If HasReady is true, it calls Core.Ready. That fills a Ready, whose buffers the caller owns
+//     and may reuse.
+//  3. It sends Messages, starts to write Update to disk, and has the state machine apply Committed.
+//  4. When the write is durable, it calls Persisted with Token.
+//
+// The core hands out each piece of work only once, and from then on regards it as under way. The
+// caller need not wait for step 4 before the next Ready, so several tokens may be outstanding.
 type Ready struct {
-	// Messages may leave immediately. A message that asserts durability is held inside the core
-	// until Persisted.
+	// Messages may be sent immediately, before Update is written. A message that promises that
+	// something is on disk, such as a vote, is held inside the core until Persisted.
 	Messages []wire.Message
 
 	// Token is not 0 when Update must reach the disk; Persisted(Token) follows when it has.
@@ -57,7 +65,7 @@ type Ready struct {
 	// NeedSnapshot lists followers whose next entry is compacted away (snapshot.go). While no
 	// transfer is in progress, a responsive follower is listed again once per election timeout.
 	NeedSnapshot []SnapshotNeed
-	// Promotable are the learners that have caught up: their match index is close to the last
+	// Promotable are the learners that have caught up: their logs reach close to the leader's last
 	// index, and they were heard within an election timeout.
 	Promotable []wire.NodeID
 
@@ -71,6 +79,8 @@ type Ready struct {
 func (c *Core) HasReady() bool {
 	switch {
 	case len(c.reads.done) > 0, c.prevSoftState != c.soft():
+		// Answers to reads and changes of role, term or leader are handed out even after the core
+		// has failed (c.err).
 		return true
 	case c.err != nil:
 		return false
@@ -78,11 +88,14 @@ func (c *Core) HasReady() bool {
 	if len(c.out) > 0 || c.hasUpdate() || c.hasCommitted() {
 		return true
 	}
-	// A leader may also have something to send, report or propose.
+	// A leader may also have work of its own: entries to send (dirty), followers that need a
+	// snapshot, reads to confirm, or a joint configuration to leave.
 	return c.lead.dirty || len(c.lead.snapshots) > 0 || c.shouldStartReadRound() || c.shouldLeaveJoint()
 }
 
-// hasUpdate reports whether something waits to be handed out for the disk.
+// hasUpdate reports whether something waits to be handed out for the disk. In the order of the
+// terms, that is a new term or vote, a commit index that is to be stored, a reset of the log to a
+// snapshot, a compaction, or new entries.
 func (c *Core) hasUpdate() bool {
 	return c.persist.dirty ||
 		c.persist.commit ||
@@ -103,6 +116,8 @@ func (c *Core) Ready(rd *Ready) {
 		Promotable:   rd.Promotable[:0],
 	}
 	if c.err == nil && c.role == Leader {
+		// A leader puts off this work until Ready, so that everything since the last Ready shares
+		// one round of messages.
 		c.leaveJoint()
 		c.startReadRound()
 		c.replicate()

@@ -14,18 +14,25 @@ import (
 // handler carries out one administrative operation. op is the operation's row in the table of
 // package ops, which says who may ask for it and how it is audited. handlers.go has a handler for
 // each row.
+//
+// A task is one request of a client, and task.operate finds and calls the handler for it. Handlers
+// need a real flotilla node. But a Server can also run on any other implementation of the interface
+// Host, and s.host.(node) tells the two apart. Such a Host gets only the requests of KindAdmin,
+// through its interface Administration.
 type handler struct {
 	op *ops.Op
-	// serve carries the operation out and returns its last reply. Rights and level have been
-	// checked, and the Host is a node.
+	// serve carries the operation out and returns its last reply. By then the caller's rights and
+	// the cluster's upgrade level have been checked, and the Host is known to be a real node.
 	serve func(context.Context, *task) (protocol.Reply, *wire.Error)
-	// administer is set for the operations that serve passes through the interface Administration.
+	// administer is set if serve merely passes the operation on to the interface Administration. It
+	// makes that call.
 	administer adminFunc
 	// subject returns the keyspace and the arguments that the audit log shows. It may be nil. It
 	// must return no secret.
 	subject func(*task) (keyspace, target string)
 }
 
+// byRow indexes handlers by their rows in the table of operations.
 func byRow(list ...handler) map[*ops.Op]handler {
 	bound := make(map[*ops.Op]handler, len(list))
 	for _, h := range list {
@@ -39,16 +46,18 @@ func direct(op *ops.Op, serve func(context.Context, *task) (protocol.Reply, *wir
 	return handler{op: op, serve: serve}
 }
 
-// withAuditTarget returns h with a function that describes the arguments of a numbered operation
-// for the audit log. The keyspace, node and group are logged anyway.
+// withAuditTarget returns h with a function that describes the operation's arguments for the audit
+// log. It is for operations that a request selects by number. The request's keyspace, node and
+// group are logged anyway.
 func (h handler) withAuditTarget(target func(*task) string) handler {
 	h.subject = func(t *task) (string, string) { return t.keyspace.Name, target(t) }
 	return h
 }
 
-// answering returns nil if the node takes requests. That includes a node that has started without
-// reaching the others. Such a node does not count as serving, so that load balancers avoid it. But
-// it may be the last survivor, so it answers like a node that lost the others later.
+// answering returns nil if the node takes requests. That includes a provisional node, which has
+// started without reaching the others. Host.Serving fails for such a node, so that load balancers
+// avoid it. But it may be the last survivor, so it answers requests as a node does that has lost
+// the others after its start.
 func (s *Server) answering() error {
 	err := s.host.Serving()
 	if n, isNode := s.host.(node); isNode && wire.CodeOf(err) == wire.CodeNoLeader && n.host.Provisional() {
@@ -87,7 +96,8 @@ func (t *task) operate(ctx context.Context) (protocol.Reply, *wire.Error) {
 	return h.serve(ctx, t)
 }
 
-// contextFor lets an operation that only reads do without a leader of group 0.
+// contextFor returns the context for op. If op only reads, the context allows it to use the newest
+// catalog in reach while group 0 has no leader.
 func contextFor(ctx context.Context, op *ops.Op) context.Context {
 	if op.Retry == ops.Read {
 		return catalogsync.BestEffort(ctx)
@@ -95,9 +105,9 @@ func contextFor(ctx context.Context, op *ops.Op) context.Context {
 	return ctx
 }
 
-// requireLevel refuses an operation that needs a higher level than the cluster has. The node
-// catches up before it refuses, because the operator may just have raised the level through
-// another node.
+// requireLevel refuses an operation that needs a higher upgrade level than the cluster has. Before
+// it refuses, it brings the node's catalog up to date (contact.CatchUp), because the operator may
+// just have raised the level through another node.
 func (s *Server) requireLevel(ctx context.Context, op *ops.Op) *wire.Error {
 	require := func() error { return s.view().Require(op.Level, "`flotilla "+op.Name+"`") }
 	err := require()

@@ -7,16 +7,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-// forward is a request that one host has forwarded to another, such as a proposal for the leader.
-// The frames of the request, its reply and its cancellation all point to it.
+// forward is a request that one simulated host has forwarded to another, such as a proposal for
+// the leader.
+//
+// Two hosts are joined by a link, on which they exchange frames. A forward takes up to three
+// frames: the request, the reply, and a cancellation if the caller gives up. Each of them points to
+// this struct, in place of a request id. The link lists the forwards that have no reply yet, so
+// that they can be failed if its connection ends.
+//
+// Either host may crash and restart meanwhile. An incarnation counts a host's starts, and runIn
+// drops a callback that belongs to an earlier one.
 type forward struct {
 	s             *Sim
 	id            int
 	from, to      *host
 	incarnation   int                 // the incarnation of from
-	toIncarnation int                 // the incarnation of to, once it serves
-	done          func([]byte, error) // nil once it was called
-	serving       *multiraft.Call
+	toIncarnation int                 // the incarnation of to in which it got the request
+	done          func([]byte, error) // the caller's callback; nil once it has stopped waiting
+	// serving is the call in the engine of to while that works on the request, and otherwise nil.
+	// Its method Leave tells the engine that the caller has gone.
+	serving *multiraft.Call
 }
 
 // forward implements multiraft.Forwarder.
@@ -93,7 +103,7 @@ func (s *Sim) forgetForwards(h *host) {
 	}
 }
 
-// arriveForward handles an admitted frame of the forward lane.
+// arriveForward handles a frame of a forward that has arrived at h and has passed h's checks.
 func (s *Sim) arriveForward(h *host, in *frame) {
 	f := in.forward
 	switch in.kind {
@@ -109,13 +119,16 @@ func (s *Sim) arriveForward(h *host, in *frame) {
 	}
 }
 
-// serve hands a forwarded request to h's engine, and sends the reply. The epoch fence admits a
-// request only if its sender has applied the current epoch.
+// serve hands a forwarded request to h's engine, and sends the reply. The frame's stamp has the
+// sender's epochs, and the epoch fence admits the request only if the sender has applied the
+// current epoch. The deliberate bug blindFence skips that refusal, and the fence's checker must
+// then notice.
 func (s *Sim) serve(h *host, in *frame) {
 	f, conn := in.forward, in.conn
 	l := in.link
 	reply := func(body []byte, err error) {
 		f.serving = nil
+		// The reply is lost unless the connection of the request still exists, and h still runs.
 		if !l.up || l.conn != conn || !h.up {
 			return
 		}
@@ -131,8 +144,11 @@ func (s *Sim) serve(h *host, in *frame) {
 		return
 	}
 
+	// Have the checker confirm that the request was rightly admitted. true says that the sender
+	// must have applied the epoch, not merely heard of it.
 	s.failIf("fence", s.checks.fence.Reached(h.id, h.known, in.stamp, true))
 	f.toIncarnation = h.incarnation
+	// The engine may answer before HandleForward returns. There is then no call to record.
 	answered := false
 	call := h.stepper.HandleForward(f.from.id, in.body, func(body []byte, err error) {
 		answered = true

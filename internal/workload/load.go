@@ -24,7 +24,7 @@ var (
 )
 
 // Conn carries calls to one tenant, many at a time. It must not repeat a write that may have been
-// applied. A *grpc.ClientConn is one, and so is the ActiveConnection of etcd's client.
+// applied. A *grpc.ClientConn is such a Conn, and so is the ActiveConnection of etcd's client.
 type Conn = grpc.ClientConnInterface
 
 // Tenant is a keyspace or an etcd.
@@ -40,26 +40,31 @@ type Tenant struct {
 	MaxGrowth int64
 }
 
-// Config says how a mix is played.
+// Config says how a mix is played. The Mix describes one tenant: the keys and watches that it has,
+// and the requests that it gets, each kind at its own rate.
 type Config struct {
 	Mix Mix
 	// Prefix begins every key. Nothing else may be stored below it.
 	Prefix string
-	// Paced sends at the rates of the mix. Otherwise the load runs at full speed: each client sends
-	// its next request when it has the answer to the last. If there are then as many clients as
-	// tenants, each client stays with one tenant.
+	// Paced sends the requests on a schedule, at the rates of the mix. Otherwise the load runs at
+	// full speed: each client sends its next request when it has the answer to the last. At full
+	// speed, if there are as many clients as tenants, each client stays with one tenant.
 	Paced bool
-	// Clients bounds the requests under way: of all tenants at full speed, and of each tenant in a
-	// paced load. Zero means 64.
+	// Clients bounds the requests under way, since a client makes one request at a time. At full
+	// speed it is the number for all tenants together, and in a paced load for each tenant. Zero
+	// means 64.
 	Clients int
-	// Timeout bounds one request, and also its wait for a client. Zero means 10 s.
+	// Timeout bounds one request, and also how long a request waits for a free client. Zero means
+	// 10 s.
 	Timeout time.Duration
-	// Seed chooses the phases of a paced load. Equal seeds give equal schedules.
+	// Seed chooses the offsets in time at which the requests of a paced load begin. Equal seeds
+	// give equal schedules.
 	Seed uint64
 }
 
-// Load plays a mix of requests for a set of tenants: first Prepare, then Play, then Check. Only
-// Counts may be called concurrently with other methods.
+// Load plays a mix of requests for a set of tenants. Prepare stores the keys and opens the watches.
+// Play sends requests and measures them. Check then compares the keys and events with the writes
+// that were acknowledged. Only Counts may be called concurrently with other methods.
 type Load struct {
 	cfg      Config
 	tenants  []*tenant
@@ -73,7 +78,8 @@ type Load struct {
 	watching sync.WaitGroup
 }
 
-// New checks the configuration, and that the stored keys fit. It sends nothing.
+// New checks the configuration, and that the keys of the mix fit within each tenant's MaxGrowth. It
+// sends nothing.
 func New(cfg Config, tenants []Tenant) (*Load, error) {
 	if err := cfg.Mix.Validate(); err != nil {
 		return nil, err
@@ -107,12 +113,13 @@ func New(cfg Config, tenants []Tenant) (*Load, error) {
 // it. A load without them may skip Prepare, and play on keys that are there already.
 func (l *Load) Prepare(ctx context.Context) error { return l.forTenants(ctx, (*tenant).prepare) }
 
-// Play sends requests for d, and waits for their answers. A further call goes on in the schedule,
-// so a first one can warm up.
+// Play sends requests for the duration d, and waits for their answers. A further call continues the
+// schedule, so a first call can serve as a warmup.
 //
-// A request that fails is counted in the result. The error is ErrNoQuota or that of ctx, and the
-// result then covers the time until it. Even then Play waits for the requests under way, so that
-// none is applied after the caller has removed the keys.
+// A request that fails is counted in the result, and is no error of Play. Play ends early only with
+// ErrNoQuota or the error of ctx, and the result then covers the time until that end. Even then
+// Play waits for the requests under way, so that none is applied after the caller has removed
+// the keys.
 func (l *Load) Play(ctx context.Context, d time.Duration) (Result, error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -183,7 +190,8 @@ func (r *round) atFullSpeed(ctx context.Context) Result {
 }
 
 // send makes one request, counts it, and reports whether it succeeded. Its latency is measured from
-// due. The request is not cancelled with ctx, so that its outcome is known when Play returns.
+// due, the time at which it should have been sent. The request is not cancelled with ctx, so that
+// its outcome is known when Play returns.
 func (r *round) send(ctx context.Context, t *tenant, request *Request, due time.Time) bool {
 	kind, err := t.send(context.WithoutCancel(ctx), request)
 	switch {

@@ -12,7 +12,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Credentials is one checked set of certificate, key and CA bundle. Immutable.
+// Credentials is what a node or a client needs for TLS within its cluster: its certificate, the
+// key, and the CAs by which it verifies others. They have been checked to fit together. Credentials
+// are immutable.
 type Credentials struct {
 	// Name is the identity in the certificate.
 	Name Name
@@ -20,10 +22,10 @@ type Credentials struct {
 	Rights Rights
 	// Certificate is what is presented to others.
 	Certificate tls.Certificate
-	// CAs are the CAs others must be signed by.
+	// CAs are the authorities whose certificates are accepted from others. pool holds the same.
 	CAs  []*x509.Certificate
 	pool *x509.CertPool
-	// paths lead from the certificate to a CA in CAs.
+	// paths are the chains that lead from the certificate to a CA in CAs.
 	paths [][]*x509.Certificate
 }
 
@@ -87,6 +89,7 @@ func newCredentials(
 	if err != nil {
 		return nil, &Error{Fault: FaultName, Path: o.cert, Cause: err}
 	}
+	// A client need not know the cluster's name beforehand, and then takes it from its certificate.
 	if want.Role == RoleClient && want.Cluster == "" {
 		want.Cluster = name.Cluster
 	}

@@ -7,8 +7,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Model is the state of every replica, as the events so far describe it. It is built from events
-// alone, so that a checker never relies on the core that it checks.
+// Model is the state of every replica in a simulation, as the events so far describe it. An event
+// is something that a replica was seen to do, such as a start, a write to its log or a change of
+// its role. Checkers judge each event against the model. It is built from events alone, so that a
+// checker never relies on the core that it checks.
+//
+// The model keeps no data of entries, only their fingerprints (Mark). It keeps each log from index
+// 1 on, even if the replica has compacted it, so that any two logs can be compared.
 type Model struct {
 	// Replicas holds every replica by its node, including those that are down.
 	Replicas map[wire.NodeID]*Replica
@@ -56,14 +61,16 @@ type Replica struct {
 	Alive bool
 	// Starts counts how often it was started.
 	Starts int
-	// Now is the state after the last event, Was the state before the last EventState.
+	// Now is the present state. Was is the state before the last change, which an EventState
+	// reports.
 	Now, Was State
 	// Membership is the one its core works with.
 	Membership wire.Membership
 	Applied    wire.Index
 	// WasApplied is the applied index before the last snapshot was installed.
 	WasApplied wire.Index
-	// Hard and Durable are on the disk; View is the log including the writes in flight.
+	// Hard is the hard state on the disk, and Durable the log on the disk. View is the log as the
+	// core sees it, which includes the writes in flight. A crash sets View back to Durable.
 	Hard    wire.HardState
 	Durable Log
 	View    Log
@@ -132,8 +139,9 @@ func (m *Model) Observe(e *Event) {
 	}
 }
 
-// afterReset returns l after u. If u moves the log to a snapshot, the result is the committed
-// entries that the snapshot covers.
+// afterReset applies to l the part of u that resets the log to a snapshot, if there is one. A
+// snapshot holds only committed entries, so the log then consists of the committed entries up to
+// the snapshot's index.
 func (m *Model) afterReset(l Log, u *wire.LogUpdate) Log {
 	if u.ResetTo == 0 {
 		return l
@@ -141,8 +149,9 @@ func (m *Model) afterReset(l Log, u *wire.LogUpdate) Log {
 	return append(l[:0:0], m.Committed[:min(u.ResetTo, m.MaxCommit())]...)
 }
 
-// overwrite returns l with entries put over its end. A gap, which the disk refuses anyway, is
-// left alone.
+// overwrite returns l with entries written at their indexes. Anything that l had from the first of
+// those indexes on is dropped. If the entries would leave a gap, which the disk refuses anyway, l
+// stays as it is.
 func overwrite(l Log, entries []wire.Entry) Log {
 	if len(entries) == 0 || entries[0].Index == 0 || entries[0].Index > l.Last()+1 {
 		return l

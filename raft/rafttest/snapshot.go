@@ -8,7 +8,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Snapshot is a state of a node's machine with its description. Storing one is instant and durable.
+// This file has the steps by which a test drives snapshots in a simulated Cluster. Each step is a
+// separate call, so that the test can put a crash or a lost message between any two:
+//
+//	at the leader    TakeSnapshot, Compact, SendSnapshot
+//	at the follower  Receive, BeginInstall, and then Installed or AbandonInstall
+//
+// A simulated machine is just the list of the data entries that it has applied. c.guard makes a
+// call into a node's core and handles the results; it does nothing if the node is down. c.emit
+// shows an event to the checkers.
+
+// Snapshot is a state of a node's machine, with its index, term and membership. Storing one is
+// instant and durable.
 type Snapshot struct {
 	wire.Snapshot
 	machine []wire.Entry
@@ -69,7 +80,7 @@ func (c *Cluster) TakeSnapshot(id wire.NodeID) (s wire.Snapshot, err error) {
 	return s, err
 }
 
-// Stored returns the index of the newest snapshot of node n, 0 for none.
+// Stored returns the index of the newest snapshot of node id, 0 for none.
 func (c *Cluster) Stored(id wire.NodeID) wire.Index {
 	if s := c.nodes[id].newest(); s != nil {
 		return s.Index
@@ -77,8 +88,9 @@ func (c *Cluster) Stored(id wire.NodeID) wire.Index {
 	return 0
 }
 
-// Compact asks a node to discard its log up to to, at most up to its newest snapshot. The last keep
-// of those entries stay if followers need them. It returns the last index discarded.
+// Compact asks a node to discard its log up to the index to, but not beyond its newest snapshot. If
+// followers still need entries, a leader holds back up to keep of them. It returns the last index
+// discarded.
 func (c *Cluster) Compact(id wire.NodeID, to, keep wire.Index) (i wire.Index) {
 	n := c.nodes[id]
 	to = min(to, c.Stored(id))
@@ -86,7 +98,7 @@ func (c *Cluster) Compact(id wire.NodeID, to, keep wire.Index) (i wire.Index) {
 	return i
 }
 
-// SendSnapshot has node n send its newest snapshot to a peer.
+// SendSnapshot has node id send its newest snapshot to the node to.
 func (c *Cluster) SendSnapshot(id, to wire.NodeID) (t Transfer, err error) {
 	n := c.nodes[id]
 	if n.newest() == nil {
@@ -113,8 +125,8 @@ func (c *Cluster) Receive(t Transfer) (wanted bool, err error) {
 	return wanted, nil
 }
 
-// BeginInstall starts the install on the transfer's receiver, after applying the entries already
-// handed out.
+// BeginInstall starts the install on the transfer's receiver. It first applies the entries that the
+// receiver's core has already handed out.
 func (c *Cluster) BeginInstall(t Transfer) (err error) {
 	n := c.nodes[t.Message.To]
 	if n.core == nil {
@@ -168,12 +180,15 @@ func (c *Cluster) AbandonInstall(id wire.NodeID) {
 	})
 }
 
-// FinishInstall moves the log of a stopped node to a snapshot that only its machine has loaded, as
-// a host does at start. Without it, Restart discards that snapshot.
+// FinishInstall is for a node that has stopped in the middle of an install: its machine has loaded
+// the snapshot, but its log on disk was not reset to it. FinishInstall resets the log, as a host
+// does at start, and reports whether that was needed. Without it, Restart discards that snapshot.
 func (c *Cluster) FinishInstall(id wire.NodeID) bool {
 	n := c.nodes[id]
 	s := n.newest()
 	hard, _ := n.disk.Restore()
+	// Nothing is needed unless the newest snapshot came from a leader, the log does not continue
+	// it, and it lies beyond the stored commit index.
 	if s == nil || s.announced == 0 || n.disk.continuesFrom(s) || s.Index <= hard.Commit {
 		return false
 	}

@@ -14,9 +14,18 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// quietKey changes only when a load wants an event.
+// quietKey is the key that most loads watch. It changes only when a load wants an event.
 const quietKey = loadPrefix + "quiet"
 
+// watchLoads returns the rows about watches in the table that compares flotilla with etcd. Each
+// row's prepare sets its load up once, and returns a round, which is then run several times with a
+// meter. unprepared is for a load without a set-up. played(n, ...) is for a workload of which each
+// round sends about n requests.
+//
+// A round marks the part to be measured with m.timed, m.repeat or m.once. m.root is an
+// administrator's client, m.pool has the clients of the load, and m.direct has one client for each
+// node. scaled adjusts a number of requests to the flag -scale, and sized does that for an amount
+// of data or of clients.
 func watchLoads() []tableLoad {
 	return []tableLoad{
 		{
@@ -134,7 +143,8 @@ func newWatches(ctx context.Context, m *meter) error {
 }
 
 // watched returns a load in which each client writes one of its keys, and waits until all watches
-// of that key have the event.
+// of that key have the event. Each client has keysEach keys, each key has watchesEach watches, and
+// a round makes about n puts.
 func watched(n, clients, keysEach, watchesEach int) preparer {
 	return played(n, func(ctx context.Context, p pool) (*load, error) {
 		clients := sized(clients)
@@ -157,8 +167,8 @@ func watched(n, clients, keysEach, watchesEach int) preparer {
 	})
 }
 
-// pacedEvents returns a load of 500 puts a second, spread over ten resources that have ten
-// watches each.
+// pacedEvents returns a load of 500 puts a second. Its keys are divided among ten prefixes
+// (resources), each of which has ten watches, so each put causes ten events.
 func pacedEvents(_ context.Context, p pool) (*load, error) {
 	mix := workload.Mix{Keys: 10 + sized(1000), Resources: 10, Watches: 10 * sized(10)}
 	return newLoad(mix, workload.Request{Kind: workload.Put}, 500, 0, p.asOneTenant()), nil
@@ -208,6 +218,7 @@ func getsBesideCatchUp(ctx context.Context, c *cluster) (round, error) {
 	}, err
 }
 
+// busyChanges is how many other keys are written to make a long history.
 func busyChanges() int { return sized(50_000) }
 
 // writeHistory makes busyChanges changes of other keys between two writes of quietKey. It returns
@@ -279,15 +290,16 @@ func catchUp(ctx context.Context, c *cluster) (round, error) {
 				if err != nil {
 					return err
 				}
-				// The one more event is the second write of quietKey.
+				// The watch also covers quietKey, whose second write is the additional event.
 				return awaitEvents(ctx, events, busyChanges()+1, after)
 			})
 		})
 	}, err
 }
 
-// deleteBesideWatches times from sending the deletion until each watch has the event of a put that
-// follows it.
+// deleteBesideWatches measures how much a large deletion delays watches of another key. It deletes
+// busyChanges keys, and then writes quietKey. For each watch, it times from sending the deletion
+// until the event of that write.
 func deleteBesideWatches(ctx context.Context, m *meter) error {
 	watches := make([]clientv3.WatchChan, sized(300))
 	fillErr := fill(ctx, m.pool[0], busyChanges(), 16)

@@ -1,13 +1,18 @@
 // Package catalogsync keeps the catalogs of nodes in sync while they have no leader of group 0
 // (ADR 0031).
 //
-// Nodes report to each other how far they have applied group 0. A node that is ahead sends a
-// snapshot to a peer that knows no leader. A snapshot holds only what was committed, so any replica
-// may send it. Revocations, the epoch and everything else in the catalog travel that way.
+// The catalog is the state of group 0, and normally that group's leader brings every node up to
+// date. Without a leader, a node that has missed a change, such as a revocation or a new epoch,
+// would never learn of it. So the nodes help each other:
 //
-// The node that is ahead must act, because the fence refuses the calls of a node whose epoch is
-// behind. So a node calls each peer that it does not know to be in sync, and all its peers while it
-// knows no leader. An idle, healthy cluster makes no calls.
+//  1. A node calls a peer, and each tells the other how far it has applied group 0 (a report).
+//  2. If the caller is ahead and the peer knows no leader, the peer's reply asks for a snapshot.
+//  3. The caller makes a snapshot of group 0 and sends it. A snapshot holds only what was
+//     committed, so any replica may send it, not only a leader.
+//
+// The node that is ahead must make the call, because nodes refuse the calls of a node whose epoch
+// is behind (the epoch fence). So a node calls each peer that it does not know to be in sync, and
+// all its peers while it knows no leader. An idle, healthy cluster makes no calls.
 package catalogsync
 
 import (
@@ -26,13 +31,14 @@ import (
 
 // These times are in election timeouts. Nodes call each other once per election timeout.
 const (
-	// freshElections is how long a peer's report counts, and how long a call may take.
+	// freshElections is how long a peer's report is taken to be current, and how long a call
+	// may take.
 	freshElections = 3
 	// awaitSnapshotElections is for how long a node awaits the snapshot of one peer before it asks
 	// another.
 	awaitSnapshotElections = 3
-	// sendElections bounds making and sending one snapshot. The next transfer resumes where it
-	// has ended.
+	// sendElections bounds making and sending one snapshot. If a transfer is cut short, the next
+	// one resumes at the same place.
 	sendElections = 60
 )
 
@@ -63,7 +69,7 @@ type report struct {
 	// send a snapshot of that.
 	Applied wire.Index
 	CanSend bool
-	// Leads says that the node leads a group.
+	// Leads says that the node is the leader of at least one group, of any id.
 	Leads bool
 	// Wants, in a reply, asks the caller for a snapshot.
 	Wants bool
@@ -89,7 +95,7 @@ type Syncer struct {
 	lastReport map[wire.NodeID]lastReport
 	sending    map[wire.NodeID]bool
 	asked      time.Time // when a peer was last asked for a snapshot
-	failed     time.Time // when a snapshot could last not be made here
+	failed     time.Time // when MakeSnapshot last failed here
 }
 
 // New returns a Syncer that answers its peers at server.
@@ -125,7 +131,8 @@ func (s *Syncer) within(elections time.Duration, t time.Time) bool {
 	return time.Since(t) < elections*s.cfg.ElectionTimeout
 }
 
-// due returns the peers to call now, and forgets those that are not connected.
+// due returns the peers to call now. It also forgets the reports of peers that are not connected. A
+// peer without a report counts as having applied nothing.
 func (s *Syncer) due() (due []wire.NodeID) {
 	peers, own := s.cfg.Peers(), s.replica()
 	s.mu.Lock()
@@ -193,7 +200,9 @@ func (s *Syncer) call(ctx context.Context, peer wire.NodeID) {
 	delete(s.sending, peer)
 }
 
-// recordReply records a reply, and reports whether the caller is to send a snapshot.
+// recordReply records a peer's reply, and reports whether a snapshot is to be sent: the peer wants
+// one, and none is on its way. If so, it marks the peer in s.sending, and the caller must remove
+// that mark.
 func (s *Syncer) recordReply(peer wire.NodeID, theirs report) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,9 +1,13 @@
-// Package peerrpc carries named calls between nodes on the transport's forward lane. Calls have a
-// budget of their own, and large replies travel in chunks, so that neither takes the lane from
-// forwarded writes. docs/internals/format.md has the bytes.
+// Package peerrpc carries calls of named services between nodes.
 //
-// Exchange moves the bytes. The rest of flotilla declares each call as a Service, which gives
-// it types.
+// The transport has no lane for such calls. They use its forward lane, on which nodes pass clients'
+// writes and queries to each other, and are disguised as queries (see envelope). They must not
+// crowd out the clients' requests. So the calls to each peer have a budget of their own, and a
+// large reply is not sent whole. The serving node parks it and answers with a ticket, and the
+// caller uses the ticket to fetch the reply in chunks. docs/internals/format.md has the bytes.
+//
+// Exchange moves the bytes. The rest of flotilla declares each call as a Service, which gives its
+// request and reply Go types.
 package peerrpc
 
 import (
@@ -20,9 +24,10 @@ import (
 
 const (
 	// PerPeer bounds the calls under way to one peer. The transport must allow that many requests
-	// beside the forwarded ones.
+	// in addition to the clients' forwarded ones.
 	PerPeer = 4096
-	// bytesPerPeer bounds the sum of their requests, at a quarter of what the transport allows.
+	// bytesPerPeer bounds the total size of the requests of those calls. It is a quarter of what
+	// the transport allows for one peer.
 	bytesPerPeer = 2 << 20
 	// MaxRequest bounds one request, maxService the name of a service.
 	MaxRequest = 1 << 20
@@ -30,12 +35,14 @@ const (
 )
 
 // envelope begins every call. It is the start of a forwarded request, [group, kind, payload], with
-// the group wire.MaxNumber and the kind 2, a query. No cluster has that group, so a version that
-// does not know calls simply refuses it.
+// the group wire.MaxNumber and the kind 2, a query. The payload is [service, request]. No cluster
+// has that group, so a version that does not know calls refuses them as queries for an
+// unknown group.
 var envelope = wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 3), wire.MaxNumber), 2)
 
-// Func is either end of a call. As a handler, it is given the caller as peer. As a transport, it is
-// given the node to ask.
+// Func has two uses. It is the type of a service's handler, for which peer is the node that calls.
+// It is also the type of the function that sends a request over the transport, for which peer is
+// the node to ask.
 type Func = func(ctx context.Context, peer wire.NodeID, request []byte) ([]byte, error)
 
 // Exchange makes and serves the calls of one node. It is safe for concurrent use.
@@ -95,7 +102,8 @@ func (x *Exchange) Call(ctx context.Context, to wire.NodeID, service string, req
 	defer x.reserve(b, -1, -len(request))
 
 	reply, err := x.forward(ctx, to, encode(service, request))
-	// The peer took the envelope for a real query, so its version does not know calls.
+	// The refusal names the envelope's group. So the peer took the call for a real query, and its
+	// version does not know calls.
 	if refused, ok := err.(*wire.Error); ok && refused.Group == wire.MaxNumber {
 		return nil, noService(to, service)
 	}
@@ -148,6 +156,7 @@ func (x *Exchange) Serve(ctx context.Context, from wire.NodeID, encoded []byte) 
 	if outer.Done() != nil || r.Done() != nil {
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "the call cannot be read"}
 	}
+	// chunkService is reserved for fetching the chunks of a parked reply.
 	if service == chunkService {
 		return x.parked.chunk(from, request)
 	}
@@ -179,6 +188,8 @@ func (x *Exchange) run(
 		reply, err = handler.(Func)(ctx, from, request)
 		return err
 	})
+	// An error needs a code to travel to the caller. If it has none, nothing is known about the
+	// handler's effect.
 	if err != nil && wire.CodeOf(err) == 0 {
 		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: err.Error()}
 	}

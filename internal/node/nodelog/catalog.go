@@ -16,8 +16,8 @@ func CatalogChanged(log *slog.Logger, before, now *catalog.View) {
 	logTenants(log, before, now)
 }
 
-// logSettingsAndZones logs the changes of the cluster's settings and of zones, which explain the
-// moves that follow.
+// logSettingsAndZones logs the changes of the cluster's settings and of zones. These lines explain
+// the moves of replicas and leaderships that follow.
 func logSettingsAndZones(log *slog.Logger, before, now *catalog.View) {
 	if w := now.Wishes(); !w.Equal(before.Wishes()) { // Wishes are the settings
 		compaction := "unset"
@@ -49,6 +49,7 @@ func logTenants(log *slog.Logger, before, now *catalog.View) {
 			log.Info("a keyspace was suspended", "keyspace", g.Name, "group", g.ID)
 		case was.Access.Suspended && !g.Access.Suspended:
 			log.Info("a keyspace was resumed", "keyspace", g.Name, "group", g.ID)
+		// Only group 0 has these lists, which hold the revocations of the whole cluster.
 		case !slices.Equal(was.Access.Revoked, g.Access.Revoked),
 			!slices.Equal(was.Access.RevokedNames, g.Access.RevokedNames):
 			logRevocations(log, before, now)
@@ -57,7 +58,9 @@ func logTenants(log *slog.Logger, before, now *catalog.View) {
 }
 
 // logRevocations logs the revocations that were added or removed. The catalog keeps them in two
-// lists: Revoked is searched in full, and of RevokedNames only the difference is.
+// lists. Revoked has those of single certificates, and is searched in full. RevokedNames has the
+// keyspaces all of whose certificates are revoked. It can be very long, so only its difference
+// between the two catalogs is searched.
 func logRevocations(log *slog.Logger, before, now *catalog.View) {
 	old := before.ClusterAccess()
 	current := now.ClusterAccess()
@@ -69,6 +72,8 @@ func logRevocations(log *slog.Logger, before, now *catalog.View) {
 		}
 	}
 	for _, r := range slices.AppendSeq(slices.Clip(old.Revoked), dropped.All()) {
+		// The list also holds records that are no revocations, such as the bindings of CAs
+		// (IsRecord). Their removal is not logged.
 		if _, kept := now.FindRevocation(r.Kind, r.Name); !kept && !certauth.IsRecord(r) {
 			log.Info("a revocation was removed, or its certificate has expired", "revoked", r.String(), "note", r.Note)
 		}

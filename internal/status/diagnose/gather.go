@@ -18,11 +18,12 @@ var (
 // Query says what Gather is to report.
 type Query struct {
 	Group wire.GroupID
-	// Keys includes the ranges. Set it only for a caller who may read every key of the keyspace.
+	// Keys includes the ranges of keys that clients have read or written. Set it only for a caller
+	// who may read every key of the keyspace.
 	Keys bool
 }
 
-// Serve makes a node answer Gather with what local returns.
+// Serve makes a node answer the calls of Gather. local returns the node's own report on a keyspace.
 func Serve(at peerrpc.Server, local func(wire.GroupID) Report) {
 	reportService.Serve(at, func(_ context.Context, _ wire.NodeID, g wire.GroupID) (Report, error) {
 		r := local(g)
@@ -31,9 +32,17 @@ func Serve(at peerrpc.Server, local func(wire.GroupID) Report) {
 	})
 }
 
-// Gather asks nodes, which should be all members of the cluster, for their records of a keyspace's
-// clients, and merges them into one Report. It needs no quorum, wakes no group and returns within
-// gatherTimeout.
+// Gather reports who is using a keyspace, for an operator who looks for the cause of a load. Each
+// node knows only the clients that are connected to it. So Gather asks nodes, which should be all
+// members of the cluster, and merges their reports into one:
+//
+//   - The counts of the same client, known by its Identity, are added up.
+//   - The lists of slow requests and of expiring certificates are joined.
+//   - Each list is then sorted and cut to its limit. Clients are ranked by their load, which is an
+//     estimate of the CPU time that their requests have taken. Those that are cut are summed
+//     in Others.
+//
+// Gather needs no quorum, wakes no group and returns within gatherTimeout.
 func Gather(ctx context.Context, via peerrpc.Caller, nodes []wire.NodeID, q Query) Report {
 	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()
@@ -55,7 +64,8 @@ func Gather(ctx context.Context, via peerrpc.Caller, nodes []wire.NodeID, q Quer
 
 // merge adds the report of one node to r.
 func (r *Report) merge(node wire.NodeID, part *Report) {
-	// Keep the lowest threshold of any node. 0 means that none is known.
+	// ThresholdUS is the duration from which a node counts a request as slow. Keep the lowest of
+	// any node. 0 means that none is known.
 	if part.ThresholdUS > 0 {
 		r.ThresholdUS = min(cmp.Or(r.ThresholdUS, part.ThresholdUS), part.ThresholdUS)
 	}
@@ -78,8 +88,8 @@ func (r *Report) merge(node wire.NodeID, part *Report) {
 	r.Certificates = append(r.Certificates, part.Certificates...)
 }
 
-// merge adds what one node knows of a client to c. Ports cannot be added up, so the port of the
-// busier side wins.
+// merge adds what one node knows of a client to c. A client may have several connections, but only
+// one source port is shown: that of part if it has at least the load of the nodes merged so far.
 func (c *Client) merge(node wire.NodeID, part *Client) {
 	if part.load() >= c.load() {
 		c.Port = part.Port
@@ -106,8 +116,9 @@ func (c *Client) merge(node wire.NodeID, part *Client) {
 func (r *Report) trim() {
 	byLoad := func(a, b Client) int { return cmp.Compare(b.load(), a.load()) }
 	if len(r.Clients) > shownClients {
-		// The first shownListers places go to the clients with the most lists. The second sort
-		// gives the remaining places to those with the highest load.
+		// Choose the clients to keep. The first shownListers places go to the clients with the most
+		// reads of ranges (Lists). The second sort gives the remaining places to those with the
+		// highest load.
 		slices.SortStableFunc(r.Clients, func(a, b Client) int {
 			return cmp.Or(cmp.Compare(b.Lists, a.Lists), byLoad(a, b))
 		})
@@ -141,7 +152,8 @@ func (r *Report) trim() {
 	r.trimCertificates()
 }
 
-// trimCertificates merges duplicates and keeps shownCertificates of them, the overdue ones first.
+// trimCertificates merges duplicates, and keeps at most shownCertificates certificates. Those whose
+// renewal is overdue come first.
 func (r *Report) trimCertificates() {
 	var overdue, rest []Certificate
 	for _, c := range mergeCertificates(r.Certificates) {
@@ -155,7 +167,8 @@ func (r *Report) trimCertificates() {
 	r.Certificates = r.Certificates[:min(len(r.Certificates), shownCertificates)]
 }
 
-// readLoad estimates the cost of reading a range that many times, with that many keys in all.
+// readLoad estimates the cost of a range that was read the given number of times, and has returned
+// the given number of keys in all.
 func readLoad(times, keys int64) int64 { return (&Counts{Gets: times, Keys: keys}).load() }
 
 // mergeCertificates lists each certificate once for each keyspace, the earliest to expire first.

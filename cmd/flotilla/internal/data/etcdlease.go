@@ -128,6 +128,8 @@ func leaseRevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 func leaseKeepAlive(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	id := readLeaseID(s, s.Args[0])
 	return etcdclient.WithKeyspace(ctx, sh, s, func(ctx context.Context, k *etcdclient.Client) error {
+		// Stream calls the function again at another node after a transient failure. begun tells it
+		// that a renewal has worked, after which the command's timeout does not apply.
 		return k.Stream(ctx, sh, func(ctx context.Context, conn *grpc.ClientConn, _ string, begun func()) error {
 			for {
 				ttl, err := renewLease(ctx, conn, id, k.AttemptTimeout())

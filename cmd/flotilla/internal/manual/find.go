@@ -20,17 +20,24 @@ type Answer struct {
 // maxRanked is how many sections a search returns by their rank.
 const maxRanked = 6
 
-// linkInText matches a link into the manual. Releases up to 0.3 write a heading after a comma, in
-// place of an anchor.
+// linkInText matches a link into the manual, such as docs/page.md#anchor. The messages of releases
+// up to 0.3 write a comma and the heading in place of the anchor, which is matched too.
 var linkInText = regexp.MustCompile(`(docs/[\w/-]+\.md)(?:#([\pL\d_-]+)|, ["']?([A-Z][\w ]+))?`)
 
-// Find answers a query. The first of these readings that finds something counts:
+// Find looks a query up in the manual. Users often paste a whole line of an error or of the status,
+// so the query can be read in several ways.
+//
+// Most of those readings concern the troubleshooting guide (findings.Page). Its sections are called
+// entries. There is an entry for each finding, which is a problem that the status reports under a
+// code. An entry may quote error texts, which are its messages.
+//
+// The first of these readings that finds something counts:
 //
 //  1. a link into the manual, at the end of the query;
-//  2. the code of a finding, the name of an alert, or a title of the troubleshooting guide;
-//  3. a line with an error that this guide quotes;
-//  4. several words that are part of such a title or error;
-//  5. a line that has a link into the manual;
+//  2. the code of a finding, the name of an alert, or the title of an entry;
+//  3. a line that contains the message of an entry;
+//  4. several words that are part of an entry's title or message;
+//  5. a line that has a link into the manual, anywhere;
 //  6. words anywhere in the manual.
 func (m *Manual) Find(query string) Answer {
 	query = strings.Join(strings.Fields(query), " ")
@@ -57,7 +64,8 @@ func (m *Manual) Find(query string) Answer {
 		return Answer{Best: found}
 	}
 
-	// Readings 4 to 6. A query counts as several words if it has a space or an underscore.
+	// Readings 4 to 6. literal has the entries that contain the query as it is. A query counts as
+	// several words if it has a space or an underscore.
 	hasQuery := func(in string) bool { return strings.Contains(strings.ToLower(in), text) }
 	literal := m.entries(func(s *Section) bool {
 		return hasQuery(s.Title) || slices.ContainsFunc(s.messages, hasQuery)
@@ -67,9 +75,10 @@ func (m *Manual) Find(query string) Answer {
 		return Answer{Best: literal}
 	case linked != nil:
 		return Answer{Best: []*Section{linked}}
-	case atEnd: // The link is dead. Searching for its words would find an unrelated page.
+	case atEnd: // The query ends with a dead link, whose words would find an unrelated page.
 		return Answer{}
 	case len(literal) == 0:
+		// No title or message contains the query, so look in the entries' ordinary text.
 		literal = m.entries(func(s *Section) bool { return hasQuery(s.prose) })
 	}
 	return bestFirst(m.search(query), literal)
@@ -116,7 +125,8 @@ func (m *Manual) entries(fits func(*Section) bool) []*Section {
 	})
 }
 
-// containsMessage reports whether line has the fixed parts of a quoted message, in their order.
+// containsMessage reports whether line has the fixed parts of a quoted message, in their order. In
+// the message, "..." stands for a part that varies.
 func containsMessage(line, message string) (found bool) {
 	for part := range strings.SplitSeq(message, "...") {
 		_, line, found = strings.Cut(line, strings.TrimSpace(part))

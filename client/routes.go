@@ -11,14 +11,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// routes is the client's map of shards, leaders and addresses. It is immutable and replaced as
-// a whole.
+// routes tells the client where to send a request. A key belongs to a shard, a shard to a group,
+// and each group has a leader, which is a node with an address. The client fetches its routes from
+// a node, at intervals and whenever they prove outdated. In between, replies correct single leaders
+// (learnLeader).
+//
+// A routes is immutable, and is replaced as a whole.
 type routes struct {
 	version uint64
 	shards  [wire.Shards]wire.GroupID
 	leaders map[wire.GroupID]wire.NodeID
 	addrs   map[wire.NodeID]string
-	// allAddrs holds all addresses: the endpoints first, then those learned.
+	// allAddrs holds all addresses: first the endpoints, which the client was configured with, and
+	// then those that nodes have reported.
 	allAddrs []string
 	// groups holds the groups that have shards, in order.
 	groups []wire.GroupID
@@ -89,16 +94,17 @@ func (c *Client) leaderPeer(g wire.GroupID) *peer {
 	return nil
 }
 
-// anyPeer returns the most promising peer, rotating among equally good ones. If all connected peers
-// are avoided, it returns the one that failed longest ago and has one more dialled. That one is not
-// waited for, because it may be dead.
+// anyPeer returns the peer that is most likely to answer, and rotates among equally good ones. A
+// peer is avoided for a while after a request to it has failed. If all connected peers are avoided,
+// anyPeer returns the one that failed longest ago. It then also starts to dial one more peer, but
+// does not wait for it, because it may be dead.
 func (c *Client) anyPeer() *peer {
 	allAddrs := c.routes.Load().allAddrs
 	start := c.cursor.Add(1)
 	now := time.Now()
 	var best, fallback *peer
-	// A lower rank is better. Start with one that is worse than any. fallback is the first peer
-	// that could be dialled.
+	// A lower rank is better, so start with a rank that is worse than any. fallback is the first
+	// peer that is not connected and could be dialled.
 	bestRank, bestSince := rankBackingOff+1, now
 	for i := range uint64(len(allAddrs)) {
 		p := c.peer(allAddrs[(start+i)%uint64(len(allAddrs))])
@@ -177,7 +183,8 @@ func (c *Client) refreshRoutesLoop() {
 		case <-c.stale:
 		}
 		gap = nextGap(gap, time.Since(idle))
-		_ = c.refresh(attemptTimeout) // the old routes stay; requests find their way by hints
+		// on failure the old routes stay, and replies still name the leaders
+		_ = c.refresh(attemptTimeout)
 		c.forgetPeers()
 		if syncutil.Sleep(c.ctx, gap) != nil {
 			return
@@ -185,8 +192,9 @@ func (c *Client) refreshRoutesLoop() {
 	}
 }
 
-// nextGap returns the delay to follow a refresh. It grows while refreshes are requested back to
-// back. last is the previous delay, and idle is how long no refresh was requested after it.
+// nextGap returns how long to pause after a refresh. The pause doubles while refreshes are
+// requested back to back. last is the previous pause, and idle is how long no refresh was requested
+// after it.
 func nextGap(last, idle time.Duration) time.Duration {
 	if idle > last {
 		return refreshGap

@@ -11,9 +11,11 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// handshakeKey is the key under which an incoming connection's context holds the stop function of a
-// context.AfterFunc. The AfterFunc counts the end of the connection as a failed handshake. accept
-// stops it once the handshake has succeeded.
+// handshakeKey serves to count the incoming handshakes in progress. QUIC says when a handshake
+// begins, but not when one fails. So connContext registers a callback (context.AfterFunc) that
+// takes the end of the connection for a failed handshake, and accept stops that callback once the
+// handshake has succeeded. The function that stops it travels in the connection's context, under
+// handshakeKey.
 type handshakeKey struct{}
 
 // errTooManyHandshakes refuses a handshake before it costs anything.
@@ -21,7 +23,8 @@ var errTooManyHandshakes = errors.New("too many handshakes under way")
 
 // connContext is called by QUIC when an incoming handshake begins. It counts the handshake as in
 // progress, or refuses it at Limits.Handshakes. The addresses of known peers are exempt from that
-// limit. An address may be forged; under load QUIC's Retry validates it.
+// limit. A caller could forge such an address, but under load QUIC first makes each caller prove
+// its address, with a Retry packet.
 func (t *Transport) connContext(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
 	udp, ok := info.RemoteAddr.(*net.UDPAddr)
 	known := ok && (*t.peerAddrs.Load())[unmapAddr(udp.AddrPort())]

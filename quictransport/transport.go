@@ -21,24 +21,33 @@ import (
 // errClosing is the cause with which a Transport's context ends.
 var errClosing = errors.New("transport is closing")
 
-// Transport connects one node with the others of its cluster. All methods are safe for
-// concurrent use.
+// Transport connects one node with the others of its cluster, its peers, over QUIC on one UDP
+// socket. It dials the peers and accepts their connections, and uses one connection to each peer
+// for sending. The same socket also takes connections from clients, and from joiners, which are
+// nodes that ask to join the cluster.
+//
+// A connection to a peer has separate lanes for the kinds of traffic, such as control messages and
+// appends of entries. Each of its streams begins with a preface, which identifies the sending node,
+// its process, and the lane. What arrives is passed to a Handler.
+//
+// All methods are safe for concurrent use.
 type Transport struct {
 	cfg     Config
 	limits  Limits
-	preface framing.Preface // the template; each stream adds its lane
+	preface framing.Preface // what all prefaces share; each stream adds its lane
 	qt      *quic.Transport
 	handler Handler
 	// receiveBuffer is the size of the UDP receive buffer that the system granted, in bytes.
 	receiveBuffer atomic.Int64
 	counters      counters
 	created       time.Time
-	// coarse is the current clock value, which tick advances.
+	// coarse is a cheap clock, which the goroutine of tick advances.
 	coarse atomic.Int64
-	// routes are the connections in use, by peer: replaced whole under mu, read without it.
+	// routes has the connection in use for each peer. The map is replaced as a whole under mu, and
+	// is read without mu.
 	routes atomic.Pointer[map[wire.NodeID]*conn]
-	// peerAddrs are where known peers dial from, exempt from the limit on handshakes;
-	// replaced whole.
+	// peerAddrs has the addresses from which known peers dial. They are exempt from the limit on
+	// handshakes. The map is replaced as a whole.
 	peerAddrs atomic.Pointer[map[netip.AddrPort]bool]
 	// handshakes counts the incoming handshakes in progress.
 	handshakes atomic.Int64
@@ -49,12 +58,14 @@ type Transport struct {
 	wg     sync.WaitGroup
 	done   chan struct{} // closed when Close or Kill has finished
 	notify chan struct{} // wakes the goroutine that delivers peer events to the handler
-	dialed chan struct{} // see Withdraw
+	dialed chan struct{} // signalled when a peer dials after Withdraw
 
-	mu             sync.Mutex // guards what follows
-	listener       *quic.Listener
-	closing        bool
-	peers          map[wire.NodeID]*peer
+	mu       sync.Mutex // guards what follows
+	listener *quic.Listener
+	closing  bool
+	peers    map[wire.NodeID]*peer
+	// removed has the nodes that were removed from the cluster, and shutOut those that a recovery
+	// has excluded. Both are refused.
 	removed        map[wire.NodeID]bool
 	shutOut        []wire.NodeID
 	clients        map[*quic.Conn]struct{}
@@ -66,7 +77,7 @@ type Transport struct {
 	// Until urgentUntil, this node dials every peer without waiting for the peer to dial:
 	// see Redial.
 	urgentUntil time.Time
-	// withdrawn is the answer to every peer after Withdraw, nil before.
+	// withdrawn is the error with which every peer is refused after Withdraw. It is nil before.
 	withdrawn *CloseError
 }
 
@@ -104,6 +115,8 @@ func New(cfg Config) (*Transport, error) {
 		errorThrottles: map[wire.NodeID]*errorThrottle{},
 		streams:        map[*Stream]struct{}{},
 	}
+	// Boot is a random number that identifies this process. A node that keeps a record of its
+	// starts uses the number from that record.
 	if cfg.Starts != nil {
 		t.preface.KeepsStarts, t.preface.Boot = true, cfg.Starts.Own().Boot
 	}
@@ -164,8 +177,9 @@ func (t *Transport) listen(h Handler) error {
 	return nil
 }
 
-// peerConfig is quicConfig with an idle timeout that outlasts Limits.Silence. The lower timeout of
-// a connection's two sides applies, so clients and joiners keep a short one.
+// peerConfig is quicConfig with an idle timeout that outlasts Limits.Silence, after which the
+// transport itself gives up a silent peer. The listener uses it for all connections. But the lower
+// timeout of a connection's two sides applies, so clients and joiners keep their short one.
 func (t *Transport) peerConfig() *quic.Config {
 	conf := quicConfig()
 	conf.MaxIdleTimeout = max(idleTimeout, 2*t.limits.Silence)

@@ -6,8 +6,10 @@ import (
 	"io"
 )
 
-// Decoder reads a snapshot and rejects anything that an Encoder would not have written. It buffers
-// one chunk and is not safe for concurrent use.
+// Decoder reads a snapshot and rejects anything that an Encoder would not have written. A snapshot
+// consists of a header, the body, and a trailer with the checksum of the whole body. The body is
+// divided into chunks, each after a prefix of ChunkLead bytes by which it is verified. A Decoder
+// buffers one chunk and is not safe for concurrent use.
 //
 // Each chunk is verified before Read returns its bytes, but the checksum of the whole body comes
 // last. Trust the data only after Read has returned io.EOF. After any other error, discard it.
@@ -16,7 +18,7 @@ type Decoder struct {
 	header Header
 	record []byte // the present chunk with its prefix
 	unread []byte // the part of its data that Read has not returned yet
-	offset uint64 // of the body: where the next chunk begins
+	offset uint64 // where in the body the next chunk begins
 	sum    hash.Hash
 	err    error
 }

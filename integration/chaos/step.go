@@ -16,9 +16,13 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// activeFault is a fault in progress. The schedule names nodes only by rank, their position in an
-// order that is chosen anew for each step. An activeFault adds the nodes that those ranks
-// stand for.
+// activeFault is a fault in progress.
+//
+// A run follows a schedule, which is a list of steps. Each step has one or more faults, which
+// happen concurrently, and it ends when the cluster has healed from them. The schedule is drawn in
+// advance, when it is not known which nodes will be members or leaders. So it names nodes only by
+// rank, their position in an order that is chosen anew for each step (rank). An activeFault adds
+// the nodes that those ranks stand for.
 type activeFault struct {
 	schedule.Fault
 	// nodes are the members that the fault strikes, and others are the remaining members.
@@ -32,7 +36,8 @@ type activeFault struct {
 	noEffect bool
 	// ended is set when the fault has ended.
 	ended atomic.Bool
-	// tenants are the keyspaces that a switch moves between the sites.
+	// tenants is for a switch, in which keyspaces move from one cluster (site) to another. It has
+	// those keyspaces.
 	tenants []*movingTenant
 	// afterStep, if set, runs when all faults of the step have ended.
 	afterStep func(context.Context) error
@@ -171,14 +176,15 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 		}
 	}
 
+	// From here on, no node is expected to exit because of this step's faults.
 	r.exits.forget()
 	r.record.healed(time.Since(ended))
 	r.logf("healed after %.1f s", time.Since(ended).Seconds())
 	return r.checkTenants(ctx, onlyChanged)
 }
 
-// rank orders the members for one step. Rank 0 is the node that the step aims at. The node that
-// --spare protects comes last.
+// rank orders the members for one step. Rank 0 is the node that the step aims at. With --spare, the
+// node whose id is r.Nodes is protected, and comes last.
 func (r *run) rank(s schedule.Step, rng *rand.Rand) []*cluster.Node {
 	nodes := r.cluster.Members()
 	rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
@@ -199,6 +205,9 @@ func (r *run) rank(s schedule.Step, rng *rand.Rand) []*cluster.Node {
 	// The step's first fault decides whom to aim at: a node that is not upgraded yet, a replica of
 	// the keyspace that the fault needs, or a leader. Of two calls of prefer, the second wins if it
 	// finds a node.
+	//
+	// churnName is the keyspace that is overwritten and compacted all the time, bulkName is the
+	// large one, and movingName is the one that switches between the sites.
 	switch first := s.Faults[0].Kind; {
 	case first == schedule.Upgrade:
 		prefer(len(nodes), func(n *cluster.Node) bool { return n.Version() != "" })
@@ -278,6 +287,7 @@ func (r *run) idleUntilAsleep(ctx context.Context, quiet time.Duration) (wake fu
 	r.churn.quiet.Store(true)
 	err := retry(ctx, sleepTimeout, func(ctx context.Context) error {
 		for _, n := range r.cluster.Members() {
+			// The keyspace movingName is exempt, because its link to the other site keeps it awake.
 			if err := n.Asleep(ctx, movingName); err != nil {
 				return err
 			}

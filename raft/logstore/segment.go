@@ -17,30 +17,35 @@ import (
 	"flotilla/raft/logstore/boltfile"
 )
 
-// segment is one numbered part of the log: a bbolt file with its journal. It holds blobs, one for
-// each commit, under consecutive sequence numbers. Acquire source before reading from it.
+// segment is one numbered part of the log: a bbolt file, with a journal file that takes the writes
+// first. It holds blobs, one for each commit, under consecutive sequence numbers. A blob is a
+// series of records, each with its own checksum, so that one record can be read and verified alone.
+//
+// The newest segment is active, and takes the commits. The others are sealed, and never change. To
+// read from a segment, acquire its source.
 type segment struct {
 	num  uint32
 	path string
 	// bytes is the space that the segment uses. It is set when the segment stops being the
 	// active one.
 	bytes int64
-	// base is the sequence of its first blob.
+	// base is the sequence number of the segment's first blob.
 	base uint64
-	// blobBytes is the total size of its blobs, live or not.
+	// blobBytes is the total size of its blobs, whether or not their entries are still needed.
 	blobBytes int64
 	source    *source
 }
 
 // source is the open file of a segment, to read records from. Either active or file is set. While
-// the segment is active, reads go through bbolt; once it is sealed, they use preads (see boltfile).
-// A source is closed when the store has retired it and the last reader has released it.
+// the segment is active, reads go through bbolt. Once it is sealed, they read the file directly,
+// with pread (see boltfile). A source is closed when the store has given it up (retire) and the
+// last reader has released it.
 type source struct {
 	active *activeSegment
 	file   *sealed
 	closed chan struct{}
 
-	// refs counts the readers, and the store until it retires the source.
+	// refs counts the readers, plus one for the store until it retires the source.
 	refs    atomic.Int64
 	retired sync.Once
 	err     error // of closing
@@ -162,10 +167,12 @@ func verifiedRecord(
 	return payload, nil
 }
 
-// boltOptions returns the options of every log file. The map is large from the start, because
-// growing it waits for all readers. NoSync is never set. Nor is NoFreelistSync: after a failed
-// write bbolt would then scan the file in a goroutine of its own, where a memory fault ends the
-// process.
+// boltOptions returns the options of every log file. The memory map is large from the start,
+// because growing it waits for all readers.
+//
+// Two options must never be set. NoSync would give up durability. With NoFreelistSync, bbolt would
+// scan the file after a failed write, in a goroutine of its own. onPanic cannot protect that
+// goroutine, so a memory fault there would end the process.
 func boltOptions(fs fileSystem, rotateBytes int64, lockTimeout time.Duration) *bolt.Options {
 	// A file may reach about twice rotateBytes before it is rotated. Map twice that.
 	mapped := max(minMmapBytes, 4*rotateBytes)

@@ -37,21 +37,24 @@ func New(host *flotilla.Host) *Collector { return &Collector{host: host} }
 // scrape is what one scrape learns from the host.
 type scrape struct {
 	flotilla.Stats
-	expires   time.Time // of the node's certificate
-	expiry    pki.Expiry
+	expires time.Time // of the node's certificate
+	expiry  pki.Expiry
+	// short counts the cluster's under-replicated groups.
 	short     int
 	level     level.Level
 	health    flotilla.Health
 	disk      flotilla.DiskUsage
 	transfers []flotilla.Transfer
-	behind    int
-	limits    []headroom.Limit
+	// behind counts this node's replicas that are in service but lag.
+	behind int
+	limits []headroom.Limit
 }
 
 // Describe implements prometheus.Collector. A registry knows a collector by its set of metrics, so
 // the set includes those that a scrape leaves out.
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
-	// A scrape with these fields set sends every metric.
+	// Describe runs collect on an example, whose fields are set so that it sends every metric, also
+	// those that depend on a condition.
 	example := scrape{expiry: pki.Expiry{Authority: true}, limits: headroom.OfCluster(&catalog.View{}, time.Time{})}
 	example.Engine.Errors = map[wire.Code]uint64{}
 	prometheus.CollectorFunc(example.collect).Describe(ch)
@@ -78,8 +81,8 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	r.collect(ch)
 }
 
-// sendFunc sends one series. labels holds pairs of a name and a value. Scripts rely on all names
-// (docs/reference/metrics.md).
+// sendFunc sends one series. labels holds pairs of a name and a value. Users' scripts rely on the
+// names of metrics and labels (docs/reference/metrics.md), so they must not change.
 type sendFunc func(name, help string, value float64, labels ...string)
 
 func sender(ch chan<- prometheus.Metric, kind prometheus.ValueType) sendFunc {
@@ -248,8 +251,9 @@ func engine(s *multiraft.Stats, ch chan<- prometheus.Metric, gauge, count sendFu
 	gauge("sleeping_groups", "Groups whose replica here is idle (quiesced).", float64(s.Asleep))
 	gauge("leaderless_groups", "Groups whose replica here is in service and knows no leader.", float64(s.Leaderless))
 	for _, code := range wire.Codes() {
-		// Export every code from the start, because rate() misses the error with which a series
-		// begins. Adding 0 creates the map entry if it is missing.
+		// Export every code from the start, with the value 0. If a series began only with its first
+		// error, Prometheus' rate() would miss that error. Adding 0 creates the map entry if it is
+		// missing.
 		s.Errors[code] += 0
 	}
 	for code, n := range s.Errors {

@@ -43,7 +43,13 @@ var tenantLoads = map[string]struct {
 	"busy": {"A busy kube-apiserver each", workload.KubernetesBusy()},
 }
 
-// fleets measures N keyspaces on three nodes beside N etcds of three processes each.
+// fleets measures what it costs to serve N tenants. It compares N keyspaces on three nodes of
+// flotilla with N etcds of three processes each.
+//
+// It measures one cell after the other. A cell is one combination of a load and a number of
+// tenants, and the type subject describes it. For each cell, both systems are deployed on the same
+// site, which is three simulated machines. Each system is then measured in several rounds, and one
+// table shows the results.
 func fleets(ctx context.Context) error {
 	cells, err := parseCells(*fleetLoads, *fleetTenants)
 	if err != nil {
@@ -107,6 +113,7 @@ func checkOpenFiles(cells []subject, maxEtcds int) error {
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
 		return err
 	}
+	// Besides the connections, allow 15 files for each etcd and 200 for everything else.
 	const otherFiles, perEtcd = 200, 15
 	for _, cell := range cells {
 		files := cell.Active * tenantLoads[cell.Load].mix.Connections
@@ -144,8 +151,8 @@ func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 		return err
 	}
 
-	// A keyspace first flushes after 30 to 90 s. Etcd commits every 100 ms, so it has nothing to
-	// wait for.
+	// Run the load for a while before measuring, because a keyspace first flushes its file only
+	// after 30 to 90 s. etcd commits every 100 ms, so it needs no such wait.
 	if _, err := ours.play(ctx, *settle); err != nil {
 		return err
 	}
@@ -162,7 +169,8 @@ func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 
 	for round := range *rounds {
 		for i, dep := range all {
-			// Pause the system that has just been measured. dep.round resumes the other.
+			// Before the second system's round, pause the first, which has just been measured.
+			// dep.round resumes its own system.
 			if i > 0 {
 				err = all[0].pause()
 			}
@@ -176,7 +184,8 @@ func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 				return fmt.Errorf("%s: %w", dep.system.Name, err)
 			}
 		}
-		// Each system goes first in every other round, which also halves the pauses.
+		// Let the system that ran last go first in the next round. That is fair to both, and needs
+		// only half as many pauses.
 		slices.Reverse(all)
 	}
 	printFleets(ours, theirs)
@@ -204,8 +213,9 @@ func printFleets(all ...*deployment) {
 	}
 }
 
-// remarks names the rounds that missed their rate and the requests that failed. A mean times the
-// number of rounds gives the total.
+// remarks says in how many rounds the system did not keep up with the rate of requests (was
+// saturated), and how many requests failed. The row has only means, so it multiplies them by the
+// number of rounds.
 func (r row) remarks() string {
 	var remarks []string
 	rounds := float64(len(r.Samples))

@@ -8,8 +8,9 @@ import (
 	"os"
 )
 
-// PageSize is the only page size that Open supports. Fixing it locates the second meta page even if
-// the first is damaged.
+// PageSize is the only page size that Open supports. A file begins with two meta pages, each of
+// which describes the file as of one transaction. With a fixed page size, the second can be found
+// even if the first, which would give the size, is damaged.
 const PageSize = 4096
 
 const (
@@ -35,7 +36,7 @@ type File struct {
 	path string
 	size int64
 	meta Meta
-	// maxPage bounds a page with its overflow.
+	// maxPage bounds the bytes of one page, including the overflow pages that continue it.
 	pageSize, maxPage int64
 	// lostMeta says that one meta page is invalid.
 	lostMeta bool
@@ -133,7 +134,7 @@ func (f *File) load() (err error) {
 	}
 
 	f.meta, f.lostMeta = metas[newest], !valid[1-newest]
-	// The bound on the number of pages rejects a count for which need may have overflowed.
+	// A damaged count of pages may be so large that need has overflowed, so bound the count too.
 	if need := int64(f.meta.Pages) * f.pageSize; f.meta.Pages > 1<<40 || f.size < need {
 		return f.corrupt("meta", fmt.Sprintf("file has %d bytes, its meta pages need %d", f.size, need))
 	}

@@ -6,11 +6,15 @@ import (
 )
 
 // pair is one node of the simulated cluster. It has two halves, or sides: a core of ours, and a
-// RawNode of the reference, etcd's raft. Both get the same input at each step. The other fields are
-// the harness' own records, by which it tells a departure (an intended difference) from a bug.
+// RawNode of the reference, etcd's raft. Both get the same input at each step, and must then send
+// the same messages and reach the same state. The inputs come from a schedule, the list of steps of
+// one run. The other fields are the harness' own records, by which it tells a departure (an
+// intended difference) from a bug.
 //
-// Both sides confirm reads with heartbeats, but number them differently. Our number is called a
-// round, and the reference's a position. See roundMapping.
+// A leader confirms reads with heartbeats, which carry a number that the followers echo. The two
+// sides choose these numbers differently. Our number is called a round, and the reference's a
+// position. The harness records which belong together (roundMapping), so that it can translate
+// between them.
 type pair struct {
 	id          wire.NodeID
 	ours        *ours
@@ -30,8 +34,9 @@ type pair struct {
 	reads   map[uint64]uint64
 	numbers map[uint64]uint64 // the inverse of reads
 	asked   map[uint64]*read  // reads asked here since the last restart
-	// arrivals has an entry for each forwarded read whose asker counts towards its quorum: the
-	// latest round that this leader had begun when the request first arrived.
+	// arrivals has an entry for each read that a follower has forwarded to this leader, if that
+	// follower counts towards the read's quorum. The value is the latest round that this leader had
+	// begun when the request first arrived.
 	arrivals map[uint64]uint64
 	// answered holds, for each follower, the highest round that it has answered.
 	answered [maxNodes + 1]uint64
@@ -39,7 +44,8 @@ type pair struct {
 	readIndex wire.Index
 	heard     [maxNodes + 1]int // by peer, ticks since this leader last heard from it
 	acked     highestAck        // the last acknowledgement of ours
-	// noticed counts, by sender, the stale requests that our core has yet to answer with its term.
+	// noticed counts, by sender, the requests of an old term that our core has yet to answer with
+	// its own term.
 	noticed   [maxNodes + 1]notices
 	theirNext [maxNodes + 1]wire.Index // the reference's state.next
 	// inStep marks the followers for which both halves had the same next index before this step.
@@ -58,8 +64,8 @@ type highestAck struct {
 	index wire.Index
 }
 
-// notices counts the vote requests and snapshots of old terms that are yet to be answered
-// with term.
+// notices counts the vote requests and snapshots of old terms that our core has yet to answer. The
+// answers are to carry the term in the field term.
 type notices struct {
 	term  wire.Term
 	count int
@@ -161,13 +167,15 @@ func (p *pair) recordRound(term wire.Term, m *message) {
 	}
 	switch {
 	case m.round > last.round:
-		// There are three cases: ours has begun a round; the reference has moved on in the same
-		// step, which belongs to that round; or the reference has moved on alone.
+		// Our side has begun a round.
 		p.rounds[term] = append(list, roundMapping{m.round, last.position})
 		p.roundStartStep = p.currentStep
 	case m.position > last.position && p.roundStartStep == p.currentStep && len(list) > 0:
+		// The reference has moved on in the step in which our round began, so the position belongs
+		// to that round.
 		list[len(list)-1].position = m.position
 	case m.position > last.position:
+		// The reference has moved on alone.
 		p.rounds[term] = append(list, roundMapping{last.round, m.position})
 	}
 }

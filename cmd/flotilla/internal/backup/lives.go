@@ -27,12 +27,13 @@ func currentLife(ctx context.Context, c connect.Connection) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// If the settings name no life, it has the id of the cluster.
+	// If the settings name no life, the life's id is that of the cluster.
 	return cmp.Or(b.Life, st.ClusterID), nil
 }
 
-// isOwnBackup reports whether r reads the cluster's current life. A group in any other life is
-// unrelated to the cluster's group of the same number.
+// isOwnBackup reports whether r reads the cluster's current life. source is what the flags have
+// chosen. The answer matters because a group in any other life is unrelated to the cluster's group
+// of the same number.
 func isOwnBackup(c connect.Connection, r *backup.Reader, source backup.Source) bool {
 	if source.URL != "" {
 		return false // A backup that --from names counts as foreign.
@@ -50,6 +51,8 @@ func isOwnBackup(c connect.Connection, r *backup.Reader, source backup.Source) b
 // lacks a keyspace or a point in time. After a cluster is rebuilt, the data that the user wants is
 // often in the previous life.
 func suggestOtherLives(ctx context.Context, r *backup.Reader, name string, err error) error {
+	// ErrNoMoment says that the life lacks what was asked for. If that is due to a faulty object
+	// (ObjectError), another life is not the answer.
 	if !errors.Is(err, backup.ErrNoMoment) || exit.HasCause[*backup.ObjectError](err) {
 		return err
 	}

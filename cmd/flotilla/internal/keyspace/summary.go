@@ -22,12 +22,14 @@ const (
 	maxNamesInRow = 3
 )
 
-// particulars matches what differs between two results of one kind: numbers, durations, addresses
-// and quoted keys.
+// particulars matches the parts of a text that differ between two results of one kind: quoted keys,
+// and words with a digit, such as numbers, durations and addresses.
 var particulars = regexp.MustCompile(`"[^"]*"|[\w.]*\d[\w.]*`)
 
-// fold is one kind of result that several keyspaces share, so that "keyspace switch --all" can
-// print it once. Its Detail is that of the first keyspace.
+// fold is one kind of result that several keyspaces share. "keyspace switch --all" runs the same
+// checks on many keyspaces, and prints each kind of result only once. "12 revisions behind"
+// and "7 revisions behind", for example, are of one kind. The Check is that of the first
+// keyspace, and names has all of them.
 type fold struct {
 	ops.Check
 	names []string

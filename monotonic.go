@@ -8,12 +8,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A node reports the outcome of a forwarded command before its own replica has applied it, and it
-// may answer one query from another node's replica and the next from its own. So a query that
-// accepts an old state can show less than its caller has seen already.
+// A query that accepts an old state (QuerySerializable) can show less than its caller has seen
+// already. There are two reasons. A node reports the outcome of a forwarded command before its own
+// replica has applied that command. And it may answer one query from another node's replica, and
+// the next from its own, which is further behind.
 //
-// A monotonic handle remembers the highest index and term behind its results. Commands pay nothing
-// for that. Only a query that would fall below the index waits for the replica, or goes to another.
+// A monotonic handle is a Group that prevents this. Its watermark (Group.seen) remembers the
+// highest log index and term on which any of its results was based. That index is the floor: a
+// replica may answer a query only if it has applied it. Commands pay nothing for that. Only a query
+// that would fall below the floor waits for the replica, or goes to another.
 
 // watermark is the highest index and term that a monotonic handle has observed. Other handles have
 // a nil watermark, which remembers nothing.
@@ -35,8 +38,9 @@ func (s *watermark) floor() Index {
 }
 
 // Monotonic returns a new handle on the group, whose QuerySerializable sees every command that was
-// applied through it. That query also avoids replicas that are behind one that has answered the
-// handle before. If it reaches no replica that has come so far, it fails as Query does.
+// applied through that handle. Such a query also never uses a replica that is behind one that has
+// answered the handle before. If it reaches no replica that has come so far, it fails as
+// Query does.
 func (g *Group) Monotonic() *Group { return &Group{host: g.host, id: g.id, seen: new(watermark)} }
 
 // Term returns the term of this node's replica, or 0 without one. A monotonic handle also knows the
@@ -78,9 +82,12 @@ func (g *Group) recordLocalRead() {
 	}
 }
 
-// recordOutage raises the watermark to the commit index of a local replica that is out of service.
-// Call it before another replica answers. The local replica may have shown all that it knew to be
-// committed, even before the node was started and the handle was created.
+// recordOutage raises the watermark to the commit index of the local replica, if that replica is
+// out of service. Call it before another replica answers.
+//
+// The node's clients may have read from the local replica anything that it knew to be committed.
+// That may have been before a restart, so that this handle has no record of it. Another replica
+// must not show them less.
 func (g *Group) recordOutage() {
 	if s, _ := g.host.engine.GroupStatus(g.id); g.seen != nil && s.Err != nil {
 		stored, _ := g.host.store.State(g.id)
@@ -97,7 +104,7 @@ func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, stale bo
 	if err != nil || g.seen == nil {
 		return result.Value, err
 	}
-	if result.Term == 0 { // version 0.2 does not report its position unless it is asked
+	if result.Term == 0 { // version 0.2 sends no index and term with its answer, so ask for them
 		p, err := g.positionAt(ctx, at)
 		if err != nil {
 			return nil, &Error{Code: CodeUnreachable, Group: g.id, Cause: err}

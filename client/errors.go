@@ -11,7 +11,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// What an *Error matches with errors.Is.
+// These are the sentinels that an *Error can match with errors.Is.
 var (
 	// ErrNotFound: the key or keyspace does not exist.
 	ErrNotFound = wire.NewVerdict("key not found")
@@ -37,14 +37,14 @@ var sentinels = map[protocol.Class]error{
 	protocol.ClassAuth: ErrAuth, protocol.ClassUsage: ErrUsage,
 }
 
-// Error is how an operation failed. Every error of a Client's methods is one.
+// Error is how an operation failed. Every error of a Client's methods is an *Error.
 type Error struct {
 	// Problem is what to show: code, class, message, hint.
 	protocol.Problem
 	// Op and Key say what was attempted on what.
 	Op  string
 	Key string
-	// Revision is the key's present one when a precondition failed.
+	// Revision is the key's present revision if a precondition has failed.
 	Revision protocol.Revision
 	// Err is the cause: the last thing that went wrong. It may be nil.
 	Err error
@@ -58,8 +58,11 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("%s %q: %s", e.Op, e.Key, e.Message)
 }
 
-// Unwrap returns the cause. It hides sentinels in the cause that would mislead errors.Is: those of
-// another call, and, if the outcome is unknown, those of single tries.
+// Unwrap returns the cause. In two cases it hides those sentinels in the cause that state the
+// outcome of a request, such as ErrNotFound, because errors.Is would mislead the caller:
+//   - The cause is the error of another call.
+//   - The outcome is unknown. The cause then describes only the last try, and an earlier try may
+//     have taken effect.
 func (e *Error) Unwrap() error {
 	if e.Ambiguous() || ofOtherCall(e.Err) {
 		return wire.WithoutVerdicts(e.Err)
@@ -89,8 +92,8 @@ func (e *Error) Is(target error) bool {
 // ExitCode returns the exit code of a command that ends with e.
 func (e *Error) ExitCode() int { return e.Class.ExitCode() }
 
-// Retryable reports whether the same call may succeed later. After Ambiguous a repeated write may
-// happen twice.
+// Retryable reports whether the same call may succeed later. If Ambiguous is true as well,
+// repeating a write may make it happen twice.
 func (e *Error) Retryable() bool {
 	return e.Class == protocol.ClassUnavailable ||
 		e.Class == protocol.ClassOutcomeUnknown ||
@@ -100,7 +103,7 @@ func (e *Error) Retryable() bool {
 // Ambiguous reports whether the write may have happened.
 func (e *Error) Ambiguous() bool { return e.Class == protocol.ClassOutcomeUnknown }
 
-// The codes that have no wire code.
+// These are the values of Error.Code for failures that have no wire.Code.
 const (
 	codeNotFound     = "not_found"
 	codeConflict     = "conflict"
@@ -175,8 +178,9 @@ func uncertainChange(op string, err error) *Error {
 	return e
 }
 
-// plainUsage reduces a usage error to the node's own words, because the usual hint is about paths
-// and parameters. It returns err.
+// plainUsage replaces the message of a usage error by the node's own words, and drops the hint. The
+// usual hint is about paths and parameters, and would not fit. It changes err in place, and
+// returns it.
 func plainUsage(err error) error {
 	if e, refused := errors.AsType[*Error](err); refused && e.Class == protocol.ClassUsage {
 		if w, ok := errors.AsType[*wire.Error](e.Err); ok && w.Detail != "" {
@@ -186,7 +190,8 @@ func plainUsage(err error) error {
 	return err
 }
 
-// refused makes the error for an outcome other than OK. require is the request's precondition.
+// refused makes the error for a command of kv whose outcome o is not OK. present is the key's
+// revision, and require is the request's precondition.
 func refused(
 	op string,
 	key []byte,

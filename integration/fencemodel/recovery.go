@@ -27,27 +27,32 @@ var RealRecovery = RecoveryCode{
 }
 
 // One node, lostNode, stands for the whole lost majority, and is the only voter of group 0. It
-// raises its epoch up to lostEpochs. Each of its entries raises the epoch by one, so in this model
-// the index of an entry equals its epoch.
+// keeps running, and raises its epoch up to lostEpochs. Each of its entries raises the epoch by
+// one, so in this model the index of an entry equals its epoch.
 const (
 	lostNode   = nodes + 1
 	lostEpochs = 3
 )
 
-// recoveryState is one state of the world of docs/internals/model/recovery.pml.
+// recoveryState is one state of the model in docs/internals/model/recovery.pml.
 //
-// Three survivors have lost the majority of group 0, which may still run and send them frames. The
-// recovery first makes each survivor "shut out" the lost node, that is, refuse its frames. It then
-// keeps the log of one survivor, and raises the epoch beyond those of the lost node.
+// Three survivors have lost the majority of group 0, which may still run and send them frames. Each
+// survivor has a fence, an epoch.Holder, with two epochs: the one that it has applied, and the
+// highest that it has observed in a frame. The fence refuses a frame whose observed epoch is below
+// the receiver's applied one.
+//
+// The recovery first makes each survivor "shut out" the lost node, that is, refuse its frames
+// whatever their epoch. It then keeps the log of one survivor, and raises the epoch beyond those of
+// the lost node.
 type recoveryState struct {
 	survivors [nodes]survivor
-	// lost is the epoch of the lost node. kept is the last epoch that the recovery keeps. recovered
-	// is the epoch after the recovery, or 0 until then.
+	// lost is the epoch of the lost node. kept is the epoch of the last entry in the log that the
+	// recovery keeps. recovered is the epoch after the recovery, or 0 until then.
 	lost, kept, recovered epoch.Epoch
 }
 
-// survivor is a surviving node. fence has its two epochs: the one that it has applied, and the
-// highest that it has observed in a frame. shutOut says that it refuses the lost node.
+// survivor is a surviving node. fence has the two epochs of its fence. shutOut says that it refuses
+// the lost node.
 type survivor struct {
 	fence   epoch.Stamp
 	shutOut bool
@@ -62,7 +67,7 @@ func ExploreRecovery(code RecoveryCode) (states int, violation *Violation) {
 
 // successors returns the states that one step can lead to.
 func (s recoveryState) successors(code *RecoveryCode) (all []recoveryState) {
-	// addWith adds the successor in which survivor n has become v.
+	// addWith adds the successor in which survivor n is replaced by member.
 	addWith := func(n int, member survivor) {
 		next := s
 		next.survivors[n] = member
@@ -140,14 +145,15 @@ func (s recoveryState) reports() (reports []recovery.Report) {
 // recovery has happened:
 //   - OneHistory: no survivor has applied an entry of the lost node that the recovery did not keep.
 //   - LostAreStale: a survivor that has applied the recovery refuses the lost node's frames.
-//   - Administrable: a survivor that has applied the recovery is in touch with those that have not,
-//     and may act for the cluster, because it has observed no higher epoch.
+//   - Administrable: a survivor that has applied the recovery can still exchange frames, in at
+//     least one direction, with one that has not. It also accepts administrative requests, which it
+//     would refuse if it had observed a higher epoch than it has applied.
 func (s recoveryState) violation() string {
 	if s.recovered == 0 {
 		return ""
 	}
 	for _, member := range s.survivors {
-		// f is the survivor's fence as it will be once it has applied the recovery.
+		// fence is the survivor's fence as it will be once it has applied the recovery.
 		fence := member.holder()
 		fence.Apply(s.recovered)
 		switch {

@@ -11,29 +11,39 @@ import (
 	"flotilla/raft/wire"
 )
 
-// journalBytes is small, so that the ring wraps and fills up often.
+// journalBytes is the size of the journal's file, which is used as a ring. It is small, so that the
+// ring wraps and fills up often.
 const journalBytes = 8 * journal.BlockBytes
 
-// journalled runs the log store's real journal, for one process, on a simulated file. The in-memory
-// store stands in for bbolt and the index. Every commit is appended to the journal, and powerCut
-// checks at a crash that the journal gives back exactly the acknowledged records.
+// journalled runs the log store's real journal, for one process, on a simulated file.
+//
+// The real store appends each commit to the journal as one record, and syncs it. Later it
+// checkpoints the record: it moves the content into bbolt, and releases the record's space. After a
+// crash it scans the journal for the records that were not checkpointed.
+//
+// The simulation keeps its logs in an in-memory store, and never needs the journal's content.
+// journalled only tests the journal alongside. It appends every commit, imitates checkpoints, and
+// at a crash powerCut checks that the scan gives back exactly the acknowledged records.
 type journalled struct {
 	file   journaltest.File
 	writer *journal.Writer
 	// rng is separate from the run's source, so that a change to the journal does not alter the
 	// rest of any run.
 	rng *rand.Rand
-	// backlog holds the records that are only in the journal, and not checkpointed yet. The first
-	// has sequence number next, and lies at the cursor checkpointed.
+	// backlog holds the records that are in the journal and not checkpointed yet. next is the
+	// sequence number of the first of them, and checkpointed is the position in the file at which
+	// that record begins.
 	backlog      []journalRecord
 	next         uint64
 	checkpointed journal.Cursor
 	freeBuffers  [][]byte // buffers of released records
-	// uncertain is the record whose sync failed, and kept says that all of it reached the disk.
+	// uncertain is the record whose sync has failed, if any. kept says that all of it reached the
+	// disk nevertheless.
 	uncertain []byte
 	kept      bool
 }
 
+// journalRecord is the content of a record, and the position in the file after it.
 type journalRecord struct {
 	data  []byte
 	after journal.Cursor
@@ -88,7 +98,8 @@ func (j *journalled) checkpoint(n int) {
 	j.writer.Release(j.next)
 }
 
-// interrupt writes a record whose sync never succeeds. Only the first call counts.
+// interrupt writes a record whose sync fails. kept says whether all of it is to reach the disk at
+// the power cut. Calls after the first do nothing.
 func (j *journalled) interrupt(data []byte, kept bool) {
 	if j.file.SyncErr == nil {
 		j.file.SyncErr, j.uncertain, j.kept = errIO, data, kept
@@ -103,7 +114,9 @@ func (j *journalled) powerCut() error {
 	// unsynced sector that is certain to be torn.
 	j.interrupt(bytes.Repeat([]byte{0xa5}, j.rng.IntN(2*journal.BlockBytes)), false)
 	torn := j.rng.IntN(max(1, j.file.Unsynced()))
-	// The callback says how many bytes of each unsynced sector reach the disk.
+	// The callback says how many bytes of each unsynced sector reach the disk. All of them do if
+	// the record is to be kept. Otherwise the chosen sector is torn, and each other one with a
+	// chance of one in four.
 	image := j.file.Cut(func(sector int) int {
 		if j.kept || sector != torn && j.rng.IntN(4) > 0 {
 			return journal.SectorBytes

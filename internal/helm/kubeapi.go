@@ -31,7 +31,8 @@ var ErrNotFound = errors.New("not found")
 // ErrNoPod says that the process runs outside Kubernetes.
 var ErrNoPod = errors.New("not running in a Kubernetes pod")
 
-// Kind is a kind of object. Its resource must be its name in lower case with an "s".
+// Kind is a kind of Kubernetes object. KubeClient derives the resource in the URL from Name, in
+// lower case and with an "s", so a kind with another plural does not work.
 type Kind struct{ APIVersion, Name string }
 
 // verb says what a request does to an object.
@@ -102,9 +103,12 @@ func (c *KubeClient) Get(ctx context.Context, kind Kind, name string, object any
 	return nil
 }
 
-// Apply makes or changes an object so that it has these labels and fields and the KeepAnnotations,
-// and no others from an earlier Apply. Unlike a plain creation it has the name in its URL, so a
-// Role can allow it for certain names only.
+// Apply makes or changes an object, by a server-side apply. Afterwards the object has these labels
+// and fields and the annotations of KeepAnnotations. Those that only an earlier Apply has set
+// are gone.
+//
+// Unlike a plain creation, the request has the object's name in its URL. So a Role of Kubernetes
+// can allow it for certain names only.
 func (c *KubeClient) Apply(
 	ctx context.Context,
 	kind Kind,

@@ -22,15 +22,23 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file gathers the evidence that a pod's volume is lost. Silence proves nothing, because a
-// node may be slow or cut off. But a StatefulSet runs each pod only once, so if the pod itself says
-// that it has no data, its old node runs nowhere.
+// This file gathers the evidence that a pod's volume is lost, so that a job of the Helm chart may
+// replace the pod's node.
+//
+// A pod's silence proves nothing, because its node may be slow or cut off. But a StatefulSet runs
+// each pod only once, so if the pod itself says that it has no data, its old node runs nowhere. The
+// pod checks its volume with HoldsData, and says so with AnnounceEmpty. The job asks with askEmpty.
+//
+// Pods are numbered by ordinals from 0. The roster says which node id each pod has. A pod whose
+// node was removed gets a new and higher id, and each id has a directory of its own on the volume.
+// A claim is the PersistentVolumeClaim for that volume.
 
 const (
-	// emptyHeader is in each answer of a pod that has no data and waits to be taken in.
+	// emptyHeader is in each answer of a pod that has no data and waits to be admitted to the
+	// cluster.
 	emptyHeader = "Flotilla-Empty"
-	// probeTimeout bounds one question to a pod. A node that reads its log accepts the connection
-	// and says nothing.
+	// probeTimeout bounds one question to a pod. It is needed because a node that is still reading
+	// its log at the start accepts the connection and says nothing.
 	probeTimeout = 3 * time.Second
 	// nodeDirPrefix and a node's id name its directory on the volume.
 	nodeDirPrefix = "node-"
@@ -57,8 +65,8 @@ func HoldsData(volume string, id wire.NodeID) bool {
 		if !isNode || err != nil || wire.NodeID(n) < id || !hasCatalog(volume, wire.NodeID(n)) {
 			continue
 		}
-		// A catalog alone is no data, because a node that waits to join has one already. It counts
-		// once it is bootstrapped.
+		// A catalog file alone is no data, because a node that waits to join has one already. It
+		// counts once the node has founded or joined a cluster (Born).
 		if view, err := catalog.Inspect(catalogPath(volume, e.Name()), time.Second); err != nil || view.Born {
 			return true
 		}
@@ -75,9 +83,9 @@ func hasCatalog(volume string, id wire.NodeID) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// AnnounceEmpty answers all requests at a node's HTTPS port by saying that the node has no data. It
-// returns the listener to give to the node. The answers end when the node first accepts from that
-// listener, or closes it.
+// AnnounceEmpty serves l, the listener of a node's HTTPS port, until the node itself is ready to.
+// It answers every request by saying that the node has no data. It returns the listener to give to
+// the node. The answers end when the node first accepts from that listener, or closes it.
 func AnnounceEmpty(l *net.TCPListener, identity *pki.Source, errorLog *log.Logger) net.Listener {
 	server := &http.Server{
 		ReadHeaderTimeout: probeTimeout, ErrorLog: errorLog,
@@ -94,17 +102,18 @@ func AnnounceEmpty(l *net.TCPListener, identity *pki.Source, errorLog *log.Logge
 		_ = server.Serve(tls.NewListener(borrowedListener{l}, identity.HTTPConfig()))
 	}()
 	return &returnedListener{l, sync.OnceFunc(func() {
-		// Close only reports the listener's error, and the node's next call gets that too.
+		// The error of Close can only be the listener's, which the node's next call gets too.
 		_ = server.Close()
 		<-done
 		_ = l.SetDeadline(time.Time{})
 	})}
 }
 
-// borrowedListener stays open when its server is closed.
+// borrowedListener is the listener as the server of AnnounceEmpty sees it. Closing it leaves the
+// socket open for the node.
 type borrowedListener struct{ *net.TCPListener }
 
-// Close interrupts Accept.
+// Close only interrupts Accept, by setting a deadline in the past.
 func (l borrowedListener) Close() error { return l.SetDeadline(time.Unix(1, 0)) }
 
 // returnedListener is the node's listener. Before each use it calls takeBack, which stops the
@@ -192,7 +201,7 @@ func (r *Release) neverStarted(ctx context.Context, ordinal int) bool {
 }
 
 // provideClaim makes the first pod's claim if it is missing, as the StatefulSet would. The job that
-// restores mounts it before there are pods.
+// restores a cluster mounts that volume before any pod exists.
 func (r *Release) provideClaim(ctx context.Context) error {
 	if r.RestoreClaim == nil {
 		return nil

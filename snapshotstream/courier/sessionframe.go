@@ -26,7 +26,16 @@ func corrupt(what string, offset uint64, err error) error {
 }
 
 // frameKind is the kind of a frame in a session, the part of a transfer that moves the snapshot.
-// The sender writes an offer, chunks, and a done frame. The receiver writes responses.
+//
+// A snapshot file consists of a header, the chunks of its body, and a trailer, and the sender's
+// frames carry exactly those. The sender begins with an offer. The receiver responds with the
+// offset from which it needs the body, and with a window, which is how many bytes it takes next.
+// The sender writes that many bytes of chunks and waits for the next response. After the last chunk
+// it writes a done frame, and the receiver responds that the snapshot is stored. Any response may
+// be a refusal instead.
+//
+// Every frame begins with a prefix of fixed size, which has the epochs of its writer (an
+// epoch.Stamp).
 type frameKind uint8
 
 const (
@@ -46,8 +55,8 @@ func appendPrefix(dst []byte, kind frameKind, n int, s epoch.Stamp) []byte {
 	return snapshotstream.AppendChecksum(dst, start)
 }
 
-// readPrefix reads the prefix of the next frame, which has to be of kind. It returns the length of
-// the payload, and the stamp.
+// readPrefix reads the prefix of the next frame, and fails unless that frame is of the given kind.
+// It returns the length of the payload, and the epochs of the frame's writer.
 func readPrefix(r io.Reader, kind frameKind) (n int, s epoch.Stamp, err error) {
 	b := make([]byte, framePrefix)
 	switch _, err := io.ReadFull(r, b); {
@@ -123,8 +132,9 @@ func parseResponse(b []byte) (response, error) {
 	}
 	refused := resp.outcome == outcomeRefused
 	resumes := resp.outcome == outcomeContinue
-	// Only a refusal has a reason, which it must have, and a detail. Only outcomeContinue has a
-	// window, which it must have, and an offset.
+	// Check that exactly the fields of the outcome are set. A refusal must have a reason, and may
+	// have a detail. outcomeContinue must have a window, and may have an offset. All other fields
+	// must be zero.
 	known := resp.outcome >= outcomeContinue && resp.outcome <= outcomeRefused
 	reasonOK := refused == (resp.reason != 0) && (refused || resp.detail == "")
 	windowOK := resumes == (resp.window != 0) && (resumes || resp.offset == 0)
@@ -137,8 +147,8 @@ func parseResponse(b []byte) (response, error) {
 // ErrPeer means that the peer has violated the protocol.
 var ErrPeer = errors.New("snapshot session: peer breaks the protocol")
 
-// linkError is a failure of the connection. It cannot be reported to the peer and does not count
-// against the snapshot.
+// linkError is a failure of the connection. It cannot be reported to the peer, and it is no sign
+// that the snapshot is damaged.
 type linkError struct {
 	what string
 	err  error

@@ -18,9 +18,15 @@ import (
 	"google.golang.org/grpc/keepalive"
 )
 
-// deployment is one system, set up for one cell of the scenario fleets. A cell is one combination
-// of a load and a number of tenants. Flotilla gets one cluster with a keyspace for each tenant, and
-// etcd gets one cluster for each tenant.
+// deployment is one system, flotilla or etcd, set up for one cell of the benchmark scenario
+// "fleets". A cell is one combination of a load and a number of tenants, of which only the first
+// cell.Active get the load. Flotilla gets one cluster with a keyspace for each tenant, and etcd
+// gets one cluster for each tenant. site describes the machine's conditions, such as the time of
+// a sync.
+//
+// The systems are measured in turns. After start, each call of round measures once and adds a
+// sample. While the other system has its turn, this one is paused. finish checks the data at
+// the end.
 type deployment struct {
 	system *rig.Program
 	site   *site
@@ -97,8 +103,8 @@ func (dep *deployment) members() (all []*rig.Member) {
 
 // prepareLoad connects the active tenants, and writes the keys that their load needs.
 func (dep *deployment) prepareLoad(ctx context.Context, mix workload.Mix) (err error) {
-	// A kube-apiserver pings this often. The timeout here is far longer than its own, because the
-	// connections must outlast a pause of the nodes.
+	// A kube-apiserver pings every 30 seconds too. The timeout here is far longer than the
+	// apiserver's, because the connections must outlast a pause of the nodes.
 	pings := grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 30 * time.Second, Timeout: 24 * time.Hour})
 	tenants := make([]workload.Tenant, dep.cell.Active)
 	for i := range tenants {
@@ -145,8 +151,9 @@ func (dep *deployment) pause() error {
 	return dep.signal(syscall.SIGSTOP)
 }
 
-// resume lets paused nodes continue, and plays the load while they connect to each other again. It
-// plays for a second period if requests failed or were slow in the first.
+// resume lets paused nodes continue, and plays the load for the time of the flag -recovery while
+// they connect to each other again. It plays for that time once more if requests have failed or
+// were slow.
 func (dep *deployment) resume(ctx context.Context) error {
 	if err := dep.signal(syscall.SIGCONT); err != nil {
 		return err

@@ -11,7 +11,7 @@ import (
 type Applied struct {
 	Index wire.Index
 	Term  wire.Term
-	// Command and Result are Sums.
+	// Command and Result are digests of the bytes, made by Sum.
 	Command, Result uint64
 }
 
@@ -25,9 +25,10 @@ type Machines struct {
 // history holds the commands of one group, in the order in which they were applied.
 type history struct {
 	applied []Applied
-	// knownIn[n] is a term by which command n and all earlier ones were committed: the term of the
-	// first node to apply it, or that of the previous command if it is higher. So the list
-	// is sorted.
+	// knownIn[n] is a term in or before which command n and all earlier ones were committed. It is
+	// the current term of the first node that applied command n, or knownIn[n-1] if that is higher,
+	// so the list is sorted. A leader of a later term must have command n. The command's own term
+	// would not do for that, because an entry may be committed in a later term than its own.
 	knownIn []wire.Term
 }
 
@@ -72,6 +73,7 @@ func (c *Machines) Acknowledged(g wire.GroupID, index wire.Index, command uint64
 	i, _ := slices.BinarySearchFunc(h.applied, index, func(a Applied, i wire.Index) int {
 		return int(a.Index) - int(i)
 	})
+	// One log entry can hold several commands, which then share its index.
 	for ; i < len(h.applied) && h.applied[i].Index == index; i++ {
 		if h.applied[i].Command == command {
 			return nil
@@ -84,7 +86,7 @@ func (c *Machines) Acknowledged(g wire.GroupID, index wire.Index, command uint64
 // committed in an earlier term. termAt returns the term of an entry in its log, or 0.
 func (c *Machines) Elected(node wire.NodeID, g wire.GroupID, term wire.Term, termAt func(wire.Index) wire.Term) error {
 	h := at(&c.groups, g)
-	// the first n commands were committed in earlier terms
+	// The first n commands are known to have been committed in earlier terms.
 	n, _ := slices.BinarySearch(h.knownIn, term)
 	if n == 0 {
 		return nil
@@ -105,7 +107,8 @@ func (c *Machines) Forget(g wire.GroupID, index wire.Index) {
 // Holds reports whether a log has the entry of this term at an index, or a snapshot in its place.
 type Holds func(wire.Index, wire.Term) bool
 
-// HeldBy returns the index of the last applied command of group g that a log has, or 0.
+// HeldBy returns the index of the last applied command of group g whose entry is in the given log,
+// or 0 if the log has none.
 func (c *Machines) HeldBy(g wire.GroupID, log Holds) wire.Index {
 	for _, a := range slices.Backward(at(&c.groups, g).applied) {
 		if log(a.Index, a.Term) {

@@ -14,11 +14,11 @@ const firstRevision = 1
 type Write struct {
 	Key, Value string
 	Lease      int64
-	Revision   int64 // 0 in a Txn
+	Revision   int64 // the revision that made the write; 0 in a Txn, which is not applied yet
 }
 
 // Txn is a transaction that makes its writes only if the key Guard was last written at revision At.
-// An empty Guard always holds, and an At of 0 requires that the key does not exist.
+// An At of 0 requires that the key does not exist. An empty Guard with an At of 0 always holds.
 type Txn struct {
 	Guard  string
 	At     int64
@@ -30,7 +30,7 @@ type Txn struct {
 // revision. Only a recovery skips revisions.
 type Revisions struct {
 	history   []Write // by rising revision
-	made      int64   // revisions after the first, skipped ones included
+	made      int64   // how far the revision is above firstRevision
 	keys      map[string]Write
 	compacted int64
 }
@@ -99,7 +99,8 @@ func (w Write) applyTo(keys map[string]Write) {
 // Compact records that the history before revision may be gone.
 func (r *Revisions) Compact(revision int64) { r.compacted = max(r.compacted, revision) }
 
-// Bump checks that a recovery raises the revision, and records that the history before it is gone.
+// Bump checks that a recovery raises the revision to a higher one, and records that the history
+// before the new revision is gone.
 func (r *Revisions) Bump(to int64) error {
 	if to <= r.Now() {
 		return fmt.Errorf("a recovery takes the revision from %d to %d", r.Now(), to)
@@ -124,8 +125,8 @@ func (r *Revisions) CheckCompacted(revision int64) error {
 	return nil
 }
 
-// Read checks all keys, in their order, as they were read at a revision. The revision must be at
-// least floor.
+// Read checks the result of reading all keys at a revision. got must have exactly the keys that
+// existed then, sorted, each with its last write. The revision must be at least floor.
 func (r *Revisions) Read(floor, revision int64, got []Write) error {
 	if revision < floor || revision > r.Now() {
 		return fmt.Errorf("a read at revision %d, want %d to %d", revision, floor, r.Now())

@@ -27,7 +27,8 @@ import (
 
 var (
 	codec = record.Codec{SkipUnknown: true}
-	// fileService lets a node answer for a peer that the operator's machine cannot reach.
+	// fileService forwards a request for a file to another node. So the operator can get the files
+	// of a node that the operator's machine cannot reach.
 	fileService = peerrpc.NewService(
 		"flotilla.bundle",
 		peerrpc.Record[ops.BundleRequest](&codec),
@@ -36,18 +37,24 @@ var (
 )
 
 // Source makes the files of one node's debug bundle, on request. It is safe for concurrent use.
+//
+// There are two kinds of files. A plain file, listed in files, is made immediately from the node's
+// present state. A recording, listed in the table recorded, is a profile that takes some seconds.
+// Either is sent compressed. A file that is too large for one reply is kept in large, and the first
+// reply has a handle by which the client asks for the further parts.
 type Source struct {
 	ctx   context.Context
 	host  *flotilla.Host
 	files map[string]func() ([]byte, error)
-	// inFlight merges concurrent requests for a file, so that one which hangs costs only one
-	// goroutine.
+	// inFlight merges concurrent requests for a plain file. If making the file hangs, repeated
+	// requests then cost only one goroutine.
 	inFlight singleflight.Group
 	large    largeFiles
 }
 
-// NewSource returns the source of a node, which also serves its peers. Each of documents becomes
-// NAME.json. metrics may be nil. Recordings end with ctx.
+// NewSource returns the source of a node, which also serves its peers. documents has further files:
+// the result of the function under NAME becomes NAME.json. metrics may be nil. Recordings end
+// with ctx.
 func NewSource(
 	ctx context.Context,
 	host *flotilla.Host,
@@ -140,7 +147,8 @@ func (s *Source) answerLocally(ctx context.Context, q ops.BundleRequest) ops.Bun
 	return f
 }
 
-// compress compresses what write returns. It may return both a part of the file and an error.
+// compress calls write and compresses the result. Like write, it may return both a part of the file
+// and an error.
 func compress(write func() ([]byte, error)) ([]byte, error) {
 	var content []byte
 	err := guard.Catch(func() (err error) {
@@ -167,8 +175,8 @@ func metricsText(from prometheus.Gatherer) ([]byte, error) {
 	return b.Bytes(), err
 }
 
-// settingsOf returns the settings in one node's catalog. Without a quorum of group 0, nodes
-// may differ.
+// settingsOf returns the settings in one node's catalog. Each node reports its own, because the
+// catalogs may differ while group 0 has no quorum.
 func settingsOf(v *catalog.View) map[string]any {
 	type keyspace struct {
 		Settings   map[string]string `json:"settings"`

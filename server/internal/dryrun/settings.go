@@ -20,7 +20,13 @@ func settingsOf(v *catalog.View, g *catalog.Group) (list []ops.Setting) {
 	return list
 }
 
-// tryCluster tries the settings of the cluster, and returns the catalog as it would be with them.
+// tryCluster tries the wanted settings of the cluster, and returns the catalog as it would be
+// with them.
+//
+// To try a setting is to apply it to a copy of a group, without proposing anything. The result is
+// an ops.Trial for each value that would change or be refused. The client later makes the changes
+// in the order of the trials. A keyspace inherits a setting from the cluster unless it has a value
+// of its own.
 func tryCluster(v *catalog.View, wanted []ops.Setting) ([]ops.Trial, *catalog.View) {
 	meta, found := v.FindGroup(wire.MetadataGroup)
 	trials := tryAll(v, &meta, wanted)
@@ -36,10 +42,11 @@ func tryCluster(v *catalog.View, wanted []ops.Setting) ([]ops.Trial, *catalog.Vi
 // tryExisting tries the settings of an existing keyspace. now and after are the catalog before and
 // after the cluster's settings change.
 //
-// The keyspace must never have a wrong value in between, such as a compaction that the declaration
-// exempts it from. So there are two rounds. Values of its own are set before the cluster's change,
-// and are marked Early. The rest, which includes every return to an inherited value, is set
-// afterwards.
+// The keyspace must never have a wrong value in between. For example, a declaration turns on
+// compaction for the cluster, and turns it off for this keyspace. If the cluster's change came
+// first, the keyspace could be compacted meanwhile. So there are two rounds. Values of the
+// keyspace's own are set before the cluster's change, and are marked Early. The rest is set
+// afterwards: every return to an inherited value, and whatever the first round has refused.
 func tryExisting(now, after *catalog.View, g catalog.Group, wanted []ops.Setting) (trials []ops.Trial) {
 	own := slices.DeleteFunc(slices.Clone(wanted), func(s ops.Setting) bool {
 		return retention.Inherits(s.Value)
@@ -53,16 +60,20 @@ func tryExisting(now, after *catalog.View, g catalog.Group, wanted []ops.Setting
 	return append(trials, tryAll(after, &g, wanted)...)
 }
 
-// tryAll applies the wanted values to g, and returns a trial for each that differs. A refused value
-// is tried again after the others, because fewer voters may free a node for a read replica, and the
-// other way round.
+// tryAll applies the wanted values to g, and returns a trial for each that differs from the
+// current value.
+//
+// A refused value is tried again after the others, because one setting can make room for another.
+// For example, fewer voters may free a node for a read replica, and fewer read replicas one for
+// a voter.
 func tryAll(v *catalog.View, g *catalog.Group, wanted []ops.Setting) (trials []ops.Trial) {
 	for {
 		var refused []ops.Trial
 		var again []ops.Setting
 		for _, s := range wanted {
 			was, known := steward.SettingsOf(v, g)[s.Name]
-			// Accept the current value even if the nodes cannot meet it any more.
+			// Skip a value that is current already. Trying it could fail, if the nodes cannot meet
+			// it any more.
 			if known && was == s.Value {
 				continue
 			}
@@ -86,8 +97,8 @@ func tryAll(v *catalog.View, g *catalog.Group, wanted []ops.Setting) (trials []o
 	}
 }
 
-// try returns g with the setting s. It also accepts durations like 2d, as the command line does,
-// and false for off, which is what tools for YAML 1.1 turn off into.
+// try returns g with the setting s. It also accepts durations like 2d, as the command line does.
+// And it accepts true and false for on and off, because tools for YAML 1.1 rewrite those words so.
 func try(v *catalog.View, g catalog.Group, s ops.Setting) (catalog.Group, error) {
 	next, err := steward.TrySetting(v, g, s.Name, s.Value)
 	if wire.CodeOf(err) != wire.CodeBadRequest {

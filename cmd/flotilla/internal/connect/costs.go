@@ -47,8 +47,8 @@ func faultTolerance(voters int) string {
 	return "a group then survives the failure of " + phrase.Plural((voters-1)/2, "node")
 }
 
-// ShrinkCosts describes the groups that would lose voters if each could have at most left voters.
-// It returns one sentence for all groups that have the same number of voters now.
+// ShrinkCosts describes those of groups that would lose voters if each could have at most left
+// voters. Groups that have the same number of voters now share one sentence.
 func ShrinkCosts(st *client.Status, groups []client.GroupStatus, left int) (costs []string) {
 	nameOf := st.Names()
 	// Both maps are keyed by the present number of voters. count counts the groups, and names lists
@@ -75,8 +75,8 @@ func ShrinkCosts(st *client.Status, groups []client.GroupStatus, left int) (cost
 	return costs
 }
 
-// Content describes the data in the named keyspaces, for a command that deletes or replaces them.
-// costs describe the other losses.
+// Content is for a command that deletes or replaces the named keyspaces. content describes the data
+// in them. costs describe the other consequences, which concern their links to a source.
 func (c Connection) Content(names ...string) (content, costs []string) {
 	ctx, cancel := c.OperationContext()
 	defer cancel()
@@ -111,7 +111,8 @@ func (c Connection) Content(names ...string) (content, costs []string) {
 	return content, costs
 }
 
-// linkCosts says what becomes of the source of k if k is deleted or replaced.
+// linkCosts says what becomes of the source of k if k is deleted or replaced. To switch is to take
+// over from the source, and the fence is the alarm that then stops the source's writes.
 func linkCosts(k protocol.KeyspaceStatus) []string {
 	switch {
 	case k.Link == nil:

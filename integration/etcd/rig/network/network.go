@@ -26,8 +26,15 @@ var ErrNoFaults = errors.New("this network has no faults")
 
 // A Network connects nodes and clients. Its methods may be called from any goroutine.
 //
+// Each node has a network namespace of its own, and a virtual wire to this process's namespace,
+// which acts as the router. A link is the path from one node to another. An injection is a fault on
+// some links. While a link has a fault, a routing rule diverts its packets to the detour, a
+// goroutine that drops, delays or duplicates them. All other packets stay in the kernel. If the
+// machine does not allow this, the nodes get loopback addresses, and there are no faults.
+//
 // A link has a routing rule exactly while an injection names it. The detour passes on a packet that
-// no injection acts on, so the two need not change in the same instant.
+// no injection acts on, so the rules and the detour's list of injections need not change in the
+// same instant.
 type Network struct {
 	prefix  [2]byte // the first two bytes of every node's address
 	detour  *detour // nil on loopback
@@ -42,9 +49,9 @@ type Network struct {
 	}
 }
 
-// New makes a network without nodes. A process can have one at a time. The seed draws which packets
-// a fault hits. If faults are not possible here, the network has loopback addresses, and LeftOut
-// says why.
+// New makes a network without nodes. A process can have one at a time. The seed decides which
+// packets a fault hits. If faults are not possible here, the network has loopback addresses, and
+// LeftOut says why.
 func New(isolation Isolation, seed uint64) (*Network, error) {
 	n := &Network{prefix: [2]byte{198, 18}}
 	n.mu.nodes = map[int]*Node{}
@@ -76,8 +83,9 @@ func prepare(isolation Isolation) (*os.File, error) {
 }
 
 func becomeRouter() error {
-	// These settings belong to the namespace. The check of the reverse path would drop all that
-	// comes back from the detour.
+	// These settings affect only this process's namespace. The reverse path filter (rp_filter) must
+	// be off. It drops a packet that arrives on another device than the one that leads to its
+	// sender, as all packets from the detour do.
 	for name, value := range map[string]string{
 		"ip_forward":                        "1",
 		"conf/all/rp_filter":                "0",
@@ -156,8 +164,8 @@ func connect(node *Node, wire string) (err error) {
 }
 
 // Inject puts a fault on links between nodes that have been added. It acts from when Inject returns
-// until heal or Heal is called. Faults on one link add up, and heal ends only its own. A packet
-// that is held at that moment still arrives late.
+// until heal or Heal is called. Faults on one link add up, and heal ends only this one. A packet
+// that the fault is delaying when it ends still arrives late.
 func (n *Network) Inject(fault Fault, links []Link) (heal func() error, err error) {
 	if err := fault.Validate(); err != nil {
 		return nil, err

@@ -20,16 +20,16 @@ type Command struct {
 // below the applied index are skipped with a nil result, so replay is harmless.
 //
 // If a command cannot be parsed, the whole call fails with a *CommandError and no command is
-// applied. Nothing is applied after wire.ErrNoSpace either, and the same call may be made again.
-// After ErrFenced the outcome is unknown.
+// applied. If the error is wire.ErrNoSpace, nothing was applied either, and the same call may be
+// made again. If it is ErrFenced, the commands may or may not have been stored.
 func (c *Catalog) Apply(through wire.Index, cmds []Command) ([][]byte, error) {
 	var results [][]byte
 	err := c.change("apply metadata", func(s View) (next View, err error) {
 		if !s.Born {
 			return s, ErrUnborn
 		}
-		// Carry the array behind the group table from batch to batch, so that a new group can be
-		// appended without copying the table.
+		// table is the array behind View.Groups, which may have spare capacity. Keep it from batch
+		// to batch, so that a new group can be appended without copying all others.
 		pending := pendingView{table: c.mu.table}
 		next, results, err = s.after(&pending, through, cmds)
 		c.mu.table = pending.table
@@ -50,7 +50,8 @@ func (s *View) After(through wire.Index, cmds []Command) (View, [][]byte, error)
 	return s.after(&pendingView{}, through, cmds)
 }
 
-// after implements After. The commands change a copy of s through pending.
+// after implements After. A published View must never change, so the commands work on pending,
+// which wraps a shallow copy of s and copies its slices before it writes to them.
 func (s *View) after(pending *pendingView, through wire.Index, cmds []Command) (View, [][]byte, error) {
 	next, results := *s, make([][]byte, len(cmds))
 	if through <= s.Applied {
@@ -77,8 +78,10 @@ func (s *View) after(pending *pendingView, through wire.Index, cmds []Command) (
 	return next, results, nil
 }
 
-// apply raises the epoch at most once per term. A delayed bump that reaches the log in a later term
-// is refused.
+// apply raises the epoch, which counts the leaderships of group 0. Each new leader proposes an
+// EpochBump with its term in c.Term, and term is that of the log entry. If the two differ, the
+// command was delayed into a later leadership, and is refused. s.EpochTerm is the term of the last
+// bump, so a repeated command changes nothing.
 func (c EpochBump) apply(s *pendingView, term wire.Term) Result {
 	if c.Term != term {
 		return Result{RefusedTerm, uint64(term)}

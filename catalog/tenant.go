@@ -10,9 +10,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A restore gives a keyspace another group, and a restored cluster has another id. The tenant id
-// stays the same through both. So a link can tell the successor of its source from a keyspace that
-// only has the same name and address (ADR 0040).
+// A link, by which a keyspace follows another one (its source), must notice if the source's name
+// and address come to mean a different keyspace. Neither the group id nor the cluster id can tell
+// it that: a restore gives a keyspace another group, and a restored cluster has another id. So each
+// keyspace has a tenant id, which stays the same through both kinds of restore (ADR 0040).
 
 // EtcdClusterID returns the cluster id that etcd's clients see for the keyspace that is group id of
 // a cluster.
@@ -27,8 +28,8 @@ func hashedID(b []byte) uint64 {
 }
 
 // TenantID returns the tenant id of a keyspace of the given cluster. A keyspace that was created
-// below upgrade level 5 has none stored and uses its EtcdClusterID, which the links of version
-// 0.4 know.
+// below upgrade level 5 has none stored. Its EtcdClusterID serves as the tenant id then, because
+// that is what the links of version 0.4 have recorded.
 func (g *Group) TenantID(cluster wire.ClusterID) uint64 {
 	return cmp.Or(g.Tenant, EtcdClusterID(cluster, g.ID))
 }
@@ -39,9 +40,12 @@ func (s *View) TenantOf(id wire.GroupID) uint64 {
 	return g.TenantID(s.Identity.ClusterID)
 }
 
-// newTenant returns the Group.Tenant of a group that is being made. A cluster that is bootstrapped
+// newTenant returns the Group.Tenant of a group that is being made. That is 0 for a group that is
+// no keyspace, and below upgrade level 5.
+//
+// The ids of cluster and group would not make the result unique: a cluster that is bootstrapped
 // again with the same flags has the same id, and gives out the same group ids. So the result
-// depends on the generations of the nodes, which are random.
+// depends on the nodes' generations, the random numbers that identify their data directories.
 func (s *View) newTenant(g *Group) uint64 {
 	if g.Name == "" || s.Level() < level.Version05 {
 		return 0
@@ -53,7 +57,7 @@ func (s *View) newTenant(g *Group) uint64 {
 	return hashedID(b)
 }
 
-// SetTenant gives the keyspace ID a tenant id, which must not be 0.
+// SetTenant sets the tenant id of the keyspace whose group is ID. Tenant must not be 0.
 type SetTenant struct {
 	ID     wire.GroupID
 	Tenant uint64

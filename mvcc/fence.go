@@ -5,15 +5,22 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// In a switch, another keyspace takes over from this one, and fences it (state.Head.Fenced). The
-// new keyspace ends the leases whose holders do not renew them there, and gives their locks to
-// others. So besides refusing writes, a fenced keyspace must not tell any client that its lease
-// still lasts.
+// In a switch, another keyspace that has followed this one takes over its clients. It first fences
+// this keyspace, by raising etcd's alarm CORRUPT here (state.Head.Fenced). A fenced keyspace
+// refuses writes with ErrCorrupt.
+//
+// Refusing writes is not enough. The new keyspace ends the leases whose holders do not renew them
+// there, and gives their locks to others. A client that still talks to this keyspace must therefore
+// not be told that its lease lasts, or two clients would believe that they hold one lock. This file
+// refuses the answers that could tell it so.
 
 // checkFencedQuery is called after a query has run. In a fenced keyspace, it refuses the query if
 // the holder of a lease could take the response as a confirmation of that lease. Two kinds of query
-// pass: a serializable range, which promises nothing about the present, and a query of the link
-// that has raised the fence, which is marked with linkwire.Inspect.
+// pass all the same:
+//
+//   - A serializable range, which promises nothing about the present.
+//   - A query of the keyspace that is taking over, which must still read the leases. Such a query
+//     is marked with linkwire.Inspect.
 func (d *draft) checkFencedQuery(op mvccwire.Op, message []byte) error {
 	switch {
 	case !d.Fenced():
@@ -21,13 +28,15 @@ func (d *draft) checkFencedQuery(op mvccwire.Op, message []byte) error {
 	case op == mvccwire.OpMayRenew:
 		return mvccwire.ErrCorrupt
 	case op == mvccwire.OpLeaseInfo:
-		// It is about a lease even if it reads no key.
+		// This query is about a lease even if it reads no key. It is refused below, unless it
+		// is marked.
 	case !d.metLease:
 		// Any other query is harmless unless it has read a key with a lease.
 		return nil
 	case op != mvccwire.OpTxn:
-		// Only a Range can pass as serializable. A Txn that only compares counts as serializable
-		// too, but it is how a client asks whether it holds a lock.
+		// The query is a Range, which passes if it is serializable. A Txn never passes that way. A
+		// Txn that only compares counts as serializable too, but it is how a client asks whether it
+		// holds a lock.
 		if r, _ := parseRange(message); r.serializable { // the query has run, so it is well-formed
 			return nil
 		}
@@ -45,9 +54,11 @@ func (d *draft) noteLease(v version, revision int64) {
 	d.metLease = d.metLease || v.lease != 0 && revision <= 0
 }
 
-// refusesRenewal reports whether a command that has been carried out must be answered with
-// ErrCorrupt all the same. Replicas of version 0.4 renew a lease under the fence, so all do, and
-// only the response differs. A lease that lasts longer than its holder believes harms nobody.
+// refusesRenewal reports whether command is a client's renewal of a lease in a fenced keyspace.
+// Such a command is carried out, but must be answered with ErrCorrupt.
+//
+// It is carried out because replicas of version 0.4 do so, and all replicas must have the same
+// state. That is harmless: the lease only lasts longer than its holder believes.
 func (d *draft) refusesRenewal(command []byte) bool {
 	op, message := split(command)
 	return op == mvccwire.OpLeaseRenew && d.Fenced() && isClientWrite(op, message)

@@ -159,7 +159,7 @@ func planStaged(contents *dirContents, paths layout, stored map[wire.GroupID][]H
 		f := &contents.staged[i]
 		g := f.header.Group
 		switch other := newestPartial[g]; {
-		case slices.ContainsFunc(steps, func(contents Step) bool { return contents.Path == f.partPath }):
+		case slices.ContainsFunc(steps, func(s Step) bool { return s.Path == f.partPath }):
 			// The file is adopted by a step above.
 		case superseded(f):
 			drop(f, "a newer one is here")

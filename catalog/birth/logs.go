@@ -17,9 +17,13 @@ type Logs interface {
 	Commit([]wire.LogUpdate) error
 }
 
-// CreateLogs creates the logs of self's groups in one commit. It replaces untouched logs, which a
-// bootstrap leaves if a crash interrupts it. A log with a vote or an entry means that the catalog
-// was lost, and CreateLogs returns an *UnsafeError.
+// CreateLogs creates the Raft logs of a node that bootstraps a cluster, in one commit. There is one
+// log for each group whose first membership (Origin) includes self.
+//
+// A bootstrap writes the logs first and the catalog afterwards. So the store may already have logs,
+// if a crash has interrupted an earlier bootstrap. Those are untouched (they have no vote and no
+// entry), and CreateLogs replaces them. A log that is touched shows that the node has run before
+// and has lost its catalog. CreateLogs then returns an *UnsafeError.
 func CreateLogs(store Logs, self wire.NodeID, groups []catalog.Group) error {
 	var create []wire.LogUpdate
 	for _, old := range store.Groups() {
@@ -65,18 +69,19 @@ func replaceLogs(store Logs, create []wire.LogUpdate) error {
 // Untouched reports whether no log of the store holds a vote or an entry.
 func Untouched(store Logs) bool { return !slices.ContainsFunc(store.Groups(), touched) }
 
-// touched reports whether a log may hold a vote or an entry.
+// touched reports whether a log may hold a vote or an entry. A log that cannot be read may
+// hold either.
 func touched(g wire.GroupState) bool {
 	return g.Err != nil || g.Last >= g.First || g.HardState != (wire.HardState{})
 }
 
-// CheckLogs refuses a data directory whose log was lost. With an empty log the node could vote
-// again in terms in which it has already voted.
+// CheckLogs refuses a data directory that has a catalog, but whose log was lost. With an empty log
+// the node could vote again in terms in which it has already voted.
 //
 // Only group 0's log is required. Every node writes it before its catalog and never drops it. A
-// data group's log may be missing because a crash came before it was created. The store quarantines
-// logs that it cannot read, and package starts detects a newest file that was removed or
-// rolled back.
+// data group's log may be missing because a crash came before it was created. Partial losses are
+// found elsewhere: the store quarantines logs that it cannot read, and package starts detects that
+// the log's newest file was removed or rolled back.
 func CheckLogs(store Logs, self wire.NodeID) error {
 	if _, ok := store.State(wire.MetadataGroup); ok {
 		return nil

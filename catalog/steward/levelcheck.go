@@ -18,9 +18,14 @@ var errNeedsUpgrade = &wire.Error{
 // reachLevelFor makes sure that the cluster has the upgrade level that c needs. Every command that
 // the steward proposes passes through here.
 //
+// The upgrade level says which features the cluster may use, and so which older versions can no
+// longer take part. The levels up to level.LastAutomatic, which is 3, are reached automatically by
+// the first use of one of their features. A higher one is reached only when the operator finalizes
+// an upgrade, and a command that needs it fails until then.
+//
 // Raising the level cannot be undone, so a command that would fail or change nothing must not raise
 // it. For such a command, reachLevelFor returns what group 0 would answer, and the caller must not
-// propose it. Otherwise the result is zero.
+// propose it. If the caller may go on, the result is zero.
 func (s *Steward) reachLevelFor(ctx context.Context, c catalog.Change) (catalog.Result, error) {
 	if deletion, ok := c.(catalog.DeleteGroup); ok {
 		s.raiseLevelForDelete(ctx, deletion.ID)
@@ -29,8 +34,8 @@ func (s *Steward) reachLevelFor(ctx context.Context, c catalog.Change) (catalog.
 	if needed <= s.cfg.Meta.View().Level() {
 		return catalog.Result{}, nil
 	}
-	// The first use of a feature raises the cluster to this level. Try the command on a copy of the
-	// catalog that has the level, to see whether it would change anything.
+	// This command would raise the level automatically. First try it on a copy of the catalog that
+	// is at level 3 (Upgraded), to see whether it would change anything.
 	if needed <= level.LastAutomatic {
 		if err := s.cfg.Meta.CatchUp(ctx); err != nil {
 			return catalog.Result{}, err
@@ -46,8 +51,8 @@ func (s *Steward) reachLevelFor(ctx context.Context, c catalog.Change) (catalog.
 
 // raiseLevelForDelete tries to take the cluster to level 3 before a keyspace is deleted, because
 // only from that level on does the catalog remember the deleted name. It skips a cluster that
-// version 0.2 has bootstrapped, whose operator may want to downgrade. The deletion goes ahead even
-// if raising the level fails.
+// version 0.2 has bootstrapped, whose operator may want to downgrade, and a group without a name,
+// which is no keyspace. The deletion goes ahead even if raising the level fails.
 func (s *Steward) raiseLevelForDelete(ctx context.Context, id wire.GroupID) {
 	if v := s.cfg.Meta.View(); v.AfterVersion02() && v.NameOf(id) != "" {
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.Silence)
@@ -70,8 +75,8 @@ func tryOn(v *catalog.View, c catalog.Change) (catalog.Result, error) {
 }
 
 // validateLevel keeps a command above the cluster's level out of group 0's log, whoever has
-// proposed it. The error has CodeNotApplied and so may be retried, because a new leader may have
-// yet to apply the new level.
+// proposed it. The error has CodeNotApplied, so that the command is retried: the level may have
+// been raised already, by an entry that a new leader has yet to apply.
 func (s *Steward) validateLevel(c catalog.Change) error {
 	if needed, what := catalog.LevelOf(c); needed > s.cfg.Meta.View().Level() {
 		return &wire.Error{Code: wire.CodeNotApplied, Detail: s.cfg.Meta.View().Level().TooLowFor(needed, what)}

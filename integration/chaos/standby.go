@@ -28,15 +28,25 @@ import (
 // movingName is the keyspace that moves between the sites for the whole run.
 const movingName = "moving"
 
-// standby is the run's second site, with counts of the switches between the sites. That site is a
-// cluster of one node with a CA of its own. The faults of the schedule hit only the run's main
-// cluster, which is source and standby in turn.
+// standby is the run's second site, with counts of the switches between the sites.
+//
+// The first site is the run's main cluster. The second is a cluster of one node with a CA of its
+// own. One keyspace, the moving tenant, exists at both. It is written at one site, its source, and
+// the other site follows it through a link. In a switch the following site takes over, and the
+// roles are swapped. So although the faults of the schedule hit only the main cluster, they hit it
+// both as source and as follower. Outside of this type, "standby" means the site that follows at
+// the moment.
+//
+// The checks in this file report to judges, each of which is a named property of the run.
+// r.eventually repeats a try until it succeeds, and fails the judge if that takes too long.
+// r.board.Reject fails a judge immediately. Many tries also call r.restartDue, which starts the
+// nodes that a fault has stopped and that may run again.
 type standby struct {
 	// site and tenant are nil until the standby has started.
 	site   *cluster.Cluster
 	tenant *movingTenant
 	began  time.Time
-	// turns counts the calls, so that the nodes can take turns.
+	// turns counts the calls of callSite, which uses the members of a site in turn.
 	turns atomic.Int64
 
 	// These count the planned switches, the switches without the source, the failed tries, and the
@@ -80,14 +90,15 @@ func (r *run) allNodes() []*cluster.Node {
 	return append(r.cluster.Members(), r.standby.site.Members()...)
 }
 
-// startStandby starts the other site and the moving tenant, if the run has faults for them and no
-// member runs a released version.
+// startStandby starts the other site and the moving tenant. It does nothing if the run has no
+// faults of the family "standby", or if a member still runs an old release.
 func (r *run) startStandby(ctx context.Context) (err error) {
 	needed := slices.ContainsFunc(r.Kinds, func(k schedule.Kind) bool { return k.Family() == "standby" })
 	if r.oldVersion() != "" || !needed {
 		return nil
 	}
-	if r.cluster.InitialProgram != r.cluster.Program { // Links need a finalized upgrade.
+	// The cluster began with an older program, and links need that upgrade to be finalized.
+	if r.cluster.InitialProgram != r.cluster.Program {
 		if err := r.retryCommand(ctx, "cluster", "upgrade", "--finalize"); err != nil {
 			return err
 		}
@@ -124,6 +135,7 @@ func (r *run) startStandby(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	// The link begins without forwarding of writes.
 	return r.follow(ctx, r.standby.tenant, false)
 }
 
@@ -217,8 +229,9 @@ func (r *run) tryWrite(ctx context.Context, site *cluster.Cluster, name string) 
 // errWritable is the result of tryRefusal at a site that has taken the write.
 var errWritable = errors.New("it takes writes")
 
-// tryRefusal returns nil if the site refuses a write as a fenced source or a standby does. A site
-// that does not answer proves nothing.
+// tryRefusal returns nil if the site refuses a write, in the way of a standby or of a source that a
+// switch has fenced (closed for writes). A site that does not answer proves nothing, so that error
+// is returned.
 func (r *run) tryRefusal(ctx context.Context, site *cluster.Cluster, name string) error {
 	switch err := r.tryWrite(ctx, site, name); status.Code(err) {
 	case codes.OK:
@@ -248,8 +261,9 @@ func (r *run) checkRefusal(ctx context.Context, site *cluster.Cluster, name, rol
 }
 
 // checkStandby judges the standby of the moving tenant while no fault is in force. The standby must
-// catch up automatically, be equal to the source, and refuse writes unless it forwards them. The
-// driver runs a command only if the source's members have changed.
+// catch up automatically, be equal to the source, and refuse writes unless it forwards them.
+// checkStandby does not help the link along: it runs "keyspace follow" again only if the source's
+// members have changed.
 func (r *run) checkStandby(ctx context.Context) error {
 	moving := r.standby.tenant
 	if moving == nil {
@@ -258,7 +272,8 @@ func (r *run) checkStandby(ctx context.Context) error {
 
 	what := "the standby of " + moving.name + " is current"
 	err := r.eventually(ctx, judgeStandby, what, func(ctx context.Context) error {
-		for _, n := range r.allNodes() { // A node may have only just found its damage.
+		// A node may have stopped only now, on finding damage from an earlier fault.
+		for _, n := range r.allNodes() {
 			if err := r.restartIfDown(n); err != nil {
 				return err
 			}

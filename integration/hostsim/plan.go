@@ -42,11 +42,11 @@ type Plan struct {
 	// Late is the rate of frames that take up to LateMax.
 	Late    int
 	LateMax time.Duration
-	// Ordered keeps the frames of a lane in order, as a stream does; HalfOpen keeps a connection
-	// that is cut in one direction.
+	// Ordered keeps the frames of a lane (one of the streams between two nodes) in order, as a real
+	// stream does. HalfOpen keeps a connection open although it is cut in one direction.
 	Ordered, HalfOpen bool
-	// QueueMax is how long appends may wait in their lane before they are stamped and written. Full
-	// is the rate of sends that find their lane full.
+	// QueueMax is how long appends may wait in their lane before they are written, which is also
+	// when they get the sender's epoch. Full is the rate of sends that find their lane full.
 	QueueMax time.Duration
 	Full     int
 	// GroupBytes is the engine's setting of that name, or 0 for its default.
@@ -67,7 +67,7 @@ type Plan struct {
 	ThinkBusy, ThinkIdle time.Duration
 	Keys                 int
 
-	// Keyspace makes group 1 a keyspace. It needs Durable.
+	// Keyspace makes group 1 a keyspace. It needs Snapshots.Durable.
 	Keyspace bool
 
 	// Lost is how many voters of group 0 are lost in a disaster, or 0. DrawDisaster and
@@ -237,8 +237,9 @@ func span(r *rand.Rand, lo, hi time.Duration) time.Duration {
 	return between(r, lo, min(2*lo, hi))
 }
 
-// voters returns the first voters of group g: all nodes for group 0, Replicas of them in a ring for
-// the others.
+// voters returns the first voters of group g. Group 0 has all nodes. Any other group has Replicas
+// consecutive nodes, beginning with node g+1 and wrapping around. With 5 nodes and 3 replicas,
+// group 3 has the nodes 4, 5 and 1.
 func (p *Plan) voters(g wire.GroupID) []wire.NodeID {
 	var in []wire.NodeID
 	for n := range p.Nodes {

@@ -12,13 +12,21 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// mirrorLoop copies what the watch does not show: compactions, leases and users. It polls the
-// source for them until ctx ends. Each has its own goroutine, because users may need a snapshot. A
-// poll that finds no change writes nothing.
+// mirrorLoop copies (mirrors) the source's compactions, leases and users until ctx ends.
+//
+// A link keeps a local keyspace, the copy, equal to its source. Changes of keys arrive through a
+// watch at one member of the source (s.member). These three things do not show in a watch, so
+// mirrorLoop polls for them. Each has its own goroutine, because reading the users may need a whole
+// snapshot of the source, which must not delay the others. A poll that finds no change writes
+// nothing.
+//
+// s.r is the link's runner. It has the copy's state machine, and records the link's current problem
+// for each activity (setProblem), which the status shows.
 func (s *session) mirrorLoop(ctx context.Context) error {
-	// These functions give the longest backoff after a slow poll. A poll of compactions or leases
-	// may be slow only because it waited for the copy or the source. So the first never backs off,
-	// and the second only in proportion to the number of leases.
+	// poll pauses after a slow call, to spare the source. These functions give the longest such
+	// pause. A poll of compactions or leases may be slow only because it had to wait for the copy
+	// or the source, and not because it was expensive. So compactions get no pause, and leases only
+	// one in proportion to their number.
 	none := func() time.Duration { return 0 }
 	byLeases := func() time.Duration {
 		return time.Duration(s.r.machine.Summary().Leases) * backoffPerLease
@@ -31,8 +39,9 @@ func (s *session) mirrorLoop(ctx context.Context) error {
 	return polls.Wait()
 }
 
-// poll calls mirror every mirrorInterval, and reports its errors as the problem of the activity
-// work. After a slow call it backs off, for maxBackoff at most.
+// poll calls mirror every mirrorInterval while the link is in the state Following. It reports
+// errors as the problem of the activity, whose name is work. After a slow call it pauses for
+// mirrorBackoffFactor times as long as the call took, and for maxBackoff at most.
 func (s *session) poll(
 	ctx context.Context,
 	work string,
@@ -53,7 +62,8 @@ func (s *session) poll(
 			failures = 0
 			s.r.setProblem(work, nil)
 		} else {
-			// Report a single failure only if it needs an operator.
+			// Most failures pass, so report only the second in a row. Wrong credentials and a full
+			// quota need an operator, and are reported immediately.
 			failures++
 			kind := problemFromError(err).Kind
 			lasting := failures > 1 || kind == Credentials || kind == QuotaFull
@@ -68,8 +78,8 @@ func (s *session) poll(
 	return ctx.Err()
 }
 
-// reconcileCompaction gives the copy the source's compact revision, without which their
-// hashes differ.
+// reconcileCompaction lets the copy catch up, and then compacts it at the same revision as the
+// source. Their hashes can be compared only then.
 func (r *runner) reconcileCompaction(ctx context.Context) error {
 	if _, err := r.catchUp(ctx); err != nil {
 		return err
@@ -85,7 +95,8 @@ func (r *runner) mirrorCompaction(ctx context.Context, member *source.Client) er
 	return r.compactTo(ctx, compacted)
 }
 
-// compactTo compacts the copy at a revision, or as near to it as the copy has come.
+// compactTo compacts the copy at a revision, or at its current revision if it has not reached that
+// one yet.
 func (r *runner) compactTo(ctx context.Context, revision int64) error {
 	now := r.machine.Summary()
 	revision = min(revision, now.Revision)

@@ -5,29 +5,32 @@ import (
 	"encoding/binary"
 )
 
-// lockRequestField is the field of a ClaimMark.
+// lockRequestField is the protobuf field number of a ClaimMark.
 //
-// A mark is an extension field of flotilla's own at the start of a command's message. etcd's
-// requests have no field of its number, and version 0.2 skips it. A client can write one too, and a
-// node of 0.2 would pass that on. So a mark must not change what a command does while such a node
-// may be a member.
+// A command is one byte for the operation, followed by an etcd request in protobuf. flotilla adds
+// fields of its own to that message, with numbers that etcd does not use. Those at the start are
+// called marks: the caller (callerField) and the ClaimMark. The leader's time (timeField) goes at
+// the end.
+//
+// Version 0.2 skips these fields. A client can write one too, and a node of 0.2 would pass that on.
+// So a mark must not change what a command does while such a node may be a member.
 const lockRequestField = 1000
 
 // ClaimMark tags a transaction with the lock or election request that it belongs to. It does not
 // change what the transaction does.
 type ClaimMark struct {
-	// Request is drawn at random by the node that serves the request.
+	// Request identifies the request. The node that serves the request draws it at random.
 	Request uint64
-	// Key is the key that the transaction writes for the request. Without one, the transaction says
-	// that the request is cancelled.
+	// Key is the key that the transaction writes for the request. If Key is empty, the transaction
+	// says that the request is cancelled.
 	Key []byte
 }
 
 // lockRequestTag begins a message that has a ClaimMark.
 var lockRequestTag = binary.AppendUvarint(nil, lockRequestField<<3|typeBytes)
 
-// Append appends m as a field. It must be the first of a TxnRequest, to which RequestAs may add
-// a caller.
+// Append appends m to b as a field. The mark must be the first field of a TxnRequest. Only the
+// caller, which RequestAs adds, may come before it.
 func (m ClaimMark) Append(b []byte) []byte {
 	return AppendBytes(b, lockRequestField, append(binary.BigEndian.AppendUint64(nil, m.Request), m.Key...))
 }
@@ -40,7 +43,7 @@ func WithoutMarks(message []byte) []byte {
 	return message
 }
 
-// ReadClaimMark returns the mark of a command, if it has one. Key is part of command.
+// ReadClaimMark returns the ClaimMark of a command, if it has one. Its Key points into command.
 func ReadClaimMark(command []byte) (_ ClaimMark, found bool) {
 	if len(command) == 0 || Op(command[0]) != OpTxn {
 		return ClaimMark{}, false
@@ -53,8 +56,8 @@ func ReadClaimMark(command []byte) (_ ClaimMark, found bool) {
 	return ClaimMark{Request: binary.BigEndian.Uint64(f.Bytes), Key: f.Bytes[8:]}, true
 }
 
-// timeTag begins the field that AppendTime adds. It has a fixed size, so Fields skips it, and no
-// command depends on it.
+// timeTag begins the field that AppendTime adds. Fields skips all fields of a fixed size, such as
+// this one, so the time cannot affect what a command does.
 var timeTag = binary.AppendUvarint(nil, timeField<<3|typeFixed64)
 
 const timeField = 1002
@@ -65,11 +68,11 @@ func AppendTime(command []byte, millis int64) []byte {
 	return binary.LittleEndian.AppendUint64(append(command, timeTag...), uint64(millis))
 }
 
-// ReadTime returns the time that AppendTime has appended last. A value that merely ends like such a
-// field is not taken for one.
+// ReadTime returns the time that AppendTime has appended last. It is not misled by a command whose
+// last value happens to end in bytes that look like that field.
 func ReadTime(command []byte) (millis int64, found bool) {
-	// The field would be the tag and 8 bytes. It is one only if all before it is a complete
-	// message.
+	// The field is the tag and 8 bytes, so it would begin at the offset at. If the bytes before
+	// that offset are no complete message, the tag lies inside another field's value.
 	at := len(command) - len(timeTag) - 8
 	if at < 1 || !bytes.HasPrefix(command[at:], timeTag) || Decode(command[1:at], nil, nil) != nil {
 		return 0, false

@@ -17,14 +17,15 @@ func (e *Engine) Change(ctx context.Context, id wire.GroupID, set wire.ChangeSet
 	return err
 }
 
-// applyChange makes the change in e take effect. An illegal change is reported and skipped, because
-// every replica refuses it alike.
+// applyChange makes the membership change in the committed entry e take effect. An illegal change
+// is reported and skipped. That is safe, because every replica refuses it alike.
 func (w *worker) applyChange(g *group, e *wire.Entry) {
 	members, err := g.core.ApplyChange(*e)
 	if err != nil {
 		w.e.stats.changeErrors.Add(1)
 		w.e.emit(ChangeRefused{Group: g.id, Index: e.Index, Err: err})
 	}
+	// The promotion that was under way is over, so promoteLearners may propose the next.
 	if g.promote != 0 && e.Index >= g.promote {
 		g.promote = 0
 	}
@@ -33,13 +34,16 @@ func (w *worker) applyChange(g *group, e *wire.Entry) {
 		v.members = members
 		g.publish(&v)
 		w.e.emit(MembershipChanged{Group: g.id, Membership: members})
+		// With the new members, for example as the only voter, the replica may need a snapshot file
+		// of its own to rebuild its machine from. Ask for one if it has none.
 		g.snaps.wanted = g.snaps.wanted || g.lacksOwnCopy(&members)
 	}
 }
 
 // promoteLearners proposes to make voters of learners that have caught up, one per group at a time.
-// If another change is in progress, the core refuses, and reports the learner as promotable
-// again later.
+// g.learner is a learner that the core has reported as caught up in this turn, and g.promote is the
+// log index of a promotion that is under way, or 0. If another change is in progress, the core
+// refuses, and reports the learner again later.
 func (w *worker) promoteLearners() {
 	for _, g := range w.active {
 		node := g.learner

@@ -9,7 +9,16 @@ import (
 )
 
 // foregroundLoad measures the node's work for clients, so that background work such as a snapshot
-// transfer can yield to it. Engine.Busy and Engine.Yielding read it.
+// transfer can yield to it. It gives two signals:
+//
+//   - Engine.Busy says that the disk is slow right now. It compares the running time of the log's
+//     current commit (one write and sync) with the usual time.
+//   - Engine.Yielding says that clients keep sending requests.
+//
+// A snapshot transfer must not yield forever. While it runs, the leader's log grows, and the leader
+// keeps only so much of it for a follower. If it had to drop the entries that follow the snapshot,
+// the transfer would be wasted. So a transfer becomes urgent once the log has grown by a certain
+// amount (urgentFrom), and transfers then stop yielding at both nodes.
 type foregroundLoad struct {
 	// seen says that a data group has had a command or a linearizable read during this tick.
 	seen atomic.Bool
@@ -67,25 +76,29 @@ func (e *Engine) Busy() bool {
 }
 
 // Yielding reports whether transfers of snapshots should yield to clients. They should while
-// requests keep coming, unless a transfer from or to this node is urgent: it would be wasted if the
-// leader's log moved past the snapshot.
+// requests keep coming, unless a transfer from or to this node is urgent.
 func (e *Engine) Yielding() bool {
 	// Requests keep coming if more than one of the last 16 ticks had some.
 	busyTicks := bits.OnesCount32(e.foreground.history.Load())
 	return busyTicks > 1 && e.ticks.Load() >= e.foreground.urgentUntil.Load()
 }
 
-// markUrgent records that a transfer is urgent. Each heartbeat to its receiver repeats that.
+// markUrgent records that a transfer from or to this node is urgent, for one election timeout.
+// Sender and receiver call it again with each heartbeat between them, as long as the transfer
+// stays urgent.
 func (e *Engine) markUrgent() {
 	e.foreground.urgentUntil.Store(e.ticks.Load() + int64(e.cfg.electionTicks()))
 }
 
-// urgentFrom decides when a transfer of the snapshot at index to node to becomes urgent. The result
-// is a value of the running count of log bytes, logSizes.total.
+// urgentFrom decides when a transfer of the snapshot at index to node to becomes urgent.
+// s.log.total counts the bytes that have been appended to the group's log, and the result is the
+// count from which the transfer is urgent.
 //
-// The leader keeps only so much log for a follower. The transfer is urgent once the log has used
-// 1/urgentShare of the room that is left of that. A transfer that replaces another inherits
-// its value.
+// The headroom is how much the log may grow before the leader drops entries that follow the
+// snapshot. The transfer is urgent once 1/urgentShare of the headroom is used. For example, if the
+// leader keeps 100 MiB for followers and 20 MiB follow the snapshot already, the headroom is 80
+// MiB. The transfer is then urgent after another 20 MiB. A transfer that replaces another one to
+// the same node keeps the earlier value.
 func (w *worker) urgentFrom(s *snapshots, to wire.NodeID, index wire.Index) int64 {
 	for _, transfer := range s.sends {
 		if transfer.to == to {

@@ -53,8 +53,8 @@ type node struct {
 }
 
 // NewCluster returns a cluster without nodes. The config's Self, Log and restored state are filled
-// in for each core. observe gets every event during a core's turn, so it must not move the cluster.
-// It may keep the message of an EventSend.
+// in for each core. observe gets every event. It is called in the middle of a core's work, so it
+// must call no method that changes the cluster. It may keep the message of an EventSend.
 func NewCluster(config raft.Config, initial wire.Membership, observe func(*Event)) *Cluster {
 	config.Group = Group
 	return &Cluster{
@@ -102,8 +102,9 @@ func (c *Cluster) fail(checker string, err error) {
 	}
 }
 
-// guard makes one call into n's core, and handles the Readys that result. A panic is recorded as a
-// violation.
+// guard makes one call into n's core, and then has poll carry out the core's Readys, which list
+// what it wants written, sent and applied. A panic is recorded as a violation. guard does nothing
+// if the node is down, or after a violation.
 func (c *Cluster) guard(n *node, call func()) {
 	if c.err != nil || n == nil || n.core == nil {
 		return
@@ -226,7 +227,8 @@ func (c *Cluster) Read(id wire.NodeID, context uint64) {
 // Status returns the status of node n's core. The node must be up.
 func (c *Cluster) Status(id wire.NodeID) raft.Status { return c.nodes[id].core.Status() }
 
-// Sync makes the oldest queued write of node n durable, and does not tell its core.
+// Sync makes the oldest queued write of node id durable, and does not tell its core. It returns the
+// token by which the core knows that write, and false if there is none.
 func (c *Cluster) Sync(id wire.NodeID) (raft.Token, bool) {
 	n := c.nodes[id]
 	if c.err != nil || n == nil || n.disk.Pending() == 0 {

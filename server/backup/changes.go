@@ -11,16 +11,22 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// change is a command of a keyspace as the backup stores it, with its time in Unix milliseconds
-// (see timeOf). A section of kind kindChanges is a sequence of changes.
+// change is a command of a keyspace as the backup stores it, with its time in Unix milliseconds. A
+// section of kind kindChanges, which is one keyspace's part of an uploaded object, is a sequence of
+// changes.
+//
+// The times let a restore stop at a given moment. A command's time is the one that its leader has
+// written into it. If it has none, or the local replica has applied it earlier, the time of
+// applying is used (timeOf). Leaders' clocks differ, so the time can fall from one command to the
+// next. encodeChanges smooths a small fall by repeating the previous time.
 type change struct {
 	flotilla.Command
 	time int64
 }
 
-// leaderTime returns the time that the leader gave the command, or c.time if that is earlier.
-// c.time can be later than the leader's time, because encodeChanges raises it over small falls to
-// keep the times in order. Release 0.4 raised it over falls of any size.
+// leaderTime returns the time that the leader gave the command, or c.time if that is earlier. This
+// undoes the smoothing, which may have made c.time later than the leader's time. Release 0.4
+// smoothed falls of any size.
 func (c change) leaderTime() int64 {
 	if proposedAt, found := mvccwire.ReadTime(c.Data); found {
 		return min(c.time, proposedAt)
@@ -29,16 +35,20 @@ func (c change) leaderTime() int64 {
 }
 
 // appendChange encodes c as four varints and the data: index, term, time and length. The index and
-// the time are deltas from the change before, which is zero for the first change.
+// the time are deltas from the change before. For the first change of a section, before is the
+// zero change.
 func appendChange(b []byte, c, before change) []byte {
 	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(c.Index-before.Index)), uint64(c.Term))
 	b = binary.AppendUvarint(binary.AppendVarint(b, c.time-before.time), uint64(len(c.Data)))
 	return append(b, c.Data...)
 }
 
-// encodeChanges returns the content of a section with the commands, and sets e.First and e.Last if
-// there are any. Where the time falls by no more than the ordinary skew between leaders, it repeats
-// the previous time. It keeps a greater fall, so that readers can see in the extents that a clock
+// encodeChanges returns the content of a section with the commands. If there are any, it sets
+// e.First and e.Last to the times of the first and the last. e is the description of the section,
+// and appliedPoints say when the local replica has applied which commands.
+//
+// Where the time falls by no more than ordinarySkew, encodeChanges repeats the previous time. It
+// keeps a greater fall, so that readers can see from the sections' descriptions that a clock
 // was wrong.
 func encodeChanges(e *extent, commands []flotilla.Command, appliedPoints []appliedPoint) (content []byte) {
 	now, before := time.Now().UnixMilli(), change{}

@@ -12,15 +12,17 @@ import (
 // spoolShare limits a spool to 1/spoolShare of the free scratch space.
 const spoolShare = 4
 
-// spool caches whole packs in a temporary file while many keyspaces are read. A pack has a section
-// of each busy keyspace, so without the cache a restore would make one request per pack and
-// keyspace. The spool only saves requests: whatever it lacks is fetched from the bucket. A nil
-// spool is empty. It is safe for concurrent use.
+// spool caches whole packs in a temporary file while many keyspaces are read. A pack is an object
+// in the bucket with the recent data of many keyspaces, one section for each. Without the cache, a
+// restore would make one request per pack and keyspace. The spool only saves requests: whatever it
+// lacks is fetched from the bucket. A nil spool is empty. It is safe for concurrent use.
 type spool struct {
 	file  *os.File
 	mu    sync.Mutex
 	size  int64
 	limit int64
+	// packs has the packs by their keys in the bucket. A nil entry marks a pack that must not be
+	// cached (forget).
 	packs map[string]*spooled
 }
 
@@ -32,8 +34,9 @@ type spooled struct {
 	whole  bool
 }
 
-// beginSpool gives the reader a spool if there are several chains to read. It leaves reserved bytes
-// of the scratch space free.
+// beginSpool gives the reader a spool if there are several chains to read. A chain is the sequence
+// of stored data from which one keyspace is restored. The spool leaves reserved bytes of the
+// scratch space free. The caller must call end afterwards.
 func (r *Reader) beginSpool(chains []chain, reserved int64) (end func()) {
 	if len(chains) < 2 {
 		return func() {}
@@ -56,7 +59,9 @@ func (r *Reader) beginSpool(chains []chain, reserved int64) (end func()) {
 	}
 }
 
-// section returns the stored bytes of a section of the pack o, or nil.
+// section returns the stored bytes of a section of the pack o. The first call for a pack downloads
+// all of it. section returns nil if the spool cannot supply the bytes, and the caller then reads
+// them from the bucket.
 func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, section *locatedSection) []byte {
 	p := s.reserve(o)
 	if p == nil {
@@ -65,7 +70,8 @@ func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, s
 
 	p.once.Do(func() {
 		p.whole = copyObject(ctx, io.NewOffsetWriter(s.file, p.offset), b, o) == nil
-		// This reader was canceled, so let the next keyspace try again.
+		// The download has failed only because this caller was canceled. Replace the entry by one
+		// with an unused once, so that the next caller tries again.
 		if !p.whole && ctx.Err() != nil {
 			s.mu.Lock()
 			defer s.mu.Unlock()
@@ -83,7 +89,8 @@ func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, s
 	return stored
 }
 
-// reserve returns the position of a pack in the file, or nil if it is not spooled.
+// reserve returns the position of a pack in the file, and allots one if the pack is new and fits
+// within the limit. It returns nil for a pack that is not to be cached.
 func (s *spool) reserve(o bucket.Object) *spooled {
 	if s == nil {
 		return nil
@@ -97,7 +104,8 @@ func (s *spool) reserve(o bucket.Object) *spooled {
 	return s.packs[o.Key]
 }
 
-// forget has a pack read from the bucket from now on, because its copy may be wrong.
+// forget stops the use of a pack's cached copy, which may be wrong. The pack is read from the
+// bucket from then on.
 func (s *spool) forget(key string) {
 	if s != nil {
 		s.mu.Lock()

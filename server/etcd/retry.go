@@ -26,9 +26,11 @@ func retry[T any](c *call, timeout time.Duration, attempt func(context.Context) 
 		defer cancel()
 	}
 
-	// Stop retrying shortly before the deadline. A refusal that arrives after it looks like an
-	// unknown outcome to the client.
+	// Stop retrying after nine tenths of the time. The client then still gets the last error, which
+	// says that the request had no effect. If its own deadline passed first, it could not
+	// know that.
 	retryWindow := min(timeout, c.server.cfg.requestTimeout()) * 9 / 10
+	// The client has asked to get an error soon if this node knows no leader.
 	if c.needsLeader {
 		retryWindow = min(retryWindow, c.server.cfg.leaderWait())
 	}
@@ -38,6 +40,8 @@ func retry[T any](c *call, timeout time.Duration, attempt func(context.Context) 
 		if e, ok := errors.AsType[*flotilla.Error](err); !ok || e.Ambiguous() || !e.Retryable() {
 			return out, err
 		}
+		// Give up if the time is over, the server stops, this node is cut off from the keyspace
+		// (stranded), or the call ends during the delay.
 		if time.Since(began)+delay > retryWindow ||
 			c.server.ctx.Err() != nil ||
 			c.stranded() ||

@@ -17,8 +17,19 @@ func (c *call) propose(op mvccwire.Op, message []byte) (mvccwire.Answer, error) 
 }
 
 // write is the only way from a client into a keyspace's log. It proposes command on behalf of the
-// caller, at most once with effect, and returns the machine's response when a majority has the
-// command on disk and it has been applied.
+// caller, and returns the machine's response when a majority has the command on disk and it has
+// been applied. These are the steps:
+//
+//  1. mayWrite checks the caller's rights and the size, and withCaller adds the caller's identity
+//     to the command.
+//  2. retry repeats the rest only after failures that have had no effect, so the command is applied
+//     at most once.
+//  3. If the keyspace follows a source and forwards writes to it, writeOrForward sends the
+//     command there.
+//  4. Otherwise the command is proposed here. Most writes first wait for a slot, which is the
+//     permission to be one of the keyspace's writes in progress. Those of leases, locks and
+//     compactions need none, so that they never wait behind a flood of puts.
+//  5. The write is counted and audited, whatever its outcome.
 func (c *call) write(command []byte) ([]byte, error) {
 	if err := c.mayWrite(command); err != nil {
 		return nil, err
@@ -29,8 +40,8 @@ func (c *call) write(command []byte) ([]byte, error) {
 	timeout := c.server.cfg.requestTimeout()
 	c.keyspace.traffic.proposing.Add(1)
 	answer, err := retry(c, timeout, func(ctx context.Context) (_ []byte, err error) {
-		// Recover from a panic here: the write may have committed, so it must still be counted and
-		// audited.
+		// Turn a panic into an error here, and not further up: the write may have committed, so it
+		// must still be counted and audited.
 		defer c.server.guard.Recover(c.keyspace.id, panicLabelRequest, &err)
 		return c.writeOrForward(ctx, command, func() ([]byte, error) {
 			if c.needsSlot {
@@ -48,7 +59,9 @@ func (c *call) write(command []byte) ([]byte, error) {
 	return answer, err
 }
 
-// mayWrite refuses a command of a caller who may only read, and one that is too large.
+// mayWrite refuses a command that is too large, and a command of a caller who may only read. The
+// exception is a standby cluster: it may only read, apart from the few commands that it needs to
+// take over a keyspace.
 func (c *call) mayWrite(command []byte) error {
 	switch {
 	case c.readOnly && !(c.conn.isStandby() && standbyMayWrite(command)):
@@ -60,7 +73,8 @@ func (c *call) mayWrite(command []byte) error {
 	return nil
 }
 
-// proposeNow hands command to keyspaces.Node.Propose, which is what Server.propose holds.
+// proposeNow proposes command without waiting for a slot. c.server.propose is
+// keyspaces.Node.Propose.
 func (c *call) proposeNow(ctx context.Context, command []byte) ([]byte, error) {
 	return c.withResponseMemory(ctx, func(ctx context.Context) ([]byte, error) {
 		result, err := c.server.propose(ctx, c.keyspace.group, command)
@@ -71,11 +85,14 @@ func (c *call) proposeNow(ctx context.Context, command []byte) ([]byte, error) {
 	})
 }
 
-// proposeInSlot waits for a slot within the keyspace's fair share and Limits.KeyspaceWrites, and
-// then proposes command. ctx bounds that wait.
+// proposeInSlot waits for a slot, and then proposes command. ctx bounds that wait. The slot has two
+// parts: a place in the lane, which limits the keyspace to its fair share of the node, and a count
+// of the semaphore writes, which exists only if Limits.KeyspaceWrites is set.
 //
-// A proposal continues after its client has given up. So if Limits.KeyspaceWrites is set, the
-// proposal keeps its slot until it has an outcome, deadline passes or the connection ends.
+// A proposal continues after its client has given up, and must still count against
+// Limits.KeyspaceWrites. So under that limit, proposeInSlot ignores the end of ctx once it has the
+// slot. It keeps the slot until the proposal has an outcome, deadline passes or the
+// connection ends.
 func (c *call) proposeInSlot(ctx context.Context, command []byte, deadline time.Time) ([]byte, error) {
 	lane, weight := &c.keyspace.tenant.Share.Writes, fair.Weight(len(command))
 	if lane.Enter(ctx, weight) != nil {

@@ -19,9 +19,12 @@ const (
 	sameEventWithin = time.Minute
 )
 
-// Recent returns the recent load and events of the named keyspace, merged from all reachable nodes.
-// It is meant for server.Config.KeyspaceHistory. A node that has not answered when ctx ends is left
-// out. It wakes no group.
+// Recent returns the recent load and events of the named keyspace. Each node records only what it
+// has seen itself, so Recent asks all reachable nodes and merges their answers. The load is a
+// series of activity.Steps intervals of time, the steps.
+//
+// Recent is meant for server.Config.KeyspaceHistory. A node that has not answered when ctx ends is
+// left out. The call wakes no group.
 func (n *Node) Recent(ctx context.Context, name string) protocol.KeyspaceHistory {
 	if !n.hasHost.Load() {
 		return mergeRecent(nil)
@@ -29,7 +32,8 @@ func (n *Node) Recent(ctx context.Context, name string) protocol.KeyspaceHistory
 	nodes := n.host.Reached()
 	replies := recentService.Gather(ctx, n.host, nodes, []byte(name))
 	parts := make([]protocol.KeyspaceHistory, len(nodes))
-	// Merge in a fixed order, because the first node that has an event determines its time.
+	// Merge in a fixed order. An event that several nodes report gets the time that the first of
+	// them gives, and that should not vary from call to call.
 	for i, node := range nodes {
 		parts[i] = replies[node]
 	}
@@ -71,7 +75,8 @@ func mergeRecent(parts []protocol.KeyspaceHistory) protocol.KeyspaceHistory {
 		for i, step := range part.Steps[:min(len(part.Steps), activity.Steps)] {
 			all.Steps[i].Add(step)
 		}
-		// Each event of the earlier nodes can match one event of this node. So an event that really
+		// An event of this node is a duplicate if an earlier node has reported the same text at
+		// about the same time. Each earlier event can match only once, so an event that really
 		// happened twice is listed twice.
 		unmatched := slices.Clone(all.Events)
 		for _, e := range part.Events {

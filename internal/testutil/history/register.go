@@ -114,12 +114,15 @@ func Check(ops []Op, timeout time.Duration) (r Result) {
 	return r
 }
 
-// resolve returns the operations on one key that Porcupine has to order. It settles unknown
-// outcomes first, so that Porcupine need not try both cases of each.
+// resolve prepares the operations on one key for Porcupine, the library that searches for a
+// linearizable order. It settles unknown outcomes first, so that Porcupine need not try both cases
+// of each.
 //
 // If a read returned the value of a put with an unknown outcome, that put happened, and before the
-// read ended. Otherwise the put is left out, and so is a conflict that it may have caused. Nothing
-// else can depend on it, since clients only expect revisions that they have read or written.
+// read ended. If no read did, the put is left out. It may still have happened, and have made
+// another write fail with a conflict. So a conflict at a revision that no successful answer has
+// shown is left out too. Nothing else can depend on such a put, since the conditions of clients
+// only name revisions that they have read or written.
 func resolve(ops []Op) (resolved []porcupine.Operation, _ error) {
 	firstRead := map[string]Op{}     // by value, the read of it that ended first
 	known := map[int64]bool{0: true} // the revisions in successful answers
@@ -136,6 +139,8 @@ func resolve(ops []Op) (resolved []porcupine.Operation, _ error) {
 	}
 
 	for _, op := range ops {
+		// The cases below keep an operation, unless they continue. The default leaves out those
+		// that were refused, and the unknown writes that nobody has seen.
 		read, wasRead := firstRead[op.Value]
 		switch {
 		case wasRead && (op.Outcome == Refused || op.Conflict):
@@ -173,9 +178,12 @@ type register struct {
 	latest   int64 // the highest revision in an answer so far
 }
 
-// step reports whether op may come next, and returns the state after it. A write must get a
-// revision above all that were seen before. An answer without a write has the store's revision if
-// it comes from etcd's API, which must not fall, and otherwise the key's own revision.
+// step reports whether op may come next, and returns the state after it. Besides the value and the
+// condition, it checks the revision in the answer:
+//
+//   - A write that takes effect must have a revision above all that were seen before.
+//   - Any other answer of etcd's API has the revision of the whole store, which must not fall.
+//   - Any other answer of package kv has the key's own revision.
 func (r register) step(op Op) (bool, register) {
 	writes := r.writtenBy(op)
 	// Reads return the value, and so do answered writes of etcd's API.

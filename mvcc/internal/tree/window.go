@@ -7,18 +7,22 @@ import (
 
 const (
 	maxReadAhead = 64 << 10
-	maxSkip      = nodeBytes // copying more than this costs more than another read
-	// maxParked is how many more segments a window keeps. The small leaves of a table come from
-	// several merges, each of which has written its own in order. So a scan goes back and forth
-	// between a few regions of the file, and moves forward in each.
+	maxSkip      = nodeBytes // the largest gap to read across; beyond it, another read is cheaper
+	// maxParked is how many segments a window keeps besides the current one.
 	maxParked = 7
 	// smallReadAhead takes the place of maxReadAhead when a small leaf is read. It is less because
 	// the window then keeps several segments.
 	smallReadAhead = 12 << 10
 )
 
-// window is a read-ahead buffer for one Version of a file. It holds a segment of the file in
-// memory. While reads follow each other in the file, each fetches more than the last.
+// window is a read-ahead buffer for one Version of a file. It holds a segment, which is a range of
+// the file's bytes, in memory. While reads follow each other in the file, each fetches more than
+// the last.
+//
+// One segment is not enough for a scan over small leaves. These come from several merges of changes
+// into the tree, and each merge has appended its leaves in key order. So the scan goes back and
+// forth between a few regions of the file, and moves forward in each. When it leaves a region, the
+// window parks that segment: it keeps it, to go on with it when the scan returns.
 type window struct {
 	segment
 	parked []segment // earlier segments, the latest first
@@ -41,8 +45,9 @@ func (s *segment) leadsTo(r ref) bool { return r.offset >= s.offset && r.offset 
 // empty makes the next read go to the file.
 func (w *window) empty() { w.data, w.parked = w.data[:0], nil }
 
-// switchTo parks the current segment. It continues with a parked one that leads to r, or else with
-// a new one, or else reuses the one that was parked longest.
+// switchTo parks the current segment, and makes another one current. That is a parked segment that
+// leads to r, if there is one. Otherwise it is a new segment or, if maxParked are parked already,
+// the buffer of the one that was parked longest.
 func (w *window) switchTo(r ref) {
 	i := slices.IndexFunc(w.parked, func(s segment) bool { return s.leadsTo(r) })
 	if i < 0 {
@@ -57,11 +62,12 @@ func (w *window) switchTo(r ref) {
 	w.segment, w.parked[0] = next, w.segment
 }
 
-// read returns an unverified node, which is valid until the next read.
+// read returns the node at r, without verifying it. The node is valid until the next read.
 func (w *window) read(fd io.ReaderAt, r ref) (node, error) {
 	size, ahead := int(r.size), maxReadAhead
-	// A small leaf that lies elsewhere gets another segment, since the scan will probably come back
-	// to this one. A segment that a large value has grown is not worth parking.
+	// For a small leaf that lies elsewhere, switch to another segment, since the scan will probably
+	// come back to this one. Do not park a segment that is empty, or whose buffer a large value has
+	// made big.
 	if size <= 2*smallLeafBytes {
 		ahead = smallReadAhead
 		if len(w.data) > 0 && cap(w.data) <= 2*maxReadAhead && !w.leadsTo(r) {

@@ -18,7 +18,8 @@ import (
 
 // MemberCommand returns "flotilla member".
 func MemberCommand(sh *shell.Shell) *cli.Command {
-	subcommand := func(
+	// leaf makes a subcommand that connects to a cluster.
+	leaf := func(
 		name, args, usage string,
 		run func(context.Context, *cmdline.Settings) error,
 		flags ...cli.Flag,
@@ -41,28 +42,28 @@ func MemberCommand(sh *shell.Shell) *cli.Command {
 					return shell.PrintRows(sh, c.Mode, st.Nodes, nodeTable(sh, st.Nodes))
 				})),
 			},
-			subcommand("add", "ID HOST:PORT", "announce a node before it joins; one with a certificate needs no announcement",
+			leaf("add", "ID HOST:PORT", "announce a node before it joins; one with a certificate needs no announcement",
 				memberAddress(sh, (*client.Client).AddNode, "node %d may join from %s")),
-			subcommand("drain", "ID", "move all replicas off a node; it stays a member, and --undo cancels a drain or a removal",
+			leaf("drain", "ID", "move all replicas off a node; it stays a member, and --undo cancels a drain or a removal",
 				sh.Bind(memberDrain),
 				cmdline.Toggle("undo", "let the node have replicas again"), cmdline.Toggle("force",
 					"drain even if groups are left with fewer replicas than wanted"), shell.YesFlag(), wait),
-			subcommand("remove", "ID", "remove a node permanently; its replicas move first", sh.Bind(memberRemove),
+			leaf("remove", "ID", "remove a node permanently; its replicas move first", sh.Bind(memberRemove),
 				cmdline.Toggle("unsafe-force",
 					"remove the node immediately: groups that lose their quorum stay unavailable, and data that only this node had is lost. "+
 						"After a disaster, use 'cluster recover'"),
 				cmdline.Toggle("yes", "do not ask; required for --unsafe-force without a terminal"),
 				wait),
-			subcommand("replace-address", "ID HOST:PORT", "change the peer address of a node",
+			leaf("replace-address", "ID HOST:PORT", "change the peer address of a node",
 				memberAddress(
 					sh,
 					(*client.Client).MoveNode,
 					"node %d now has the address %s; start it with --advertise %[2]s, or --listen there",
 				)),
-			subcommand("can-stop", "[ID...]", "check that nodes can stop without loss of quorum; exits with 0 only then",
+			leaf("can-stop", "[ID...]", "check that nodes can stop without loss of quorum; exits with 0 only then",
 				sh.Bind(memberCanStop),
 				cmdline.Text("zone", "", "check all nodes of these zones, `NAME[,NAME]`")),
-			subcommand("token", "", "create a join token; it lets one node join without a certificate, once, within ten minutes",
+			leaf("token", "", "create a join token; it lets one node join without a certificate, once, within ten minutes",
 				sh.Bind(memberToken)),
 		},
 	}

@@ -37,8 +37,8 @@ type Service struct {
 	registered *registrations
 }
 
-// registrations is a Registerer that remembers its collectors, so that a node can be opened again
-// with the same Registerer.
+// registrations is a Registerer that remembers its collectors. undo unregisters them when the node
+// closes, so that a node can be opened again with the same Registerer.
 type registrations struct {
 	prometheus.Registerer
 	collectors []prometheus.Collector
@@ -66,17 +66,22 @@ func (r *registrations) undo() {
 	})
 }
 
-// Open is flotilla.Open for a Service. It sets node.ClientConn and node.RestrictedClients. The
-// node's metrics go to cfg.Registerer until it is closed, or into a registry of their own if cfg
-// has neither that nor Metrics.
+// Open is flotilla.Open for a Service. It overwrites node.ClientConn, so that the Server gets the
+// connections of clients. It sets node.RestrictedClients, because the Server enforces the rights in
+// clients' certificates.
+//
+// The node's metrics are registered with cfg.Registerer until the node is closed. If cfg has
+// neither Registerer nor Metrics, they go into a registry of their own.
 func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, error) {
-	// The node takes connections before there is a Server for them.
+	// The node takes connections before there is a Server for them. It refuses them until serving
+	// is set.
 	var serving atomic.Pointer[Server]
 	node.RestrictedClients = true
 	cfg.guard = hooks.GuardOf(node.EtcdFiles, node.Logger)
-	// In a node with keyspaces, EtcdFiles is the *keyspaces.Node. Otherwise cfg.keyspaces
-	// stays nil.
+	// EtcdFiles is the hook through which the host reaches keyspaces. In a node with keyspaces it
+	// is the *keyspaces.Node. Otherwise cfg.keyspaces stays nil.
 	cfg.keyspaces, _ = node.EtcdFiles.(keyspaceNode)
+	// flotilla's own packages and tests pass further settings in ctx.
 	cfg.parts = ops.PartsFrom(ctx)
 	cfg.clientSocket = probe.From(ctx).ClientSocket
 	node.ClientConn = func(conn *quic.Conn) {

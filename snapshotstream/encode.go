@@ -9,12 +9,14 @@ import (
 	"flotilla/internal/util/assert"
 )
 
-// chunker cuts a body into chunks and writes them, holding one at a time.
+// chunker cuts the body of a snapshot into chunks and writes them, holding one at a time. Each
+// chunk is written as a record: a prefix of ChunkLead bytes with its offset, length and checksum,
+// and then its data. sum is the SHA-256 of the whole body, without the prefixes.
 type chunker struct {
 	w      io.Writer
-	record []byte // the prefix and the data gathered so far
+	record []byte // the current record: space for the prefix, and the data gathered so far
 	full   int    // length of a full record
-	offset uint64 // of the body: where the record begins
+	offset uint64 // where in the body the current record's data begins
 	sum    hash.Hash
 	err    error // the first failure; it is permanent
 }
@@ -70,8 +72,10 @@ func (c *chunker) finish() ([sha256.Size]byte, error) {
 	return [sha256.Size]byte(c.sum.Sum(nil)), c.err
 }
 
-// Encoder writes a snapshot whose header is known in advance. It writes the trailer only if the
-// body matches the header. It buffers one chunk and is not safe for concurrent use.
+// Encoder writes a snapshot whose header is known in advance. A snapshot is a header, the body in
+// chunks, and a trailer. The header has the body's length, and an ID that is derived from the
+// body's hash. The Encoder writes the trailer only if the body matches both. It buffers one chunk
+// and is not safe for concurrent use.
 type Encoder struct {
 	header Header
 	body   *chunker

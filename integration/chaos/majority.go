@@ -20,13 +20,19 @@ import (
 )
 
 const (
-	// An outage is a fault that threatens all keyspaces together, such as group 0 being down.
-	// canaries is how many temporary keyspaces an outage creates in order to judge them. They have
-	// three voters, whatever the run's replication is, so that they can keep their majority while
-	// group 0 loses its own. They are deleted within the step, because the next step may damage
-	// two nodes.
+	// A chaos run goes through a schedule of steps, each with one or more faults. Judges give the
+	// verdicts, each on one property. r.eventually retries a check, and makes its judge reject the
+	// run if the check has not passed within the time for healing.
+	//
+	// This file checks that a keyspace serves as long as it has a majority, even during a fault
+	// that threatens all keyspaces together, such as group 0 being down. Such a fault creates
+	// temporary keyspaces to judge, called canaries.
+	//
+	// canaries is how many it creates. They have three voters, whatever the run's replication is,
+	// so that they can keep their majority while group 0 loses its own. They are deleted within the
+	// step, because the next step may damage two nodes, which three voters do not survive.
 	canaries = 3
-	// probeTimeout bounds one try of a few requests.
+	// probeTimeout bounds one call of probe, or of a similar check of a few requests.
 	probeTimeout = 10 * time.Second
 )
 
@@ -96,8 +102,9 @@ func (r *run) groupsAt(
 	return groups, err
 }
 
-// checkMajorities judges those of the named keyspaces and the churn keyspace that have a majority
-// among the working nodes. If none has, the fault is marked noEffect.
+// checkMajorities calls checkMajority for each named keyspace that has a majority among the working
+// nodes. It includes the churn keyspace, to which the run writes all the time. If no keyspace has a
+// majority, the fault is marked noEffect, and is not counted.
 //
 // The caller keeps the fault in force until checkMajorities returns. So a slow machine can take the
 // full time for healing, and yet a cluster that recovers only when the fault ends never passes.
@@ -120,8 +127,8 @@ func (r *run) checkMajorities(ctx context.Context, fault *activeFault, working [
 	return err
 }
 
-// checkMajority demands that a keyspace serves at each working node, that its working voters report
-// ready, and that a new write reaches an export and the bucket.
+// checkMajority demands that a keyspace serves at each working node, and that its working voters
+// report ready. It also demands that a new write shows up in an export, and in the backup's bucket.
 func (r *run) checkMajority(
 	ctx context.Context,
 	fault *activeFault,
@@ -129,7 +136,8 @@ func (r *run) checkMajority(
 	g protocol.GroupStatus,
 ) error {
 	name := g.Keyspace
-	// require retries try until it succeeds, and rejects if it does not in time.
+	// require retries try until it succeeds. If it does not succeed in time, the judge rejects
+	// the run.
 	require := func(what string, try func(context.Context) error) error {
 		return r.eventually(
 			ctx,
@@ -157,6 +165,7 @@ func (r *run) checkMajority(
 
 	err := require("can be exported", func(ctx context.Context) error {
 		err := r.cluster.Export(ctx, working, name, last.value)
+		// An export that lacks an acknowledged write is wrong even if a later one has it.
 		if errors.Is(err, cluster.ErrStaleExport) {
 			r.board.Reject(judgeMajority, "during %s: %v", fault.Name(), err)
 		}

@@ -21,6 +21,10 @@ import (
 // takeCatalogDown takes the majority away from group 0, while a canary, a temporary keyspace with
 // three voters, keeps its own majority and must go on serving. That is impossible with only
 // three nodes.
+//
+// Like the other faults in this file, it gets an activeFault: fault.nodes are the nodes to strike,
+// fault.others the remaining members, and fault.For the duration. It sets fault.noEffect if it
+// could not bring about the situation that it tests, and the fault is then not counted.
 func (r *run) takeCatalogDown(ctx context.Context, fault *activeFault) error {
 	names, err := r.makeCanaries(ctx, fault, canaries)
 	if err != nil {
@@ -44,8 +48,9 @@ func (r *run) takeCatalogDown(ctx context.Context, fault *activeFault) error {
 	}
 
 	working := r.cluster.Without(fault.nodes...)
-	// The victims are cut off, or stay down while all others restart, or are simply killed. end
-	// brings them back.
+	// The victims are cut off, or stay down while all others restart, or are simply killed. They
+	// are also killed if this machine cannot inject network faults, which LeftOut then explains.
+	// end brings them back.
 	end := func() error { return cluster.Start(fault.nodes...) }
 	switch {
 	case fault.Variant == schedule.VotersCutOff && r.network.LeftOut() == "":
@@ -90,8 +95,8 @@ func victims(members, killable []*cluster.Node, lose, keep protocol.GroupStatus)
 	return nil
 }
 
-// killable returns nodes without the one that --spare protects. That is the last founder, whose id
-// equals the number of founders.
+// killable returns nodes without the one that the flag --spare protects from being killed. That is
+// the last of the nodes that founded the cluster, whose id equals their number, r.Nodes.
 func (r *run) killable(nodes []*cluster.Node) []*cluster.Node {
 	return slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool {
 		return r.Spare && n.ID == r.Nodes
@@ -106,8 +111,8 @@ func (r *run) isolate(nodes []*cluster.Node) (heal func() error, err error) {
 	)
 }
 
-// silenceNameServers makes the nodes dial each other again while some or all name servers do not
-// answer. Those servers do not answer the driver's commands either.
+// silenceNameServers makes the nodes dial each other again while the first or all of the DNS
+// servers do not answer. Those servers do not answer the commands that this program runs either.
 func (r *run) silenceNameServers(ctx context.Context, fault *activeFault) error {
 	names, err := r.makeCanaries(ctx, fault, canaries)
 	if err != nil {
@@ -149,8 +154,8 @@ const (
 	// loopUptime is how long a node in a crash loop lives after it first answers.
 	loopUptime = 4 * time.Second
 	// orphanSeconds is the time to live of a lease that nobody renews. It is longer than one turn
-	// of the crash loop. A new leader gives a lease its full time again, so the lease would never
-	// expire if every turn brought a new leader.
+	// of the crash loop. A new leader gives a lease its full time again. So the lease expires only
+	// if the crashing node stops getting the leadership back, which is what the check demands.
 	orphanSeconds = 10
 )
 
@@ -167,7 +172,8 @@ func (r *run) crashInLoop(ctx context.Context, fault *activeFault) error {
 		return err
 	}
 
-	// This node is the fallback, if the keyspace has no leader or --spare protects its leader.
+	// Choose the leader of the first canary. The first of the other nodes is the fallback, if that
+	// keyspace has no leader or --spare protects its leader.
 	fault.nodes = fault.others[:1]
 	for _, n := range r.killable(r.cluster.Members()) {
 		if n.ID == int(groups[names[0]].Leader) {

@@ -11,9 +11,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Sim is one run of one plan. It is a discrete-event simulation: loop takes the next task from the
-// queue, advances the simulated time to it, and runs it. Tasks schedule further tasks. Everything
-// runs in the goroutine that calls Run.
+// Sim is one run of one plan. The plan says how large the cluster is and which faults happen how
+// often, and is normally drawn from a seed.
+//
+// It is a discrete-event simulation: loop takes the next task from the queue, advances the
+// simulated time to it, and runs it. Tasks schedule further tasks. Everything runs in the goroutine
+// that calls Run, so a plan always gives the same run.
+//
+// A run has one or more rounds. In each, faults are injected for a while. Then they stop, and the
+// cluster must heal. Independently of that, the clients alternate between busy and idle phases. All
+// along, the checkers (checks) are told what happens, and the first broken invariant ends the run.
 type Sim struct {
 	plan   Plan
 	rng    *rand.Rand
@@ -29,24 +36,29 @@ type Sim struct {
 	clients    []*client
 	operations int
 	transfers  int // numbers the transfers of snapshots for the trace
-	busy       bool
-	busyUntil  time.Duration // until when clients are busy because of a fault
-	round      int           // number of the current round of faults and healing
-	heal       healing
+	// busy says that the clients are in a busy phase.
+	busy      bool
+	busyUntil time.Duration // until when clients are busy because of a fault
+	round     int           // number of the current round of faults and healing
+	heal      healing
 	// led counts the elections of each group.
 	led []int
-	// memberships are the latest ones that took effect anywhere, by group.
+	// memberships has, by group, the latest membership that has taken effect on any node.
 	memberships []wire.Membership
 	// groupStates has the state of each group.
 	groupStates []groupState
-	loss        plannedLoss
-	load        load
-	// imports holds all imports, indexed by token minus one.
+	// loss is the loss of a disk or a node that is in progress, if any.
+	loss plannedLoss
+	// load is the made-up load that the nodes report.
+	load load
+	// imports holds all imports. Their tokens count from 1, so an import is at its token minus one.
 	imports []*importCall
-	// generations counts the data directories that came after the first ones.
+	// generations counts the data directories that were made after those of the first nodes.
 	generations int
 	// keyspace is nil unless the plan has one.
 	keyspace *keyspace
+	// disaster is the permanent loss of several nodes, if the plan has one, and the recovery
+	// from it.
 	disaster disaster
 }
 
@@ -137,12 +149,14 @@ func (s *Sim) open() {
 	s.links = make([]*link, maxNodes*maxNodes)
 	s.led = make([]int, s.plan.groups())
 	s.groupStates = make([]groupState, s.plan.groups())
+	// Group 0 and the plan's data groups exist from the start.
 	for g := range wire.GroupID(s.plan.Groups + 1) {
 		s.memberships = append(s.memberships, wire.Membership{Voters: s.plan.voters(g)})
 		s.membershipApplied(g, &s.memberships[g])
 		s.groupStates[g] = groupLive
 	}
 
+	// Leave space for the groups that may be created or imported during the run.
 	s.memberships = append(s.memberships, make([]wire.Membership, s.plan.Spare+s.plan.Imported)...)
 	for n := range wire.NodeID(s.plan.Nodes) {
 		s.add(s.newHost(n + 1))
@@ -159,7 +173,7 @@ func (s *Sim) open() {
 	}
 }
 
-// failIf ends the run with a violation of checker if err is not nil, and reports whether err was.
+// failIf ends the run with a violation of checker if err is not nil. It returns true in that case.
 func (s *Sim) failIf(checker string, err error) bool {
 	if err != nil && s.err == nil {
 		s.err = &Violation{Checker: checker, At: s.now, Err: err}
@@ -190,9 +204,9 @@ func (s *Sim) loop() {
 		s.now = at
 		if h := t.host; h != nil {
 			if t.incarnation != anyIncarnation && t.incarnation != h.incarnation {
-				continue // its process has ended
+				continue // the process that scheduled the task has ended
 			}
-			if h.paused() { // deferred, as SIGSTOP does
+			if h.paused() { // the task waits for the end of the pause, as with SIGSTOP
 				s.queue.Add(h.pausedTo, &t)
 				continue
 			}

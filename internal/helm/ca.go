@@ -8,12 +8,16 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// caIssuer issues the certificates of a release that does not use cert-manager. It keeps the CA in
-// a Secret, with the files of "flotilla cert init". No node mounts that Secret.
+// caIssuer issues the certificates of a release, which is one installation of the Helm chart, if it
+// does not use cert-manager. It keeps the CA in a Secret, with the files of "flotilla cert init".
+// No node mounts that Secret. Each certificate that it issues has a Secret of its own.
+//
+// Package pki reads and writes only directories. So inDirectory puts the given files into a
+// temporary directory, calls a function on it, and returns the files that it has then.
 type caIssuer struct {
 	release *Release
 	signer  *pki.Authority
-	// trusted is the whole ca.crt. While one CA replaces another, it has both.
+	// trusted is the whole ca.crt. While one CA replaces another, it has the certificates of both.
 	trusted []byte
 }
 
@@ -73,8 +77,8 @@ func (r *Release) openCA(ctx context.Context) (*caIssuer, error) {
 	return a, nil
 }
 
-// ensure issues the certificate c, unless its Secret has one with the right names that is not due
-// for renewal.
+// ensure issues the certificate c, unless c's Secret already has a certificate with the right names
+// (leafIn) that is not due for renewal.
 func (a *caIssuer) ensure(ctx context.Context, c certificate) error {
 	data, err := a.release.readSecret(ctx, c.secret)
 	if err != nil && !errors.Is(err, ErrNotFound) {

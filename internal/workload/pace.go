@@ -13,6 +13,11 @@ import (
 
 // timer schedules one Request of the mix for one tenant. next is when it is due, counted from the
 // beginning of the round.
+//
+// A load simulates several tenants. The mix lists the kinds of requests that each tenant sends,
+// with their rates. A round is one measured stretch of the load. In a paced round, requests are
+// sent when they are due, however slow the server is. If the server cannot keep up, they queue, and
+// the round is reported as saturated.
 type timer struct {
 	next, period time.Duration
 	tenant       int
@@ -22,13 +27,13 @@ type timer struct {
 // schedule is a heap with the earliest timer first.
 type schedule []timer
 
-// newSchedule gives each timer a random phase, as independent tenants have. Tenants in step would
-// let a server batch their writes.
+// newSchedule starts each timer at a random point of its period, as with independent tenants.
+// Tenants that sent in step would let a server batch their writes.
 func newSchedule(cfg Config, tenants int) (s schedule) {
 	seeds := rand.NewPCG(cfg.Seed, 0)
 	for tenant := range tenants {
-		// Each tenant has its own generator, so that a mix without its last line keeps the
-		// other phases.
+		// Each tenant has its own generator. So removing the last request from a mix does not
+		// change when the others are due.
 		random := rand.New(rand.NewPCG(seeds.Uint64(), seeds.Uint64()))
 		for i, r := range cfg.Mix.Requests {
 			period := float64(time.Second) / r.Rate
@@ -61,7 +66,8 @@ type pacer struct {
 	open, missed atomic.Int64
 }
 
-// backlog has the requests of a tenant that wait for a client. If any waits, a client runs.
+// backlog has the requests of a tenant that wait for a client. clients counts the tenant's running
+// clients. It is at least 1 while a request waits.
 type backlog struct {
 	mu      sync.Mutex
 	waiting []dueRequest
@@ -102,9 +108,9 @@ func (r *round) paced(ctx context.Context) Result {
 	r.clients.Wait()
 	result := r.counts.result(time.Since(r.began))
 	result.Due, result.Missed = due, p.missed.Load()
-	// Some requests are always under way at the end, and one of them may be slow. So a backlog
-	// counts only if it is both large (over 2% of the requests) and slow to drain (over 2% of
-	// the time).
+	// Some requests are always under way at the end, and one of them may be slow. So the backlog
+	// shows saturation only if it is both large (over 2% of the requests, and over 10) and slow to
+	// drain (over 2% of the time).
 	largeBacklog := open > max(due/50, 10)
 	slowToDrain := result.Took-played > played/50
 	result.Saturated = result.Missed > 0 || (largeBacklog && slowToDrain)

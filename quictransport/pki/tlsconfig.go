@@ -17,10 +17,15 @@ const (
 	ClientProtocol = "flotilla-client/1"
 )
 
-// ServerConfig returns the configuration of a node's listener. PeerProtocol needs a node
+// ServerConfig returns the configuration of a node's listener. Each handshake uses the current
+// credentials.
+//
+// A certificate names its cluster and a role, which is node or client. PeerProtocol needs a node
 // certificate of this cluster, ClientProtocol a node or client certificate, and JoinProtocol a node
-// certificate or none. Each handshake uses the current credentials. Restricted certificates are
-// refused.
+// certificate or none.
+//
+// A client certificate is restricted if it has less than all Rights, for example only those to one
+// keyspace. This configuration refuses such certificates.
 func (s *Source) ServerConfig() *tls.Config {
 	return perHandshake(func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		c := s.Current()
@@ -37,7 +42,7 @@ func (s *Source) ServerConfig() *tls.Config {
 }
 
 // serverConfig admits the unrestricted certificates of this cluster that have one of roles. auth
-// says whether one must be shown.
+// says whether the other side must show a certificate at all.
 func (c *Credentials) serverConfig(auth tls.ClientAuthType, protocol string, roles ...Role) *tls.Config {
 	conf := c.baseConfig(protocol)
 	conf.ClientAuth, conf.ClientCAs = auth, c.pool
@@ -137,6 +142,8 @@ func (c *Credentials) verifyChain(chain []*x509.Certificate, usage x509.ExtKeyUs
 	for _, i := range chain[1:] {
 		opts.Intermediates.AddCert(i)
 	}
+	// A restricted certificate has a key usage of its own in place of clientAuth. withClientAuth
+	// lets it pass here, and leaves its rights to the caller.
 	return withClientAuth(chain[0]).Verify(opts)
 }
 

@@ -6,13 +6,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// reclaimShare: Reclaim begins only if at least RotateBytes/reclaimShare bytes of the log are dead.
-// Less is not worth a new file with its journal.
+// Reclaim begins only if at least 1/reclaimShare of a full file (RotateBytes) is dead. Less is not
+// worth starting a new file with its journal.
 const reclaimShare = 32
 
 // Reclaim takes one step to free the space of dead entries, those that were compacted or dropped.
 // It is for a caller whose disk is short of space, and reports whether another step should follow.
-// Without Reclaim, old files are removed only as later commits fill new ones.
+//
+// The log is a series of files, and only the newest, the active one, is written. Files are removed
+// oldest first. Before that, the oldest file is drained: its live entries are copied to the active
+// file, a few with each commit. Normally that happens only as commits fill new files. Reclaim makes
+// empty commits to drive it.
 //
 // Reclaiming begins when at least a third of the log is dead, and the disk has space to copy the
 // live entries of the oldest file. Reclaim may be called at any time. A step delays a Commit no
@@ -31,7 +35,8 @@ func (s *Store) reclaim(livePerDead int64) (more bool) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	w := &s.writer
-	// While damaged files are set aside as hard links, removing a file would free no space.
+	// Do nothing if the log has halted (Fenced), is closed or has no files. Also do nothing while
+	// damaged files are preserved by hard links, because removing a file would then free no space.
 	if s.Fenced() != nil || s.isClosed() || len(w.oldestFirst) == 0 || w.hasDamagedLinks {
 		return false
 	}
@@ -42,8 +47,9 @@ func (s *Store) reclaim(livePerDead int64) (more bool) {
 			return false
 		}
 		s.chooseDrain()
-		// The oldest file is the active one, which cannot be drained. Prepare the next file and
-		// wait for it, so that the commit below rotates to it.
+		// The oldest file is the active one, which cannot be drained. Have the housekeeper prepare
+		// the next file in the background, and wait for it (collect). The commit below then
+		// rotates: it makes that file the active one.
 		if w.drain == nil {
 			s.housekeeper.prepare(s)
 			s.housekeeper.rotateEarly = true
@@ -54,7 +60,8 @@ func (s *Store) reclaim(livePerDead int64) (more bool) {
 		}
 	}
 
-	// This work frees space, so it may use half of the disk's reserve.
+	// Check that the copies of one commit fit, in both the journal and bbolt. The reserve is free
+	// space that ordinary entries may not use. This work frees space, so it may use half of it.
 	_, err := s.checkSpace(s.opts.ReserveBytes/2 + copiesPerBlob*moveBytesPerCommit)
 	if err == nil {
 		err = s.checkFlush(moveBytesPerCommit)
@@ -64,7 +71,8 @@ func (s *Store) reclaim(livePerDead int64) (more bool) {
 	if err == nil {
 		err = s.commit(nil)
 	}
-	// The step has made progress if it copied entries, removed the oldest file, or rotated.
+	// The step has made progress if it copied entries (w.recs has the commit's records), removed
+	// the oldest file, or rotated.
 	more = err == nil && (len(w.recs) > 0 || w.oldestFirst[0] != oldest || w.segment != active)
 	// Once the oldest file is gone, the next step decides anew whether the next one is worth it.
 	w.reclaiming = more && w.oldestFirst[0] == oldest

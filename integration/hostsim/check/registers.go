@@ -9,7 +9,12 @@ import (
 
 // Registers checks that the operations on each key of one group are linearizable. Revisions give
 // the order of the writes, so one rule is enough: no answer may be older than the operation's
-// floor, the latest revision of the key that any client had seen when the operation began.
+// floor. The floor is the latest revision of the key that any client had seen when the
+// operation began.
+//
+// Put and Removed record what the log has really done to a key. A client calls Floor when it begins
+// an operation, and passes the result with the answer to Wrote, Found or NotFound. Those check the
+// answer, and raise the key's floor.
 type Registers struct {
 	keys map[string]*register
 }
@@ -24,7 +29,7 @@ type register struct {
 // version is a key's value from a revision on. A key begins absent at revision 0.
 type version struct {
 	revision kv.Revision
-	value    uint64 // a Sum, 0 when absent
+	value    uint64 // the hash of the value (Sum), or 0 when absent
 	absent   bool
 }
 
@@ -58,7 +63,8 @@ func (c *Registers) Removed(key []byte, at kv.Revision) {
 // operation that begins now.
 func (c *Registers) Floor(key []byte) kv.Revision { return c.key(key).floor }
 
-// Wrote records the answer to a write that began at floor and took effect at revision.
+// Wrote checks the answer to a write that took effect at revision. floor is the key's floor when
+// the write began.
 func (c *Registers) Wrote(key []byte, floor, revision kv.Revision) error {
 	r := c.key(key)
 	if i := r.find(revision); i < 0 {

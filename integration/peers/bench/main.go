@@ -1,5 +1,11 @@
-// Package bench runs the same loads over several systems in turn and reports medians. Each cluster
-// has a process of its own, so that none inherits the heap of another.
+// Package bench runs the same loads over several systems in turn and reports medians.
+//
+// A system is one implementation of Raft. A shape is one load, such as writes by some number of
+// clients to some number of groups. A job starts one cluster of one system, and measures shapes on
+// it. Each measurement is a sample, and all jobs are repeated for several rounds.
+//
+// Each job has a process of its own, so that no cluster inherits the heap of another. The program
+// starts itself again for that, with the job in an environment variable.
 package bench
 
 import (
@@ -30,7 +36,8 @@ type options struct {
 	rounds                     int
 }
 
-// Main is the program. Ratios compare the first system with the others.
+// Main runs the program: one job if jobVariable is set, and otherwise the whole benchmark. The
+// ratios in the report compare the first system with the others.
 func Main(systems ...system.System) {
 	var err error
 	if encoded := os.Getenv(jobVariable); encoded != "" {
@@ -103,7 +110,8 @@ func (o *options) run(systems []system.System) error {
 	return errors.Join(failures...)
 }
 
-// plan returns the jobs of all rounds. Each round begins with another system.
+// plan returns the jobs of all rounds. Each round begins with another system, so that none always
+// runs first.
 func (o *options) plan(known []system.System) (jobs []job, err error) {
 	shapes, err := parseShapes(o.shapes)
 	if err != nil {

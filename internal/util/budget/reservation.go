@@ -15,6 +15,14 @@ const overdrawInterval = 250 * time.Millisecond
 // closes it. A closed reservation is empty and grants nothing, so work that has outlived its caller
 // stops at its next Take.
 //
+// All accounts draw on the node's one Budget, whose mutex is "the lock" below. An account's share
+// is how far it may grow: until it holds as much as remains free. A reservation of up to Small
+// bytes is small, and may go beyond that share. It also need not wait in line behind the account's
+// larger reservations. The method fits has the exact rules.
+//
+// A reservation's purpose is Work for the bytes of a request or answer, and Call for the fixed cost
+// of a call. The other purposes, such as watches and connections, are long-lived.
+//
 // A reservation that is larger than Small must not wait for more, because two of them could wait
 // for each other. Instead its owner drops what it has built, calls Shrink, and waits for the
 // whole amount.
@@ -64,8 +72,8 @@ func (r *Reservation) TryTake(n int64) error {
 	if r.takeNow(n) {
 		return nil
 	}
-	// Only a refused Call counts as a shortage. A caller that is refused Work may still wait for
-	// the memory, or do without it.
+	// Record a refusal only for the purpose Call. A caller that is refused memory for Work may
+	// still wait for it, or do without it.
 	if r.purpose == Call && r.open() {
 		r.account.recordRefusal(n)
 	}
@@ -78,13 +86,14 @@ func (r *Reservation) TryTakeOptional(n int64) bool {
 	a, b := r.account, r.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	// The account must stay small, or hold no more than remains free afterwards.
+	// After taking n, the account's requests must hold either next to nothing (smallAccountLimit),
+	// or no more than remains free outside the budget's reserve (shared).
 	return a.inFlight()+n <= max(b.smallAccountLimit(), b.shared()-b.used-n) && r.takeNow(n)
 }
 
 // Overdraw is like TryTake, for memory that an admitted stream or a committed command needs briefly
-// in order to go on. It may grant a little more than the account's share, because idle streams may
-// hold all of that share permanently.
+// in order to go on. It may grant a little more than the account's share. Idle streams may hold all
+// of that share permanently, so waiting for it might never end.
 func (r *Reservation) Overdraw(n int64) error {
 	b := r.account.budget
 	b.mu.Lock()
@@ -122,6 +131,7 @@ func (r *Reservation) takeNow(n int64) bool {
 	if !r.open() {
 		return false
 	}
+	// queued counts the account's large reservations that are waiting.
 	mustWaitInLine := r.account.queued > 0 && !r.small(n) && !r.purpose.isLongLived()
 	if mustWaitInLine || !r.fits(n) {
 		return false
@@ -147,8 +157,9 @@ func (r *Reservation) refusal(n int64) *Error {
 }
 
 // Take adds n bytes to r, and waits for free memory until ctx ends. This is the only place where
-// anything waits for the budget; fits decides when there is enough. Take returns an *Error if ctx
-// ends, or immediately if there can never be enough.
+// anything waits for the budget. It joins the budget's line of waiters, which Budget.grant serves
+// whenever memory is freed. Take returns an *Error if ctx ends, or immediately if there can never
+// be enough.
 func (r *Reservation) Take(ctx context.Context, n int64) error {
 	b := r.account.budget
 	b.mu.Lock()
@@ -214,7 +225,7 @@ func (r *Reservation) Shrink(size int64) {
 }
 
 // Split returns a new reservation of n bytes, for something that outlives r. It moves the bytes
-// from r as far as r has them, and adds the rest as Count does.
+// from r as far as r has them, and adds the rest as Count does. Overdrawn bytes move first.
 func (r *Reservation) Split(n int64) *Reservation {
 	b := r.account.budget
 	b.mu.Lock()

@@ -70,8 +70,9 @@ func clusterGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 	})
 }
 
-// settingValue spells value so that nodes of every version can parse it. Nodes know only Go's
-// durations, while flags also accept days, like 2d.
+// settingValue rewrites value so that nodes of every version can parse it. That matters only for
+// the duration in replace-after: this program accepts days, like 2d, but nodes know only
+// Go's units.
 func settingValue(name, value string) string {
 	if _, err := time.ParseDuration(value); err != nil && name == "replace-after" {
 		if d, ok := textutil.ParseDuration(value); ok {
@@ -121,6 +122,10 @@ func clusterUpgrade(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 
 // upgradeDetails lists the nodes, the features that wait for a higher upgrade level, and the
 // next step.
+//
+// The upgrade level says which features the cluster uses, and so how old its nodes may be. u.Level
+// is the present level, and u.Top the highest that is known. u.Blocker says what prevents raising
+// the level, and is empty if nothing does.
 func upgradeDetails(u ops.Upgrade) string {
 	t := shell.NewTable("node", "state", "version", "top level")
 	for _, n := range u.Nodes {

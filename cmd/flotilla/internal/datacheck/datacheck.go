@@ -61,8 +61,8 @@ func withKeyspaceNames(view *catalog.View, report func(Finding)) func(Finding) {
 	}
 }
 
-// Verify reads every record in dir and reports what is wrong. wait is how long it waits for a node
-// that holds dir.
+// Verify reads every record in dir and reports what is wrong. If a node has dir open, Verify waits
+// for it to stop, for up to wait.
 func Verify(dir string, wait time.Duration, report func(Finding)) error {
 	var cluster wire.ClusterID
 	view, err := catalog.Inspect(filepath.Join(dir, "catalog.db"), wait)
@@ -73,6 +73,8 @@ func Verify(dir string, wait time.Duration, report func(Finding)) error {
 	case err != nil:
 		return err
 	default:
+		// With an intact catalog, findings get their keyspace's name, and the files of another
+		// cluster are noticed.
 		cluster, report = view.Identity.ClusterID, withKeyspaceNames(view, report)
 	}
 
@@ -104,8 +106,8 @@ func Verify(dir string, wait time.Duration, report func(Finding)) error {
 }
 
 // verifyStarts checks the file that records the node's starts. A missing file is fine, because
-// version 0.1 writes none. A damaged file is not harmless: the node would take its directory for an
-// older copy, and discard it.
+// version 0.1 writes none. A damaged file is not harmless. The node's peers would remember starts
+// that it does not, so it would take its directory for an older copy, and discard it.
 func verifyStarts(path string, report func(Finding)) error {
 	b, err := os.ReadFile(path)
 	if err == nil {

@@ -22,7 +22,8 @@ type Loss struct {
 	// asked, unless Strict is set.
 	Costs []string
 	// Deletions name the data that the command deletes, such as "3 keys of keyspace a". They are
-	// printed after the costs, in the tense that fits.
+	// printed after the costs: as "this deletes ..." before a prompt, or else as "this has deleted
+	// ..." afterwards.
 	Deletions []string
 	// Rights say who gains or loses a right as a side effect, a sentence each. They are always
 	// printed before the command acts.
@@ -38,7 +39,7 @@ type Loss struct {
 // isEmpty reports whether l has nothing to tell.
 func (l Loss) isEmpty() bool { return len(l.Costs)+len(l.Deletions)+len(l.Rights) == 0 }
 
-// YesFlag is the flag of a command whose loss is not strict.
+// YesFlag returns the flag --yes for a command whose Loss is not Strict.
 func YesFlag() cli.Flag {
 	return cmdline.Toggle("yes", "do not ask before redundancy, data or history is given up, or rights change; nothing is asked without a terminal")
 }
@@ -64,9 +65,9 @@ func (sh *Shell) ConfirmAndRun(ctx context.Context, l Loss, do func() error) err
 	return err
 }
 
-// ConfirmLoss prints the costs of l for a person and asks its question. It is the first step of
-// ConfirmAndRun. A command calls it directly if its result reports the loss, so that no warnings
-// are needed afterwards.
+// ConfirmLoss prints the costs of l if there is a terminal, and asks l's question. It is the first
+// step of ConfirmAndRun. A command calls it directly if the command's own output reports the loss,
+// so that no warnings are needed afterwards.
 func (sh *Shell) ConfirmLoss(ctx context.Context, l Loss) error {
 	if sh.Interactive {
 		sh.warnOfCosts(l, "this deletes ")

@@ -37,9 +37,16 @@ func (h *history) baseBytes() int64 {
 	return 0
 }
 
-// checkSpace refuses a save that does not fit on the archive's disk. One entry of a log can remove
-// most of a state, so an estimate would refuse some saves that do fit. checkSpace therefore decides
-// only the clear cases by size, and leaves the others to a dry run.
+// checkSpace refuses a save that does not fit on the archive's disk.
+//
+// A save rebuilds each group from its history, which is a saved state (the base) and the log
+// entries after it. It restores the base into a machine, whose files lie beside the archive, and
+// applies the entries. It writes the resulting state to a temporary spool file, and copies that
+// into the archive.
+//
+// The size of that state is hard to foresee, because one entry can delete most of it. An estimate
+// would refuse some saves that do fit. So checkSpace decides only the clear cases by size: a
+// keyspace's base alone does not fit, or the space is ample. It leaves the others to a dry run.
 func (j *job) checkSpace(ctx context.Context) error {
 	if j.cfg.FreeSpace == nil {
 		return nil

@@ -8,7 +8,13 @@ import (
 )
 
 // draft is a snapshot file that is written under a temporary name, for a Writer or a Staged import.
-// The body is written first, then the trailer, and last the header, whose ID depends on the body.
+//
+// The file consists of a header, the body and a trailer, but the header's ID depends on the body.
+// So the parts are written out of order:
+//  1. create leaves room for the header.
+//  2. Write passes the body to a chunker, which cuts it into chunks and computes its checksum.
+//  3. writeTrailer ends the body.
+//  4. publish fills in the header, syncs the file, and renames it.
 type draft struct {
 	s      *Store
 	header Header
@@ -70,7 +76,8 @@ func (d *draft) writeTrailer() (err error) {
 }
 
 // publish writes the header and makes the file a snapshot of its group. It calls ready under the
-// group's lock, before the rename.
+// group's lock, just before the rename, so that the caller can still call the snapshot off with
+// an error.
 func (d *draft) publish(ready func() error) error {
 	h := &d.header
 	h.ID = h.idOf(d.sum)
@@ -95,6 +102,7 @@ func (d *draft) publish(ready func() error) error {
 	}
 
 	d.end()
+	// A group has one Writer at a time, whose draft is g.creating. Make way for the next.
 	if g.creating == d {
 		g.creating = nil
 	}

@@ -20,7 +20,10 @@ var ErrDamaged = errors.New("the record of starts is damaged")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// stored is a Record as its file has it, after the format.
+// stored is a Record as its file has it. The file consists of a CRC32C of the rest, and an array of
+// the format's version and these fields. A Record is a data directory's history of process starts,
+// which shows if the directory has gone back in time. Reverted is the evidence of that, if any. Own
+// are the directory's own starts, and Peers the latest known start of each other node.
 type stored struct {
 	Reverted string
 	Own      []wire.Start `max:"own"`

@@ -10,8 +10,9 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// The methods of this file serve a cluster that is the standby of another. They are exported for
-// flotilla's own packages, and need upgrade level 5.
+// The methods of this file serve a cluster that is the standby of another, which means that it
+// keeps a copy of that cluster's keyspaces. They are exported for flotilla's own packages, and need
+// upgrade level 5.
 
 // ChangeStandby replaces the cluster's catalog.Standby by the result of edit. edit may be called
 // several times.
@@ -28,6 +29,7 @@ func (a *Admin) ChangeStandby(ctx context.Context, edit func(catalog.Standby) ca
 	if err != nil {
 		return err
 	}
+	// Status may be reporting that a restore has lost this setting. It is set now, so end that.
 	return a.SettleMissing(ctx, "", property.Standby)
 }
 
@@ -49,7 +51,8 @@ func (a *Admin) SetIssuers(ctx context.Context, name string, issuers []catalog.I
 	}, property.Trust)
 }
 
-// Mirror copies revocations and bindings of another cluster. The call is safe to repeat.
+// Mirror copies another cluster's revocations, and its bindings of CAs to keyspaces. The call is
+// safe to repeat.
 func (a *Admin) Mirror(ctx context.Context, m certauth.Mirror) error {
 	return a.bind(ctx, m.Changes)
 }

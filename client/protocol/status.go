@@ -8,9 +8,13 @@ import (
 // Status describes a cluster. Its JSON is that of GET /v1/status and of "flotilla status -o json";
 // slices are never null there.
 //
-// A survey merges the reports of all reachable nodes. A plain status is what one node knows, and
-// lacks the fields tagged omitzero. In both, Epoch, Node and Transfers are those of the node that
-// answered.
+// There are two kinds. A survey merges the reports of all reachable nodes, and has a Verdict. A
+// plain status is what one node knows, and lacks the fields tagged omitzero. In both, Epoch, Node
+// and Transfers are those of the node that answered.
+//
+// The other tags are for the native protocol. max names the limit of a field, and cut a limit to
+// which a longer text is cut. record:"-" marks a field that version 1 of the protocol lacks; see
+// appendStatus.
 type Status struct {
 	Cluster   string `json:"cluster" cut:"text"`
 	ClusterID string `json:"cluster_id" cut:"text"`
@@ -25,8 +29,8 @@ type Status struct {
 	Nodes    []NodeStatus  `json:"nodes" max:"nodes"`
 	Groups   []GroupStatus `json:"groups" max:"groups"`
 	// Keyspaces are sorted by name. The native protocol cuts the list short if the status would not
-	// fit a frame. Both fields are encoded only if the totals count a keyspace, which needs
-	// VersionKeyspaces.
+	// fit a frame. It encodes this field and the next only if KeyspaceTotals.Count is above 0, and
+	// clients below VersionKeyspaces cannot read them.
 	Keyspaces      []KeyspaceStatus `json:"keyspaces,omitzero" record:"-"`
 	KeyspaceTotals KeyspaceTotals   `json:"keyspace_totals,omitzero" record:"-"`
 	// Traffic has the last two minutes, oldest second first. A survey has it only at
@@ -51,7 +55,7 @@ type NodeStatus struct {
 	Leads    int `json:"leads" max:"hosted"`
 	// IDText is ID in decimal, for readers of JSON that round numbers above 2^53.
 	IDText string `json:"id_text,omitzero" record:"-"`
-	// HTTP is where others find its HTTP listener, "" if they cannot.
+	// HTTP is the address at which others reach the node's HTTP listener, or "" if they cannot.
 	HTTP string `json:"http,omitzero" record:"-"`
 	// Reached says that some node is connected to it, whatever its State.
 	Reached bool `json:"reached,omitzero" record:"-"`
@@ -83,7 +87,7 @@ type GroupStatus struct {
 	Moving bool `json:"moving"`
 	// LeaderText is Leader in decimal, like NodeStatus.IDText.
 	LeaderText string `json:"leader_text,omitzero" record:"-"`
-	// Keyspace is the name of a group that is one. Normalize takes it from Status.Keyspaces.
+	// Keyspace is the group's name if it is a keyspace. Normalize takes it from Status.Keyspaces.
 	Keyspace string `json:"keyspace,omitzero" record:"-"`
 	// State is GroupOK or says what is wrong.
 	State string `json:"state,omitzero" record:"-"`
@@ -103,8 +107,8 @@ type TransferStatus struct {
 	// Direction is "out" on the way to Peer, "in" on the way from it.
 	Direction string     `json:"direction" cut:"text"`
 	Index     wire.Index `json:"index"`
-	// BytesDone is how much is durable at the receiver. BytesBefore is how much was when the
-	// transfer began, ElapsedMS milliseconds ago. BytesTotal is 0 while unknown.
+	// BytesDone is how much is durable at the receiver. BytesBefore is how much of that was there
+	// already when this transfer began, ElapsedMS milliseconds ago. BytesTotal is 0 while unknown.
 	BytesDone   uint64 `json:"bytes_done"`
 	BytesBefore uint64 `json:"bytes_before"`
 	BytesTotal  uint64 `json:"bytes_total"`
@@ -191,16 +195,19 @@ func appendStatus(dst []byte, s *Status) []byte {
 		return dst
 	}
 
-	const replyHead = 16 // array, kind, id
-	// Encode again with less until the status fits a frame. Drop the replicas first, then the usage
-	// of the least busy keyspaces, then keyspaces.
+	const replyHead = 16 // room for the reply's array header, kind and id
+	// Encode again with less until the status fits a frame. Give up these parts, in order: the list
+	// of each group's replicas, the usage records of the least busy keyspaces, and then keyspaces
+	// themselves.
 	for withReplicas, keyspaces := true, min(len(s.Keyspaces), MaxGroups); ; withReplicas = false {
 		// dst is not advanced, so each round overwrites the previous attempt.
 		encoded := appendSurvey(dst, s, withReplicas)
 		if elements > 8 {
+			// appendKeyspaceStats leaves out the usage records that would go beyond end.
 			end := start + MaxFrameBytes - replyHead
 			if withReplicas {
-				// Let the usage overfill the frame, so that the replicas are dropped first.
+				// In the first attempt, let the usage records overfill the frame. The attempt then
+				// fails, so the replicas are dropped before any usage record is.
 				end += MaxFrameBytes
 			}
 			encoded = appendKeyspaceStats(encoded, s, keyspaces, end)

@@ -15,15 +15,17 @@ import (
 )
 
 const (
-	// renewalInterval bounds how long a Secret of the release stays deleted, damaged or revoked.
+	// renewalInterval is the time between two checks. It bounds how long a Secret of the release
+	// stays deleted or damaged, or keeps a revoked certificate.
 	renewalInterval = time.Minute
 	// renewalTimeout keeps a request that hangs from ending all renewals.
 	renewalTimeout = 5 * time.Minute
 )
 
-// renewal keeps the release's own certificates valid: those of the nodes, the administrator, the
-// metrics and the chart's value "keyspaces". It asks the nodes only for revocations, so it also
-// helps a cluster whose certificates have expired.
+// renewal keeps the certificates of a Helm release valid, which is one installation of the chart.
+// The release keeps them in Kubernetes Secrets: those of the nodes, the administrator, the metrics
+// and the keyspaces that the chart's value "keyspaces" lists. It needs the nodes only to learn of
+// revocations, so it also helps a cluster whose certificates have expired.
 type renewal struct{ release helm.Release }
 
 func (r *renewal) addFlags(f *flag.FlagSet) {
@@ -39,8 +41,8 @@ func (r *renewal) addFlags(f *flag.FlagSet) {
 		listInto(&r.release.Keyspaces))
 }
 
-// open prepares the renewal. Without --renew-validity it does nothing, and then neither do the
-// other methods.
+// open prepares the renewal. Without --renew-validity it does nothing. release.API then stays nil,
+// which turns the other methods off too.
 func (r *renewal) open(o *options) (err error) {
 	if r.release.Validity > 0 {
 		r.release.Name = o.Release.Name
@@ -55,7 +57,8 @@ func (r *renewal) open(o *options) (err error) {
 	return err
 }
 
-// Start implements manager.Runnable, so only the leader runs it.
+// Start renews certificates until ctx ends. It implements manager.Runnable, so only the controller
+// that holds the leader's lease runs it.
 func (r *renewal) Start(ctx context.Context) error {
 	for r.release.API != nil && ctx.Err() == nil {
 		r.renewDue(ctx)

@@ -2,8 +2,8 @@ package mvccwire
 
 import "strconv"
 
-// Refusal says why a request changed no key and no lease. Where etcd has the same error, text and
-// code are etcd's.
+// Refusal is the error with which a keyspace refuses a request. A refused request has changed no
+// key and no lease. Where etcd has the same error, the text and the gRPC code are etcd's.
 type Refusal byte
 
 // The refusals. The numbers travel between nodes.
@@ -27,7 +27,7 @@ const (
 	ErrTooManyAlarms
 	ErrStreamSorted
 	ErrStreamFiltered
-	ErrAnswerDropped // the exception: this command has taken effect
+	ErrAnswerDropped // unlike the others, this command has taken effect
 	ErrTooMuchWork
 	ErrRootUserNotFound
 	ErrRootRoleMissing

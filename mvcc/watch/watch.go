@@ -24,6 +24,8 @@ func (r Request) Weight() int { return 1 + (len(r.Key)+len(r.End))>>10 }
 // may round them up.
 func (r Request) Memory() int64 { return max(1<<10, 512+int64(len(r.Key)+len(r.End))*5/4) }
 
+// keys returns the watched range in one form: from key up to, but without, end. An empty end is
+// above all keys.
 func (r Request) keys() (key string, end bound) {
 	key = string(r.Key)
 	if key == "" {
@@ -31,16 +33,25 @@ func (r Request) keys() (key string, end bound) {
 	}
 	switch string(r.End) {
 	case "":
+		// A single key is the range up to the next possible key. Both strings share their bytes,
+		// since Weight counts them only once.
 		next := key + "\x00"
-		return next[:len(key)], bound(next) // they share their bytes, which Weight counts once
+		return next[:len(key)], bound(next)
 	case "\x00":
 		return key, ""
 	}
 	return key, bound(r.End)
 }
 
-// watch is one watch of a stream. It is live while Hub.Publish feeds it, and behind while its
-// stream must read the history for it.
+// watch is one watch of a client's stream.
+//
+// The keyspace's Hub hands each new event to the watches that want it. A watch is "live" while it
+// has all events up to the hub's revision, and the hub then feeds it. Otherwise it is "behind",
+// because it began in the past or its client was slow, and its stream reads the history for it.
+//
+// A watch that is behind catches up in one of two ways. A walk reads all events and filters them. A
+// Leap reads only the events of the watched keys. A Sieve is the hub's way to pass over a very
+// large revision, so that only the watches that want a part of it fall behind.
 type watch struct {
 	Options
 	stream *Stream
@@ -51,20 +62,21 @@ type watch struct {
 	key    string
 	end    bound
 	start  int64
-	// next is the lowest revision that the watch still takes. A live watch also has all up to the
-	// hub's revision.
+	// next is the lowest revision whose events the watch still needs. For a live watch it may be
+	// out of date, since that also has all events up to the hub's revision.
 	next int64
 	// in is the index that holds the watch: Hub.live or Stream.behind. It is nil once the watch is
 	// canceled.
 	in *index
 	// open is the number of the watch's last response with events, counted from 1 on its stream.
+	// Further events are added to that response while it still waits in the stream's queue.
 	open int64
 	// busy is set if the watch had an event since the last Tick.
 	busy bool
-	// wasLive is set once the watch has fallen behind. A compaction then does not cancel it for as
-	// long as a replica has its events.
+	// wasLive is set once the watch has been live and has fallen behind. A compaction then does not
+	// cancel it for as long as a replica has its events.
 	wasLive bool
-	// walks is set while the watch is left out of leaps.
+	// walks is set while the watch must catch up by a walk, and is left out of leaps.
 	walks bool
 	// leap and sieve are the serial numbers of the last Leap and Sieve that included the watch.
 	leap, sieve uint64
@@ -96,7 +108,8 @@ func (w *watch) moveTo(to *index) {
 func (w *watch) fallBehind(revision int64) {
 	w.next, w.wasLive = revision, true
 	w.moveTo(&w.stream.behind)
-	w.stream.wake() // its queue may be empty
+	// Wake the stream to read the history. Its queue may be empty, so nothing else would.
+	w.stream.wake()
 }
 
 // cancelCompacted cancels a watch that needs a compacted revision. As in etcd, the header has no

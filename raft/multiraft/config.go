@@ -15,30 +15,34 @@ import (
 type Config struct {
 	// Self is this node.
 	Self wire.NodeID
-	// Workers own the groups' cores, ApplyWorkers run the state machines. Default GOMAXPROCS, 8
-	// at most.
+	// Workers is the number of goroutines that run the groups' Raft cores, and ApplyWorkers of
+	// those that run their state machines. Default GOMAXPROCS, 8 at most.
 	Workers      int
 	ApplyWorkers int
-	// MaxApplyWorkers bounds the goroutines that run the machines of data groups: while groups wait
-	// for one, more than ApplyWorkers are started. It bounds those that write their snapshots
-	// likewise. Default 256, or ApplyWorkers if that is more.
+	// MaxApplyWorkers bounds the goroutines that run the machines of data groups. While groups wait
+	// for such a goroutine, the engine starts more than ApplyWorkers, up to this number. The same
+	// bound applies to the goroutines that write snapshots. Default 256, or ApplyWorkers if that
+	// is more.
 	MaxApplyWorkers int
-	// Stamp may append up to 16 bytes to a command of a group with GroupConfig.Stamped, after Vet
-	// and just before this node proposes it. A command that then goes on to another leader is
-	// stamped there again. Stamp must not block or panic.
+	// Stamp may append up to 16 bytes to a command of a group with GroupConfig.Stamped. It is
+	// called after GroupConfig.Vet has checked the command, just before this node proposes it. A
+	// command that then goes on to another leader is stamped there again. Stamp must not block
+	// or panic.
 	Stamp func(command []byte) []byte
-	// NoGoexit promises that no machine and no Vet calls runtime.Goexit. That saves a goroutine per
-	// call of Vet and of the snapshot methods. Panics are still contained.
+	// NoGoexit promises that no machine and no GroupConfig.Vet calls runtime.Goexit. Otherwise the
+	// engine guards against that by making each call of Vet and of the snapshot methods in a
+	// goroutine of its own. Panics are contained either way.
 	NoGoexit bool
-	// Heartbeat is the length of a tick, default 100 ms; ElectionTimeout at least three of them,
-	// default 1 s.
+	// Heartbeat is the length of a tick, default 100 ms. ElectionTimeout must be at least three
+	// ticks, and defaults to ten.
 	Heartbeat       time.Duration
 	ElectionTimeout time.Duration
 	// NoSleep keeps every group awake that has a replica on this node. By default idle groups
 	// sleep, except group 0.
 	NoSleep bool
-	// Seed feeds randomness. It must differ between starts (mix in the incarnation), because it
-	// keeps answers to an earlier start's reads from confirming new ones.
+	// Seed feeds randomness. It must differ between the starts of a node, so mix in the
+	// incarnation, which counts them. Otherwise a late answer to a read of an earlier start could
+	// be taken for the answer to a new read.
 	Seed uint64
 	// Log and Transport are required. The caller closes them after Close.
 	Log       LogStore
@@ -47,19 +51,23 @@ type Config struct {
 	// without a Courier no snapshot is sent.
 	Snapshots SnapshotStore
 	Courier   Courier
-	// SnapshotBytes is the growth of a group's log that triggers a snapshot: more for a large
-	// state, less with many groups. Default 64 MiB. TailBytes of log survive a compaction, for
-	// followers that lag a little. Default a quarter of SnapshotBytes, and less with many groups.
-	// Unless one of them is above its default, a log that is minutes old and much larger than its
-	// state gets a snapshot and a shorter tail anyway.
+	// SnapshotBytes is how much a group's log grows before a snapshot is made. Default 64 MiB. The
+	// engine allows more for a large state, and less on a node with many groups.
+	//
+	// TailBytes is how much log survives a compaction, for followers that lag a little. Default a
+	// quarter of SnapshotBytes, and less with many groups.
+	//
+	// A log that grows slowly gets a snapshot and a shorter tail earlier, once it is minutes old
+	// and much larger than its state. Setting either field above its default turns that off.
 	SnapshotBytes int64
 	TailBytes     int64
 	// SnapshotSends bounds the transfers from this node in progress at once. Default 2.
 	SnapshotSends int
-	// YieldInstalls has the install of a data group's snapshot sleep while Engine.Yielding holds.
+	// YieldInstalls makes the install of a data group's snapshot pause while Engine.Yielding is
+	// true, so that clients' requests go first.
 	YieldInstalls bool
-	// MayRefer says whether the next snapshot of a group with GroupConfig.Referable may be a
-	// reference. It must not block. Nil allows it for none.
+	// MayRefer says whether the next snapshot of a group with GroupConfig.Referable may refer to
+	// the machine's file instead of copying it. It must not block. Nil allows it for no group.
 	MayRefer func(wire.GroupID) bool
 	// EpochBump makes the command that this node proposes to group 0 each time it becomes that
 	// group's leader. It may be nil.
@@ -81,8 +89,8 @@ type Config struct {
 	// Now is the clock that times turns, commits and divergences. Raft itself counts ticks. Default
 	// time.Now.
 	Now func() time.Time
-	// NodeBytes and GroupBytes bound the commands and requests waiting here. Defaults 64 MiB and
-	// 8 MiB.
+	// NodeBytes and GroupBytes bound the bytes of the commands and requests that wait here, in all
+	// and for one group. Defaults 64 MiB and 8 MiB.
 	NodeBytes  int
 	GroupBytes int
 }

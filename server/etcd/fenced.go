@@ -9,15 +9,17 @@ import (
 
 // A keyspace here may be the source of a keyspace in another cluster, which follows it through a
 // link. Before that keyspace takes over the writes, its link fences the source by raising the alarm
-// CORRUPT. A fenced machine confirms no lease to a client (mvcc/fence.go). This file has the
-// exceptions for the link itself.
+// CORRUPT. From then on, leases are renewed and ended at the other keyspace. So a fenced keyspace
+// refuses writes, and also every query whose answer a client could take as proof that its lease
+// still lasts (mvcc/fence.go). This file has the exceptions for the link itself.
 
 // isLink reports whether the caller says that it is a link. Any client may say so; all that it
 // gains is answers that may be out of date.
 func (c *call) isLink() bool { return incoming(c.ctx, source.LinkHeader) != "" }
 
 // readDespiteFence calls ask for a linearizable query. If the fence refuses the query of a link, it
-// asks again in a way that passes the fence, because the link still has to copy the leases.
+// asks again with the query marked by linkwire.Inspect, which passes the fence. The link needs that
+// because it still has to copy the leases.
 func (c *call) readDespiteFence(query []byte, ask func(query []byte) ([]byte, error)) ([]byte, error) {
 	answer, err := ask(query)
 	if err == nil && len(answer) > 0 && mvccwire.Refusal(answer[0]) == mvccwire.ErrCorrupt && c.isLink() {
@@ -26,9 +28,9 @@ func (c *call) readDespiteFence(query []byte, ask func(query []byte) ([]byte, er
 	return answer, err
 }
 
-// alarm serves etcd's Alarm. The response to a link also says that a fence stops the renewal of
-// leases here. It says so only once no node can be of version 0.4, which acknowledges keep-alives
-// under a fence.
+// alarm serves etcd's Alarm. The response to a link gets an extra field, which promises that a
+// fence stops the renewal of leases here. Nodes of version 0.4 acknowledge keep-alives under a
+// fence, so the field is added only once the upgrade level rules them out.
 func (c *call) alarm(request []byte) (encoded, error) {
 	response, err := c.serveOp(mvccwire.OpAlarm, request)
 	if err == nil && c.isLink() && c.server.host.View().Level() >= level.Version05 {

@@ -62,7 +62,7 @@ type Server struct {
 
 	// usage is the sum over all keyspaces.
 	usage usage
-	// unassigned counts the calls that belong to no keyspace, such as health checks.
+	// unassigned counts the calls that have no keyspace yet, such as health checks.
 	unassigned unassignedCalls
 	// passwords and signatures queue work that takes much processor time: hashing passwords, and
 	// checking the signatures of login tokens.

@@ -13,16 +13,17 @@ import (
 )
 
 // slowWork runs computations that anybody can ask for and that cost far more than the request:
-// hashes of passwords, and checks of signatures. They must not take the node's processors, and one
-// keyspace's flood must not delay another's login.
+// hashes of passwords, and checks of signatures. They must not take all of the node's processors,
+// and one keyspace's flood must not delay another's login.
 //
-// So a computation needs one of a few slots. Each keyspace has its own queues, and one queue may
-// hold at most half of the slots. Free slots are given to the queues round-robin. If there are more
-// slots than processors that the work may use, a slot stays idle for a while after each
-// computation.
-//
-// One processor is always left free. Go polls its sockets only every 10 ms while all processors are
-// busy, and each step of every tenant's write would wait for that.
+// So a computation passes three gates, each of which is a semaphore that serves its waiters
+// in turn:
+//  1. Its queue's permits. Each keyspace has its own queues, and a queue has permits for only half
+//     of the slots. So a flood waits here, and other queues still get their turn.
+//  2. slots, which all queues share. They bound the work to its share of the processors. If there
+//     are more slots than that share, a slot stays idle for a while after each computation.
+//  3. computing, which keeps one processor free. Go polls its sockets only every 10 ms while all
+//     processors are busy, and each step of every tenant's write would wait for that.
 type slowWork struct {
 	slots *fair.Gate
 	// half is half of the slots.
@@ -54,16 +55,17 @@ type workQueue struct {
 	// permits admits the calls that have a slot or are next to get one. Its size is the queue's
 	// half of the slots.
 	permits *fair.Gate
-	// users counts the calls and the slots that are cooling down. It is under slowWork.mu.
+	// users counts the calls in the queue, and its slots that are cooling down. slowWork.mu
+	// guards it.
 	users int
 }
 
-// newSlowWork returns work that keeps a share of the processors busy at most.
+// newSlowWork returns work that keeps at most the fraction share of the processors busy.
 func newSlowWork(share float64, processors, maxQueued int) *slowWork {
 	// allowed is the number of processors that the work may keep busy, and may be a fraction. There
 	// are at least two slots, so that one queue cannot hold them all. If that exceeds allowed, each
 	// slot may work only for the part allowed/slots of the time, and cooldown makes it rest for the
-	// remainder.
+	// remainder. For example, with allowed 0.5, a slot rests three times as long as it has worked.
 	allowed := share * float64(processors)
 	slots := max(2, math.Floor(allowed))
 	return &slowWork{
@@ -136,7 +138,7 @@ func (q *workQueue) run(ctx context.Context, compute func()) bool {
 	return true
 }
 
-// compute runs f in q, unless it gets no slot in the time of a request.
+// compute runs f in q. It fails if it gets no slot within the timeout of a request.
 func (c *call) compute(q *workQueue, f func()) error {
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.requestTimeout())
 	defer cancel()

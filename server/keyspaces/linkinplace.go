@@ -13,17 +13,22 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// decideTimeout bounds the decision whether a keyspace that was set aside may expire, which may
-// have to read all its keys.
+// decideTimeout bounds the callback expires of FollowInPlace, which may have to read all keys of
+// the old keyspace.
 const decideTimeout = time.Minute
 
-// FollowInPlace turns keyspace g, which has data of its own, into one that follows the source in l.
-// It gives the name, the access and the settings of g to a new, empty keyspace that waits for its
-// first copy of the source.
+// FollowInPlace makes the name of keyspace g, which has data of its own, follow the source in the
+// link l.
 //
-// It calls confirm just before the name moves, and expires afterwards. If expires returns true, g
-// is deleted after a day. Otherwise, or if this node fails in between, g stays until an operator
-// deletes it, and status says so.
+// A keyspace that follows must begin as a copy of its source, so g itself cannot. Instead:
+//  1. A new, empty keyspace is made with the link. It waits for its first copy of the source.
+//  2. If confirm agrees, the new keyspace takes the name, the access and the settings of g. g is
+//     set aside under another name.
+//  3. expires says whether g's data may be given up. If so, g is retired, and is deleted after
+//     a day.
+//
+// If expires returns false, or this node fails before that step, g stays until an operator deletes
+// it, and status says so.
 func (n *Node) FollowInPlace(ctx context.Context, g flotilla.GroupID, quota int64, l linkwire.Link,
 	confirm func(context.Context) error, expires func(context.Context) bool,
 ) (flotilla.Imported, error) {
@@ -41,8 +46,8 @@ func (n *Node) FollowInPlace(ctx context.Context, g flotilla.GroupID, quota int6
 
 		ctx, cancel := context.WithTimeout(n.ctx, swapTimeout)
 		defer cancel()
-		// Wait for the nodes to learn that the name has moved. It does not matter which of them
-		// fail to confirm it.
+		// Wait for the nodes to learn that the name has moved. Unconfirmed returns those that have
+		// not confirmed it in time, which does not matter here.
 		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
 		ctx, cancel = context.WithTimeout(n.ctx, decideTimeout)
 		if expires(ctx) {
@@ -57,7 +62,8 @@ func (n *Node) FollowInPlace(ctx context.Context, g flotilla.GroupID, quota int6
 // ReadHead returns the head of keyspace g, which is its state apart from the keys, leases, users
 // and roles. The head reflects every command that was committed before the call.
 func (n *Node) ReadHead(ctx context.Context, g flotilla.GroupID) (state.Head, error) {
-	// A renewal of no lease serves as an entry without effect.
+	// Commit an entry without effect: a renewal that names no lease. Then ask the members, and take
+	// the head of the first that has applied that entry.
 	barrier, err := n.host.Group(g).ProposeWait(ctx, mvccwire.Request(mvccwire.OpLeaseRenew, nil))
 	if err != nil {
 		return state.Head{}, err

@@ -7,8 +7,10 @@ import (
 	"flotilla/internal/node/hooks"
 )
 
-// Shipper is the continuous backup, as a node's keyspaces see it. Package server/backup implements
-// it. Its methods must not block.
+// Shipper is the continuous backup, as a node's keyspaces see it. It ships (uploads) each
+// keyspace's commands to a bucket. The node tells it of the commands that are applied, and keeps
+// them in the Raft log until they are shipped. Package server/backup implements it. Its methods
+// must not block.
 type Shipper interface {
 	// Applied is called after each batch of commands at each replica, with the last index and the
 	// revision after it.
@@ -18,8 +20,9 @@ type Shipper interface {
 	Shipped(g flotilla.GroupID) (flotilla.Index, bool)
 }
 
-// deletionShipper is a Shipper that also ships the last commands of a keyspace that is deleted.
-// Shipper is released, so it cannot grow.
+// deletionShipper is a Shipper that also ships the last commands of a keyspace that is deleted. It
+// is a separate interface because Shipper is public, and new methods would break its
+// implementations.
 type deletionShipper interface {
 	hooks.Deletion
 	// Commands is called after Applied, with the batch, or with nil after a snapshot. It must not
@@ -51,11 +54,12 @@ func (n *Node) SetShipper(s Shipper) { n.shipper.Store(&s) }
 // flotilla.Open on, so until there is a shipper to ask, all entries that a backup may need
 // are kept.
 func (n *Node) LogNeededAfter(g flotilla.GroupID) (_ flotilla.Index, needed bool) {
-	needed = true // the response after a panic
+	needed = true // the result if the code below panics
 	defer n.guard.Recover(g, "asking the backup", nil)
 	if s := n.shipper.Load(); s != nil {
 		return (*s).Shipped(g)
 	}
+	// The node has not been started, so it cannot tell yet whether the cluster has a backup.
 	if !n.hasHost.Load() {
 		return 0, true
 	}

@@ -11,11 +11,16 @@ import (
 	"flotilla/internal/link/linkwire"
 )
 
-// Standing is what one member says of the cluster or keyspace that it serves.
+// Standing is what one member of a source says of the cluster or keyspace that it serves.
+//
+// A link must notice if something else has taken its source's place, and has two ids for that.
+// Every answer has a cluster id, as in etcd. A keyspace of flotilla also reports a tenant id, in
+// its Identity. A restore keeps the tenant id, but a keyspace that is created again gets a new one.
 type Standing struct {
 	linkwire.Identity
 	ClusterID uint64
-	// Fences has the member id of each alarm CORRUPT.
+	// Fences has the member id of each alarm CORRUPT. Such an alarm stops the source's writes, and
+	// a link raises one when it takes over.
 	Fences []uint64
 }
 
@@ -56,21 +61,24 @@ func (c *Client) ClusterID() uint64 { return c.cluster.id.Load() }
 // Tenant returns the tenant id that a keyspace must have, or 0 if any will do.
 func (c *Client) Tenant() uint64 { return c.cluster.tenant.Load() }
 
-// Accept replaces the Config's ClusterID and Tenant, for c and all its views.
+// Accept sets the cluster id and the tenant id that the source must have from now on, in place of
+// those in the Config. That holds for c and for all its views of single members.
 func (c *Client) Accept(clusterID, tenant uint64) {
 	c.cluster.tenant.Store(tenant)
 	c.cluster.id.Store(clusterID)
 }
 
-// checkTenant refuses a keyspace that has the expected cluster id only because its cluster was
-// bootstrapped again with the same flags. One check for each connection is enough, since any other
-// keyspace that comes to serve on it has another cluster id.
+// checkTenant refuses a keyspace whose tenant id is not the expected one. The cluster id alone does
+// not show that, because a cluster that is bootstrapped again with the same flags gives its
+// keyspaces the same cluster ids. One check for each connection is enough, since any other keyspace
+// that comes to serve on the same connection has another cluster id.
 func (s *session) checkTenant(ctx context.Context) error {
 	want := s.member.cluster.tenant.Load()
 	if want == 0 {
 		return nil
 	}
 	got, err := s.standing(ctx)
+	// etcd and keyspaces of version 0.4 report no tenant id, which reads as 0. They pass.
 	if err == nil && got.Tenant != want && got.Tenant != 0 {
 		return s.member.errorf(Replaced, "its keyspace was re-created: the tenant id is %x instead of %x",
 			got.Tenant, want)

@@ -12,11 +12,15 @@ import (
 // ErrDamaged is public as flotilla.ErrDamaged, which describes it.
 var ErrDamaged = errors.New("the state machine's stored state is damaged")
 
-// Damaged reports whether err means that a replica has lost data, which peers can supply again. A
-// failed machine does not count, because it would fail again on the same log. Neither does a
-// replica that the node may yet bring back automatically.
+// Damaged reports whether err, the fault of a replica, means that it has lost data which peers can
+// supply again. That is so if its log, its snapshot or its machine's files are damaged, unreadable
+// or contradictory, or if a majority has outvoted its state.
+//
+// An error of the state machine's own logic does not count, because a rebuilt replica would fail
+// again on the same log. Neither does a transient fault, after which the node may restart the
+// replica automatically.
 func Damaged(err error) bool {
-	if multiraft.Passing(err) { // a transient fault
+	if multiraft.Passing(err) {
 		return false
 	}
 	var record *logstore.CorruptionError

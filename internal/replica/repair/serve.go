@@ -25,8 +25,9 @@ type stateRequest struct {
 	MinIndex wire.Index
 }
 
-// stateService sends the caller a snapshot by an ordinary transfer, and replies once the caller
-// has it.
+// stateService lets a node whose replica has lost its state fetch that of a peer. The peer (the
+// sender) makes a snapshot, and sends it to the caller (the receiver) in the way that a Raft leader
+// sends one. It replies to the call once the receiver has the snapshot.
 var stateService = peerrpc.NewService("flotilla.lend", peerrpc.Record[stateRequest](new(record.Codec)), peerrpc.Empty)
 
 // handleStateRequest answers stateService, which a peer calls when its replica has lost its state.
@@ -38,7 +39,8 @@ func (r *Repairer) handleStateRequest(
 	if from == r.cfg.Self {
 		return none, &wire.Error{Code: wire.CodeBadRequest, Group: q.Group}
 	}
-	// A copy would give this doubtful state a second vote when the replicas compare hashes.
+	// A hash check has found that the replica here differs from another. Do not spread its state:
+	// the copy would side with it in the next check, and might outvote the correct replica.
 	if r.cfg.Node.Differs(q.Group) {
 		return none, &wire.Error{
 			Code:   wire.CodeConflict,
@@ -73,8 +75,8 @@ func (r *Repairer) serveState(ctx context.Context, transfer *stateTransfer) erro
 		}
 	}
 
-	// The snapshot is either a file of its own, or a reference to the keyspace's file, whose size
-	// then counts.
+	// Find the size of the state. The snapshot is either a file of its own, or only a reference to
+	// the keyspace's file, whose size then counts.
 	_, size, _ := r.cfg.SnapshotReader.Newest(transfer.group)
 	if _, source := r.cfg.SnapshotReader.Referred(transfer.group); source != nil {
 		size = source.Size()
@@ -86,7 +88,8 @@ func (r *Repairer) serveState(ctx context.Context, transfer *stateTransfer) erro
 	defer unregister()
 	r.cfg.Log.Info("a replica sends its state to a peer, and may first have to read all of it",
 		"group", transfer.group, "peer", transfer.peer, "bytes", size)
-	// No Raft core sees this message, so its term need only be a valid one.
+	// The transfer needs a Raft message. No Raft core sees this one, so its term need only
+	// be valid.
 	m := wire.Message{
 		Type:    wire.MsgSnapshot,
 		Group:   transfer.group,

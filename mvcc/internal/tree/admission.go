@@ -6,13 +6,17 @@ import (
 	"sync/atomic"
 )
 
+// This file decides which leaves of the tree to keep in the cache after they were read from
+// the file.
+//
 // Caching a leaf costs about twice as much as reading it: an allocation, page faults and work for
-// the collector. A list of keys whose records are scattered over a large file needs a leaf for
-// each, and as a rule needs none of them again soon. So such a leaf is read into a buffer, unless
-// there is a sign that it will be used again.
+// the collector. That is often wasted. A client may list many keys whose values are scattered over
+// a large file. Each then needs another leaf, and as a rule none of those is needed again soon. So
+// a leaf is only read into a buffer, unless there is a sign that it will be used again.
 
 const (
-	// The pool remembers recent cache misses: one for every cachedBytesPerMiss bytes of cache. That
+	// One such sign is that the same lookup has missed the cache recently. The pool, which all
+	// files of the node share, remembers one miss for every cachedBytesPerMiss bytes of cache. That
 	// is twice as many misses as the cache can hold leaves. Once the cache is full, it remembers
 	// only a fifth as many as the cache holds. Otherwise a repeated list that does not fit in the
 	// cache would keep replacing its own leaves.
@@ -22,13 +26,13 @@ const (
 	missesPerBucket = 4
 )
 
-// admits reports whether to cache a leaf that was read from the file for key.
-//
-// While the cache has free space, the leaves of a file that fits in it easily are always cached. So
-// are those of a larger file, once half of its size has been read without caching, since its leaves
-// are then being read repeatedly. In all other cases a leaf is cached when the same key is asked
-// for a second time. Another key in the same leaf does not count, because a single list of all keys
-// comes to each leaf many times.
+// admits reports whether to cache a leaf that was read from the file for key. A leaf is cached in
+// these cases, unless it is too large:
+//   - The cache has free space, and the file's tree (v.Live bytes) takes at most half of the cache.
+//   - The cache has free space, and leaves of half the tree's size have been read without caching
+//     (bypassed). The leaves are then probably being read repeatedly.
+//   - The same key has missed this leaf recently. Another key in the same leaf does not count,
+//     because a single list of all keys comes to each leaf many times.
 func (v Version) admits(leaf ref, key []byte) bool {
 	f, p := v.File, v.File.pool
 	switch {

@@ -59,7 +59,7 @@ func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 // Entry is a key with its value. Among changes, a nil Value deletes the key.
 type Entry struct{ Key, Value []byte }
 
-// ref locates a node. The zero ref is the empty tree.
+// ref locates a node in the file, and has its checksum (sum). The zero ref is the empty tree.
 type ref struct {
 	offset    int64
 	size, sum uint32
@@ -114,7 +114,7 @@ type run struct {
 
 func (r *run) count() int { return len(r.ends) }
 
-// size is about what the first n entries take in a node.
+// size is about what the first n entries take in a node: their bytes, and a 4-byte offset each.
 func (r *run) size(n int) int { return r.ends[n-1] + 4*n }
 
 func (r *run) add(e Entry) {
@@ -191,7 +191,8 @@ func (n node) searchFrom(first int, key []byte) (i int, found bool) {
 			end = mid
 		}
 	}
-	// A branch has the first key of each child, so key belongs to the child before.
+	// i is now the first entry above key. In a branch, each entry has its child's first key, so key
+	// belongs to the child before i.
 	if n.level() > 0 {
 		i = max(i-1, first)
 	}

@@ -15,6 +15,10 @@ import (
 )
 
 // searchResult is the result of a search so far.
+//
+// A search runs the simulation for a range of seeds, to find one that fails. A seed determines a
+// whole run, and the run yields a hash of what happened in it. So the same seed must always give
+// the same hash, which replayCheck verifies.
 type searchResult struct {
 	ran    uint64
 	sum    hostsim.Stats
@@ -98,7 +102,8 @@ func (o *options) progress(out *bufio.Writer, f *searchResult, began time.Time) 
 	_ = out.Flush()
 }
 
-// replayCheck runs some of the seeds again, each in a process of its own, and compares the hashes.
+// replayCheck runs up to o.recheck of the seeds again, evenly spread over those that have run. Each
+// runs in a process of its own. It reports whether all have the same hashes as before.
 func (o *options) replayCheck(out *bufio.Writer, f searchResult) bool {
 	self, err := os.Executable()
 	if err != nil {

@@ -1,7 +1,11 @@
-// Package reported reads the facts that package voters needs out of a cluster's status. A status
-// lists only the new voters of a joint configuration.
+// Package reported tells from a cluster's status how many more failures a group can take.
 //
-// A survey is a status for which the nodes were asked about their replicas. It has a Verdict.
+// Package voters has the rule for that. It takes the Facts about each voter, such as that it is
+// down, and returns a Tally. This package reads those facts out of a status. For a group in a joint
+// configuration, a status lists only the new voters, so only those are counted.
+//
+// There are two kinds of status. A survey is one for which the nodes were asked about their
+// replicas, and it has a Verdict. A plain status is what one node knows.
 package reported
 
 import (
@@ -37,8 +41,8 @@ func Replica(g *protocol.GroupStatus, node wire.NodeID) voters.Facts {
 type Running map[wire.NodeID]bool
 
 // RunningIn returns the nodes that run according to st. In a survey, those are the nodes that were
-// reached. Any other status has only the nodes' states, and a draining or leaving node is taken
-// to run.
+// reached. A plain status has only the nodes' states. There a node is taken to run unless it is
+// down, has never started ("listed") or was removed.
 func RunningIn(st *protocol.Status) Running {
 	running := Running{}
 	for _, n := range st.Nodes {
@@ -48,18 +52,21 @@ func RunningIn(st *protocol.Status) Running {
 	return running
 }
 
-// Count tallies the voters of g by the rule of package voters.
+// Count tallies the voters of g by the rule of package voters. In the result, Working is the number
+// of voters that work, and Margin is how many more may fail. SureMargin is Margin without the
+// voters whose condition is uncertain.
 func (r Running) Count(g *protocol.GroupStatus) voters.Tally {
 	t := voters.Count(g.Voters, func(id wire.NodeID) voters.Facts { return r.about(g, id) })
 	if len(g.Replicas) > 0 || g.State == "" || g.State == protocol.GroupOK {
 		return t
 	}
-	// The group is not healthy, but the survey was too large to list its replicas. g.Short still
-	// says how many working voters the group lacks, but not which, so assume the worst. If it lacks
-	// none, assume that one voter is uncertain.
+	// The group is not healthy, but the survey was too large to list its replicas, so the tally
+	// above has seen only which nodes run. g.Short still says how many working voters the group
+	// lacks, but not which. So assume the worst: that they come on top of those counted. If it
+	// lacks none, assume that one voter is uncertain.
 	t.SureMargin -= max(g.Short, 1)
 	if g.Short > 0 {
-		// g.Short counts from the number of voters that the group should have.
+		// g.Short counts from the number of voters that the group should have (VotersDue).
 		working := cmp.Or(g.VotersDue, len(g.Voters)) - g.Short
 		unnamed := max(t.Working-working, 0) // failures that the tally has not counted
 		t.Working -= unnamed
@@ -69,8 +76,9 @@ func (r Running) Count(g *protocol.GroupStatus) voters.Tally {
 	return t
 }
 
-// CountWanted tallies the voters that g will have after its move. A replica that has yet to vote is
-// promoted only when it has caught up, so only its node matters.
+// CountWanted tallies the voters that g will have once its replicas have moved to where they are
+// wanted. A replica that does not vote yet becomes a voter only when it has caught up, so it counts
+// as healthy if its node runs.
 func (r Running) CountWanted(g *protocol.GroupStatus) voters.Tally {
 	return voters.Count(g.WantedVoters, func(id wire.NodeID) voters.Facts {
 		if slices.Contains(g.Voters, id) {

@@ -10,8 +10,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// etcdPeersFile keeps the peers' Config.EtcdAddr over a restart. If it is lost, each peer sends its
-// address again when it connects.
+// etcdPeersFile keeps the peers' addresses for etcd's clients over a restart.
+//
+// Each node sends its Config.EtcdAddr in its profile, when it connects to a peer. The transport
+// keeps profiles only in memory, so without the file a restarted node would not know the address of
+// a peer that is down. Host.etcdPeers is the content of the file at the start. If the file is lost,
+// each peer sends its address again when it connects.
 const etcdPeersFile = "etcd-peers"
 
 // etcdPeer is an element of etcdPeersFile. Generation distinguishes the node from one with its id
@@ -26,8 +30,10 @@ type etcdPeer struct {
 // such an address itself, it remembers the others over a restart.
 func (h *Host) EtcdAddr(node NodeID) string { return h.etcdPeer(node).Addr }
 
-// etcdPeer returns what node has sent since this process started, or else its entry from
-// etcdPeersFile, provided that this is of the node's registered data directory.
+// etcdPeer returns the address that node has sent since this process started. If it has sent
+// nothing, the transport reports generation 0, and the entry from etcdPeersFile is used. That entry
+// counts only if its generation, which identifies a data directory, is the one that the catalog has
+// for the node.
 func (h *Host) etcdPeer(node NodeID) etcdPeer {
 	if profile, generation := h.transport.Profile(node); generation != 0 {
 		return etcdPeer{Node: node, Generation: generation, Addr: profile.EtcdAddr}

@@ -63,7 +63,8 @@ func (c *Client) JoinToken(ctx context.Context) (string, error) {
 	for _, addr := range c.routes.Load().allAddrs {
 		attempt, cancel := context.WithTimeoutCause(ctx, tokenTimeout, protocol.NoAnswer(tokenTimeout))
 		q := &protocol.Request{Kind: protocol.KindAdmin, Admin: request}
-		// If this node may have made a token, report that unless a later node succeeds.
+		// If the try is uncertain, this node may have made a token although no answer came. The
+		// call then reports an unknown outcome, unless a later node returns a token.
 		r, uncertain, refused := c.try(attempt, c.peer(addr), wire.MetadataGroup, q)
 		cancel()
 		if refused == nil && r.Kind == protocol.ReplyAdmin {
@@ -119,8 +120,12 @@ func (c *Client) adminChange(ctx context.Context, a protocol.Admin) error {
 }
 
 // change sends q until a node answers with a reply of the kind want, by the rules of Administer.
-// Once a try has had an unknown outcome, every later failure is reported as an unknown outcome too.
-// A command that only reads has no effect, and is exempt from that.
+//
+// A try has an unknown outcome if it has failed but may have been carried out, for example because
+// the answer was lost. An operation that is not repeatable ends there. A repeatable one is sent
+// again. If that never succeeds, the call reports an unknown outcome even after a clear refusal,
+// because the earlier try may have taken effect. A command that only reads has no effect, and so is
+// exempt from this last rule.
 func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.Kind) (protocol.Reply, error) {
 	operation := requestop.Of(q)
 	delay := newBackoff()
@@ -131,6 +136,7 @@ func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.
 		peer := c.adminPeer(&q.Admin)
 		r, unknown, err := c.try(ctx, peer, wire.MetadataGroup, q)
 		if q.Kind == protocol.KindCommand && lacksCommand(&r) {
+			// The node is too old to know the command, but another node may be newer.
 			peer, r, unknown, err = c.tryNewerNodes(ctx, peer, q)
 		}
 
@@ -151,8 +157,9 @@ func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.
 			uncertain = err
 		}
 
-		// Wait before the next try. Do not begin one that the deadline would cut off, because
-		// that would turn a clear refusal into an unknown outcome.
+		// Wait before the next try. giveUp is nil if there is to be one, and otherwise the reason
+		// to stop. If no try has had an unknown outcome, do not begin one that the deadline would
+		// cut off, because that would turn a clear refusal into an unknown outcome.
 		giveUp := c.awaitRetry(ctx, wire.MetadataGroup, &delay, err)
 		deadline, ok := ctx.Deadline()
 		if ok && giveUp == nil && uncertain == nil && time.Until(deadline) < minTryTime {
@@ -174,8 +181,8 @@ func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.
 	}
 }
 
-// adminPeer chooses where to send a. It returns nil if a is for one node whose address is
-// not known.
+// adminPeer chooses where to send a. Most operations can go to any node. A local one must go to
+// a.Node, and adminPeer returns nil if the address of that node is not known.
 func (c *Client) adminPeer(a *protocol.Admin) *peer {
 	if !a.Op.Local() {
 		return c.anyPeer()

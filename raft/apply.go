@@ -21,8 +21,8 @@ type applyTracker struct {
 	// Config.MaxCommittedBytes bounds it, so a slow state machine cannot fill the memory.
 	batches []applyBatch
 	bytes   int
-	// lastAtStart is the log's last index when the core was created. The core has not seen the
-	// entries up to there, so it discovers the membership changes among them only as it hands
+	// lastAtStart is the log's last index when the core was created. The core has not read the
+	// entries up to that index, so it discovers the membership changes among them only as it hands
 	// them out.
 	lastAtStart wire.Index
 	// changes are the indexes of the known membership changes that have not taken effect, rising.
@@ -55,7 +55,10 @@ func (a *applyTracker) forgetThrough(i wire.Index) {
 	a.changes = append(a.changes[:0], a.changes[at:]...)
 }
 
-// hasCommitted reports whether there is something to apply and the byte limit allows it.
+// hasCommitted reports whether entries can be handed out now. Three things must hold:
+//   - No snapshot is being installed, since that replaces the state machine's state.
+//   - An entry that is committed and on this node's disk has not been handed out yet.
+//   - The entries that await applying are below Config.MaxCommittedBytes, or there are none.
 func (c *Core) hasCommitted() bool {
 	a := &c.apply
 	return !c.install.active &&
@@ -75,7 +78,9 @@ func (c *Core) takeCommitted(rd *Ready) {
 			c.fail(fmt.Errorf("entries to apply from %d: %w", lo, err))
 			return
 		}
-		// slice has appended entries from the disk already. Those from memory are yet to be copied.
+		// The log has the entries up to tailOffset only on disk, and the later ones in memory. For
+		// entries from the disk, slice returns rd.Committed with them appended. For entries from
+		// memory it returns only those entries, so they are appended here.
 		if lo <= c.log.tailOffset {
 			rd.Committed = part
 		} else {
@@ -87,6 +92,7 @@ func (c *Core) takeCommitted(rd *Ready) {
 	if bytes > 0 {
 		a.batches = append(a.batches, applyBatch{last: a.handedOut, bytes: bytes})
 	}
+	// The log need not keep in memory what has been handed out.
 	c.trimLog()
 }
 

@@ -14,7 +14,8 @@ import (
 )
 
 // startCheckTime is how long after a node is ready the failure of a replica is blamed on the start.
-// It covers the chart's minReadySeconds and one probe, after which Kubernetes ends the next pod.
+// In a rolling update, Kubernetes ends the next pod once this one has been ready for the Helm
+// chart's minReadySeconds. startCheckTime covers that time and one more readiness probe.
 const startCheckTime = 15 * time.Second
 
 // startCheck keeps a node unready if its start has taken a replica out of service while the group
@@ -40,7 +41,8 @@ func newStartCheck(
 	return c
 }
 
-// run returns once all replicas have been seen in service, or ctx has ended.
+// run waits until ready is closed, and then calls release every startCheckTime. It returns once no
+// replica is unconfirmed, or ctx has ended.
 func (c *startCheck) run(ctx context.Context, ready <-chan struct{}) {
 	select {
 	case <-ready:
@@ -65,8 +67,10 @@ func (c *startCheck) release() int {
 	return len(c.unconfirmed)
 }
 
-// err returns an error that names the replicas which keep the node unready, or nil if there
-// are none.
+// err returns an error that names the replicas which keep the node unready, or nil if there are
+// none. Such a replica is unconfirmed and out of service, while its group continues under a leader
+// on another node (LeftBehind). A replica that the operator has taken out of service with
+// --leave-closed does not count.
 func (c *startCheck) err(replicas []flotilla.GroupStatus) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -9,8 +9,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Snapshot is a complete snapshot, open for reading. Its file is never modified, and is not pruned
-// while it is open. It is safe for concurrent use.
+// Snapshot is a complete snapshot, open for reading. It is safe for concurrent use.
+//
+// A snapshot's file has a header, a body and a trailer. The body is the machine's state, cut into
+// chunks. Before each chunk stands a prefix of ChunkLead bytes with its offset, length and
+// checksum. A "body offset" counts only the bytes of the state, without header and prefixes.
+//
+// The file is never modified. The store prunes, that is deletes, all but the newest Kept files of a
+// group, but it spares those that are open.
+//
+// A snapshot may instead be a reference. It then has no file, and points to a frozen state that the
+// machine keeps on its own disk. A virtualFile presents that state as the bytes of a file.
 type Snapshot struct {
 	s      *Store
 	g      *group
@@ -40,8 +49,9 @@ func (s *Store) Open(id wire.GroupID, index wire.Index) (*Snapshot, error) {
 	return s.open(g, g.stored[i])
 }
 
-// openNewest opens the newest snapshot of a group, if its index is minIndex or higher. wait is
-// called as in OpenReferences.
+// openNewest opens the newest snapshot of a group, if its index is minIndex or higher. The first
+// opening of a reference reads its whole state. During that pass, wait is called with the size of
+// each piece. It may block to slow the pass down, and its error ends the call.
 func (s *Store) openNewest(id wire.GroupID, minIndex wire.Index, wait func(bytes int) error) (*Snapshot, error) {
 	if r := s.newestReference(id); r != nil && r.state.Index >= minIndex {
 		return s.openReference(r, wait)

@@ -11,10 +11,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// trace hashes all events and optionally prints them.
+// trace hashes all events of a simulation and optionally prints them. A run is deterministic, so
+// two runs with the same seed must end with the same hash.
 type trace struct {
 	replay.Hash
-	lines func(at time.Duration, line string) // may be nil
+	lines func(at time.Duration, line string) // prints a line; nil if printing is off
 }
 
 func (t *trace) words(vs ...uint64) {
@@ -61,7 +62,9 @@ func (s *Sim) traceAndHash(format string, args ...any) {
 	}
 }
 
-// String renders a frame for a line of the trace.
+// String renders a frame, which is what one simulated node sends to another, for a line of the
+// trace. The two epochs are the highest that the sender has observed and the one that it has
+// applied.
 func (f *frame) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%v->%v epoch %d/%d", f.from.id, f.to.id, f.stamp.Observed, f.stamp.Applied)
@@ -81,6 +84,7 @@ func (f *frame) String() string {
 	case framePacket:
 		fmt.Fprintf(&b, "; %v", f.packet)
 	default:
+		// The remaining kinds belong to a request that is forwarded to another node.
 		fmt.Fprintf(&b, "; %s %d", frameNames[f.kind], f.forward.id)
 		if f.err != nil {
 			fmt.Fprintf(&b, ": %v", f.err)
@@ -89,7 +93,8 @@ func (f *frame) String() string {
 	return b.String()
 }
 
-// Stats counts the events of a run. A run with few events proves little.
+// Stats counts the events of a run. A run with few events proves little. Stats.String shows most
+// counts with a phrase that says what they count.
 type Stats struct {
 	Simulated                       time.Duration
 	Events, Frames, Lost, Refused   int
@@ -102,7 +107,10 @@ type Stats struct {
 	Epochs, Connections, Metadata   int
 	Conflicts, Repeated, Unanswered int
 	Followed, Quarantined, Changes  int
-	// Managed membership.
+	// Membership, as the stewards manage it. StaleDirs counts lost data directories that came back,
+	// and WrongGeneration the frames refused because their sender's directory was replaced or
+	// removed. Made and Ended count replicas. Reports counts the reports of a group's members to
+	// the catalog. Created and Deleted count groups.
 	Joined, Left, Replaced, StaleDirs      int
 	Made, Ended, Reports, WrongGeneration  int
 	BulkPlaced, MovedForLoad, DeadReplaced int

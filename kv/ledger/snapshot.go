@@ -46,7 +46,8 @@ func (f *frozen) Close() error { return f.tx.Rollback() }
 
 // WriteTo implements flotilla.Frozen.
 func (f *frozen) WriteTo(to io.Writer) (int64, error) {
-	// The wrapper keeps bufio from adopting a writer that is a bufio.Writer itself.
+	// bufio.NewWriterSize may return its argument if that is a bufio.Writer already. The wrapper
+	// prevents this, so that w.Buffered below counts only bytes of this call.
 	w := bufio.NewWriterSize(struct{ io.Writer }{to}, bufferBytes)
 	accepted, err := w.Write(binary.BigEndian.AppendUint64([]byte{version}, f.count))
 	if f.accounts != nil && err == nil {
@@ -62,12 +63,18 @@ func (f *frozen) WriteTo(to io.Writer) (int64, error) {
 	return int64(accepted - w.Buffered()), err
 }
 
-// Restore implements flotilla.Snapshotter. It fills the spare account bucket in many transactions,
-// then switches bucket and index in one. After an error it deletes the spare bucket; after a crash
-// the next Restore does.
+// Restore implements flotilla.Snapshotter. It replaces all accounts with those of state.
+//
+// A state may be too large for one transaction, yet a crash must leave either the old accounts or
+// the new ones. So the group's bucket in the bbolt file has room for two account buckets, 0 and 1.
+// The ledger's head, a small record, says which of them is live, and holds the applied index and
+// the number of accounts. The other bucket is the spare.
+//
+// Restore fills the spare bucket in many transactions. One last transaction deletes the live bucket
+// and stores the head that makes the spare one live. After an error in filling it, Restore deletes
+// the spare bucket. After a crash, the next Restore does.
 func (l *Ledger) Restore(at flotilla.Index, state io.Reader) error {
-	// A ledger has two account buckets, 0 and 1, and its head says which one is live. Begin with an
-	// empty spare bucket.
+	// Begin with an empty spare bucket. next is the head that will make it live.
 	next := head{applied: at, live: 1 - l.head.live}
 	err := l.update(func(tx *bbolt.Tx) error {
 		group, err := tx.CreateBucketIfNotExists(l.name)
@@ -80,7 +87,7 @@ func (l *Ledger) Restore(at flotilla.Index, state io.Reader) error {
 			}
 		}
 		_, err = group.CreateBucket(next.bucket())
-		if err == nil && l.head == (head{}) { // the group's bucket is new
+		if err == nil && l.head == (head{}) { // a new ledger, which may have no stored head yet
 			err = group.Put(headKey, l.head.bytes())
 		}
 		return err
@@ -163,7 +170,8 @@ func (l *Ledger) bringIn(next head, r *bufio.Reader) (uint64, error) {
 	return count, nil
 }
 
-// fill appends accounts in rising order, so that pages may be full.
+// fill stores items, which are encoded accounts in rising order. Each goes after the last, so bbolt
+// is told to leave no room in its pages for insertions.
 func fill(accounts *bbolt.Bucket, items []byte) error {
 	accounts.FillPercent = 1
 	for i := 0; i < len(items); i += stateItemSize {

@@ -9,8 +9,11 @@ import (
 	"flotilla/internal/cluster/voters"
 )
 
-// shortGroups counts the under-replicated groups: those with fewer reachable voters than they
-// should have. It caches the count until the catalog or the connections change.
+// shortGroups counts the groups that are short, or under-replicated: those with fewer reachable
+// voters than they should have. It caches the count until the catalog or the connections change.
+//
+// In this file, view is the catalog, and reached are the nodes that this node can reach. due
+// returns the number of voters that a group should have.
 type shortGroups struct {
 	mu      sync.Mutex
 	view    *catalog.View
@@ -45,8 +48,9 @@ func shortByFaults(
 ) (n int) {
 	due := view.VotersDue()
 	for _, r := range replicas {
-		// out are the nodes whose replica is known to be out of service: this node itself, or the
-		// followers that refuse its messages if it leads.
+		// out are the nodes whose replica is known to be out of service. If the local replica has
+		// failed, that is this node. Otherwise, if this node leads the group, it is the followers
+		// that have answered that they do not serve the group.
 		out := r.Refusing
 		if r.Err != nil {
 			out = []flotilla.NodeID{self}
@@ -73,7 +77,8 @@ func working(view *catalog.View, g *catalog.Group, reached, out []flotilla.NodeI
 	}).Working
 }
 
-// countBehind counts the replicas of node self that are in service and behind.
+// countBehind counts the replicas of node self that are in service but behind: they await a
+// snapshot, or lack an entry that the leader applied long ago.
 func countBehind(self flotilla.NodeID, replicas []flotilla.GroupStatus) (n int) {
 	for _, r := range replicas {
 		if r.Err == nil && slices.Contains(r.Behind, self) {

@@ -25,7 +25,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// httpTimeout bounds a request over HTTP. A survey waits two seconds for a silent peer.
+// httpTimeout bounds a request over HTTP. It leaves room for Survey, in which the node waits two
+// seconds for a silent peer.
 const httpTimeout = 5 * time.Second
 
 // connectTimeout bounds the handshake and the first login of etcd's client.
@@ -50,8 +51,9 @@ func (n *Node) Ready(ctx context.Context) error {
 	return err
 }
 
-// RollingRestartSafe returns nil if the node says that a rolling restart may go on. Released
-// versions and etcd answer as for Ready.
+// RollingRestartSafe returns nil if the node says that a rolling restart may go on. A node that
+// does not know the parameter "whole", such as etcd or an old release, answers as it does
+// for Ready.
 func (n *Node) RollingRestartSafe(ctx context.Context) error {
 	_, err := n.Get(ctx, "/readyz?verbose&whole")
 	return err
@@ -133,8 +135,8 @@ func (n *Node) etcdLeads(ctx context.Context, terms map[uint64]uint64) error {
 	return nil
 }
 
-// Asleep returns nil if all the node's replicas sleep, with two exceptions: group 0 never sleeps,
-// and the keyspace named by linked is kept awake by its link.
+// Asleep returns nil if all the node's replicas sleep, with two exceptions. Group 0 never sleeps.
+// linked names a keyspace that follows a source, which keeps it awake.
 func (n *Node) Asleep(ctx context.Context, linked string) error {
 	status, err := n.status(ctx, "/v1/status?local")
 	if err != nil {
@@ -251,7 +253,7 @@ func (c *Cluster) Run(ctx context.Context, args ...string) (string, error) {
 	return out, err
 }
 
-// Command runs a client command that begins at the given nodes.
+// Command runs a client command of the program, with the given nodes as its endpoints.
 func (c *Cluster) Command(ctx context.Context, at []*Node, args ...string) error {
 	_, err := c.Output(ctx, at, args...)
 	return err

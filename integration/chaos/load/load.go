@@ -31,13 +31,24 @@ const (
 	retryDelay = 200 * time.Millisecond
 )
 
-// Load is a running load. Its methods are safe for concurrent use, but Finish is called once.
+// Load is a running load: clients that use a cluster while a test injects faults into it. Its
+// methods are safe for concurrent use, but Finish is called once.
+//
+// A workload is one kind of client. A judge checks one promise against what the clients saw, for
+// example that no acknowledged write is lost. A broken promise is a violation, and the board
+// collects the violations. Some workloads run in rounds: they record a history of requests for
+// roundLength, have it judged, and begin a new one.
+//
+// Start starts the clients. Quiet pauses them, and the load is then "quiet" until Resume. Finish
+// stops them, reads back what they wrote, and returns the result of each judge.
 type Load struct {
 	cfg   Config
 	board *judge.Board
 	// serial numbers the values that the clients write.
 	serial atomic.Int64
+	// clocks remembers when the clock of some node ran fast.
 	clocks clocks
+	// epochs checks that the epoch of each node never falls.
 	epochs epochs
 
 	// running ends when the clients are to stop. ctx ends later, when even the final reading back
@@ -47,7 +58,8 @@ type Load struct {
 	tasks        sync.WaitGroup
 
 	// The following are set during Start.
-	native    *client.Client // asks any node
+	native *client.Client // a client of flotilla's own protocol that asks any node
+	// pinned has, for each node, a client like native that reaches only that node.
 	pinned    *pool[*client.Client]
 	keyspaces []*keyspace // the long-lived keyspaces
 	readBacks []func()    // what Finish runs once the clients have ended
@@ -64,8 +76,9 @@ type Load struct {
 	}
 }
 
-// workloads says how each workload starts, and which judges it must give something to check.
-// NothingRefused is not among them, because refusals happen only under faults.
+// workloads has, for each workload, the function that starts it and the judges that it feeds. Each
+// of these judges must have had something to check by the end of a run. The judge NothingRefused is
+// not listed, because refusals happen only under faults.
 var workloads = map[Workload]struct {
 	start  func(*Load, context.Context) error
 	judges []judge.Name
@@ -112,6 +125,7 @@ func Start(ctx context.Context, cfg Config) (*Load, error) {
 }
 
 func (l *Load) start(ctx context.Context) (err error) {
+	// The load can also run against real etcd, which lacks flotilla's own protocol.
 	if !l.cfg.Etcd {
 		var endpoints []string
 		for _, n := range l.cfg.Nodes() {

@@ -22,8 +22,11 @@ import (
 	"flotilla/snapshotstream/snapshottest"
 )
 
-// Disk is one node's snapshot directory. Written, if set, is called with each state that Save has
-// written. From then on a start may find that state, even if Save fails.
+// Disk is one node's snapshot directory. The embedded Shelf adapts the product's store to
+// multiraft.SnapshotStore.
+//
+// Written, if set, is called during Save, as soon as the machine has written its whole state. From
+// then on a restarted node may find that snapshot, even if Save goes on to fail.
 type Disk struct {
 	*snapshotstream.Shelf // nil unless the disk is open
 
@@ -77,7 +80,8 @@ func (d *Disk) PowerIsCut() bool { return d.disk.Cut() }
 // Store returns the open store.
 func (d *Disk) Store() *snapshotstream.Store { return d.store }
 
-// Recovered returns how many fully received snapshots Open has published.
+// Recovered returns how many snapshots Open has found fully received but still under a temporary
+// name, and has published by giving them their final name.
 func (d *Disk) Recovered() (published int) {
 	for _, s := range d.store.Recovered() {
 		if s.Kind == snapshotstream.StepAdopt {
@@ -87,8 +91,9 @@ func (d *Disk) Recovered() (published int) {
 	return published
 }
 
-// Corrupt damages the files of the n newest snapshots of group g: flips a bit, cuts the end off, or
-// removes the file, as draw chooses.
+// Corrupt damages the files of the n newest snapshots of group g. For each file it flips a bit,
+// cuts the end off, or removes the file. draw makes the random choices: it returns a number from 0
+// to one less than its argument.
 func (d *Disk) Corrupt(g wire.GroupID, n int, draw func(n int) int) error {
 	list := d.store.List(g)
 	for _, h := range list[:min(n, len(list))] {

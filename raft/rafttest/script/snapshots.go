@@ -10,7 +10,14 @@ import (
 )
 
 // This file has the commands that do a host's work of making, carrying and installing snapshots.
-// commands.go gives the syntax of each.
+// commands.go gives the syntax of each. A script moves a snapshot one step at a time, so that it
+// can put other events between the steps:
+//   - "snapshot" makes a snapshot at a node, and "compact" shortens the node's log.
+//   - "send" puts a snapshot into Script.transit, the list of those that are on their way.
+//   - "lose" drops it from there. "receive" delivers it, and notes it in Script.arrived if the
+//     receiver wants it.
+//   - "begin" starts to install the snapshot that has arrived. "install" starts and finishes.
+//   - "report" tells the sender's core how the transfer went.
 
 func (s *Script) cmdSnapshot(a arguments) {
 	_, err := s.cluster.TakeSnapshot(a.node(0))
@@ -28,6 +35,7 @@ func (s *Script) cmdCompact(a arguments) {
 			return
 		}
 	}
+	// The compaction may stop short, since it leaves up to s.keep entries for followers.
 	if got := s.cluster.Compact(n, to, s.keep); got != to {
 		fmt.Fprintf(&s.out, "%s compacts to %d only\n", n, got)
 	}
@@ -59,6 +67,7 @@ func (s *Script) cmdReceive(a arguments) {
 	if s.failed(err) {
 		return
 	}
+	// With "keep", a copy stays in transit, so that the snapshot can arrive twice.
 	if a.flag("keep") {
 		s.transit = append(s.transit, t)
 	}

@@ -34,9 +34,13 @@ func readEvents(in io.Reader, f func(e event, line []byte) error) error {
 	return lines.Err()
 }
 
-// printEvents reads go test -json. It prints the result of each package, and the output of each
-// test that has failed or never ended. It copies the result line of each test to keep.
-func printEvents(in io.Reader, keep, out io.Writer) error {
+// printEvents reads the output of go test -json from in. It prints to out the result of each
+// package, and the output of each test that has failed or never ended. It holds output back until
+// the result of the package shows whether it is needed.
+//
+// It also copies the result event of each test to results, the file from which report later makes
+// its summary.
+func printEvents(in io.Reader, results, out io.Writer) error {
 	// pending holds each package's output, except that of the tests which have passed.
 	pending := map[string][]event{}
 	return readEvents(in, func(e event, line []byte) (err error) {
@@ -48,18 +52,19 @@ func printEvents(in io.Reader, keep, out io.Writer) error {
 				pending[e.Package] = append(pending[e.Package], e)
 			}
 		case e.Action != "pass" && e.Action != "fail" && e.Action != "skip":
-			// Ignore all other events but results. The result of a test drops its output unless it
-			// has failed. The result of a package prints what is left, or only the "ok" line if it
-			// has passed.
+			// Ignore the events that are neither output nor a result, such as "run".
 		case e.Test != "":
+			// This is the result of a test. Its output is needed only if it has failed.
 			if e.Action != "fail" {
 				pending[e.Package] = slices.DeleteFunc(pending[e.Package], func(o event) bool {
 					return o.Test == e.Test
 				})
 			}
 			// Use a single write, since several steps of the gate append to the file.
-			_, err = fmt.Fprintf(keep, "%s\n", line)
+			_, err = fmt.Fprintf(results, "%s\n", line)
 		case e.Action != "skip": // a package is skipped if it has no tests
+			// This is the result of a package. After a failure, print all output that is left.
+			// After a pass, print only the "ok" line.
 			for _, o := range pending[e.Package] {
 				if e.Action == "fail" || strings.HasPrefix(o.Output, "ok ") {
 					fmt.Fprint(out, o.Output)
@@ -70,11 +75,13 @@ func printEvents(in io.Reader, keep, out io.Writer) error {
 	})
 }
 
-// allTiers has the build tags of all tiers of tests. The gate runs all of them except manual.
+// allTiers has the build tags of all tiers. A tier is the set of tests that one tag selects. The
+// gate, which is the project's full run of checks, runs all tiers except manual.
 var allTiers = []string{"integration", "e2e", "programs", "upgrade", "long", "manual"}
 
-// report prints the ten slowest tests and the totals. If tags are given, every test that they
-// select must have passed, and no test may be outside all tiers.
+// report prints the ten slowest tests and the totals. events are the results that printEvents has
+// copied, and tests are all tests found in the source. If tags are given, every test that they
+// select must have passed, and every test must belong to some tier.
 func report(events io.Reader, tests []test, tags []string, out io.Writer) error {
 	passed := map[string]float64{}
 	failed := map[string]bool{}

@@ -63,8 +63,12 @@ func EndpointFlags() []cli.Flag {
 	}
 }
 
-// WithKeyspace runs fn with a client of the keyspace that the settings name. Earlier errors in the
-// settings are reported first. SIGINT and SIGTERM end the context.
+// WithKeyspace runs fn with a client of the keyspace that the settings name. Errors that s has
+// collected earlier are reported first. SIGINT and SIGTERM end the context.
+//
+// The keyspace is the one that --keyspace names. Without that setting, it is the keyspace to which
+// the client's certificate is restricted (Nodes.OnlyKeyspace), or else the default keyspace.
+// WithKeyspace refuses to go on where the user seems to mean another keyspace than this rule gives.
 func WithKeyspace(
 	ctx context.Context,
 	sh *shell.Shell,
@@ -91,8 +95,10 @@ func WithKeyspace(
 	case nodes.NeedTLS():
 		err = nodes.LoadCertificates(dir, caFile, k.Name)
 	case tlsDirSelectsKeyspace || s.Find("etcd-ca").Origin == cmdline.FromFlag:
-		// Without TLS a tenant's certificate cannot select its keyspace, so a write would go to the
-		// default keyspace.
+		// The command line names certificates, but no node is reached with TLS. The CA of --etcd-ca
+		// would verify nothing. A tenant's certificate in --tls-dir could not select its keyspace,
+		// so a write would go to the default keyspace.
+		//
 		// Usagef takes the hint, and returns a function that formats the error.
 		err = cmdline.Usagef("name nodes with TLS in --etcd-endpoints, or leave out --tls-dir and --etcd-ca")(
 			"these nodes are reached without TLS, so the certificates would be ignored")

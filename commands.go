@@ -11,9 +11,9 @@ import (
 // has taken their place.
 var ErrCompacted = wire.ErrCompacted
 
-// Commands returns the committed commands that this node's replica has after the index after, up to
-// through at most. It stops early once it has about maxBytes, and last says how far it came. It
-// does not wake the group. The commands must not be changed.
+// Commands returns the committed commands of this node's replica whose indexes are above after, and
+// at most through. It stops early once it has about maxBytes. last is the index of the last entry
+// that it has read. It does not wake the group. The commands must not be changed.
 //
 // Errors are ErrCompacted, an *Error with CodeUnknownGroup if no replica serves here, and those of
 // the disk.

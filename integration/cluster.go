@@ -16,22 +16,23 @@ import (
 // machine needs.
 const waitTimeout = time.Minute
 
-// Cluster is a testbed.Cluster whose nodes are named by their ids. Its methods are for one
-// goroutine, except those that only read.
+// Cluster is a cluster of real flotilla processes for a test. It wraps a testbed.Cluster, and names
+// its nodes by their ids. Its methods are for one goroutine, except those that only read.
 type Cluster struct {
 	*testbed.Cluster
-	bin   string  // what nodes and commands run
+	bin   string  // the program that nodes and commands run
 	nodes []*node // node i is at index i-1
 	// extra are flags that each start of a node gets.
 	extra []string
-	// crashpoints lets CrashAt reach the nodes that are prepared from now on.
+	// crashpoints says that the nodes prepared from now on can be made to crash at a named point in
+	// their code (CrashAt).
 	crashpoints bool
 }
 
 type node struct {
 	*testbed.Node
 	bin  string // if set, the node runs this program instead of the cluster's
-	etcd string // if set, the node serves etcd's API there
+	etcd string // if set, the address at which the node serves etcd's API
 }
 
 // Status is the part of /v1/status that tests look at.
@@ -54,8 +55,9 @@ type Status struct {
 	} `json:"groups"`
 }
 
-// NewCluster prepares n initial nodes below dir. certDir may name another cluster's certificates.
-// serveFlags are added to each serve.
+// NewCluster prepares n founding nodes below dir, and does not start them. certDir may name the
+// directory of another cluster's certificates, to use those. serveFlags are passed to "flotilla
+// serve" at each start of a node.
 func NewCluster(dir, certDir string, n int, serveFlags ...string) (*Cluster, error) {
 	bin, err := testbed.Flotilla.Path()
 	if err != nil {
@@ -74,7 +76,8 @@ func NewCluster(dir, certDir string, n int, serveFlags ...string) (*Cluster, err
 	return c, err
 }
 
-// Prepare adds a node with the next id.
+// Prepare adds a node with the next id, and does not start it. origin says how it enters the
+// cluster, for example as a founder.
 func (c *Cluster) Prepare(origin testbed.Origin) error {
 	n, err := c.Add(context.Background(), testbed.NodeConfig{Origin: origin, Crashpoints: c.crashpoints})
 	if err == nil {
@@ -153,7 +156,7 @@ func (c *Cluster) Metric(id int, name string, labels ...string) (float64, error)
 	return c.nodes[id-1].Metric(context.Background(), name, labels...)
 }
 
-// Status returns what node id knows by itself.
+// Status returns what node id knows without asking its peers.
 func (c *Cluster) Status(id int) (Status, error) {
 	var st Status
 	body, err := c.Get(id, "/v1/status?local")

@@ -10,6 +10,15 @@ import (
 // Starts is a node's record of its own process starts and those of its peers (package
 // catalog/starts), which reveals a data directory that was reverted to an older copy. Its methods
 // are called from many goroutines and must not block.
+//
+// A wire.Start is a point in a directory's history. Its Generation identifies the directory,
+// Incarnation counts the starts from it, Boot is a random number of the process, and Commits counts
+// the log's commits.
+//
+// Each side of a connection begins with a preface: c.preface is this node's, and c.hello is the
+// peer's. A preface names its sender's process, and the point at which the sender has last seen the
+// receiver (Seen). The receiver checks that this point is in its own history. KeepsStarts in a
+// preface says that the sender has such a record, which older releases do not.
 type Starts interface {
 	// Own returns the start of this process, with the number of log commits that are durable now.
 	Own() wire.Start
@@ -40,10 +49,12 @@ func (t *Transport) Withdraw(why string) (dialed <-chan struct{}) {
 	return t.dialed
 }
 
-// refuseOlderImage refuses a peer that was restored from a disk image made before an upgrade. Such
-// a peer runs an older program that keeps no record of starts, so it cannot check itself. It shows
-// by its incarnation (its count of starts), which is no higher than one that this node has seen
-// from the newer program. A peer that was merely downgraded passes, because its count goes on.
+// refuseOlderImage refuses a peer that was restored from a disk image made before an upgrade. p is
+// the peer's preface.
+//
+// Such a peer runs an older program that keeps no record of starts, so it cannot check itself. It
+// is recognized by its incarnation, which is no higher than one that this node has seen from the
+// newer program. A peer that was merely downgraded passes, because its incarnation goes on rising.
 func (c *conn) refuseOlderImage(p *framing.Preface) error {
 	// seen is the latest start of the peer that this node knows of. The peer passes if it checks
 	// itself, if no start of it is known, if it has another data directory, or if its count
@@ -74,9 +85,11 @@ func (c *conn) recordStart(commits uint64) {
 	c.t.cfg.Starts.Note(c.peer, s)
 }
 
-// queueCommitCount puts this node's count of durable log commits into the control lane's outbox, if
-// the count has risen; the lane's mutex is held. The notice precedes votes and acknowledgements, so
-// a peer has noted a commit before it relies on that commit's content.
+// queueCommitCount tells the peer this node's count of durable log commits, if the count has risen.
+// The caller holds the mutex of the control lane, the stream in whose outbox the notice is put.
+//
+// The notice precedes votes and acknowledgements. So a peer has noted a commit before it relies on
+// that commit's content, and will notice if a revert loses it.
 func (c *conn) queueCommitCount() {
 	if c.t.cfg.Starts == nil || !c.hello.KeepsStarts {
 		return
@@ -94,8 +107,9 @@ type rejectedProcess struct {
 	since clock
 }
 
-// refuseSecondProcess returns the refusal of c, which comes from another process and another
-// address than old, the connection in use to the same node. The transport's mutex is held.
+// refuseSecondProcess returns the refusal of c. c claims to be the same node as old, the connection
+// in use, but comes from another process and another address. The caller holds the
+// transport's mutex.
 //
 // If the old process is dead, its connection soon ends with ReasonSilence, and a later attempt of
 // the new process succeeds. If the old process keeps sending frames, the new one is a clone.

@@ -14,12 +14,16 @@ import (
 var ErrNotThere = errors.New("not the state that is applied")
 
 // SnapshotAt describes a snapshot of a machine that has applied exactly the entries up to i: the
-// index, its term, and the membership at that index. If a later change has taken effect, it returns
-// ErrNotThere and the host must take a later state.
+// index, its term, and the membership at that index. The core knows only its present membership. So
+// if a later change has taken effect, SnapshotAt returns ErrNotThere, and the host, the program
+// that drives the core, must take a later state.
 func (c *Core) SnapshotAt(i wire.Index) (wire.Snapshot, error) {
 	if c.err != nil {
 		return wire.Snapshot{}, c.err
 	}
+	// apply.changes has the indexes of the membership changes that have yet to take effect. Entry i
+	// must have been handed to the host for applying, and the present membership must be that of i:
+	// it stems from no later entry, and no change up to i is still pending.
 	changesApplied := len(c.apply.changes) == 0 || c.apply.changes[0] > i
 	if i == 0 || i > c.apply.handedOut || i < c.membership.Index || !changesApplied {
 		return wire.Snapshot{}, fmt.Errorf("snapshot of group %d at %d: %w", c.group, i, ErrNotThere)
@@ -44,6 +48,8 @@ func (c *Core) Compact(i, floor wire.Index) wire.Index {
 		return compacted
 	}
 
+	// Keep what each follower has not acknowledged (Match), unless it needs a snapshot anyway or
+	// has been silent for an election timeout.
 	upTo := i
 	for k := range c.lead.followers {
 		if f := &c.lead.followers[k]; f.State() != progress.Snapshot && !c.isInactive(f) {
@@ -51,7 +57,7 @@ func (c *Core) Compact(i, floor wire.Index) wire.Index {
 		}
 	}
 
-	// No follower holds back the entries up to floor.
+	// Whatever the followers lack, discard the entries up to floor.
 	upTo = max(upTo, min(i, floor))
 	if upTo <= compacted {
 		return compacted

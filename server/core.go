@@ -11,7 +11,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// propose has group g apply an encoded command.
+// propose has group g apply an encoded command of package kv, and returns the result. Like get and
+// scan, it waits a while if the group has no leader (withLeader). r says whether a redirect to
+// another node is returned to the client, or retried at this node.
 func (s *Server) propose(
 	ctx context.Context,
 	g wire.GroupID,
@@ -22,6 +24,7 @@ func (s *Server) propose(
 	encoded, err := s.withLeader(ctx, r, func() ([]byte, error) {
 		return s.host.Propose(ctx, g, command)
 	})
+	// Count the write in the metrics.
 	s.Wrote(began, err)
 	if err != nil {
 		return kv.Result{}, commandError(g, err)
@@ -39,7 +42,7 @@ func (s *Server) propose(
 	return result, nil
 }
 
-// get reads a key.
+// get reads a key with an encoded query of package kv. The bool says whether the key exists.
 func (s *Server) get(
 	ctx context.Context,
 	g wire.GroupID,
@@ -58,7 +61,7 @@ func (s *Server) get(
 	return it, ok, queryError(g, err)
 }
 
-// scan reads a page.
+// scan reads one page of a range of keys, with an encoded query of package kv.
 func (s *Server) scan(
 	ctx context.Context,
 	g wire.GroupID,
@@ -77,8 +80,8 @@ func (s *Server) scan(
 	return page, queryError(g, err)
 }
 
-// commandError returns err as a *wire.Error. An untyped error becomes an unknown outcome, because
-// the command may have been applied.
+// commandError returns err as a *wire.Error. An error of any other type becomes an unknown outcome,
+// because the command may have been applied.
 func commandError(g wire.GroupID, err error) *wire.Error {
 	if e, ok := errors.AsType[*wire.Error](err); ok {
 		return e
@@ -91,8 +94,8 @@ func commandError(g wire.GroupID, err error) *wire.Error {
 	}
 }
 
-// queryError returns err, which may be nil, as a *wire.Error. A query changes nothing, so an
-// untyped error becomes a timeout or an internal error.
+// queryError returns err, which may be nil, as a *wire.Error. A query changes nothing, so an error
+// of any other type becomes a timeout or an internal error, and never an unknown outcome.
 func queryError(g wire.GroupID, err error) *wire.Error {
 	switch e, typed := errors.AsType[*wire.Error](err); {
 	case typed, err == nil: // e is nil if err is
@@ -108,7 +111,7 @@ func queryError(g wire.GroupID, err error) *wire.Error {
 	return &wire.Error{Code: wire.CodeInternal, Group: g, Cause: err}
 }
 
-// notServing returns the reason why the node does not serve as a *wire.Error.
+// notServing converts err, the reason why the node does not serve, to a *wire.Error.
 func notServing(err error) *wire.Error {
 	if e, ok := errors.AsType[*wire.Error](err); ok {
 		return e

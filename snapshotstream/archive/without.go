@@ -15,10 +15,12 @@ import (
 // chunkBytes is the chunk size of the snapshots that this package makes itself.
 const chunkBytes = 256 << 10
 
-// Without reads a snapshot of group 0, and returns a copy in whose catalog the groups ids are
-// deleted. An archive that begins with that copy needs no snapshots of those groups. Shards of kv
-// that were routed to a deleted group go to another group. It is an error if no group with shards
-// remains.
+// Without reads a snapshot of group 0, whose state is the catalog. It returns a copy in which the
+// groups in ids are marked as deleted. An archive that begins with that copy needs no snapshots of
+// those groups.
+//
+// The catalog routes each shard of kv's keys to a group. The shards of a deleted group all go to
+// the group of the first shard that is not affected. It is an error if there is no such shard.
 func Without(r io.Reader, ids []wire.GroupID) (io.Reader, error) {
 	decoder, err := snapshotstream.NewDecoder(r)
 	if err != nil {
@@ -31,16 +33,16 @@ func Without(r io.Reader, ids []wire.GroupID) (io.Reader, error) {
 	}
 
 	gone := func(id wire.GroupID) bool { return slices.Contains(ids, id) }
-	successor := slices.IndexFunc(view.Routing.Shards[:], func(id wire.GroupID) bool {
+	keptShard := slices.IndexFunc(view.Routing.Shards[:], func(id wire.GroupID) bool {
 		return !gone(id)
 	})
-	if successor < 0 {
+	if keptShard < 0 {
 		return nil, errors.New("no group is left that the keys of kv are routed to")
 	}
 
 	for shard, id := range view.Routing.Shards {
 		if gone(id) {
-			view.Routing.Shards[shard] = view.Routing.Shards[successor]
+			view.Routing.Shards[shard] = view.Routing.Shards[keptShard]
 		}
 	}
 

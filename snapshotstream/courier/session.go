@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// defaultTimeout is how long either side waits for the next frame to move: longer than any
-	// pause of an honest peer, short enough that a stalled one does not hold a transfer's slot
-	// for long.
+	// defaultTimeout is how long either side waits for one frame to be read or written. It is
+	// longer than any pause of a working peer. It is short enough that a stalled peer does not use
+	// up one of the few concurrent transfers for long.
 	defaultTimeout = 30 * time.Second
 	// verifyBytesPerSecond is the slowest verification expected of a receiver. It extends the
 	// sender's wait for the last response.
@@ -23,8 +23,9 @@ const (
 	// While the receiver verifies a body of more than verifyBytesPerSecond, the sender reports
 	// progress every verifyReportInterval.
 	verifyReportInterval = 100 * time.Millisecond
-	// slowCheckpoint is how long the receiver's syncs after a window of chunks may take before it
-	// widens the window. A wider window needs fewer syncs, but a broken connection then loses more.
+	// The window is how much the sender sends before the receiver syncs it and answers. If those
+	// syncs take longer than slowCheckpoint, the receiver widens the window. A wider window needs
+	// fewer syncs, but a broken connection then loses more.
 	slowCheckpoint = 4 * time.Millisecond
 )
 
@@ -32,11 +33,12 @@ const (
 type sessionConfig struct {
 	// Pacer limits the rate of chunks. Several sessions may share one.
 	Pacer *throttle.Pacer
-	// Duty makes this session sleep between its chunks.
+	// Duty makes this session sleep between its chunks, so that it works only a part of the time.
 	Duty *throttle.Duty
 	// Timeout is how long the peer may take for one frame; 0 means 30 s.
 	Timeout time.Duration
-	// Stamp returns the epochs for each outgoing frame. Admit checks those of each incoming frame.
+	// Every frame carries its sender's epochs, by which a node that is out of date is refused.
+	// Stamp returns them for each outgoing frame. Admit checks those of each incoming frame.
 	Stamp func() epoch.Stamp
 	Admit func(epoch.Stamp) error
 	// Progress is called with how many bytes of the body are durable at the receiver, from the
@@ -47,11 +49,13 @@ type sessionConfig struct {
 	Wants func(snapshotstream.Header) error
 }
 
-// session is the part of a transfer that moves a snapshot, after the greeting has agreed on one. It
-// reads and writes frames for either side.
+// session is the part of a transfer that moves a snapshot, after the two sides have agreed in their
+// greeting on which snapshot to move. It reads and writes frames for either side. The sender's
+// frames carry the snapshot, and the receiver answers with responses.
 //
-// The connection must buffer one response (1 KiB), as QUIC and TCP do, because a refusal may arrive
-// while the sender is writing. A stalled peer or the end of ctx interrupts a blocked read or write.
+// The connection must buffer one response (1 KiB), as QUIC and TCP do. The receiver may send a
+// refusal while the sender is writing and not reading, and both would otherwise block. A stalled
+// peer or the end of ctx interrupts a blocked read or write.
 type session struct {
 	ctx     context.Context // of the call that runs the session
 	conn    link
@@ -127,6 +131,7 @@ func (s *session) read(kind frameKind, minSize, maxSize int, more time.Duration)
 		return nil, &staleError{err}
 	}
 	if n < minSize || n > maxSize {
+		// 4 is the offset of the length in the frame's prefix.
 		return nil, corrupt("frame", 4, snapshotstream.ErrLength)
 	}
 

@@ -25,8 +25,15 @@ var (
 // olderName is the name of the system that -older gives.
 const olderName = "older"
 
-// tableLoad is one row of the table that compares flotilla with etcd. Each load is prepared once on
-// each system, and then measured in several rounds.
+// tableLoad is one row of the table that compares flotilla with etcd.
+//
+// A load is one kind of work, such as writes by many clients. A system is one of the programs that
+// are compared, and gets a cluster of its own. Each load is prepared once on each system, and then
+// measured in several rounds. A round gets a meter, through which it runs the part that is to be
+// measured. The meter's figures for that round are a sample.
+//
+// record saves the samples in a JSON file, under their subject, which names the load and the
+// system. The table is printed from that file.
 type tableLoad struct {
 	name, title string
 	// data is what the clusters hold when the load begins. Consecutive loads with the same data
@@ -69,7 +76,8 @@ type system struct {
 	rig.Options
 }
 
-// tableSystems returns flotilla, etcd and perhaps -older, on loopback unless there are places.
+// tableSystems returns flotilla, etcd and perhaps -older. places say where the nodes run. If there
+// are none, they run on loopback.
 func tableSystems(places []rig.Place) (all []system) {
 	for _, program := range systems {
 		o := options(program)
@@ -95,6 +103,7 @@ func table(ctx context.Context) error {
 // comparison is one run of the table.
 type comparison struct {
 	systems []system
+	// setting describes the conditions of the measurement in words, such as "TLS".
 	setting string
 
 	clusters []*cluster // by system
@@ -132,7 +141,7 @@ func (comp *comparison) run(ctx context.Context, loads []tableLoad, pattern stri
 		}
 		fmt.Printf("%s FAILED: %v\n", l.name, failed)
 		err = errors.Join(err, fmt.Errorf("%s: %w", l.name, failed), comp.close())
-		// Overwrite any figures that an earlier run left in the file.
+		// Record the failure, in place of any figures that an earlier run left in the file.
 		for _, s := range comp.systems {
 			err = errors.Join(err, record(comp.subject(l, s.name), sample{failedName: 1}))
 		}
@@ -144,7 +153,8 @@ func (comp *comparison) subject(l tableLoad, system string) subject {
 	return subject{Scenario: "table", Load: l.name, Setting: comp.setting, System: system}
 }
 
-// measure prepares one load on all systems, on new clusters if it needs them, and measures it.
+// measure prepares one load on all systems, and measures it. It starts new clusters, unless the
+// present ones hold the data that the load asks for.
 func (comp *comparison) measure(ctx context.Context, l tableLoad) error {
 	if l.data == nil || l.data != comp.data {
 		if err := comp.close(); err != nil {
@@ -197,8 +207,8 @@ func (comp *comparison) alternate(ctx context.Context, l tableLoad, prepared []r
 	}
 
 	for turn := range n * len(comp.systems) {
-		// index is the number of the round, and i is the system. Each round begins with the
-		// next system.
+		// index is the number of the round, and i is the system whose turn it is. Each round begins
+		// with the next system.
 		index := turn / len(comp.systems)
 		i := (turn + index) % len(comp.systems)
 		m := &meter{

@@ -11,7 +11,10 @@ import (
 
 // part identifies an optional component of a node: the backup, the links or the standby. Package
 // server does not import these, so that a program without keyspaces compiles neither a gRPC client
-// nor a client for buckets. A command reaches its part in three steps:
+// nor a client for buckets.
+//
+// Each administrative operation is a row (Op) in this package's table, and a Command is such a row
+// with its types of request and reply. A command reaches its part in three steps:
 //
 //  1. The command's declaration in this package names the part, with inPart.
 //  2. The part's package supplies the handler from its init function, with Register.
@@ -25,8 +28,8 @@ const (
 )
 
 var (
-	// ErrStarting is the answer of a node whose part has not started yet. It counts as the lack of
-	// a leader, so the request is tried again.
+	// ErrStarting is the answer of a node whose part has not started yet. It has the code for a
+	// missing leader, so that the request is tried again.
 	ErrStarting = &wire.Error{Code: wire.CodeNoLeader, Detail: "the node is starting"}
 
 	// ErrNoBackup is the answer of a program that leaves out the backup.
@@ -54,8 +57,9 @@ type Parts struct {
 	Starting bool
 }
 
-// find returns a part, which may be nil, and the refusal to give if it cannot be used. The refusal
-// is set even if the part runs, and is then for the caller to ignore.
+// find returns the part named by which, or nil if it does not run. It also returns the error with
+// which to refuse a command if the part cannot be used. That error is never nil, so a caller that
+// can use the part ignores it.
 func (p Parts) find(which part) (running any, refusal *wire.Error) {
 	switch which {
 	case backupPart:
@@ -110,6 +114,7 @@ type partRow[Request, Reply any] struct {
 // PartCommand is a Command that a part carries out, without its type parameters, so that package
 // server can handle all such commands in one way.
 type PartCommand interface {
+	// Row returns the command's row in the table of operations.
 	Row() *Op
 	// DecodeRequest and EncodeReply are those of the Command.
 	DecodeRequest(encoded []byte) (request any, _ error)

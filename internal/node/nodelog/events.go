@@ -46,8 +46,9 @@ func Level(e any) slog.Level {
 	return slog.LevelInfo
 }
 
-// BurstGroup returns the group of an event that thousands of healthy groups may have at once, and 0
-// for other events.
+// BurstGroup returns the group of an event that thousands of healthy groups may have at the same
+// time, as after a restart. The caller can so limit how many of them it logs. For other events it
+// returns 0.
 func BurstGroup(e multiraft.Event) wire.GroupID {
 	switch e := e.(type) {
 	case multiraft.LeaderChanged:

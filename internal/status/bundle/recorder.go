@@ -30,7 +30,8 @@ var textAttributes = []string{
 	"spent", "state", "url", "version", "why", "zone", "compaction", "leader_zones", "oldest_version", "problem",
 }
 
-// stackArguments are the words that a stack trace shows for a call. They may be a part of a key.
+// stackArguments matches the argument values that a stack trace shows for a call. They are removed,
+// because they may hold bytes of a key.
 var stackArguments = regexp.MustCompile(`(?m)\([^()]*\)$`)
 
 // Line is a line of the log, redacted.
@@ -44,8 +45,9 @@ type Line struct {
 	bytes int
 }
 
-// Recorder keeps the latest lines of a log from level Info up, whatever level is printed. The zero
-// value is ready for concurrent use.
+// Recorder keeps the latest lines of a node's log for the debug bundle, which an operator may hand
+// to others. So it redacts whatever might be a tenant's data or a secret. It keeps the lines from
+// level Info up, whatever level is printed. The zero value is ready for concurrent use.
 type Recorder struct {
 	mu     sync.Mutex
 	levels [3]struct { // info, warning and error

@@ -49,8 +49,9 @@ const (
 // and reservations, are safe for concurrent use.
 type Budget struct {
 	limit int64
-	// inDemand is the opposite of Account.Uncontended. It is atomic because every request reads it,
-	// and it changes only under mu.
+	// inDemand says that more than 1/reservePart of the budget is in use. It is the opposite of
+	// Account.Uncontended. It is atomic because every request reads it, and it changes only
+	// under mu.
 	inDemand atomic.Bool
 
 	mu        sync.Mutex // guards the accounts and reservations too
@@ -77,7 +78,7 @@ func (b *Budget) shared() int64 { return b.limit - b.limit/reservePart }
 
 // smallAccountLimit returns the size up to which an account may use the reserve. On a small node
 // 1/smallAccountPart of the reserve would be too little for a few calls. So the limit is at least
-// Small, or 1/128 of the budget if that is less.
+// Small, or 1/128 of the budget if that is less. b.parts(n) is n/32 of the budget.
 func (b *Budget) smallAccountLimit() int64 {
 	return max(b.limit/reservePart/smallAccountPart, min(Small, b.parts(1)/4))
 }
@@ -135,13 +136,15 @@ func (a *Account) StarvesOthers() bool {
 // fixed cost of serving a call.
 func (r *Reservation) fits(n int64) bool {
 	a, b := r.account, r.account.budget
-	own := a.inFlight() + n         // what the account would hold
+	own := a.inFlight() + n         // what the account's requests (Work and Call) would hold
 	free := b.shared() - b.used - n // what would remain free outside the reserve
 	switch p := r.purpose; {
 	case p.isLongLived():
 		// Long-lived memory is counted by purpose, apart from the account's requests. It must fit
-		// under the limit of its purpose, and also either leave enough free or be allowed into the
-		// reserve.
+		// under the limit of its purpose (fitsLongLived). In addition, one of these must hold:
+		//   - The account holds at most smallFactor times what remains free, for this purpose.
+		//   - The account holds little for this purpose, or the purpose is Operator. It may then
+		//     use the reserve.
 		own = a.usedFor[p] + n
 		mayUseReserve := p == Operator || own <= b.smallAccountLimit()
 		return a.fitsLongLived(p, n) &&

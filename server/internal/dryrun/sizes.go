@@ -15,8 +15,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// sizeTimeout bounds each of the two steps of measure. Together they stay below one try of
-// a client.
+// sizeTimeout bounds each of the two steps of measure. Together they stay below the time that a
+// client waits for one answer.
 const sizeTimeout = 1500 * time.Millisecond
 
 // Size is what one replica holds in memory about its keyspace.
@@ -25,22 +25,25 @@ type Size struct {
 	Applied      wire.Index
 	Quota, Bytes int64
 	Leads        bool
-	// Tenant is set from upgrade level 5 on, because a node of version 0.4 could not read it.
+	// Tenant has further facts about the keyspace. It is set only once the cluster's upgrade to
+	// release 0.5 is finalized, because a node of release 0.4 could not read it.
 	Tenant ops.Tenant `record:",optional"`
 }
 
 var codec record.Codec
 
-// SizesService asks a node about those of some keyspaces that it has a replica of. Package
-// server/keyspaces serves it.
+// SizesService asks a node for the Size of each of the given keyspaces. The node leaves out those
+// of which it has no replica. Package server/keyspaces serves it.
 var SizesService = peerrpc.NewService(
 	"keyspace.sizes", peerrpc.Record[[]wire.GroupID](&codec), peerrpc.Record[[]Size](&codec),
 )
 
-// measure fills in the quotas and sizes of the keyspaces in page. A linearizable read would wake an
-// idle keyspace, so measure asks all replicas for the figures in their memory, and trusts the one
-// that has applied most. It falls back on a read only if no leader has answered. The keyspace is
-// then awake for an election anyway, or its leader runs an older version.
+// measure fills in the quotas and sizes of the keyspaces in page. A linearizable read would wake a
+// sleeping keyspace, so it works in two steps:
+//  1. It asks all replicas for the figures in their memory, and trusts the replica that has
+//     applied most.
+//  2. Only if the keyspace's leader has not answered, it makes a linearizable read. The keyspace is
+//     then awake for an election anyway, or its leader runs a release without SizesService.
 func measure(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspace) {
 	sizes := gather(ctx, host, page)
 	ctx, cancel := context.WithTimeout(ctx, sizeTimeout)
@@ -50,7 +53,8 @@ func measure(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeysp
 		k := &page[i]
 		s := sizes[k.Group]
 		k.Quota, k.Size = s.Quota, s.Bytes
-		// Group 0 here means that the keyspace does not exist.
+		// Group 0 here means that the keyspace does not exist. s.Leads means that its leader has
+		// answered.
 		if k.Group == 0 || s.Leads {
 			continue
 		}
@@ -76,6 +80,7 @@ func gather(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspa
 		g, _ := view.FindGroup(k.Group)
 		if k.Group != 0 {
 			ids = append(ids, k.Group)
+			// A replica may be on a node that is wanted as a voter, or on one that is a member now.
 			nodes = append(nodes, g.Voters...)
 			nodes = append(nodes, g.Members.Members()...)
 		}

@@ -27,6 +27,10 @@ var frame string
 
 // Site serves the manual under /docs/, each page under the name of its Markdown file. The zero
 // value is ready for use.
+//
+// The Markdown files are embedded in the program, and a page is rendered into the HTML template
+// frame when it is first asked for. Links that earlier releases print must keep working. So the
+// table moves maps each page or heading that is gone to the one that replaces it.
 type Site struct {
 	// rendered caches the HTML of each page by name. Anyone may ask for pages, so a request must
 	// be cheap.
@@ -84,7 +88,8 @@ func render(name string, source []byte, moves moveTable) []byte {
 		}
 		return ast.WalkContinue, nil
 	})
-	// The program does not embed the source tree, so turn links into it into plain text.
+	// The links that lead outside docs/ point to source files, which the program does not embed.
+	// Replace each by its text.
 	for _, n := range outside {
 		for n.HasChildren() {
 			n.Parent().InsertBefore(n.Parent(), n, n.FirstChild())
@@ -108,20 +113,21 @@ func linkFrom(name, target string) string {
 	return strings.Repeat("../", strings.Count(name, "/")) + target
 }
 
-// withOldAnchors adds the old anchors of headings that have moved. A redirect cannot do this,
-// because browsers do not send the anchor. If the heading has moved within the page, its old anchor
-// is put at the new heading. Otherwise the anchor is put at the foot of the page, with a link.
+// withOldAnchors adds to body, the HTML of the page name, the old anchors of its headings that have
+// moved. A redirect cannot do this, because browsers do not send the anchor. If the heading has
+// moved within the page, its old anchor is put at the new heading. Otherwise the anchor is put at
+// the foot of the page, with a link.
 func withOldAnchors(name, body string, moves moveTable) string {
 	for _, from := range slices.Sorted(maps.Keys(moves)) {
-		old, here := strings.CutPrefix(from, name+"#")
+		oldID, here := strings.CutPrefix(from, name+"#")
 		if !here {
 			continue
 		}
-		if now, samePage := strings.CutPrefix(moves[from], name+"#"); samePage {
-			body = strings.Replace(body, ` id="`+now+`">`, ` id="`+now+`"><span id="`+old+`"></span>`, 1)
+		if newID, samePage := strings.CutPrefix(moves[from], name+"#"); samePage {
+			body = strings.Replace(body, ` id="`+newID+`">`, ` id="`+newID+`"><span id="`+oldID+`"></span>`, 1)
 		} else {
 			body += fmt.Sprintf(`<p class="moved" id="%s">This has moved to <a href="%s">%s</a>.</p>`,
-				old, linkFrom(name, moves[from]), moves[from])
+				oldID, linkFrom(name, moves[from]), moves[from])
 		}
 	}
 	return body

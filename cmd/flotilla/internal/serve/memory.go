@@ -18,8 +18,9 @@ import (
 const (
 	// minMemory is enough for a keyspace to take one request of the largest size.
 	minMemory = 128 << 20
-	// heapPercent of a node's memory is for Go. The rest is for the program's code, the kernel's
-	// buffers, and the time that the collector needs to catch up.
+	// heapPercent is the percentage of a node's memory that is set as Go's memory limit. The rest
+	// is for the program's code, for the kernel's buffers, and for what is allocated while the
+	// collector catches up.
 	heapPercent = 80
 )
 
@@ -67,43 +68,46 @@ const (
 	idleBytes        = 1 << 20
 	// minGarbage is the least allocation that is worth a collection.
 	minGarbage = 16 << 20
-	// secondReleasePolls is the number of polls after which memory is returned a second time. By
-	// then, idle groups have dropped the recent writes that they keep in memory. Dropping them
-	// makes garbage without allocating, so the rule that counts allocations would not notice it.
+	// secondReleasePolls is the number of polls between a release of memory and a second one that
+	// follows it. By then, idle groups have dropped the recent writes that they keep in memory.
+	// That makes garbage without allocating, so the rule that counts allocations would not
+	// notice it.
 	secondReleasePolls = 100
 )
 
-// returnIdleMemory returns unused memory to the system whenever the process is idle, until ctx
-// ends. Otherwise the runtime keeps twice the live heap. The library does not do this, because the
-// heap belongs to its caller.
+// returnIdleMemory releases unused memory to the system whenever the process is idle, until ctx
+// ends. Otherwise the runtime keeps twice the live heap. Only this program does it, and not the
+// library, because a library's heap belongs to the program that embeds it.
 func returnIdleMemory(ctx context.Context) {
 	heap := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
 	var idle idleDetector
 	for ticks.Sleep(ctx, heapPollInterval) == nil {
 		metrics.Read(heap)
 		if idle.due(heap[0].Value.Uint64(), heap[1].Value.Uint64()) {
-			// Collect twice, because a sync.Pool keeps its contents through one collection.
+			// FreeOSMemory collects too. Two collections are needed, because a sync.Pool keeps its
+			// contents through the first.
 			runtime.GC()
 			debug.FreeOSMemory()
 		}
 	}
 }
 
-// idleDetector decides when to return memory.
+// idleDetector decides when to release memory.
 type idleDetector struct {
-	// lastAllocated and lastReleased are the total bytes allocated as of the last poll and the
-	// last return.
+	// lastAllocated and lastReleased are the total bytes ever allocated, as of the last poll and as
+	// of the last release.
 	lastAllocated, lastReleased uint64
 	quiet                       int // consecutive polls with little allocation
-	// polls counts all polls. nextRelease is the poll from which the second return is due, or 0.
+	// polls counts all polls. nextRelease is the poll from which the second release is due, or 0 if
+	// none is pending.
 	polls, nextRelease int
 }
 
-// due takes one sample of the heap, and reports whether memory should be returned now. allocated is
+// due takes one sample of the heap, and reports whether memory should be released now. allocated is
 // the total of bytes that the process has ever allocated, and live is the size of the live heap.
 //
-// A collection costs in proportion to the live heap. It is therefore due only when half that size
-// has been allocated since the last one.
+// A collection costs in proportion to the live heap. So a release is due only when half that size
+// has been allocated since the last release.
 func (w *idleDetector) due(allocated, live uint64) bool {
 	w.quiet++
 	if allocated-w.lastAllocated >= idleBytes {
@@ -116,10 +120,10 @@ func (w *idleDetector) due(allocated, live uint64) bool {
 	case w.quiet < idlePolls:
 		return false
 	case allocated-w.lastReleased >= max(minGarbage, live/2):
-		// Return memory now, and schedule the second return.
+		// Release memory now, and schedule the second release.
 		w.nextRelease = w.polls + secondReleasePolls
 	case w.nextRelease != 0 && w.polls >= w.nextRelease:
-		// This is the second return.
+		// This is the second release.
 		w.nextRelease = 0
 	default:
 		return false

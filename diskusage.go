@@ -10,8 +10,8 @@ import (
 	"flotilla/internal/sys/fileutil"
 )
 
-// DiskUsage is the disk space that a node uses and has left, in bytes. Of Durable machines it
-// counts only keyspaces.
+// DiskUsage is the disk space that a node uses and has left, in bytes. The files of a program's own
+// Durable machines are not counted; those of keyspaces are.
 type DiskUsage struct {
 	Log, Snapshots, Catalog int64
 	// Free is -1 if it is not known.
@@ -20,7 +20,8 @@ type DiskUsage struct {
 	// Unfinished is the part of Snapshots and Keyspaces in files that are being written to
 	// replace others.
 	Unfinished int64
-	// Evidence is the size of the copies that are kept of diverged replicas.
+	// Evidence is the size of the copies that are kept, for inspection, of replicas whose state was
+	// found to differ from that of their peers.
 	Evidence int64
 }
 
@@ -57,8 +58,10 @@ func (m *diskMeter) wait() {
 	}
 }
 
-// DiskUsage measures the data directory. If files are many, the disk is slow or the node is closed,
-// it returns the previous measurement.
+// DiskUsage measures the data directory. That takes a walk through all its files, so the result may
+// be that of an earlier call. A measurement is reused for a while, and the longer it took, the
+// longer it is reused. A new one runs in the background, and DiskUsage waits only briefly for it. A
+// closed node starts none. If there is no result yet, all sizes are 0 and Free is -1.
 func (h *Host) DiskUsage() DiskUsage {
 	m := &h.disk
 	m.mu.Lock()
@@ -85,7 +88,7 @@ func (h *Host) DiskUsage() DiskUsage {
 
 func (h *Host) measureDisk() {
 	began := time.Now()
-	// The log's files may be sparse, so their sizes would overstate it.
+	// Ask the log for its size. Its files may be sparse, so their lengths would overstate it.
 	u := DiskUsage{Log: h.store.Stats().FileBytes, Free: -1}
 	u.Catalog = u.bytesBelow(h.catalogPath())
 	u.Snapshots = u.bytesBelow(filepath.Join(h.cfg.Dir, "snap")) + u.bytesBelow(filepath.Join(h.cfg.Dir, "recv"))
@@ -93,7 +96,8 @@ func (h *Host) measureDisk() {
 		u.Keyspaces += u.bytesBelow(dir)
 	}
 
-	// Count with a throwaway DiskUsage, because no evidence is Unfinished, whatever its name.
+	// bytesBelow adds files with certain extensions to Unfinished. The evidence may have such
+	// files, but nobody is writing them, so count it with a throwaway DiskUsage.
 	u.Evidence = new(DiskUsage).bytesBelow(filepath.Join(h.cfg.Dir, hashcheck.EvidenceDir))
 	if free, err := fileutil.FreeSpace(h.cfg.Dir); err == nil {
 		u.Free = free

@@ -55,7 +55,8 @@ type KeyspaceFiles interface {
 	Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error)
 }
 
-// This checks that the node needs no more methods of such a store than KeyspaceFiles has.
+// The Host uses such a store through hooks.Files. This checks that every KeyspaceFiles has the
+// methods of that interface.
 var _ hooks.Files = KeyspaceFiles(nil)
 
 // Keyspace returns the group of a keyspace. If this node knows the name, no other is asked.
@@ -73,8 +74,9 @@ func (h *Host) Keyspace(ctx context.Context, name string) (*Group, error) {
 	return h.Group(id), nil
 }
 
-// rejectUntilReplicated wraps validate, which may be nil, so that an imported keyspace takes no
-// command while it awaits its voters.
+// rejectUntilReplicated wraps validate, the check of a keyspace's commands, which may be nil. An
+// imported keyspace begins with a single voter, so too few disks would hold a command. The wrapper
+// refuses all commands until the keyspace has a majority of the voters that it is to have.
 func (h *Host) rejectUntilReplicated(id GroupID, validate func([]byte) error) func([]byte) error {
 	return func(command []byte) error {
 		view := h.catalog.View()
@@ -88,8 +90,9 @@ func (h *Host) rejectUntilReplicated(id GroupID, validate func([]byte) error) fu
 	}
 }
 
-// addTimestamp gives a keyspace's command the leader's time, if there is a continuous backup. The
-// time is then as durable as the command.
+// addTimestamp adds the leader's time to a keyspace's command, so that a backup can be restored to
+// a given time. The time is then as durable as the command. It does nothing without a continuous
+// backup, whose Series is then 0.
 func (h *Host) addTimestamp(command []byte) []byte {
 	if h.catalog.View().Backup().Series == 0 {
 		return command
@@ -107,8 +110,9 @@ func (c *Config) maxCommand(kind string) int {
 	return multiraft.MaxCommandBytes
 }
 
-// admitSnapshot is snapshotstream.Config.Admit. The snapshot of a keyspace is of use only if its
-// file can be built from it.
+// admitSnapshot is the callback snapshotstream.Config.Admit, which may refuse to receive a snapshot
+// for lack of disk space. The snapshot of a keyspace is of use only if there is also space to build
+// the keyspace's file from it.
 func (h *Host) admitSnapshot(s snapshotstream.Header) error {
 	if h.cfg.isKeyspace(h.catalogGroup(s.Group).Kind) {
 		return h.keyspaces.AdmitSnapshot(s.Group, s.Index, s.FileSize())
@@ -116,9 +120,10 @@ func (h *Host) admitSnapshot(s snapshotstream.Header) error {
 	return nil
 }
 
-// mayExceedRate reports whether a snapshot may travel faster than SnapshotRate. That is allowed for
-// an imported keyspace, and for a replica that fetches a peer's state. A rate below the default may
-// stand for a narrow link, so it is never exceeded.
+// mayExceedRate reports whether the snapshot of group id at the index at may travel faster than
+// Config.SnapshotRate. That is allowed for an imported keyspace, and for a replica that has lost
+// its state and fetches a peer's. An operator who has set a rate below the default may have a
+// narrow link, so such a rate is never exceeded.
 func (h *Host) mayExceedRate(id GroupID, at Index) bool {
 	// The snapshot from which an import begins has this fixed index, and only keyspaces have
 	// a name.
@@ -126,8 +131,8 @@ func (h *Host) mayExceedRate(id GroupID, at Index) bool {
 	return (imported || h.repairer.Transferring(id)) && h.cfg.SnapshotRate >= defaultRate
 }
 
-// keyspaceDirs returns the path of KeyspaceDir, if the program has keyspaces. Otherwise that
-// directory may be the program's own.
+// keyspaceDirs returns a list with the path of KeyspaceDir. It is empty if the program has no
+// keyspaces, because a directory of that name may then be the program's own.
 func (c *Config) keyspaceDirs() []string {
 	if !c.Keyspaces {
 		return nil
@@ -135,8 +140,9 @@ func (c *Config) keyspaceDirs() []string {
 	return []string{filepath.Join(c.Dir, KeyspaceDir)}
 }
 
-// checkNoKeyspaces refuses a first start beside the files of earlier keyspaces. New groups with
-// their ids would overwrite them, and they may be the last copy.
+// checkNoKeyspaces refuses a first start in a directory that still has the files of earlier
+// keyspaces. The files are named by group id, so new groups would overwrite them, and they may be
+// the last copy of their data.
 func (h *Host) checkNoKeyspaces() error {
 	for _, dir := range h.cfg.keyspaceDirs() {
 		files, _ := os.ReadDir(dir)

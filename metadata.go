@@ -12,8 +12,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// metadata is group 0's state machine. It wraps the catalog and reacts to its changes. One
-// goroutine at a time calls Apply; any may call generation.
+// metadata is group 0's state machine. The state itself is in the catalog, which lists the
+// cluster's nodes, groups and routes. metadata passes commands and snapshots to the catalog, and
+// after each change updates the parts of the Host that depend on it:
+//
+//   - the fence, which refuses messages from nodes whose epoch is behind;
+//   - the transport, which dials the other nodes;
+//   - the steward, which makes this node's replicas match the catalog;
+//   - the listeners of Host.Topology.
+//
+// It also implements steward.Meta, through which the steward reads the catalog and proposes
+// changes. One goroutine at a time calls Apply; any may call generation.
 type metadata struct{ host *Host }
 
 var _ Durable = (*metadata)(nil)
@@ -37,8 +46,8 @@ func (m *metadata) Apply(batch []Command) ([][]byte, error) {
 // Applied implements Durable.
 func (m *metadata) Applied() Index { return m.host.catalog.View().Applied }
 
-// Freeze implements Snapshotter. It needs no flush, because the catalog publishes a view only after
-// its commit.
+// Freeze implements Snapshotter. It needs no flush, because a view of the catalog is immutable, and
+// is published only after it is on disk.
 func (m *metadata) Freeze() (Frozen, error) { return frozenMetadata{m.host.catalog.View()}, nil }
 
 type frozenMetadata struct{ *catalog.View }
@@ -47,7 +56,7 @@ func (f frozenMetadata) WriteTo(w io.Writer) (int64, error) { return f.WriteStat
 
 func (f frozenMetadata) Close() error { return nil }
 
-// Restore implements Snapshotter, in one transaction as Apply.
+// Restore implements Snapshotter. Like Apply, it changes the catalog in one transaction.
 func (m *metadata) Restore(at Index, state io.Reader) error {
 	before := m.host.catalog.View()
 	if err := m.host.catalog.Restore(at, state); err != nil {
@@ -57,7 +66,8 @@ func (m *metadata) Restore(at Index, state io.Reader) error {
 	return nil
 }
 
-// failIfFenced fails the node if err says that the catalog has halted, and returns err. Only a
+// failIfFenced fails the node if err says that the catalog has halted after a failed commit, and
+// returns err. (Despite its name, ErrFenced has nothing to do with the fence of epochs.) Only a
 // restart opens the catalog again, and until then the node would learn of no change to the cluster.
 func (m *metadata) failIfFenced(err error) error {
 	if errors.Is(err, catalog.ErrFenced) {
@@ -81,7 +91,8 @@ func (m *metadata) onChange(before *catalog.View) {
 	if self, _ := now.Topology.Find(m.host.identity.NodeID); self.State == catalog.NodeRemoved {
 		m.host.stopRemoved(fmt.Errorf("node %d: %w", self.ID, ErrRemoved))
 	}
-	// A new cluster raises its level before any node registers, which is not worth a line.
+	// A new cluster raises its upgrade level before any node has registered. That is no upgrade, so
+	// it is not logged.
 	if now.Level() != before.Level() && before.AnyRegistered() {
 		m.host.logLevel("the cluster's upgrade level rose")
 	}
@@ -94,7 +105,8 @@ func (m *metadata) onChange(before *catalog.View) {
 // here is current, and then reads Host.View.
 func (m *metadata) Query([]byte) ([]byte, error) { return nil, nil }
 
-// dialPeers gives the transport the current peers and their addresses.
+// dialPeers gives the transport the current peers and their addresses. It also bans the nodes that
+// a recovery from a lost quorum has declared gone.
 func (m *metadata) dialPeers() {
 	m.host.transport.ShutOut(m.host.catalog.View().Recovery().Gone)
 	for _, n := range m.host.catalog.View().Topology.Nodes {
@@ -108,13 +120,15 @@ func (m *metadata) dialPeers() {
 	}
 }
 
-// generation returns the data directory that the cluster knows id by, 0 before it has registered.
+// generation returns the id of the data directory with which node id has registered in the catalog,
+// or 0 if it has not registered yet.
 func (m *metadata) generation(id NodeID) wire.Generation {
 	n, _ := m.host.catalog.View().Topology.Find(id)
 	return n.Generation
 }
 
-// wantsVoter says whether placement wants id to vote in group g once it has caught up.
+// wantsVoter reports whether node id, a learner of group g, is to become a voter once it has
+// caught up.
 func (m *metadata) wantsVoter(g GroupID, id NodeID) bool {
 	return placement.Promotable(m.host.catalog.View(), g, id)
 }
@@ -122,14 +136,16 @@ func (m *metadata) wantsVoter(g GroupID, id NodeID) bool {
 // View is the catalog as applied here.
 func (m *metadata) View() *catalog.View { return m.host.catalog.View() }
 
-// CatchUp implements steward.Meta. It needs a leader of group 0, unless ctx comes from
+// CatchUp implements steward.Meta. It makes an empty linearizable query, which returns once the
+// catalog here is current. It needs a leader of group 0, unless ctx comes from
 // catalogsync.BestEffort.
 func (m *metadata) CatchUp(ctx context.Context) error {
 	_, err := m.host.engine.Query(ctx, wire.MetadataGroup, nil)
 	return m.host.catalogSync.TolerateNoLeader(ctx, err)
 }
 
-// SubmitHere implements steward.Meta.
+// SubmitHere implements steward.Meta. It queues a command for group 0 without blocking, and returns
+// a function that waits for the outcome. That fails if this node does not lead.
 func (m *metadata) SubmitHere(ctx context.Context, command []byte) func() error {
 	wait := m.host.engine.SubmitHere(ctx, wire.MetadataGroup, command)
 	return func() error {

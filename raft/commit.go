@@ -22,7 +22,8 @@ import (
 // nodes only learn the result: in handleAppend, handleHeartbeat, commitReadIndex, learnCommit, or
 // from a snapshot.
 func (c *Core) advanceCommit() {
-	// termStart is the index of the first entry of the leader's term.
+	// A follower's Match is the last index that it is known to have on disk. termStart is the index
+	// of the first entry of the leader's term.
 	match := func(f *progress.Follower) uint64 { return uint64(f.Match()) }
 	if i := wire.Index(c.quorumValue(uint64(c.log.durable), match)); i > c.commit && i >= c.lead.termStart {
 		c.setCommit(i)
@@ -31,11 +32,15 @@ func (c *Core) advanceCommit() {
 	}
 }
 
-// quorumValue returns the highest value that a majority of voters has reached; a joint
-// configuration needs a majority of each half. A value is a number such as a log index or a read
-// round: own is the leader's, and valueOf returns a follower's.
+// quorumValue returns the highest value that a majority of voters has reached. A value is a number
+// such as a log index or a read round: own is the leader's, and valueOf returns a follower's.
+//
+// During a change of several voters, the configuration is joint: it has the new voters and the old
+// (Outgoing) ones, which are its two halves. A majority of each half must then have reached
+// the value.
 func (c *Core) quorumValue(own uint64, valueOf func(*progress.Follower) uint64) uint64 {
-	// In a rescue, after the permanent loss of a majority, the quorum is all survivors.
+	// A rescue is the recovery of a group that has permanently lost its majority. During it, the
+	// quorum is all surviving voters.
 	if c.rescue != nil {
 		return c.survivorsValue(own, valueOf)
 	}
@@ -64,18 +69,20 @@ func (c *Core) setCommit(i wire.Index) {
 		return
 	}
 	if c.role == Leader {
+		// A leader limits the bytes of its uncommitted entries. These entries stop counting.
 		c.lead.releaseUncommitted(&c.log, c.commit, i)
 	}
 	c.commit = i
 }
 
-// attachCommit adds our commit index and that entry's term to an election message. A node that
-// holds a membership change but does not know that it is committed may be unable to campaign, or
-// ask the wrong voters. Without a leader, only election messages can tell it.
+// attachCommit adds our commit index and that entry's term to an election message. The receiver may
+// hold a membership change in its log without knowing that it is committed. It then still uses the
+// old membership, and may be unable to campaign, or ask the wrong voters. Without a leader, only
+// election messages can tell it of the commit.
 func (c *Core) attachCommit(m *wire.Message) {
 	term, err := c.log.term(c.commit)
 	if err != nil {
-		return // the message is valid without them
+		return // the message is valid without the commit index
 	}
 	// In election messages, HintTerm is the term of the entry at Commit.
 	m.Commit, m.HintTerm = c.commit, term

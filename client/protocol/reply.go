@@ -7,7 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The kinds of replies. Numbers never change.
+// The kinds of replies. Their numbers never change. The names after each colon are the fields of
+// Reply that the kind uses.
 const (
 	// ReplyWrite answers a put or a delete: Outcome, Revision, Group, Epoch.
 	ReplyWrite Kind = 64
@@ -29,15 +30,17 @@ const (
 	// unless it was the last one. An empty chunk with More says that the node is still working.
 	ReplyExport Kind = 72
 	// ReplyKeyspace answers an operation on a keyspace: Outcome, Group, Revision, Text, More.
-	// OutcomeNotFound and OutcomeConflict are about the name. With OutcomeInvalid, Text says what
-	// is wrong with the file; otherwise it has one note a line.
+	// OutcomeNotFound says that no keyspace has the name, and OutcomeConflict that the name is
+	// taken. With OutcomeInvalid, Text says what is wrong with the file that was to be imported.
+	// Otherwise Text has notes for the user, one on each line.
 	ReplyKeyspace Kind = 73
-	// ReplyAccess says who may access a keyspace: Open, Suspended, and in Value its CAs as in
-	// KeyspaceTrust.
+	// ReplyAccess says who may access a keyspace: Open, Suspended, and Value. Value has the CAs
+	// that the keyspace trusts, encoded as in the request KeyspaceTrust.
 	ReplyAccess Kind = 74
-	// ReplyCommand answers a command: Outcome, and with OutcomeOK the record of its result in
-	// Value. OutcomeNotFound and OutcomeConflict are about the name of a keyspace. OutcomeInvalid
-	// says that the node is too old for the command, and has done nothing.
+	// ReplyCommand answers an administrative command: Outcome, and with OutcomeOK its encoded
+	// result in Value. OutcomeNotFound and OutcomeConflict are about the name of a keyspace, as in
+	// ReplyKeyspace. OutcomeInvalid says that the node is too old for the command, and has done
+	// nothing.
 	ReplyCommand Kind = 75
 )
 
@@ -67,7 +70,8 @@ type Reply struct {
 // AppendReply appends the body of a frame with p. It is a msgpack array of the kind, the id and the
 // fields of that kind.
 func AppendReply(dst []byte, p *Reply) []byte {
-	// head begins an array of n elements with the kind and the id.
+	// head begins an array of n elements, and appends the first two: the kind and the id. So n is
+	// the number of the kind's fields plus two.
 	head := func(n int) []byte {
 		return wire.AppendUint(wire.AppendUint(wire.AppendArray(dst, n), uint64(p.Kind)), p.ID)
 	}
@@ -81,6 +85,7 @@ func AppendReply(dst []byte, p *Reply) []byte {
 		dst = wire.AppendUint(dst, uint64(p.Revision))
 		return wire.AppendBytes(wire.AppendUint(dst, uint64(p.Group)), p.Value)
 	case ReplyPage:
+		// More is followed by the key, the value and the revision of each item, without nesting.
 		dst = wire.AppendBool(head(3+3*len(p.Items)), p.More)
 		for i := range p.Items {
 			dst = wire.AppendBytes(wire.AppendBytes(dst, p.Items[i].Key), p.Items[i].Value)
@@ -111,6 +116,7 @@ func AppendReply(dst []byte, p *Reply) []byte {
 	case ReplyAdmin:
 		return wire.AppendString(wire.AppendUint(head(4), uint64(p.Group)), cut(p.Text))
 	default:
+		// The remaining kind is ReplyError.
 		return appendError(head(7), p.Err)
 	}
 }
@@ -146,7 +152,7 @@ func DecodeReply(body []byte, p *Reply) error {
 		p.Revision = Revision(r.Uint())
 		p.Group, p.Value = wire.GroupID(r.Uint()), r.Bytes()
 	case ReplyPage:
-		// Any multiple of three will do.
+		// The length must be a multiple of three. If it is not, wantLen differs from n.
 		wantLen = n - n%3
 		p.More = r.Bool()
 		for range n/3 - 1 {
@@ -210,8 +216,9 @@ func readOutcome(r *wire.Reader) Outcome {
 	return o
 }
 
-// readError reads what appendError wrote. It replaces an unknown code by a known one that suits the
-// error's class.
+// readError reads what appendError wrote. A newer node may send a code that this version does not
+// know. The error's class, which says what a caller can do about it, then chooses a known code in
+// its place.
 func readError(r *wire.Reader) *wire.Error {
 	class := Class(r.UintMax(math.MaxUint8))
 	e := &wire.Error{Code: wire.Code(r.UintMax(math.MaxUint8))}

@@ -27,7 +27,15 @@ const (
 	releaseFile = "release"
 )
 
-// build puts the program under test into dir, and the released version if the run begins with one.
+// build puts the program under test, the subject, into dir. That is flotilla, or etcd for
+// comparison.
+//
+// Some runs need flotilla with changed source files, which go build takes from an overlay
+// (writeOverlay). Clock faults need a clock that the run can shift. A planted fault (o.plant) is a
+// deliberate bug, which proves that the run's checks find such bugs.
+//
+// A run that tests an upgrade begins with the released version o.from, so build puts that into
+// dir too.
 func build(ctx context.Context, o options, dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
@@ -57,7 +65,7 @@ func build(ctx context.Context, o options, dir string) error {
 func buildProgram(ctx context.Context, o options, dir string) error {
 	prebuilt := o.program
 	// A planted fault, coverage and clock faults each need a special build. Other runs of flotilla
-	// can use the one that CRASHPOINTS_BIN names.
+	// can use the program that the environment variable CRASHPOINTS_BIN names.
 	patched := o.plant != "" || o.cover || o.has(schedule.ClockJump) || o.has(schedule.ClockDrift)
 	if !patched && o.subject != cluster.Etcd {
 		prebuilt = cmp.Or(prebuilt, os.Getenv("CRASHPOINTS_BIN"))
@@ -113,8 +121,8 @@ func writeOverlay(ctx context.Context, o options, dir string) (string, error) {
 		return "", err
 	}
 	if o.has(schedule.ClockJump) || o.has(schedule.ClockDrift) {
-		// The clock's patches come with an index of their own. Read it, so that the planted fault
-		// can be added to it.
+		// The clock's patches come with an index of their own, which maps source files to their
+		// replacements. Read it, so that the planted fault can be added to it.
 		flag, err := clock.Overlay(ctx, dir)
 		if err != nil {
 			return "", fmt.Errorf("%w; or add -clock to --faults", err)
@@ -129,6 +137,7 @@ func writeOverlay(ctx context.Context, o options, dir string) (string, error) {
 	}
 
 	if o.plant != "" {
+		// Package mutant has a table of deliberate bugs. Apply the row that belongs to this fault.
 		row, _ := mutant.Find(plants[o.plant].row)
 		patched, err := mutant.Plant(os.DirFS(o.source), []mutant.Mutant{row})
 		if err != nil {
@@ -152,7 +161,7 @@ func writeOverlay(ctx context.Context, o options, dir string) (string, error) {
 }
 
 // buildRelease returns the path of the program built from a commit. That program never changes, so
-// it is cached in bin/, beside the driver.
+// it is cached in the source's folder bin.
 func buildRelease(ctx context.Context, source, commit string) (string, error) {
 	path := filepath.Join(source, "bin", "flotilla-"+commit)
 	if _, err := os.Stat(path); err == nil {
@@ -174,7 +183,8 @@ func buildRelease(ctx context.Context, source, commit string) (string, error) {
 		return "", err
 	}
 
-	// Another run may look for path during the build.
+	// Build under another name and then rename, so that a concurrent run never finds a partial file
+	// at path.
 	partial := fmt.Sprintf("%s.%d", path, os.Getpid())
 	if err := compile(ctx, tree, partial); err != nil {
 		return "", err

@@ -11,9 +11,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Disk is one replica's log, on a simulated disk that can crash. Write queues updates in the order
-// of their tokens, Sync makes them durable one at a time, and Crash forgets those still queued.
-// Disk is also its core's LogReader, which sees only durable entries.
+// Disk is one replica's log, on a simulated disk that can crash. A core hands out each update with
+// a token, which is a rising number. Write queues the updates in that order, Sync makes them
+// durable one at a time, and Crash forgets those still queued. Disk is also its core's LogReader,
+// which sees only durable entries.
+//
+// Disk also checks the core: Write refuses an update that breaks the rules of a log, and Sync
+// notices if the core has changed an update meanwhile.
 type Disk struct {
 	store   *logstoretest.Memory
 	pending []write
@@ -56,7 +60,8 @@ func (d *Disk) Term(i wire.Index) (wire.Term, error) {
 	return d.store.Term(Group, i)
 }
 
-// Entries appends the durable entries of [lo, hi) to dst, at least one and at most maxBytes.
+// Entries appends the durable entries of [lo, hi) to dst. It stops at maxBytes, but appends at
+// least one entry.
 func (d *Disk) Entries(dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wire.Entry, error) {
 	if d.broken != nil {
 		return dst, d.broken
@@ -86,8 +91,8 @@ func (d *Disk) Write(token raft.Token, u wire.LogUpdate) error {
 // store's rules, tokens must rise, and nothing committed may be undone.
 func (d *Disk) legal(token raft.Token, u *wire.LogUpdate) error {
 	state, _ := d.store.State(Group)
-	// shape is a log's bounds and hard state without its entries. Its Apply enforces the
-	// store's rules.
+	// shape is a log's bounds and hard state without its entries. Its Apply enforces the store's
+	// rules. Bring it to the state after all queued writes; newest becomes the token of the last.
 	shape, newest := logstore.ShapeOf(state), raft.Token(0)
 	for _, w := range d.pending {
 		_ = shape.Apply(&w.copied) // checked when it was queued

@@ -21,18 +21,29 @@ import (
 	"flotilla/integration/etcd/check"
 )
 
-// timeout bounds Porcupine's search through one history.
+// timeout bounds the search of Porcupine, the linearizability checker, through one history.
 const timeout = time.Minute
 
-// Round is the whole history of one keyspace.
+// Round is the whole history of one keyspace in a chaos run: what its clients asked, what they were
+// answered, and what its watches delivered. Board.Round judges it. A judge is one named demand,
+// such as NothingLost, and the Board counts each judge's checks and records its rejections.
 //
-// Every branch of a request that writes must put a value that no other request puts, and that value
-// must be shorter than 20 bytes. Log then shows whether a request of unknown outcome was applied,
-// and Porcupine need not try both cases for each.
+// The reference for all checks is Log, the events of one watch of all keys. The steps are:
+//
+//  1. Log must lead to the final state of the keyspace.
+//  2. No refused write may be in Log, and every acknowledged put must be.
+//  3. The validators of etcd's robustness tests ("etcd's judges", packages model and validate)
+//     check that the operations are linearizable, and that the watches keep etcd's guarantees.
+//  4. Each watch is compared with Log.
+//
+// Every branch of a request that writes must put a value that no other request puts. That value
+// must be shorter than 20 bytes, because etcd's model keeps only a hash of a longer one. Log then
+// shows whether a request of unknown outcome was applied, and Porcupine need not try both cases
+// for each.
 type Round struct {
 	Keyspace string
-	// Clients holds the operations of each client, as model.AppendableHistory records them. One is
-	// a read at revision 1.
+	// Clients holds the operations of each client, as model.AppendableHistory records them. One of
+	// the operations must be a read at revision 1.
 	Clients [][]porcupine.Operation
 	// Refused holds the values of the writes that were refused, which are not in Clients.
 	Refused []string
@@ -168,8 +179,9 @@ func (r Round) acknowledgedIn(written map[string]int64) (n int, err error) {
 	return n, nil
 }
 
-// reports converts the round into the form that etcd's judges take. It leaves out the unanswered
-// transactions that wrote nothing.
+// reports converts the round into the form that etcd's judges take: one report for each watch and
+// for each client. It leaves out the unanswered transactions that wrote nothing. written is the
+// result of r.written.
 func (r Round) reports(written map[string]int64) (list []report.ClientReport) {
 	wrote := func(o model.EtcdOperation) bool {
 		return o.Type == model.PutOperation && written[o.Put.Value.Value] != 0
@@ -180,9 +192,9 @@ func (r Round) reports(written map[string]int64) (list []report.ClientReport) {
 			op.Output.(model.MaybeEtcdResponse).Error != "" &&
 			!slices.ContainsFunc(txn.AllOperations(), wrote)
 	}
-	// Watches come first, so that a client's number in a message is an index of Watches. The
-	// reference is among them because etcd's judges learn the revisions of unanswered writes from
-	// watches.
+	// Watches come first, so that the client's number in an error message of etcd's judges is an
+	// index of r.Watches. Log is added as one more watch, because those judges learn the revisions
+	// of unanswered writes from watches.
 	reference := check.Watch{Start: 1, Messages: []*pb.WatchResponse{{Header: r.Final.Header, Events: r.Log}}}
 	for _, w := range append(slices.Clone(r.Watches), reference) {
 		list = append(list, report.ClientReport{ClientID: len(list), Watch: []model.WatchOperation{watchOperation(w)}})
@@ -215,8 +227,9 @@ func watchOperation(w check.Watch) model.WatchOperation {
 	return op
 }
 
-// persisted derives from Log the requests that etcd's judges expect from a WAL: for each revision,
-// one transaction that causes the same events.
+// persisted derives from Log the list of applied requests, which etcd's judges would otherwise read
+// from etcd's write-ahead log. For each revision it has one transaction that causes the
+// same events.
 func (r Round) persisted() (requests []model.EtcdRequest) {
 	var txn *model.TxnRequest
 	for i, e := range r.Log {

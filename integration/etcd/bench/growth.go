@@ -24,8 +24,8 @@ var (
 	growthClients = flag.Int("growth-clients", 1000, "growth: clients that make those puts")
 )
 
-// minGrowthSize is the least number of keys in -sizes. It is about the number that the measurements
-// themselves add to a small keyspace.
+// minGrowthSize is the least number of keys in -sizes. The measurements themselves add about that
+// many keys, so a smaller size could not be held.
 const minGrowthSize = 100_000
 
 // The figures of the scenario growth.
@@ -42,8 +42,16 @@ type growing struct {
 	value string
 }
 
-// growth measures the costs that could rise with the number of keys. Measuring adds keys, so each
-// round takes new clusters through all sizes.
+// growth measures the costs that could rise with the number of keys, for flotilla and for etcd (the
+// two systems). It grows a cluster through the sizes of -sizes, and at each size takes three
+// figures: the bytes written to disk for a put, the slowest put, and the time of a restart.
+//
+// A flotilla keyspace gathers changes in memory, and flushes them to its file from time to time.
+// Both the bytes and the restart depend on the time since the last flush. So the bytes are counted
+// from one flush to a later one, and a node is killed just before a flush.
+//
+// Measuring adds keys, so a size cannot be measured twice in one cluster. Each round therefore
+// takes new clusters through all sizes.
 func growth(ctx context.Context) error {
 	sizes, err := parseGrowthSizes()
 	if err != nil {
@@ -53,7 +61,8 @@ func growth(ctx context.Context) error {
 	// samples[step][i] has one sample for each round, of systems[i] at sizes[step].
 	samples := make([][2][]sample, len(sizes))
 	for turn := range 2 * *rounds {
-		i := (turn + turn/2) % 2 // Each system goes first in every other round.
+		// 0, 1, 1, 0, and so on: each system goes first in every other round.
+		i := (turn + turn/2) % 2
 		err := growThrough(ctx, systems[i], sizes, func(step int, s sample) error {
 			samples[step][i] = append(samples[step][i], s)
 			return record(
@@ -131,15 +140,15 @@ func growThrough(ctx context.Context, system *rig.Program, sizes []int64, report
 	})
 }
 
-// measureAt grows the cluster to size keys, and takes the three figures there. It fills in batches
-// at first. The measured single puts come last: half of them before the size is reached, and half
-// after it.
+// measureAt grows the cluster to size keys, and takes the three figures there. It adds most keys in
+// batches, which are not measured. The measured single puts come last: half of them before the size
+// is reached, and half after it.
 func (g *growing) measureAt(ctx context.Context, size int64) (sample, error) {
 	s := sample{}
 	// half is the number of single puts on each side of size.
 	half := min(size, int64(*growthPuts)) / 2
 	if g.Server == rig.Etcd {
-		half /= 6 // Etcd commits ten times a second, so fewer puts are enough.
+		half /= 6 // etcd flushes ten times a second, so fewer puts cover enough flushes.
 	}
 	if err := g.fillTo(ctx, size-half); err != nil {
 		return nil, err
@@ -236,7 +245,7 @@ func (g *growing) timeRestart(ctx context.Context, cycles flushCycles) (float64,
 	}
 
 	err = errors.Join(g.Wait(ctx), rig.Eventually(ctx, func(ctx context.Context) (err error) {
-		// Until it is ready, the node may pass reads on to another node.
+		// Also wait for /readyz, because until then the node may pass reads on to another node.
 		if g.Server == rig.Flotilla {
 			_, err = m.Get(ctx, "/readyz")
 		}

@@ -20,7 +20,9 @@ var (
 	memoryMiB = flag.Int("memory-mib", 1024, "large: --memory of each node")
 )
 
-// largeKeyspace is the state of the scenario large.
+// largeKeyspace is the state of the scenario large. keys is the number of keys that fill writes.
+// peakMiB is the most anonymous memory, which is memory without a file behind it, that any node has
+// had in any step.
 type largeKeyspace struct {
 	*cluster
 	keys    int
@@ -62,22 +64,23 @@ func large(ctx context.Context) error {
 	)
 }
 
-// step runs work, which must not start or end a node, and prints the time and memory that it took.
+// step runs work, and prints and records the time, memory and disk space that it took. work must
+// not start or end a node, because the nodes' processes are measured meanwhile.
 func (k *largeKeyspace) step(name string, work func() error) error {
 	began := time.Now()
 	peak, err := peakDuring(100*time.Millisecond, k.maxAnonymousMiB, work)
 	seconds := time.Since(began).Seconds()
-	kept, keptErr := k.keptMiB()
-	if err := errors.Join(err, keptErr); err != nil {
+	diskMiB, diskErr := k.keptMiB()
+	if err := errors.Join(err, diskErr); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	k.peakMiB = max(k.peakMiB, peak)
 	fmt.Printf("%s: %.1f s; a node has at most %.0f MiB of anonymous memory, and then %.0f MiB on disk\n",
-		name, seconds, peak, kept)
+		name, seconds, peak, diskMiB)
 	return k.record(name, sample{
 		"seconds":            seconds,
 		"most anonymous MiB": peak,
-		"MiB on disk":        kept,
+		"MiB on disk":        diskMiB,
 	})
 }
 
@@ -178,15 +181,16 @@ func (k *largeKeyspace) awaitReturn(ctx context.Context, name string, m *rig.Mem
 	return wantKeys(ctx, client, k.keys)
 }
 
-// serves returns nil if a node is ready, which includes that its replicas vote, and has the
-// last key.
+// serves returns nil if node m is back: it is ready, which includes that its replicas vote, and it
+// has the last of the keys. mib is the size of all values.
 func serves(ctx context.Context, m *rig.Member, client *clientv3.Client, keys, mib int) error {
 	if _, err := m.Get(ctx, "/readyz"); err != nil {
 		return err
 	}
-	// Check the disk, because a node without a replica could pass the read on to another.
-	if kept, err := keptMiB(m); err != nil || kept < float64(mib)*0.9 {
-		return errors.Join(fmt.Errorf("node %d has only %.0f MiB on disk", m.ID, kept), err)
+	// The read below proves nothing by itself, because a node without a replica could pass it on to
+	// another. So also require nine tenths of the data on the node's disk.
+	if diskMiB, err := keptMiB(m); err != nil || diskMiB < float64(mib)*0.9 {
+		return errors.Join(fmt.Errorf("node %d has only %.0f MiB on disk", m.ID, diskMiB), err)
 	}
 	r, err := client.Get(ctx, key(keys-1))
 	if err == nil && r.Count != 1 {

@@ -22,13 +22,18 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 )
 
-// proxy passes every gRPC call on to etcd, and counts the requests by kind. Messages that it need
-// not look into are decoded as emptypb.Empty, which keeps all unknown fields and so can carry any
-// message.
+// proxy stands between a Kubernetes API server and its etcd, to find out what load the API server
+// causes. It passes every gRPC call on to etcd, and counts the requests by kind, such as
+// "update pods".
+//
+// It handles every method as a stream in both directions. Messages that it need not look into are
+// decoded as emptypb.Empty, which keeps all unknown fields and so can carry any message.
 type proxy struct {
 	etcd   *grpc.ClientConn
 	server *grpc.Server
 
+	// connections, streams and watches count those that are open now. events counts the watch
+	// events since forgetRequests.
 	connections, streams, watches, events atomic.Int64
 
 	mu       sync.Mutex
@@ -40,7 +45,7 @@ type counts struct{ count, valueBytes int }
 func newProxy(etcd *grpc.ClientConn) *proxy {
 	p := &proxy{etcd: etcd, requests: map[string]counts{}}
 	p.server = grpc.NewServer(grpc.UnknownServiceHandler(p.pass), grpc.StatsHandler(p),
-		// This is etcd's policy too.
+		// Allow clients to ping every five seconds, as etcd does.
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}))
 	return p
 }
@@ -70,7 +75,7 @@ func (p *proxy) pass(_ any, client grpc.ServerStream) error {
 		// This goroutine forwards the requests, while the rest of pass forwards the answers.
 		for request := requestOf(method); client.RecvMsg(request) == nil; request = requestOf(method) {
 			p.count(describe(method, request))
-			_ = etcd.SendMsg(request) // RecvMsg gets the error too
+			_ = etcd.SendMsg(request) // a failure also ends the RecvMsg from etcd below
 		}
 		_ = etcd.CloseSend()
 	}()
@@ -93,6 +98,7 @@ func (p *proxy) pass(_ any, client grpc.ServerStream) error {
 
 // passEvents forwards the responses of a watch stream, and counts its watches and events.
 func (p *proxy) passEvents(etcd grpc.ClientStream, client grpc.ServerStream) error {
+	// open counts the watches of this stream, which all end with it.
 	var open int64
 	p.streams.Add(1)
 	defer func() {

@@ -33,7 +33,8 @@ func NewService[Request, Reply any](name string, request Codec[Request], reply C
 	return Service[Request, Reply]{name, request, reply}
 }
 
-// Server takes the handlers of a node. Exchange and flotilla.Host implement it.
+// Server is where a node registers the handlers of its services. Exchange and flotilla.Host
+// implement it.
 type Server interface {
 	Handle(service string, handler Func)
 }
@@ -65,8 +66,9 @@ func (s Service[Request, Reply]) Serve(
 			reply, err = handler(ctx, from, request)
 			return err
 		})
-		// The handler has panicked, and nobody has reported that yet. Name the group for
-		// the report.
+		// Catch turns a panic into a *guard.Fault, whose Work stays empty until the Exchange
+		// reports it. Add the group that the request names, so that the report can name the
+		// keyspace.
 		if fault, ok := err.(*guard.Fault); ok && fault.Work == "" {
 			fault.Group = groupOf(reflect.ValueOf(request))
 		}
@@ -165,7 +167,8 @@ func (s Service[Request, Reply]) decodeReply(encoded []byte, err error) (zero Re
 }
 
 // groupOf returns the first group that a request names, so that a panic can be reported with its
-// keyspace.
+// keyspace. It searches the fields of structs, also nested ones. Without a group it returns 0,
+// which is guard.NoGroup.
 func groupOf(request reflect.Value) (id wire.GroupID) {
 	if request.Type() == reflect.TypeFor[wire.GroupID]() {
 		return wire.GroupID(request.Uint())

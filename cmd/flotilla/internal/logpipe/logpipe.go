@@ -1,7 +1,9 @@
 // Package logpipe keeps a process running while nobody reads its output.
 //
 // A write to a full pipe, a paused terminal or a hung disk blocks, and with it every goroutine that
-// logs. A Writer queues such lines up to a limit, and then drops and counts them.
+// logs. So a Writer puts each line into a queue, and a goroutine (drain) writes it out. As long as
+// the reader of the output keeps up, Write waits a moment until its line is out. Otherwise Write
+// returns immediately. When the queue is full, lines are dropped and counted.
 package logpipe
 
 import (
@@ -44,8 +46,9 @@ type Writer struct {
 	slow bool
 }
 
-// New returns a Writer in front of to. Once the reader has caught up after lines were dropped,
-// dropped is called with their number, unless it is nil. dropped may write to the Writer.
+// New returns a Writer that writes its lines to the destination to. If lines were dropped, it calls
+// dropped with their number once the reader has caught up. dropped may be nil, and may write to
+// the Writer.
 func New(to io.Writer, dropped func(lines int)) *Writer { return &Writer{to: to, dropped: dropped} }
 
 // Write implements io.Writer. It never fails, and takes a few milliseconds at most.
@@ -98,8 +101,8 @@ func (w *Writer) drain() {
 	}
 }
 
-// next returns the next line or, after the last one, the number of lost lines. If there is neither,
-// the goroutine must end.
+// next returns the next line or, when the queue is empty, the number of lost lines. If there is
+// neither, more is false, and the drain goroutine must end.
 func (w *Writer) next() (line []byte, lost int, more bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

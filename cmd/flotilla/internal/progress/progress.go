@@ -27,8 +27,8 @@ type Progress struct {
 	now  func() time.Time
 
 	lastPrinted time.Time
-	// The rate is measured for the current item. what names that item, since is when it began, and
-	// from is the number of bytes that were done by then.
+	// The rate is measured for the current item. what names that item, since is the time of its
+	// first report, and from is the number of bytes that were done by then.
 	what  string
 	since time.Time
 	from  int64
@@ -103,7 +103,8 @@ func (p *Progress) print(text string) {
 const barWidth = 20
 
 // Bar returns a line like "[##########..........] 50% 1.5 GiB of 3.0 GiB, 30.2 MiB/s, 51s left".
-// The rate is moved/took. total is 0 if unknown.
+// total is 0 if unknown. moved is the number of bytes that were transferred in the time took, and
+// gives the rate. It may be less than done, as after a resumed transfer.
 func Bar(done, total, moved int64, took time.Duration) string {
 	part, percent := 0.0, "   -"
 	if total > 0 {
@@ -115,12 +116,12 @@ func Bar(done, total, moved int64, took time.Duration) string {
 	return "[" + bar + "] " + percent + "  " + formatTransfer(done, total, " of ", moved, took)
 }
 
-// formatTransfer returns a text like "1.5 GiB of about 3.0 GiB, 30.2 MiB/s, 51s left". The rate is
-// moved/took.
-func formatTransfer(done, total int64, of string, moved int64, took time.Duration) string {
+// formatTransfer returns a text like "1.5 GiB of about 3.0 GiB, 30.2 MiB/s, 51s left". separator
+// stands between the two sizes. The rate is moved/took, and is left out during the first second.
+func formatTransfer(done, total int64, separator string, moved int64, took time.Duration) string {
 	text := Size(done)
 	if total > done {
-		text += of + Size(total)
+		text += separator + Size(total)
 	}
 	if moved == 0 || took < time.Second {
 		return text

@@ -12,16 +12,24 @@ import (
 // must not make all nodes unready.
 const laggingElections = 10
 
-// lagTracker finds the groups in which this node votes and is so far behind that the node is not
-// ready. It visits only the groups that have changed, or that it is still watching from an
-// earlier update.
+// lagTracker finds the groups that keep this node from being ready, because its replica votes there
+// and is behind. The engine decides whether a replica is behind (GroupStatus.Behind), from what the
+// group's leader tells it. There are two rules:
+//
+//   - A node that has not been ready yet waits for every such replica. It also waits for a replica
+//     that knows no leader yet, since that one cannot tell whether it is behind.
+//   - A node that has been ready becomes unready only if a replica stays behind for
+//     laggingElections.
+//
+// The tracker does not scan all groups. It visits those that have changed, and those that it is
+// still watching from an earlier update.
 type lagTracker struct {
 	self NodeID
 	// firstStart says that this is the cluster's first start, so a group without a term has no
 	// history to be behind on.
 	firstStart      bool
 	election        time.Duration
-	leaderlessTicks int // leaderlessElections in ticks
+	leaderlessTicks int // after this many ticks without a leader, a group is not waited for
 	// since has the groups that are being watched, and when each was first seen behind. The time is
 	// zero for a group that has yet to hear from its leader.
 	since map[GroupID]time.Time
@@ -32,7 +40,8 @@ type lagTracker struct {
 // says whether the node has been ready before.
 //
 // noLeader is set only while the node has not been ready yet. It says that some replica knows no
-// leader, and so cannot tell whether it is behind.
+// leader, and so cannot tell whether it is behind. A new group at the cluster's first start does
+// not count.
 func (t *lagTracker) update(
 	changed []GroupID,
 	local func(GroupID) (GroupStatus, bool),

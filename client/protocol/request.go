@@ -12,8 +12,8 @@ import (
 // Kind says what a Request asks or what a Reply holds.
 type Kind uint8
 
-// The kinds of requests. Numbers never change; 20 to 31 are reserved for members and groups. 0 is
-// the hello.
+// The kinds of requests. Numbers never change, and 20 to 31 are reserved for members and groups. 0
+// is taken by the hello, the first frame of a connection.
 const (
 	KindPut          Kind = 1
 	KindGet          Kind = 2
@@ -36,23 +36,26 @@ const (
 	KindExport Kind = 17
 	// KindKeyspace asks for the operation in Keyspace.
 	KindKeyspace Kind = 18
-	// KindPiece carries, in Value, the next chunk of the file for the import of the same ID. An
-	// empty chunk ends the file. It gets no reply.
+	// KindPiece carries, in Value, the next chunk of the file for an import. Its ID is that of the
+	// request that began the import. An empty chunk ends the file. It gets no reply.
 	KindPiece Kind = 19
 )
 
-// Request is one request of a client. Which fields a kind uses is documented at the fields.
+// Request is one request of a client. Which fields a kind uses is documented at the fields. On the
+// wire it is a msgpack array of the kind, the id, the timeout, and then the fields of that kind.
 type Request struct {
 	Kind Kind
 	// ID comes back in the reply. The client chooses it.
 	ID uint64
 	// Timeout is how long the client waits, in whole milliseconds on the wire. 0 means MaxTimeout.
 	Timeout time.Duration
-	// Group is the group the client believes the key to be in: writes with a session, scans,
-	// sessions. A write whose key is routed elsewhere by now is refused, because its session lives
-	// in Group.
+	// Group is set for a write with a session, for a scan, and for opening or closing a session.
+	// For a write it is the group that the client believes the key to be in. If the key is routed
+	// elsewhere by now, the write is refused, because its session lives in Group.
 	Group wire.GroupID
-	// Session, Sequence and Acked make a put or a delete happen exactly once; CloseSession uses
+	// Session, Sequence and Acked make a put or a delete happen exactly once. Sequence numbers the
+	// write within its session, and a repetition has the same number. Acked tells the group which
+	// earlier answers the client has received, so that it can forget them. CloseSession uses
 	// Session.
 	Session  SessionID
 	Sequence Sequence
@@ -65,8 +68,8 @@ type Request struct {
 	Key []byte
 	// Value is the value of a put.
 	Value []byte
-	// After and Limit page through a scan: keys after After, Limit at most, 0 for the
-	// server's choice.
+	// After and Limit page through a scan. It returns the keys after After, and at most Limit of
+	// them. A Limit of 0 leaves the number to the server.
 	After []byte
 	Limit int
 	// Admin is the operation of a KindAdmin request.
@@ -75,8 +78,9 @@ type Request struct {
 	Keyspace Keyspace
 	// Command is the name in a KindCommand request.
 	Command string
-	// Encoded holds the fields of a put or a delete from Session on, as they arrived. DecodeRequest
-	// sets it; AppendRequest ignores it.
+	// Encoded holds the bytes of a put or a delete from the field Session on, as they arrived. The
+	// server copies them into the group's command without encoding them again. DecodeRequest sets
+	// it, and AppendRequest ignores it.
 	Encoded []byte
 }
 
@@ -122,7 +126,7 @@ func AppendRequest(dst []byte, q *Request) []byte {
 	return dst
 }
 
-// requestLengths is the number of elements of each kind of request, and 0 for an unknown kind.
+// requestLengths is the length of the array for each kind of request, and 0 for an unknown kind.
 var requestLengths = [math.MaxUint8 + 1]int{
 	KindPut:          10,
 	KindGet:          5,
@@ -149,10 +153,10 @@ func (q *Request) length() int {
 	return requestLengths[q.Kind]
 }
 
-// DecodeRequest reads the body of a frame into q, which it overwrites; q's byte slices alias body.
-// Sizes of keys and values are left to the server, whose refusal is typed; only MaxFrameBytes
-// bounds them here. When the head could be read, q.Kind and q.ID are set even if the rest could
-// not. Errors are *wire.DecodeError.
+// DecodeRequest reads the body of a frame into q, which it overwrites. q's byte slices alias body.
+// It does not check the sizes of keys and values, which only MaxFrameBytes bounds here. That is
+// left to the server, which can refuse them with a specific error. If the beginning of the request
+// could be read, q.Kind and q.ID are set even if the rest could not. Errors are *wire.DecodeError.
 func DecodeRequest(body []byte, q *Request) error {
 	var r wire.Reader
 	r.Reset(body)
@@ -204,8 +208,9 @@ func DecodeRequest(body []byte, q *Request) error {
 	return r.Done()
 }
 
-// readFields reads the n fields of a T. The codec gets a copy, here and in AppendRequest, because a
-// pointer into the Request would move every Request to the heap.
+// readFields reads the n fields of a T, and returns it by value. The codec must not get a pointer
+// into the Request, because that would move every Request to the heap. For the same reason
+// AppendRequest gives the codec a copy.
 func readFields[T any](r *wire.Reader, n int) (v T) {
 	codec.ReadFields(r, &v, n)
 	return v

@@ -15,14 +15,22 @@ import (
 	"flotilla/integration/chaos/schedule"
 )
 
-// rot flips a bit on the disk of a running node, below its page cache. The node's scrub, its
-// background check of all files, must find and repair the damage. After a whole pass of the scrub,
-// the node is stopped and the cache is emptied, and its files must then be intact. The check reads
-// the disk and not a counter of repairs, since the node may have overwritten the damaged bytes
-// without ever seeing them.
+// rot flips a bit on the disk of a running node, below its page cache, so that normal reads still
+// see the intact bytes. The node's scrub, its background check of all files, must find and repair
+// the damage.
+//
+// The check is in fault.afterStep, which runs when all faults of the step have ended. After a whole
+// pass of the scrub, the node is stopped and the cache is emptied, and its files must then be
+// intact. The check reads the disk and not a counter of repairs, since the node may have
+// overwritten the damaged bytes without ever seeing them.
+//
+// r.bulk is the large keyspace, whose values are known. r.board collects the verdicts of the
+// judges, and a rejection fails the run.
 func (r *run) rot(ctx context.Context, fault *activeFault) (err error) {
 	n := fault.nodes[0]
-	// If text is set, the bit is flipped where the file contains it.
+	// The variant says which kind of file is damaged. In a keyspace's file, the bit is flipped
+	// within text, a value of the large keyspace. A damaged catalog may make the node exit, and it
+	// is then wiped and joins again.
 	var text []byte
 	switch fault.Variant {
 	case schedule.KeyspaceFile:
@@ -62,8 +70,9 @@ func (r *run) rot(ctx context.Context, fault *activeFault) (err error) {
 // damage, and the cluster has healed.
 func (r *run) awaitRepair(ctx context.Context, fault *activeFault) error {
 	// wanted has the value that each node's counter of scrub passes must reach. A node that was
-	// down during the damage counts from 0, so one pass is enough. A running node needs two more,
-	// because the pass under way may have missed the damage.
+	// down during the damage counts from 0, so one pass is enough. A running node needs two more
+	// than it has, because the pass under way may have missed the damage. With --spare one node was
+	// not killed, so all are treated as running.
 	wanted := map[*cluster.Node]float64{}
 	for _, n := range fault.nodes {
 		if fault.Variant == schedule.Down && !r.Spare {
@@ -97,7 +106,11 @@ const recordsPerReplica = 3
 
 // damageAll flips bits in every replica of the large keyspace, in different records at each
 // replica. No file is intact then, but every record is intact somewhere. The keyspace must recover
-// automatically, with all its values and the same hash.
+// automatically, with all its values and the same hash. There are three variants:
+//
+//   - Running: the nodes run, and their reads see the damage.
+//   - Cached: the nodes run, and their page caches still have the intact bytes.
+//   - Down: the nodes are killed first, and meet the damage when they start again.
 func (r *run) damageAll(ctx context.Context, fault *activeFault) error {
 	fault.nodes = r.bulkReplicas()
 	before, err := r.hashBulk(ctx, fault.nodes[0])
@@ -105,7 +118,7 @@ func (r *run) damageAll(ctx context.Context, fault *activeFault) error {
 		return err
 	}
 	if fault.Variant == schedule.Down {
-		// Kill the replicas, except on the last founder if --spare protects it.
+		// Kill the replicas. With --spare, the founder with the highest id must never end.
 		cluster.Kill(slices.DeleteFunc(slices.Clone(fault.nodes), func(n *cluster.Node) bool {
 			return r.Spare && n.ID == r.Nodes
 		})...)
@@ -175,8 +188,8 @@ func (r *run) hashBulk(ctx context.Context, n *cluster.Node) (hash uint32, _ err
 		fmt.Sprintf("node %d hashes the large keyspace", n.ID),
 		func(ctx context.Context) error {
 			return callNode(ctx, n, bulkName, bulkTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
-				// The hash depends on the last compaction, which a replica has applied once it
-				// answers a linearizable read.
+				// The hash depends on the last compaction. A linearizable read makes sure that this
+				// replica has applied it.
 				_, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: bulkKey(0), CountOnly: true})
 				if err != nil {
 					return err

@@ -17,6 +17,10 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
+// This file has the faults that create, import and delete keyspaces, which it calls tenants, while
+// other faults go on. From the answer to each command it records whether the keyspace must exist.
+// Once the cluster has healed, checkTenants compares those records with the cluster.
+//
 // Every tenant's keyspace has the same tenantKeys keys, whether it was created and filled or
 // imported. originName is the tenant whose export all imports read.
 const (
@@ -40,7 +44,7 @@ const (
 	uncertain // The keyspace may exist with all its keys, or not at all.
 )
 
-// tenant is a keyspace that the driver has created, imported or deleted.
+// tenant is a keyspace that this program has created, imported or deleted.
 type tenant struct {
 	name    string
 	is      presence
@@ -121,7 +125,9 @@ func (r *run) fill(ctx context.Context, name string) error {
 	return err
 }
 
-// callKeyspace tries call at one node after the other.
+// callKeyspace tries call at one node after the other, until it succeeds. If the time for healing
+// passes first, the run fails. Before each try it restarts the nodes that are due to come back,
+// because the call may need them.
 func (r *run) callKeyspace(ctx context.Context, name string, call func(context.Context, pb.KVClient) error) error {
 	turn := int(r.surveys.Load())
 	return r.eventually(ctx, judgeHealing, "keyspace "+name+" answers", func(ctx context.Context) error {
@@ -191,7 +197,8 @@ func (r *run) importTenant(ctx context.Context, fault *activeFault) error {
 }
 
 // importAt tries one import through the nodes. It records whether the keyspace must exist, given
-// the exit code, and returns a description for the report.
+// the exit code, and returns a description for the report. exitUnknown is the exit code for an
+// unknown outcome.
 func (r *run) importAt(ctx context.Context, nodes []*cluster.Node) string {
 	ctx, cancel := context.WithTimeout(ctx, r.healTimeout)
 	defer cancel()
@@ -214,7 +221,9 @@ func (r *run) importAt(ctx context.Context, nodes []*cluster.Node) string {
 func onlyChanged(t *tenant) bool { return t.changed }
 func everyTenant(*tenant) bool   { return true }
 
-// checkTenants judges the chosen keyspaces in a healed cluster. No fault runs meanwhile.
+// checkTenants checks the chosen keyspaces in a healed cluster. Each must be listed or not as its
+// record says, and must have all its keys if it is listed. No fault runs meanwhile, so the list
+// needs no lock.
 func (r *run) checkTenants(ctx context.Context, chosen func(*tenant) bool) error {
 	for _, t := range r.tenants.list {
 		if !chosen(t) {
@@ -251,7 +260,7 @@ func (r *run) checkTenants(ctx context.Context, chosen func(*tenant) bool) error
 	return nil
 }
 
-// checkKeys rejects unless the named keyspace has exactly the keys and values of a tenant.
+// checkKeys fails the run unless the named keyspace has exactly the keys and values of a tenant.
 func (r *run) checkKeys(ctx context.Context, name string) error {
 	var response *pb.RangeResponse
 	err := r.callKeyspace(ctx, name, func(ctx context.Context, kv pb.KVClient) (err error) {

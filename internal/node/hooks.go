@@ -19,8 +19,11 @@ func (n *Node) linkAdmin() link.Admin {
 	return link.Admin{Keyspaces: n.Keyspaces, Manager: n.Links}
 }
 
-// findings returns the problems that the node's parts add to its status. Like the other methods in
-// this file, it is called by the native server, which starts first, so a part may still be nil.
+// findings returns the problems that the node's parts add to its status.
+//
+// The methods in this file are the hooks through which the native server (package server) reaches
+// the node's other parts: the links to sources, the standby, the backup's shipper and the etcd
+// server. The native server starts before those, so a part may still be nil when a hook is called.
 func (n *Node) findings() []protocol.Finding {
 	list := append(n.Keyspaces.Findings(), n.linkAdmin().Findings()...)
 	if k := n.standby.Load(); k != nil {
@@ -32,6 +35,7 @@ func (n *Node) findings() []protocol.Finding {
 	if s := n.Etcd(); s != nil {
 		list = append(list, s.Findings()...)
 	}
+	// formerTrust is set if a reload of the certificates has replaced every trusted CA.
 	if n.formerTrust.Load() != nil {
 		list = append(list, n.trustReplaced())
 	}
@@ -61,7 +65,8 @@ func (n *Node) etcdPort() ops.Port {
 	return ops.Port{}
 }
 
-// browse serves the page's browser of keys. A node without an etcd port shows keys to nobody.
+// browse serves the requests with which the status page browses a keyspace's keys. The etcd server
+// answers them, so a node without an etcd port shows keys to nobody.
 func (n *Node) browse(w http.ResponseWriter, r *http.Request) {
 	if s := n.Etcd(); s != nil {
 		s.Browse(w, r)
@@ -92,7 +97,8 @@ func (n *Node) prepareRecovery(
 	return false, ops.ErrStarting
 }
 
-// parts returns the parts that have started. The native server starts before all of them.
+// parts returns the parts that have started. Starting says that a missing part has yet to start,
+// and is not left out of this program.
 func (n *Node) parts() ops.Parts {
 	parts := ops.Parts{Starting: true}
 	if s := n.Shipper(); s != nil {

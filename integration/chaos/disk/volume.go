@@ -34,8 +34,9 @@ type node struct {
 
 func (n *node) isDir() bool { return n.entries != nil }
 
-// volume is a tree of files in memory that knows what a power cut may forget. A cut that took more
-// than POSIX allows would blame flotilla for losses that no disk causes. So this is the model.
+// volume is a tree of files in memory that knows what a power cut may forget. The nodes under test
+// use it through FUSE. A cut that took more than POSIX allows would blame flotilla for losses that
+// no disk causes. So a cut follows these rules.
 //
 // What a power cut never takes:
 //   - The bytes and the size that a file had at its last successful fsync or fdatasync, unless they
@@ -43,8 +44,9 @@ func (n *node) isDir() bool { return n.entries != nil }
 //   - The names that a directory had at its last successful fsync, unless they were changed since.
 //
 // What it may take, each by a seeded choice:
-//   - A sector of 512 bytes that was written since is wholly old or wholly new, whatever becomes of
-//     the others. So a longer write may be torn, and a later write may survive an earlier one.
+//   - A sector of 512 bytes that was written since the last sync is wholly old or wholly new,
+//     whatever becomes of the others. So a longer write may be torn, and a later write may survive
+//     an earlier one.
 //   - A file that grew has its old size, its new one, or a multiple of 512 between them. Forgotten
 //     sectors of the growth are zeros.
 //   - A file that was shortened may have its old size and its old end again.
@@ -53,19 +55,21 @@ func (n *node) isDir() bool { return n.entries != nil }
 //     may survive without the bytes of its file.
 //
 // Changes of one name or one file survive in their order. A change that removes or renames a
-// directory, or moves a file between two, survives only with all earlier changes of names.
-// Permissions and times are durable at once.
+// directory, or moves a file between two directories, survives only with all earlier changes of
+// names. Such a change is marked as ordered. Permissions and times are durable immediately.
 //
 // A failed sync behaves as on Linux. Some of the file's changed pages are not written, and never
 // will be unless they are written to again. The kernel's cache shows their new bytes until it drops
 // them or the power is cut.
 type volume struct {
-	// mu guards the volume and all its nodes. The methods of the type kernel take it, and so do
-	// those here that a Disk calls.
-	mu      sync.Mutex
-	root    *node
-	nodes   map[uint64]*node // the nodes that the kernel knows, by id
-	lastID  uint64
+	// mu guards the volume and all its nodes. The methods of the type kernel, which answers the
+	// requests of FUSE, take it before they call the methods here. The methods that a Disk calls
+	// directly, such as powerCut, take it themselves.
+	mu     sync.Mutex
+	root   *node
+	nodes  map[uint64]*node // the nodes that the kernel knows, by id
+	lastID uint64
+	// pending has the changes of names that are not durable yet.
 	pending changes
 	// rng decides what failed syncs lose. It is separate from the Disk's generator, because the
 	// number of failed syncs depends on timing and must not shift the Disk's choices.
@@ -127,8 +131,8 @@ func (v *volume) link(dir *node, name string, n *node) syscall.Errno {
 	return 0
 }
 
-// remove is unlink and rmdir. The kernel has checked that the call fits the type of the node, as it
-// has for rename.
+// remove serves both unlink and rmdir. The kernel has already checked that the call fits the type
+// of the node. It checks that for a rename too.
 func (v *volume) remove(dir *node, name string) syscall.Errno {
 	n := dir.entries[name]
 	switch {
@@ -162,7 +166,9 @@ func (v *volume) rename(dir *node, name string, newDir *node, newName string) sy
 	return 0
 }
 
-// apply carries out a change of names, and records it as not yet durable.
+// apply carries out a change of names, and records it as not yet durable. Each binding of the
+// change makes one name refer to the node after in place of the node before, where nil means that
+// the name does not exist.
 func (v *volume) apply(c change) {
 	c.at = time.Now()
 	for _, b := range c.bindings {
@@ -202,7 +208,8 @@ func (v *volume) write(n *node, b []byte, at int64) syscall.Errno {
 	return 0
 }
 
-// truncate takes no space for growth, which is a hole.
+// truncate sets the size of n. It needs no free space, because a file that grows this way gets
+// a hole.
 func (v *volume) truncate(n *node, size int64) {
 	v.resizing(n, func() { n.truncate(size) })
 	n.modified = time.Now()
@@ -267,8 +274,9 @@ func (v *volume) wipe() {
 	v.restart()
 }
 
-// restart recounts links and space, and gives each node a new id. The kernel caches pages by id, so
-// it cannot bring back what was forgotten, and files that are still open lead nowhere.
+// restart is called after a power cut or a wipe. It recounts links and space, and gives each node a
+// new id. The kernel caches pages by id, so with new ids it cannot bring back what was forgotten,
+// and files that are still open lead nowhere.
 func (v *volume) restart() {
 	v.nodes, v.used = map[uint64]*node{rootID: v.root}, 0
 	earlier := v.lastID
@@ -321,7 +329,8 @@ func (v *volume) list() (paths []string) {
 	return paths
 }
 
-// edit is store.edit, and returns the file's id.
+// edit calls change with the raw bytes and the size of the file at path, so that it can damage
+// them. It returns the file's id.
 func (v *volume) edit(path string, change func(rawFile, int64) error) (id uint64, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -332,8 +341,8 @@ func (v *volume) edit(path string, change func(rawFile, int64) error) (id uint64
 			return 0, fs.ErrNotExist
 		}
 	}
-	// Forget the pages that exist only in the kernel's cache. The caller empties that cache,
-	// immediately or, after a Rot, later.
+	// Forget the pages that a failed sync has lost, and that exist only in the kernel's cache. The
+	// caller empties that cache immediately, or after Disk.Rot at a later time.
 	n.cached = nil
 	v.resizing(n, func() { err = change(rawContent{&n.content}, n.size) })
 	return n.id, err
@@ -351,7 +360,8 @@ func (v *volume) copyTo(dir string) error {
 	return err
 }
 
-// copyTo keeps holes, and the time of the last change, which flotilla's offline commands report.
+// copyTo copies n to path on the real file system. It keeps holes, and the time of the last change,
+// which flotilla's offline commands report.
 func (n *node) copyTo(path string) error {
 	perm := fs.FileMode(n.mode).Perm()
 	if n.isDir() {

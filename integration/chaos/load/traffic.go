@@ -15,7 +15,7 @@ import (
 	"flotilla/internal/testutil/history"
 )
 
-// roundPrefix begins all keys of a round. They are few, so that clients collide.
+// roundPrefix begins all keys of a round. There are only a few keys, so that clients collide.
 const roundPrefix = "/r/"
 
 var (
@@ -27,8 +27,18 @@ var (
 // shows which request made the delete.
 const deletedKey = "/r/deleted"
 
-// actor is one client of a round, pinned to a node. It makes one request at a time and records it
-// for etcd's model.
+// actor is one client of a round, pinned to a node. It makes one request at a time.
+//
+// A round is the life of one keyspace. Its actors read and write a few keys, while a watch records
+// every event in the round's log (round.seen.Log). At the end the round is judged. These records
+// serve that purpose:
+//
+//   - history has each of the actor's requests and answers, with their times. etcd's model checks
+//     that they are linearizable.
+//   - round.seen.Refused has the values of writes that were refused. Every value is unique, so none
+//     of those may appear in the log.
+//   - round.revisions checks that no answer has a lower revision than one that was known before the
+//     request began.
 type actor struct {
 	round   *round
 	node    Node
@@ -52,8 +62,8 @@ func (r *round) newActor(role string, seat int, n Node) *actor {
 func (a *actor) repeat(ctx context.Context, pause time.Duration, act func(*actor)) {
 	defer a.submitHistory()
 	for a.round.load.pace(ctx, jitter(a.random, pause)) {
-		// Choose another node if the actor's has left, or if the clients have moved to the
-		// other site.
+		// Choose another node if the actor's has left the cluster, or if the clients have moved to
+		// the other site, the standby cluster.
 		if nodes := a.round.nodes(); !slices.Contains(nodes, a.node) {
 			a.node = pick(a.random, nodes)
 		}
@@ -147,8 +157,8 @@ func (a *actor) rangeOf(key, end string, revision, limit int64) (*pb.RangeRespon
 	return (*pb.RangeResponse)(got), nil
 }
 
-// put puts a new value. It records the request unless it was refused, because any other failure may
-// have taken effect.
+// put puts a new value. It adds the request to the history unless it was refused, because after any
+// other failure the put may have taken effect.
 func (a *actor) put(key string) {
 	var got *clientv3.PutResponse
 	value := a.round.load.value()
@@ -197,12 +207,13 @@ func (a *actor) txn(conditions []clientv3.Cmp, then, otherwise []clientv3.Op) {
 }
 
 // learn brings known up to date from the round's log, as a controller does from its watch. The log
-// lags, so some swaps fail.
+// lags behind the keyspace, so some of the actor's conditional writes fail.
 func (a *actor) learn() {
 	a.round.mu.Lock()
 	defer a.round.mu.Unlock()
 	log := a.round.seen.Log
-	// The last few events for each key are enough, since known may be stale.
+	// Read only the last events, about four for each key. That may miss a key, but known is allowed
+	// to be stale.
 	for _, e := range log[max(0, len(log)-4*len(roundKeys)):] {
 		a.known[string(e.Kv.Key)] = e.Kv.ModRevision
 		if e.Type == mvccpb.Event_DELETE {
@@ -212,7 +223,8 @@ func (a *actor) learn() {
 }
 
 // send makes a request that may put the given values, and records the values as refused if it is
-// refused. One write in four requires a leader, and waits long enough to be refused.
+// refused. One write in four asks to be refused if the node has no leader, and gets a timeout that
+// is long enough for that refusal to arrive.
 func (a *actor) send(values []string, send sender) (history.Outcome, error) {
 	needsLeader := len(values) > 0 && a.random.IntN(4) == 0
 	timeout := steadyTimeout
@@ -250,6 +262,8 @@ func (a *actor) compact() {
 		got, err = kvOf(conn).Compact(ctx, revision)
 		return err
 	})
+	// Leave compactions out of the history if the keyspace moves between sites. A standby learns of
+	// a compaction late, and meanwhile answers reads that etcd's model forbids.
 	if !a.round.moves {
 		a.history.AppendCompact(revision, begin, a.now(), got, err)
 	}

@@ -151,7 +151,7 @@ func (dep *deployment) pause() error {
 	return dep.signal(syscall.SIGSTOP)
 }
 
-// resume lets paused nodes continue, and plays the load for the time of the flag -recovery while
+// resume lets paused nodes continue, and plays the load for the time of the flag -recover while
 // they connect to each other again. It plays for that time once more if requests have failed or
 // were slow.
 func (dep *deployment) resume(ctx context.Context) error {

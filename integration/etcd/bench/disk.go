@@ -23,7 +23,8 @@ var (
 	diskMiB     = flag.Int("disk-mib", 1638, "disk: MiB of values that are put")
 	fillValue   = flag.Int("fill-value", 8192, "disk, large: bytes of a value")
 	fillClients = flag.Int("fill-clients", 64, "disk, large: clients that put")
-	// The default is above the 30 s after which etcd removes old logs.
+	// The default is longer than the 30 s after which etcd removes old logs, so that the removal is
+	// included.
 	quietFor = flag.Duration("still", 35*time.Second, "disk, large: time without writes to the disk after which the nodes count as done")
 )
 
@@ -150,8 +151,8 @@ func (c *cluster) awaitDiskIdle(ctx context.Context) (busy time.Duration, err er
 	const negligibleMiB, maxWait = 1, 10 * rig.Timeout
 	before, err := c.usage()
 	began := time.Now()
-	// busy is the time from the start to the latest write that mattered. Each such write extends
-	// the wait.
+	// busy is the time from the start to the latest moment at which another MiB had been written.
+	// Each such moment extends the wait.
 	for err == nil && time.Since(began) < busy+*quietFor && testbed.Sleep(ctx, 100*time.Millisecond) {
 		var now usage
 		now, err = c.usage()

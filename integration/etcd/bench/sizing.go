@@ -32,7 +32,8 @@ const (
 	ruleAllowedMiB                             = 46
 )
 
-// The figures of one node. The first three are counters, and the others are gauges.
+// These are the names of the figures of one node, and the keys of a sample. The first three are
+// counters, which are reported as rates. The others are gauges, which also get a mean and a peak.
 const (
 	nodeCores    = "cores"
 	nodeSyncs    = "syncs of the log a second"
@@ -56,9 +57,10 @@ type nodeUse struct {
 	polls                  float64
 }
 
-// sizing runs busy tenants for a long time, and prints what each node takes beside what the rules
-// give. The load compacts as Kubernetes does. Requests that fail are counted, so that the run
-// survives a busy machine.
+// sizing is the scenario that checks the rules of docs/reference/sizing.md. It runs busy tenants
+// for a long time, and prints what each node uses beside what the rules predict. The load compacts
+// as Kubernetes does. A request that fails is only counted, so that the run survives a busy
+// machine.
 func sizing(ctx context.Context) error {
 	cell := subject{
 		Scenario: "sizing",
@@ -176,7 +178,8 @@ func (n *nodeUse) poll(ctx context.Context) error {
 	n.last = sample{
 		nodeCores: u.cpuSeconds,
 		nodeSyncs: syncs,
-		// figures divides this by seconds, which then gives GiB a day.
+		// This is the GiB written so far, times the seconds of a day. The method figures divides
+		// each counter by the elapsed seconds, which then gives GiB a day.
 		nodeWritten: u.writtenMiB / 1024 * secondsInDay,
 		nodeMemory:  u.anonymousMiB,
 		nodeLog:     log,
@@ -273,7 +276,9 @@ func (run *sizingRun) print() {
 
 	fmt.Println("\n| | node 1 | node 2 | node 3 | the tenants add, by the rules | the rules allow |\n|---|--:|--:|--:|--:|--:|")
 	// For each figure, add is what the tenants should use, and allow is what the rules tell an
-	// operator to provide, with their reserves. 0 means that there is no such rule.
+	// operator to provide. 0 means that there is no such rule. The rules allow twice the tenants'
+	// cores plus one core, 32 KiB of memory for each replica plus 512 MiB, and on the disk the
+	// largest keyspace once more plus 4 GiB.
 	for _, line := range []struct {
 		name       string
 		add, allow float64
@@ -286,7 +291,8 @@ func (run *sizingRun) print() {
 		{nodeLog + peakSuffix, 0, 0},
 		{nodeFiles + peakSuffix, 0, 0},
 		{nodeDisk + peakSuffix, diskMiB, diskMiB + largest + 4096},
-		{nodeOpen + peakSuffix, 0, 3 * float64(len(run.conns)) / 2}, // with one node down
+		// Three files for each connection. With one node down, two nodes share the connections.
+		{nodeOpen + peakSuffix, 0, 3 * float64(len(run.conns)) / 2},
 	} {
 		fmt.Printf("| %s | %s | %s | %s |\n",
 			line.name, run.ofNodes(line.name, " | "), unlessZero(line.add), unlessZero(line.allow))

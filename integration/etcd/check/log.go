@@ -13,11 +13,12 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Log is every event of a keyspace in order, each with the key's previous pair.
+// Log is every event of a keyspace in order, each with the previous key and value (PrevKv).
 type Log []*mvccpb.Event
 
-// CheckComplete checks that no revision is missing, that each event follows from the one before,
-// and that they end in final.
+// CheckComplete checks that no revision is missing, and that each event follows from the key's
+// previous event. It also checks that the events lead to final, which is a read of all keys at
+// the end.
 func (l Log) CheckComplete(final *pb.RangeResponse) error {
 	state := map[string]*mvccpb.KeyValue{}
 	// An empty keyspace has revision 1. The events of one transaction share a revision.
@@ -83,7 +84,8 @@ func (l Log) Watch(w Watch) error {
 
 	var through int64 // the revision up to which the client may assume that it has all events
 	for _, m := range w.Messages {
-		// Only a compaction of revisions that the watch still needs may cancel it.
+		// Only a compaction of revisions that the watch still needs may cancel it. Any other
+		// cancellation has a CompactRevision of 0.
 		if m.Canceled && m.CompactRevision <= max(w.Start, through) {
 			return fmt.Errorf("canceled without need after revision %d: %v", through, m)
 		}
@@ -105,6 +107,8 @@ func (l Log) Watch(w Watch) error {
 			}
 			through = m.Header.Revision
 		}
+		// After each message, the watch must have every event up to through. This catches both a
+		// split revision and a false progress notification.
 		if len(due) > 0 && due[0].Kv.ModRevision <= through {
 			return fmt.Errorf("a message ends at revision %d without %v", through, due[0])
 		}

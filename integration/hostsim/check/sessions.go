@@ -6,8 +6,12 @@ import (
 	"flotilla/kv"
 )
 
-// Sessions checks that a command of a session takes effect once, however often it is repeated. Each
-// group has its own Sessions.
+// Sessions checks that a command of a session of package kv takes effect once, however often it is
+// repeated. Each group has its own Sessions.
+//
+// A client numbers the commands of its session, and repeats a command with the same number if it
+// got no answer. Each write that takes effect raises the group's revision by one. revision is the
+// latest such revision, and done has the first answer to each command.
 type Sessions struct {
 	revision kv.Revision
 	done     map[sequence]kv.Result
@@ -27,7 +31,8 @@ func (c *Sessions) Applied(cmd *kv.Command, r kv.Result) (effect bool, err error
 	if cmd.Op != kv.OpPut && cmd.Op != kv.OpDelete {
 		return false, nil
 	}
-	// A repeated command is answered with its old revision. So only a new revision shows an effect.
+	// A repeated command is answered with the revision of its first execution. So only a new
+	// revision shows that this execution has had an effect.
 	effect = r.Status == kv.StatusOK && r.Revision > c.revision
 	if effect && r.Revision != c.revision+1 {
 		return effect, fmt.Errorf("revision %d follows %d", r.Revision, c.revision)

@@ -10,10 +10,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// encoded holds the msgpack library's output for one record. Its methods consume that output, and
-// append it in the form that all versions of flotilla read. That is needed because the library
-// writes things that readers refuse: nil for a nil list, signed numbers, optional fields that are
-// zero, and texts and lists of any length.
+// encoded holds the msgpack library's output for one record.
+//
+// A record is written in two passes. First the library encodes the Go value into this buffer. Then
+// the methods here consume that output value by value, and append each in the form that all
+// versions of flotilla read. They are guided by the record's shape (shape.go), which has the kind
+// and the limit of each value.
+//
+// The second pass is needed because the library writes things that readers refuse: nil for a nil
+// list, signed numbers, optional fields that are zero, and texts and lists of any length.
 type encoded struct {
 	bytes   bytes.Buffer
 	decoder msgpack.Decoder // reads from bytes, without buffering
@@ -38,7 +43,8 @@ func encode(v any) *encoded {
 
 func (e *encoded) release() { encodings.Put(e) }
 
-// write appends the next value, which has shape s, and reports whether it is zero.
+// write consumes the next value, which has shape s, and appends it to dst. It reports whether the
+// value is zero, so that an optional field can be left out.
 func (e *encoded) write(dst []byte, s *shape) (_ []byte, zero bool) {
 	switch s.kind {
 	case kindBool:
@@ -79,7 +85,8 @@ func (e *encoded) writeStruct(dst []byte, s *shape, head []uint64) (_ []byte, ze
 		dst = wire.AppendUint(dst, v)
 	}
 
-	// Write all fields, and note where the last one ends that must be kept.
+	// Write all fields. The first s.required must be kept, and so must all up to the last one that
+	// is not zero. kept is their number, and end is the offset at which they end.
 	kept := 0
 	end := len(dst)
 	zero = true
@@ -118,7 +125,8 @@ func (e *encoded) content() []byte {
 	return e.bytes.Next(n)
 }
 
-// kept returns how much is written of a text or a list of length n.
+// kept returns how much is written of a text or a list of length n. That is all of it, unless the
+// field's tag "cut" has it truncated to its limit.
 func (s *shape) kept(n int) int {
 	if s.cut {
 		return min(n, int(s.limit))

@@ -17,7 +17,7 @@ const (
 	// only a small part of the time for one dial.
 	defaultTimeout = 50 * time.Millisecond
 	// bucketTimeout is the Patience of a bucket's cache. It is long, because the addresses of a
-	// storage provider change often.
+	// storage provider change often, so a fresh answer is worth the wait.
 	bucketTimeout = 2 * time.Second
 	// lookUpTimeout bounds a look-up. The system's resolver tries three servers twice, for five
 	// seconds each.
@@ -41,14 +41,19 @@ type Entry struct {
 }
 
 // Cache remembers the addresses of names, so that Dial and Listen work while the name servers are
-// dead or out of date. It has three sources for a name, in order of preference: the name servers'
-// last answer, the address where the peer was last reached, and a hint from another node.
+// dead or out of date. The owner of a name is the peer that the name stands for. A dial begins a
+// look-up, waits for it no longer than Patience, and then uses what the cache has. There are three
+// sources for a name, in order of preference:
+//
+//  1. The name servers' last answer.
+//  2. The address at which the owner last proved its identity (Reached).
+//  3. A hint, which is the address at which another node reaches the owner.
 //
 // The zero value is ready for use. Its methods are safe for concurrent use. An address with a
 // literal IP is never looked up, and never replaced by another.
 type Cache struct {
-	// Patience is the timeout of a look-up, after which Dial uses what it remembers. The default is
-	// 50 ms.
+	// Patience is how long Dial waits for a look-up before it uses what the cache remembers. The
+	// look-up itself goes on. The default is 50 ms.
 	Patience time.Duration
 	// Resolve replaces the function Resolve in tests.
 	Resolve func(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, error)
@@ -152,8 +157,9 @@ func (cache *Cache) Reached(name string, at net.Addr) {
 // previous hint.
 func (cache *Cache) Hint(name, at string) { cache.edit(name, func(rec *record) { rec.hint = at }) }
 
-// candidates returns the addresses to dial for name, best first. The first fromDNS of them are from
-// the name servers. Those come first so that a name can be moved away from a host that still runs.
+// candidates returns the addresses to dial for name, best first. fromDNS is the number of leading
+// addresses that are from the name servers. Those come before the address that was last reached, so
+// that a name can be moved away from a host that still runs.
 func (cache *Cache) candidates(name string) (addrs []*net.UDPAddr, fromDNS int) {
 	add := func(texts ...string) {
 		for _, text := range texts {
@@ -259,8 +265,8 @@ func (cache *Cache) Close() {
 
 type entriesKey struct{}
 
-// WithEntries returns a context that carries entries through a public API, to the client or the
-// node that is opened with it.
+// WithEntries returns a context that carries entries. A client or a node that is opened with it
+// adds them to its cache. The context is used so that the public API needs no parameter for this.
 func WithEntries(ctx context.Context, entries []Entry) context.Context {
 	return context.WithValue(ctx, entriesKey{}, entries)
 }

@@ -12,15 +12,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An isolated program is three processes of one executable:
+// An isolated program runs in Linux namespaces of its own, so that the devices, mounts and
+// processes that it makes cannot outlive it. It is three processes of one executable:
 //
-//   - The outer one is what the user started. It stays in the machine's namespaces.
-//   - The keeper is process 1 of the new namespaces. When it ends, the kernel kills all that is in
-//     them, and their mounts and devices go. It ends when the worker or the outer process does, and
-//     meanwhile collects orphans.
+//   - The outer process is what the user started. It stays in the machine's namespaces.
+//   - The keeper is process 1 of the new namespaces. When it ends, the kernel kills all processes
+//     in them, and removes their mounts and devices. It ends when the worker or the outer process
+//     does, and meanwhile collects the processes whose parent has ended.
 //   - The worker returns from Isolate and does the program's work.
 //
-// roleVariable tells the last two which they are.
+// roleVariable is the environment variable that tells the keeper and the worker which they are.
 const roleVariable = "FLOTILLA_CHAOS_ROLE"
 
 // parentPipeFD is the descriptor of a pipe that the keeper reads. Only the outer process holds its
@@ -48,12 +49,14 @@ func (i Isolation) Err() error {
 }
 
 // Isolate runs the program again, with the same arguments, in network, mount and pid namespaces of
-// its own, and returns there. Call it before anything that must happen only once. The calling
-// process passes signals on, and exits with the program's code, or with 128 plus the number of the
-// signal that ended it. However either ends, every process and mount inside ends too.
+// its own. It returns in that new process. So call it before anything that must happen only once.
 //
-// Inside there is no standard input and no route to the outside, so download modules before.
-// If the namespaces cannot be made, Isolate returns in the calling process, and Err says why.
+// The calling process does not return. It passes signals on, and exits with the new process's exit
+// code, or with 128 plus the number of the signal that ended it. However either of the two ends,
+// every process and mount inside the namespaces ends too.
+//
+// Inside there is no standard input and no route to the outside, so download modules before. If the
+// namespaces cannot be made, Isolate returns in the calling process, and Err says why.
 func Isolate() Isolation {
 	switch role := os.Getenv(roleVariable); {
 	case role == "worker" && os.Getppid() == 1:
@@ -96,8 +99,9 @@ func runKeeper() (code int, err error) {
 
 	keeper := reexec("keeper")
 	keeper.ExtraFiles = []*os.File{theirs}
-	// Without a process group of its own, the worker would get a terminal's Ctrl-C three times, and
-	// the nodes would get it too.
+	// The keeper gets a process group of its own. Otherwise a terminal's Ctrl-C would reach the
+	// worker three times: directly, and passed on by each of the two other processes. It would also
+	// reach the nodes.
 	keeper.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS | unix.CLONE_NEWPID,
 		Setpgid:    true,

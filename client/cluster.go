@@ -12,7 +12,14 @@ import (
 )
 
 // A client belongs to the cluster of the first node that it reaches. Certificates and addresses do
-// not tell clusters apart, because a restored cluster may reuse both while old nodes still run.
+// not tell clusters apart, because a restored cluster may reuse both while old nodes still run. So
+// the client compares the cluster id that each node names on a new connection (a link):
+//   - checkCluster refuses a node of another cluster, and signals Client.otherCluster.
+//   - That wakes followRestores, which asks all known addresses which cluster answers there.
+//   - If only a later restore answers, the client moves to that cluster.
+//
+// A restore is recognized by the version of its routes, the table that assigns keys to groups.
+// Restoring raises that version by far more than ordinary changes do.
 
 // ErrOtherCluster is among the causes of an *Error if the client has met nodes of two clusters.
 var ErrOtherCluster = errors.New("two clusters")
@@ -27,7 +34,8 @@ func (c *Client) clusterID() string {
 	return id
 }
 
-// checkCluster refuses the node at addr if it has named another cluster than the client's.
+// checkCluster refuses the node at addr if it has named another cluster than the client's. It
+// accepts a node that has named none, and any node if anyCluster has turned the check off.
 func (c *Client) checkCluster(addr, cluster string) error {
 	if c.anyCluster || cluster == "" || cluster == c.clusterID() {
 		return nil
@@ -130,8 +138,9 @@ func (c *Client) probe(addr string) probeResult {
 	return probeResult{cluster: l.cluster, routes: r.Routes}
 }
 
-// identify learns the cluster of a node whose handshake reply does not name it. If the node refuses
-// its status, the cluster stays unknown.
+// identify learns the cluster of a node that is older than protocol.VersionSurvey. Such a node does
+// not name its cluster in the handshake, so identify asks for its status. If the node refuses that,
+// the cluster stays unknown.
 func (l *link) identify(ctx context.Context) error {
 	if l.version >= protocol.VersionSurvey {
 		return nil

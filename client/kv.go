@@ -100,9 +100,16 @@ func tooLarge(op string, key []byte, detail string) *Error {
 	return &Error{Op: op, Key: string(key[:min(len(key), 64)]), Problem: problem}
 }
 
-// write applies q exactly once, or returns an error that says whether it may have been applied. It
-// takes a ticket, which is a sequence number in the client's session with the key's group, and
-// sends all tries under that ticket.
+// write applies q exactly once, or returns an error that says whether it may have been applied.
+//
+// If an answer is lost, the client must send the write again without having it applied twice. So
+// the client has a session with each group, and numbers its writes in that session. A ticket is the
+// session's id and one such sequence number. The group remembers the results for a window of recent
+// numbers, and answers a repeated write from there.
+//
+// write takes a ticket, and writeOnce sends all tries under it. If the session has expired or the
+// key has moved to another group, the ticket is useless. write then takes a new one, but only if no
+// try under the old one can have been applied.
 func (c *Client) write(ctx context.Context, op string, q protocol.Request) (Result, error) {
 	if err := checkKey(op, q.Key); err != nil {
 		return Result{}, err
@@ -160,18 +167,22 @@ func (c *Client) writeOnce(
 			return Result{Revision: r.Revision, Group: r.Group, Epoch: r.Epoch}, nil
 		case r.Outcome == protocol.OutcomeSessionExpired, r.Outcome == protocol.OutcomeAcknowledged,
 			r.Outcome == protocol.OutcomeWindow:
-			// The group does not know the session, or the sequence is outside of its window, which
-			// means that another client uses the same id.
+			// The group does not know the session, or the sequence number lies before or after the
+			// window of numbers that it accepts. The latter means that another client uses the same
+			// session id. Either way, the session cannot be used any more.
 			s.expire(t)
 			if unknown {
 				return Result{}, uncertainWrite(op, q.Key, errors.New("the session expired meanwhile"))
 			}
 			return Result{}, errNewTicket
 		default:
+			// The group has refused the write conclusively, for example because a
+			// precondition failed.
 			return Result{}, refused(op, q.Key, r.Outcome, r.Revision, q.Require)
 		}
-		// The key may have moved to another group. Follow it only if no try can have been
-		// applied here.
+		// The try has failed with err. If the node does not know the group, the key may have moved
+		// to another one, so ask for new routes. Follow the key only if no try can have been
+		// applied in the old group.
 		if wire.CodeOf(err) == wire.CodeUnknownGroup {
 			c.requestRefresh()
 			if !unknown && c.groupOf(q.Key) != q.Group {

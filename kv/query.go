@@ -37,7 +37,8 @@ type Stats struct {
 	Bytes    uint64
 	Revision Revision
 	Sessions uint64
-	// Results is the total capacity of all sessions for results.
+	// Results is how many results all sessions together have room for. A session keeps the results
+	// of its client's recent writes, to answer a write that is sent again.
 	Results uint64
 }
 
@@ -81,7 +82,7 @@ func (m *Machine) Query(request []byte) ([]byte, error) {
 		return m.stats(), nil
 	}
 
-	r.Fail("query", wire.ErrInvalid) // an earlier failure stays
+	r.Fail("query", wire.ErrInvalid) // keeps r's earlier error, if it has one
 	return nil, &wire.Error{
 		Code:   wire.CodeBadRequest,
 		Detail: "query not understood",

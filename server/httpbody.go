@@ -18,7 +18,8 @@ type bodyReservation struct {
 	bytes int64
 }
 
-// try reserves memory for a body of n bytes without waiting, and reports whether it could.
+// try raises the reservation to a total of n bytes without waiting, and reports whether it could. A
+// small body needs no reservation, and always succeeds.
 func (b *bodyReservation) try(n int64) bool {
 	if n > smallBody && n > b.bytes {
 		if !b.gate.TryAcquire(n - b.bytes) {

@@ -17,7 +17,7 @@ import (
 
 // shortRetention is the backup's retention while objects are lost. The nodes check the bucket four
 // times in each retention period, so a short one makes them notice the loss soon. It also makes
-// them sort packs and delete expired objects.
+// them reorganize the bucket's objects, and delete the expired ones, during the run.
 const shortRetention = time.Minute
 
 // object is a file of the backup.
@@ -46,7 +46,16 @@ func (r *run) listBucket() (objects []object) {
 
 // loseObjects deletes objects of the backup. The current state must then become restorable again
 // without an operator's command. A restore to a moment before the loss may be refused, but must
-// never give a wrong state. The recorded past is judged first, while the backup still has it.
+// never give a wrong state.
+//
+// The run keeps writing to one keyspace, recordedName, and notes checkpoints of it in r.recording.
+// A checkpoint is a time, a revision and a hash of the state, with which a restore can be compared.
+// loseObjects goes through these steps:
+//  1. It restores some checkpoints while the backup is still whole.
+//  2. It shortens the retention, and deletes the objects.
+//  3. Once all faults of the schedule's step have ended, it waits until the nodes have refilled
+//     the bucket.
+//  4. It tries a few checkpoints from before the loss, and sets the retention back.
 func (r *run) loseObjects(ctx context.Context, fault *activeFault) error {
 	if err := r.checkRestores(ctx, minRestores); err != nil {
 		return err
@@ -85,8 +94,9 @@ func (r *run) loseObjects(ctx context.Context, fault *activeFault) error {
 		if err := r.checkLostCheckpoints(ctx, past[:min(len(past), 4)]); err != nil {
 			return err
 		}
-		// A check of the bucket may still be under way, and make the backup start over. So only
-		// checkpoints after one more interval between checks must be restorable.
+		// A check of the bucket may still be under way, and make the backup start over. So demand
+		// that a checkpoint be restorable only if it is recorded at least one interval between
+		// checks from now.
 		r.recording.completeFrom = time.Now().Add(shortRetention / 4)
 		// Configure the backup again as it was, without the short retention.
 		return r.retryCommand(ctx, "backup", "configure", "--to", r.bucketPath())
@@ -106,6 +116,8 @@ func (r *run) awaitRefill(ctx context.Context) error {
 		"a state after the loss can be restored",
 		func(ctx context.Context) (err error) {
 			testbed.Sleep(ctx, restoreBackoff)
+			// Use only checkpoints whose last change was a put. Their revision identifies their
+			// state exactly, so the backup has the state once it has the revision.
 			checkpoints := slices.DeleteFunc(r.recording.since(loss), func(p checkpoint) bool {
 				return !p.byPut
 			})
@@ -158,10 +170,13 @@ func (r *run) checkLostCheckpoints(ctx context.Context, checkpoints []checkpoint
 	return nil
 }
 
-// nearLoss returns the flag that restores checkpoint p, and the state to expect, for a checkpoint
-// near the time at which the backup may have started over. A restore by revision is judged by its
-// keys alone: changes to leases and users make no revision, so a new base can have p's revision and
-// yet more leases and users than p.
+// nearLoss returns the command-line flag that restores checkpoint p, and the state to expect. It is
+// for a checkpoint near the loss, when the backup may have started over with a new base, which is a
+// full copy of the keyspace.
+//
+// It restores by time, unless the run has clock faults. Then it restores by revision, and only the
+// keys are compared. Changes to leases and users make no revision, so the new base can have p's
+// revision and yet more leases and users than p.
 func (r *run) nearLoss(p checkpoint) (moment string, want checkpoint) {
 	if r.clocksAreTrue() {
 		return p.byTime(), p

@@ -34,9 +34,17 @@ const (
 	bulkTimeout = 20 * time.Second
 )
 
-// bulk is the driver's record of the large keyspace, which makes the nodes take their code paths
-// for large data. A key always gets the same value, so only its revision shows whether a write was
-// lost. The keyspace is idle between the faults that use it, and a step has at most one such fault.
+// bulk is the run's record of the large keyspace, which makes the nodes take their code paths for
+// large data. A key always gets the same value, so only its revision shows whether a write
+// was lost.
+//
+// The keyspace is idle between the faults that use it, and a step of the schedule has at most one
+// such fault. So only one writer is active at a time, and written says exactly what a read
+// must return.
+//
+// A judge is a named check in the run's report. In this file, the parameter by names the judge that
+// a failure is charged to. r.eventually retries a call until the time for healing has passed, and
+// r.board.Reject records a failure immediately.
 type bulk struct {
 	// written has for each key the revision of its last acknowledged write.
 	written []int64
@@ -50,8 +58,8 @@ func (b *bulk) exists() bool { return len(b.written) > 0 }
 
 func bulkKey(i int) []byte { return fmt.Appendf(nil, "value/%06d", i) }
 
-// bulkValue returns the value of key i. It is incompressible, so a base in the backup is as large
-// as the keyspace.
+// bulkValue returns the value of key i. It is incompressible, so the backup's full copy of the
+// keyspace (a base) is as large as the keyspace.
 func bulkValue(i int) []byte {
 	var seed [32]byte
 	copy(seed[:], bulkKey(i))

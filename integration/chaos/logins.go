@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// The cold start happens under loginKeyspaces keyspaces with Auth on. Each has one user, and
-	// clientsPerKeyspace clients of etcd's own library.
+	// restartUnderLogins uses loginKeyspaces keyspaces with etcd's authentication (Auth) on. Each
+	// has one user, and clientsPerKeyspace clients of etcd's own library.
 	loginKeyspaces, clientsPerKeyspace = 4, 25
 	loginUser, loginPassword           = "root", "for tests only"
 	// loginTimeout is how long such a client waits for an answer before it tries again.
@@ -45,7 +45,8 @@ func (r *run) restartUnderLogins(ctx context.Context, fault *activeFault) error 
 		return err
 	}
 
-	// One temporary keyspace stays without passwords, and the others get Auth.
+	// The canaries are temporary keyspaces, made for this fault. One stays without passwords, and
+	// the others get Auth.
 	plain, guarded := names[:1], names[1:]
 	if err := each(ctx, guarded, r.enableAuth); err != nil {
 		return err
@@ -60,10 +61,10 @@ func (r *run) restartUnderLogins(ctx context.Context, fault *activeFault) error 
 		clients = append(clients, c)
 	}
 
-	// Every client logs in and starts its watch. The watch uses ctx, because it must outlive try,
-	// which ends with this phase.
-	err = each(ctx, clients, func(try context.Context, c *passwordClient) error {
-		err := r.eventually(try, judgeLogins, c.key+" logs in", func(context.Context) (err error) {
+	// All clients log in and start their watches concurrently. The context setup ends when they
+	// have done so. The watch must outlive it, and so uses ctx.
+	err = each(ctx, clients, func(setup context.Context, c *passwordClient) error {
+		err := r.eventually(setup, judgeLogins, c.key+" logs in", func(context.Context) (err error) {
 			c.Client, err = r.cluster.Connect([]*cluster.Node{c.node}, c.keyspace, loginUser, loginPassword)
 			return err
 		})
@@ -74,7 +75,7 @@ func (r *run) restartUnderLogins(ctx context.Context, fault *activeFault) error 
 		// The timer is stopped when this function returns.
 		defer time.AfterFunc(r.healTimeout, func() { _ = c.Watcher.Close() }).Stop()
 		c.watch = c.Watch(ctx, c.key, clientv3.WithRev(1))
-		return r.checkClient(try, c)
+		return r.checkClient(setup, c)
 	})
 	if err != nil {
 		return err

@@ -13,6 +13,15 @@ import (
 )
 
 // slowDisk delays the calls to a node's disk by 10 to 300 ms.
+//
+// Like the other faults of a machine in this file, it runs within a step of the run's schedule, and
+// follows this pattern:
+//   - If the fault may make the node exit, r.exits.expect allows that exit code, and names the
+//     remedy that brings the node back.
+//   - It breaks the disk or the clock. holdFault waits for the fault's duration, and then the fault
+//     is undone.
+//   - fault.detail says what happened, for the report. fault.noEffect is set if the fault found
+//     nothing to act on, so that it is not counted.
 func (r *run) slowDisk(ctx context.Context, fault *activeFault) error {
 	d := fault.nodes[0].Disk
 	delay := time.Duration(10+fault.rand.IntN(290)) * time.Millisecond
@@ -100,6 +109,7 @@ var fileKinds = map[string]disk.Kind{
 // all its files, because undetected damage would add to the damage of later steps. Only a start
 // reads every kind of file, so the node is usually killed first.
 func (r *run) damage(ctx context.Context, fault *activeFault) error {
+	// Only snapshots and keyspace files are also damaged under a running node, half of the time.
 	mayRun := fault.Variant == schedule.SnapshotFile || fault.Variant == schedule.KeyspaceFile
 	running := mayRun && fault.rand.IntN(2) == 0
 	if !running {
@@ -107,9 +117,9 @@ func (r *run) damage(ctx context.Context, fault *activeFault) error {
 	}
 
 	var damages []string
-	// A scrub is a node's background check of all its files. scrubs has, for each damaged node, the
-	// value that its counter of scrub passes must reach to prove a whole pass since the damage.
-	// That is 1 for a node that is restarted, because it counts from 0.
+	// A scrub is a node's background check of its files, and the node counts the passes that it has
+	// completed. scrubs has, for each damaged node, the count that proves a whole pass since the
+	// damage. That is 1 for a node that is restarted, because it counts from 0.
 	scrubs := map[*cluster.Node]float64{}
 	for _, n := range fault.nodes {
 		corrupt := n.Disk.Flip
@@ -135,7 +145,7 @@ func (r *run) damage(ctx context.Context, fault *activeFault) error {
 		fault.onHealed = append(fault.onHealed, r.load.DiskMayBeLost(n.ID))
 		if running {
 			// The pass under way may have missed the damage, so wait for two. If the node does not
-			// answer, two passes since its start have to do.
+			// answer, passes is 0, and the wait is for two passes since the node's start.
 			passes, _ := n.Metric(ctx, scrubPasses)
 			scrubs[n] = passes + 2
 		}
@@ -166,8 +176,9 @@ func (r *run) awaitScrubs(ctx context.Context, wanted map[*cluster.Node]float64)
 					return err
 				}
 				passes, err := n.Metric(ctx, scrubPasses)
-				// want was at most 2 above the counter. A lower counter means that the node has
-				// started again and counts from 0, so one pass is enough.
+				// damage has set want to at most 2 above the counter of that time. If the counter
+				// is now below want-2, it has fallen, so the node has started again and counts from
+				// 0. One pass is then enough.
 				if err == nil && passes < want-2 {
 					want = 1
 				}

@@ -19,7 +19,8 @@ type faults struct {
 	delay   time.Duration
 	hung    bool
 	failing Calls
-	// syncTime is a trait of the disk, so Heal leaves it.
+	// syncTime is the least time that a sync takes. It is a trait of the disk and no fault, so
+	// Disk.Heal does not reset it.
 	syncTime time.Duration
 }
 
@@ -34,8 +35,9 @@ func (f faults) delayOf(call Calls) time.Duration {
 	return f.delay
 }
 
-// gate applies the faults to calls: each call passes it before it reaches the volume. A call waits
-// at the gate without holding any lock, so other calls go on.
+// gate applies the faults to calls. A call is a read, write or sync that a thread of the node has
+// made, and that the kernel has handed to this file system. Each call passes the gate before it
+// reaches the real files. A call waits at the gate without holding any lock, so other calls go on.
 type gate struct {
 	mu      sync.Mutex
 	faults  faults

@@ -26,8 +26,10 @@ import (
 // errNotSent says that there was no connection to the node, so the request never left.
 var errNotSent = errors.New("not sent")
 
-// outcomeOf says what the error of a request means. Only the errors that the docs promise to have
-// no effect count as refusals.
+// outcomeOf says what the error of a request means. Refused means that the request certainly had no
+// effect. That holds for a failed read, for a request that was never sent, and for the errors that
+// the docs promise to have no effect. native is such an error of flotilla's own client, unless it
+// is Ambiguous. After any other error the outcome of a write is unknown.
 func outcomeOf(err error, write bool) history.Outcome {
 	native, isNative := errors.AsType[*client.Error](err)
 	switch etcd := rpctypes.Error(err); {
@@ -179,8 +181,8 @@ type pinnedSocket struct {
 	only *net.UDPAddr
 }
 
-// bufferedSocket is the part of a UDP socket that QUIC may see. Given all the socket's methods,
-// QUIC would bypass WriteTo.
+// bufferedSocket is the part of a UDP socket that QUIC may see. If pinnedSocket had all methods of
+// *net.UDPConn, QUIC would send through those, and bypass the filter in WriteTo.
 type bufferedSocket interface {
 	net.PacketConn
 	SetReadBuffer(bytes int) error

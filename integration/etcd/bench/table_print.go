@@ -11,11 +11,17 @@ import (
 	"flotilla/integration/etcd/rig"
 )
 
-// markAbove is the ratio to the other system from which a figure is marked.
+// markAbove is the ratio above which a cost is marked as worse: with 1.1, flotilla's figure is
+// printed in bold if it is more than 10% above that of the other system.
 const markAbove = 1.1
 
-// printTables is the scenario print. It measures nothing, and prints a table for each setting in
-// the file -json.
+// printTables runs the scenario "print". It measures nothing, and prints the results that the
+// scenario "table" has stored in the file of the flag -json.
+//
+// That file is a list of rows. A row has the figures of one system, such as flotilla or etcd, under
+// one load and one setting. A setting says what differs from the defaults. The row's Samples hold
+// the figures of each round by name, and Median their medians. Each setting gets its own Markdown
+// table, with a line for each load.
 func printTables(context.Context) error {
 	rows, err := readRows(*jsonFile)
 	if err != nil {
@@ -47,7 +53,8 @@ func printTable(setting string) error {
 	return err
 }
 
-// tablesOf returns the table beside etcd, and one beside -older if that was measured.
+// tablesOf returns the table that compares flotilla with etcd. If the flag -older has named another
+// flotilla program to measure, a second table compares with that program.
 func tablesOf(rows []row, setting string) string {
 	return markdown(rows, setting, rig.Etcd.Name) + markdown(rows, setting, olderName)
 }
@@ -104,29 +111,30 @@ func findPair(rows []row, of subject, other string) (ours, theirs row, ok bool) 
 // cells returns the load's line of the table.
 func (l tableLoad) cells(ours, theirs row) []string {
 	name := "`" + l.name + "`"
-	a, b := ours.Median, theirs.Median
-	if a[failedName]+b[failedName] > 0 {
+	ourMedian, theirMedian := ours.Median, theirs.Median
+	if ourMedian[failedName]+theirMedian[failedName] > 0 {
 		return []string{name, l.title, "FAILED", "", "", "", ""}
 	}
 	if l.long {
-		l.title += ", for " + (time.Duration(a[secondsName]) * time.Second).String()
+		l.title += ", for " + (time.Duration(ourMedian[secondsName]) * time.Second).String()
 	}
 
 	var rate, cpu, ratio, memory string
-	if _, timed := a[cpuName]; timed {
-		rate = both(a[rateName], b[rateName])
-		cpu = costs(a[cpuName], b[cpuName])
-		memory = costs(a[anonymousName], b[anonymousName])
-		ratio = fmt.Sprintf("%.2f", a[cpuName]/b[cpuName])
+	if _, timed := ourMedian[cpuName]; timed {
+		rate = both(ourMedian[rateName], theirMedian[rateName])
+		cpu = costs(ourMedian[cpuName], theirMedian[cpuName])
+		memory = costs(ourMedian[anonymousName], theirMedian[anonymousName])
+		ratio = fmt.Sprintf("%.2f", ourMedian[cpuName]/theirMedian[cpuName])
 	}
 
-	p99 := costs(a[p99Name], b[p99Name])
+	p99 := costs(ourMedian[p99Name], theirMedian[p99Name])
 	if l.worst {
 		p99 += ", at worst " + costs(ours.most(slowestName), theirs.most(slowestName))
 	}
 	return []string{name, l.title, rate, cpu, ratio, memory, p99}
 }
 
+// most returns the highest value that the named figure had in any round.
 func (r row) most(name string) (most float64) {
 	for _, s := range r.Samples {
 		most = max(most, s[name])

@@ -12,6 +12,8 @@ type Durability struct {
 	nodes [][]onDisk
 }
 
+// onDisk is what a node's disk holds of one group: the term and the vote, and the last index of
+// the log.
 type onDisk struct {
 	hard wire.HardState
 	last wire.Index
@@ -22,6 +24,8 @@ func (d *onDisk) hasVote(term wire.Term, candidate wire.NodeID) bool {
 	return d.hard.Term > term || d.hard.Term == term && d.hard.Vote == candidate
 }
 
+// of returns the record of group g at node. The table, indexed by node and then by group, grows
+// as needed.
 func (c *Durability) of(node wire.NodeID, g wire.GroupID) *onDisk {
 	return at(at(&c.nodes, node), g)
 }

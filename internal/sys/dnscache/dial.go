@@ -20,8 +20,12 @@ const listenTimeout = 2 * nextServerAfter
 var errCachedAddress = &net.OpError{Op: "dial", Err: errors.New("no connection at the last known address")}
 
 // Dial connects to HOST:PORT from a socket that is bound to local, by racing its addresses as Race
-// does. It looks the name up each time, but if that is slow, it dials the addresses that cache
-// remembers meanwhile. If the answer brings a new address, it starts again with that answer.
+// does. It looks the name up each time, but does not depend on a quick answer:
+//  1. It starts the look-up, and waits for it no longer than Cache.Patience.
+//  2. It dials the addresses that cache has: those that the name servers gave last, and then others
+//     that it remembers for the name.
+//  3. If the look-up brings an address that is not among those, the name has "moved". Dial then
+//     abandons step 2 and dials the new addresses.
 func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 	dial func(context.Context, *net.UDPAddr) (C, error), discard func(C),
 ) (c C, err error) {
@@ -56,12 +60,13 @@ func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 	c, err = raceKnown(early, addrs, fromDNS, dial, discard)
 	cancel()
 	watching.Wait()
-	// A refusal from the peer itself is final too, unless the name has moved.
+	// Return a connection. Also return an error that came from the peer itself, such as a refusal,
+	// unless the name has moved and another host may answer.
 	if err == nil || answered(err) && !hasMoved() {
 		return c, err
 	}
 
-	// That has failed. Wait for the look-up, and dial again if it has a new address.
+	// The dial has failed. Wait for the look-up, and dial again if it has a new address.
 	ended := lookup.wait(ctx, lookUpTimeout)
 	switch {
 	case hasMoved():
@@ -104,8 +109,8 @@ func Listen[L any](
 		return listen(network, addr)
 	}
 	q := cache.startLookUp(nil, addr)
-	// If the look-up is slow or has failed, try the remembered address. If that fails too, go on
-	// waiting for the look-up.
+	// If the look-up is slow or has failed, try the address that Cache.Reached has recorded for the
+	// name at the end of an earlier call. If that fails too, go on waiting for the look-up.
 	if !q.wait(ctx, listenTimeout) || q.err != nil {
 		if last := cache.Entries(addr); len(last) > 0 && last[0].Reached != "" {
 			l, err = listen(network, last[0].Reached)

@@ -12,6 +12,11 @@ import (
 // RefreshFile repairs the first size bytes of the file at path from the page cache, chunk by chunk,
 // as Refresh does. The file may be in use. It is not an error if the file is gone.
 //
+// A disk can damage bytes of which the page cache still has a good copy. Ordinary reads return that
+// copy, so the damage would show only once the cache drops it. RefreshFile reads each chunk both
+// from the cache and directly from the disk, and writes the cached bytes again where the two
+// differ. The file's "owner" is the code that has it open and writes to it.
+//
 // exclude, if not nil, keeps the file's writers out until release is called. It is called only for
 // a chunk that seems to differ. wait is called with the size of each chunk, and may sleep to limit
 // the rate.
@@ -71,8 +76,9 @@ func (r *UncachedReader) Refresh(offset int64, n int) (rewritten bool, _ error) 
 		return false, err
 	}
 
-	// Write through a separate descriptor. A write error is reported only once to each descriptor,
-	// so a sync through the owner's could hide one from the owner's next sync.
+	// Write through a separate descriptor. The kernel reports a write error only once to each
+	// descriptor. A sync through the owner's descriptor could consume that report, and the owner's
+	// next sync would then wrongly succeed.
 	file, err := r.checkSameFile(os.OpenFile(r.path, os.O_WRONLY, 0))
 	if errors.Is(err, errReplaced) {
 		return false, nil
@@ -124,6 +130,7 @@ func (r *UncachedReader) differs(cached []byte, offset int64) (bool, error) {
 	stored := make([]byte, len(cached))
 	switch _, err := r.readDirect(stored, offset); {
 	case unavailable(err):
+		// The file cannot be read past the cache, so there is nothing to compare.
 		r.evict(offset, len(cached)) // so that the next ordinary read comes from the disk
 		return false, nil
 	case errors.Is(err, syscall.EIO):

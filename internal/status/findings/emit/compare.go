@@ -8,8 +8,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Same reports whether two findings report the same thing. If one has no facts, only an equal text
-// proves that.
+// Same reports whether two findings report the same thing.
+//
+// A finding is one problem that a node reports in its status. Its Text describes the problem for
+// people, and Next says what to do. Its Facts say the same in fields, for programs. The releases up
+// to 0.5 send no facts, and Facts.Known is then false. If either finding lacks them, Same compares
+// the texts.
 func Same(a, b protocol.Finding) bool {
 	if a.Facts.Known() && b.Facts.Known() {
 		return a.Code == b.Code && a.Facts.ID == b.Facts.ID
@@ -17,8 +21,8 @@ func Same(a, b protocol.Finding) bool {
 	return a.Text == b.Text
 }
 
-// SameStep reports whether two findings of one kind have the same next step. If one has no facts,
-// only an equal text proves that.
+// SameStep reports whether two findings have the same code and advise the same next step. If either
+// lacks facts, it compares the texts of the advice.
 func SameStep(a, b protocol.Finding) bool {
 	if a.Code != b.Code {
 		return false

@@ -11,9 +11,18 @@ import (
 )
 
 // session is the client's session in one group. The group remembers the result of each write by
-// session and sequence number, so a retried write is applied only once. Many writes share a
-// session. Each takes the next sequence, and they may finish in any order. The watermark low, below
-// which all are finished, tells the group which results it may forget.
+// session and sequence number, so a retried write is applied only once.
+//
+// Many writes share a session. A write takes a ticket with the next sequence (acquireTicket), sends
+// it with each try, and finally gives it back (finish). Writes may finish in any order. low is the
+// lowest sequence that is not finished. Requests carry it, which tells the group which results it
+// may forget.
+//
+// The group must remember all results from low on, so next may be at most window ahead of low. When
+// it is that far ahead, the window is full, and new writes wait.
+//
+// The first write opens the session, while the others wait for that. Until then, and after the
+// session has expired, id is protocol.NoSession.
 type session struct {
 	group wire.GroupID
 	mu    struct {
@@ -65,7 +74,9 @@ func (c *Client) acquireTicket(ctx context.Context, s *session) (ticket, error) 
 		}
 		if s.mu.id == protocol.NoSession && !s.mu.opening {
 			s.mu.opening = true
-			// Forget an old refusal, unless this write takes over from one that has just given up.
+			// A write that has just arrived forgets the refusal of an earlier attempt. A write that
+			// has waited keeps it: it takes over from a write that has just given up, so that
+			// refusal is still current.
 			if first {
 				s.mu.refusal = nil
 			}
@@ -131,7 +142,8 @@ func (c *Client) open(ctx context.Context, s *session) error {
 	return err
 }
 
-// ackedBelow returns the sequence below which everything is finished, for a try of t.
+// ackedBelow returns the sequence below which all writes of t's session are finished. Each try of t
+// sends it to the group.
 func (s *session) ackedBelow(t ticket) protocol.Sequence {
 	s.mu.Lock()
 	defer s.mu.Unlock()

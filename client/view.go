@@ -10,8 +10,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A view is what one node knows without asking its peers: its routes or its status. A node that is
-// cut off still has one, which may be old.
+// A view is what one node knows without asking its peers: its routes, or its plain status. A node
+// that is cut off still has a view, which may be old. A view that names a leader of group 0 is
+// probably current, so the client prefers such a one (bestView).
+//
+// A survey is a fuller status, for which the node does ask its peers.
 
 // StatusOf connects, asks for a survey of the cluster, and disconnects. Unlike Dial it needs no
 // node that is ready, so it works without a quorum. It prefers an endpoint that knows a leader of
@@ -69,6 +72,7 @@ func (c *Client) view(ctx context.Context, p *peer, kind protocol.Kind) (protoco
 	if kind == protocol.KindRoutes && r.Routes == nil || kind != protocol.KindRoutes && r.Status == nil {
 		return protocol.Reply{}, errUnexpected
 	}
+	// p may be cut off from its cluster, so ask other nodes first for a while.
 	if !hasLeader(&r) {
 		p.avoid()
 	}
@@ -107,6 +111,8 @@ func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Re
 		for _, addr := range c.endpoints {
 			c.ensureDialing(c.peer(addr))
 		}
+		// If time is up, add what may explain the silence: an endpoint's refusal, or that an
+		// endpoint belongs to another cluster.
 		if w := delay.wait(ctx, err); w != nil {
 			return r, c.withConflict(c.withRefusal(w))
 		}

@@ -12,8 +12,16 @@ import (
 
 // groupRecovery returns the recovery.Groups with which this node plans and directs the recovery of
 // data groups that have lost their quorum.
+//
+// This file has the handlers of the requests for a recovery, which makes a cluster go on without
+// nodes that are lost permanently. The operator's command first recovers group 0, which holds the
+// catalog, and then the data groups. For each of the two there is a request that only makes a plan,
+// and one that carries it out. Package recovery does the work. t is the request that is
+// being served.
 func (t *task) groupRecovery() recovery.Groups {
 	s := t.conn.server
+	// compare checks the surviving replicas against the backup. It stays nil if there is no backup.
+	// While the node starts, that is not known yet, so compare fails.
 	var compare ops.CompareBackup
 	if parts := s.parts(); parts.Backup != nil {
 		compare = parts.Backup.Compare
@@ -25,7 +33,9 @@ func (t *task) groupRecovery() recovery.Groups {
 
 	return recovery.Groups{
 		At: t.host(), CompareBackup: compare, PrepareBackup: s.cfg.PrepareRecovery,
-		// Opening a session changes no key.
+		// FirstOfKV must be a command of package kv that changes no key, and opening a session is
+		// one. CheckKV refuses a group with another state machine, which could not read that
+		// command.
 		FirstOfKV: kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen}),
 		CheckKV: func(ctx context.Context, id wire.GroupID) error {
 			err := new(kvGroups).check(ctx, t.host().Group(id))
@@ -56,8 +66,8 @@ func recoverCatalog(ctx context.Context, t *task, q ops.LostNodes) (ops.Recovery
 	return recovery.Run(ctx, t.host(), q)
 }
 
-// planGroups plans the recovery of the data groups. It catches up only if group 0 has a leader,
-// because the first plan is made before group 0 is recovered.
+// planGroups plans the recovery of the data groups. It brings the catalog up to date only if group
+// 0 has a leader, because the first plan is made before group 0 is recovered.
 func planGroups(ctx context.Context, t *task, q ops.LostGroups) (ops.GroupPlans, error) {
 	if meta, _ := t.host().Replica(wire.MetadataGroup); meta.Leader != wire.NoNode {
 		bounded, cancel := context.WithTimeout(ctx, reportTimeout)
@@ -103,6 +113,8 @@ func recoverGroup(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecov
 	return plan, err
 }
 
+// lostGroupText and the following functions describe a request for the audit log. None of these
+// requests is about a single keyspace, so keyspace is "".
 func lostGroupText(q ops.LostGroup) (keyspace, target string) {
 	if q.AcceptEmpty {
 		return "", fmt.Sprintf("group %d, accept empty", q.Group)

@@ -8,16 +8,20 @@ import (
 )
 
 // Writer creates a snapshot from the bytes that a state machine writes. Until Commit, the snapshot
-// is a temporary file that the next start removes. A Writer buffers one chunk and is not safe for
-// concurrent use.
+// is a temporary file (the embedded draft) that the next start removes.
+//
+// A group has at most one Writer, whose draft is in g.creating. Store.Drop, which discards the
+// group's snapshots, clears that field, and the Writer's Commit then fails.
+//
+// A Writer buffers one chunk and is not safe for concurrent use.
 type Writer struct {
 	draft
 	g *group
 }
 
 // Create begins a snapshot of state. Errors: ErrBusy if the group has a Writer already; ErrHeld or
-// ErrOvertaken if the snapshot is not needed; ErrHeader; *fileutil.LowSpaceError; file
-// system errors.
+// ErrOvertaken if it has a snapshot at that index or a later one; ErrHeader;
+// *fileutil.LowSpaceError; file system errors.
 func (s *Store) Create(state State) (*Writer, error) {
 	h := Header{State: state, ChunkSize: s.cfg.ChunkSize}
 	w := &Writer{
@@ -72,9 +76,9 @@ func (w *Writer) Write(p []byte) (int, error) {
 }
 
 // Commit ends the body and publishes the snapshot durably. Errors: ErrOvertaken if a newer one
-// arrived meanwhile; ErrTakenOver after Drop; those of Write; file system errors. After an error
-// the store does not list the snapshot. If only the sync of the directory failed, the next start
-// may find it, complete.
+// arrived meanwhile; ErrTakenOver after Store.Drop; those of Write; file system errors. After an
+// error the store does not list the snapshot. If only the sync of the directory failed, the next
+// start may still find the complete snapshot.
 func (w *Writer) Commit() (Header, error) {
 	assert.That(!w.ended, "snapshot of group %d ends twice", w.header.Group)
 	err := w.writeTrailer()

@@ -12,8 +12,15 @@ import (
 	"flotilla/integration/chaos/schedule"
 )
 
-// writeLarge makes a write to the large keyspace that takes the nodes' code paths for large data,
-// while the other faults of the step are in force.
+// writeLarge makes a write that takes the nodes' code paths for large data. A chaos run proceeds in
+// steps, each with several faults at once. This write counts as one of them, and is made while the
+// others are in force.
+//
+// It goes to a large keyspace that is otherwise idle. r.bulk is the run's record of that keyspace:
+// bulk.written has the revision of each key's last acknowledged write. There are three variants:
+// one transaction that rewrites many values, a great many keys that are put and then deleted, and
+// overwriting all values. After the step, once the cluster has healed, all values are checked at
+// each replica. A wrong answer is recorded with r.board.Reject, which fails the run.
 func (r *run) writeLarge(ctx context.Context, fault *activeFault) (err error) {
 	fault.afterStep = func(ctx context.Context) error {
 		if err := r.awaitHealing(ctx); err != nil {
@@ -21,10 +28,11 @@ func (r *run) writeLarge(ctx context.Context, fault *activeFault) (err error) {
 		}
 		return r.checkBulkEverywhere(ctx, judgeBulk)
 	}
+	// Send the requests to the next member.
 	r.bulk.turn++
 	// values is how many values are overwritten at the end, before the history is compacted. It is
-	// at least one: a compaction keeps the deletions of its own revision, so another write must
-	// follow them.
+	// at least one. A compaction keeps the deletions that were made at its own revision, so it
+	// could not remove those of writeManyKeys unless another write follows them.
 	values := 1
 	switch fault.Variant {
 	case schedule.LargeBatch:
@@ -40,7 +48,8 @@ func (r *run) writeLarge(ctx context.Context, fault *activeFault) (err error) {
 	return r.overwrite(ctx, values)
 }
 
-// writeBatch rewrites txnOps keys in one revision, starting at index first. A watch must then
+// writeBatch rewrites txnOps keys in one revision, starting at index first. With IgnoreValue each
+// put stores the key's value again, so a small request makes a large revision. A watch must then
 // deliver that revision whole.
 func (r *run) writeBatch(ctx context.Context, first int) error {
 	end := first + txnOps
@@ -116,9 +125,9 @@ func (r *run) writeManyKeys(ctx context.Context) error {
 	first := []byte("crowd/")
 	end := []byte("crowd0")
 	counter := []byte("crowds")
-	// Each call of writeManyKeys is a round, and the version of the key counter is the number of
-	// finished rounds: the final deletion raises it. With this comparison, a delayed try that
-	// arrives after the deletion has no effect.
+	// Each call of writeManyKeys is a round. Its final deletion also puts the key counter, so that
+	// key's version is the number of finished rounds. Every write of the round is conditional on
+	// that version. So a delayed try that arrives after the deletion has no effect.
 	sameRound := []*pb.Compare{{
 		Key:         counter,
 		Target:      pb.Compare_VERSION,
@@ -176,7 +185,7 @@ func rangeOp(get *pb.RangeRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: get}}
 }
 
-// countKeys reads the ranges, and rejects unless they have want keys in total.
+// countKeys reads the ranges, and fails the run unless they have want keys in total.
 func (r *run) countKeys(ctx context.Context, want int, ranges ...*pb.RequestOp) error {
 	response, err := r.bulkTxn(ctx, "reads of many keys", &pb.TxnRequest{Success: ranges})
 	if err != nil {

@@ -30,8 +30,15 @@ const (
 	usageInterval = 10 * time.Second
 )
 
-// observer is what the driver knows of the running cluster. Groups go by the names that the load
-// gives them.
+// observer is what a chaos run knows of its running cluster. The run needs that to aim faults at
+// leaders, to tell when the cluster serves again, and for its report.
+//
+// It has three sources. observe polls the nodes for the groups that they lead, and for their use of
+// resources. The load reports the writes of its steady writers, each of which writes to one group
+// without a pause. The cluster's status gives the names and voters of the groups, each time that
+// the cluster has healed after faults.
+//
+// A group goes by the name that the load uses: that of its keyspace, or else "group N".
 type observer struct {
 	mu sync.Mutex
 	// names and voters are as of the last time that the cluster had healed.
@@ -41,8 +48,8 @@ type observer struct {
 	// the report.
 	leaders map[string]int
 	history []report.Leader
-	// written has, for each group with a steady writer, the start time of its latest acknowledged
-	// write. A steady writer is a client of the load that writes to one group without a pause.
+	// written has, for each group with a steady writer, the start time of its latest
+	// acknowledged write.
 	written map[string]time.Time
 	usage   map[processID][]usageSample
 	// busiest is the highest load average of the machine.
@@ -160,7 +167,7 @@ func (o *observer) updateGroups(status *protocol.Status) {
 }
 
 // targetGroups returns the groups whose leaders are the targets of faults: those with a steady
-// writer, and the catalog's. There is one at least.
+// writer, and group 0. There is one at least.
 func (o *observer) targetGroups() []string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -169,7 +176,7 @@ func (o *observer) targetGroups() []string {
 
 func (o *observer) targetGroupsLocked() []string {
 	names := slices.Sorted(maps.Keys(o.written))
-	if o.names == nil { // The subject is etcd.
+	if o.names == nil { // The cluster is etcd, which has a single group.
 		return []string{rig.Default}
 	}
 	return append(names, "group 0")

@@ -30,12 +30,13 @@ func (n *Node) ReloadCertificates() error {
 	return err
 }
 
-// compareTrust warns if a reload has replaced every trusted CA. Open connections stay, so a wrong
-// file would otherwise show only at the next restart of a peer. The reload is not refused, because
-// it is the right answer to a stolen key.
+// compareTrust warns if a reload has replaced every trusted CA. before is what the node had before
+// the reload. Open connections stay, so a wrong file would otherwise show only at the next restart
+// of a peer. The reload is not refused, because replacing all CAs is right after a CA's key
+// was stolen.
 func (n *Node) compareTrust(before *pki.Credentials) {
-	// If an earlier reload has already replaced all CAs, compare with the CAs from before that one.
-	// The warning then ends when one of those is back.
+	// formerTrust is set while the warning lasts, and has the CAs from before the reload that
+	// caused it. Compare with those, so that the warning ends only when one of them is back.
 	before = cmp.Or(n.formerTrust.Load(), before)
 	for _, now := range n.Host.TLS().Current().CAs {
 		for _, was := range before.CAs {

@@ -10,16 +10,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cacheTime is how long the kernel may keep names and attributes. The mount tells it of every
-// change that it did not make itself.
+// cacheTime is how long Linux may cache names and attributes. It can be long, because the mount
+// tells Linux of every change that did not come through Linux, such as a power cut.
 const cacheTime = time.Hour
 
-// ungated marks a call that no fault holds up or fails.
+// ungated marks a request that skips the gate, so that no fault holds it up or fails it.
 const ungated Calls = 0
 
-// kernel answers FUSE's requests from a volume. Linux caches pages for reading, but passes each
-// write on immediately. So the volume knows all that was written, even by a process that
-// was killed.
+// kernel is the simulated disk's interface to the Linux kernel: it answers the requests of FUSE.
+//
+// The files are in a volume, which keeps them in memory and knows what a power cut may lose. A node
+// is a file or directory of the volume, which Linux names by its id. Before a request reaches the
+// volume it passes the gate, which delays or fails it according to the current faults. Each request
+// belongs to a class of calls for that purpose: Reads, Writes or Syncs.
+//
+// Linux caches pages for reading, but passes each write on immediately. So the volume knows all
+// that was written, even by a process that was killed.
 type kernel struct {
 	fuse.RawFileSystem // refuses the requests that have no method here
 	volume             *volume
@@ -62,7 +68,8 @@ func attributes(n *node) fuse.Attr {
 	return a
 }
 
-// addLookup hands the kernel a reference to n, which Forget takes back.
+// addLookup hands Linux a reference to n. The node stays known by its id until Linux has given back
+// all references, with Forget.
 func (k *kernel) addLookup(n *node, out *fuse.EntryOut) {
 	n.lookups++
 	k.volume.nodes[n.id] = n
@@ -176,7 +183,8 @@ func (k *kernel) Rmdir(cancel <-chan struct{}, h *fuse.InHeader, name string) fu
 }
 
 func (k *kernel) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, newName string) fuse.Status {
-	if in.Flags&^unix.RENAME_NOREPLACE != 0 { // Linux enforces RENAME_NOREPLACE itself.
+	// Refuse all flags but RENAME_NOREPLACE, which Linux has already enforced.
+	if in.Flags&^unix.RENAME_NOREPLACE != 0 {
 		return fuse.EINVAL
 	}
 	return k.on(cancel, &in.InHeader, Writes, func(dir *node) syscall.Errno {
@@ -193,7 +201,7 @@ func (k *kernel) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut
 	return k.on(cancel, &in.InHeader, ungated, func(*node) syscall.Errno { return 0 })
 }
 
-// Flush is called at each close, until it has answered ENOSYS once.
+// Flush does nothing. Linux calls it at each close of a file, but stops after the first ENOSYS.
 func (k *kernel) Flush(<-chan struct{}, *fuse.FlushIn) fuse.Status { return fuse.ENOSYS }
 
 func (k *kernel) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
@@ -201,8 +209,9 @@ func (k *kernel) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse
 	status := k.on(cancel, &in.InHeader, Reads, func(n *node) syscall.Errno {
 		// A short answer marks the end of the file.
 		length, _ = n.ReadAt(buf[:in.Size], int64(in.Offset))
-		// An ordinary read comes here only if the kernel's cache lacks the pages. So any bytes that
-		// a failed sync had left only in that cache are gone.
+		// After a failed sync, Linux's cache may show bytes that the volume has lost. A read
+		// without O_DIRECT comes here only if that cache lacks the pages, so record that any such
+		// bytes are gone from it too.
 		if in.Flags&unix.O_DIRECT == 0 {
 			n.evicted(int64(in.Offset), length)
 		}

@@ -25,7 +25,14 @@ const (
 	compactInterval = 20 * time.Second
 )
 
-// keyspace has the connections to one keyspace at each node.
+// keyspace is the load's access to one keyspace: a connection to each node, and helpers for
+// requests.
+//
+// The load is the clients of a chaos run. They are divided into workloads, and each of their
+// requests is reported as a Sample. Some workloads use a fresh keyspace for each short round, and
+// delete it afterwards. Others use a long-lived one, which is compacted now and then, and whose
+// hashes are compared at the end. A check that fails is recorded with board.Reject, which fails
+// the run.
 type keyspace struct {
 	load *Load
 	name string
@@ -48,8 +55,8 @@ func (l *Load) newKeyspace(name string, nodes func() []Node) *keyspace {
 	}
 }
 
-// longLivedKeyspace returns a keyspace that lasts for the run, and creates it at the first call. On
-// etcd, all names mean the same one.
+// longLivedKeyspace returns a keyspace that lasts for the run, and creates it at the first call. If
+// the cluster under test is etcd, all names mean its only keyspace.
 func (l *Load) longLivedKeyspace(ctx context.Context, name string) (*keyspace, error) {
 	name = l.uniqueName(name)
 	if l.cfg.Etcd {
@@ -81,8 +88,8 @@ func (l *Load) longLivedKeyspace(ctx context.Context, name string) (*keyspace, e
 	return k, nil
 }
 
-// deleteKeyspace retries until the keyspace is gone or the run is abandoned. Leftover keyspaces
-// would pile up and eventually stop the rounds.
+// deleteKeyspace deletes the keyspace of a round. It retries until the keyspace is gone or the run
+// is abandoned, because leftover keyspaces would pile up and eventually stop the rounds.
 func (l *Load) deleteKeyspace(name string) {
 	var err error
 	for l.pace(l.ctx, retryDelay) {
@@ -183,7 +190,7 @@ func (l *Load) compactedKeyspace(ctx context.Context, name string) (*keyspace, e
 // workload, so it reports no samples.
 func (k *keyspace) keepCompacting() {
 	r := k.load.random("compact", k.name)
-	// earlier is the revision at the previous turn, or 0 if it could not be read.
+	// earlier is the revision that the previous iteration has read, or 0 if it could not.
 	var earlier int64
 	for k.load.pace(k.load.running, jitter(r, compactInterval)) {
 		n := pick(r, k.nodes())
@@ -212,7 +219,8 @@ func (k *keyspace) compareHashes() {
 			if err != nil {
 				return fmt.Errorf("node %d: %w", n.ID, err)
 			}
-			// A late compaction may have been applied between the two requests.
+			// A compaction that was still under way may have been applied between the requests. The
+			// hashes cannot be compared then, so try again.
 			if hashes[n.ID].Compacted != hashes[nodes[0].ID].Compacted {
 				return fmt.Errorf("the nodes have compacted at different revisions: %+v", hashes)
 			}

@@ -12,8 +12,9 @@ import (
 )
 
 const (
-	// A run of more than closeUpAbove is too dense to show single faults. It gets close-ups of its
-	// longest gaps.
+	// The timeline of a run that is longer than closeUpAbove is too dense to show single faults.
+	// The page then adds up to closeUps timelines of closeUpLength each, around the longest
+	// outages.
 	closeUpAbove  = 5 * time.Minute
 	closeUpLength = 90 * time.Second
 	closeUps      = 3
@@ -26,7 +27,13 @@ const (
 //go:embed page.html
 var pageSource string
 
-// page is what the template reads.
+// page is the data from which the template makes the HTML report of a chaos run.
+//
+// The report is mainly about gaps. A gap is a stretch in which a group was under load and
+// acknowledged no write, and its causes are the faults that were active then. The page has
+// timelines of the run, a list of the gaps joined into outages, and a table with a row for each
+// kind of fault. Kinds belong to families, and each family has a color. A judge is one of the
+// checks that decide whether the run has passed.
 type page struct {
 	Run
 	Length    string
@@ -41,7 +48,7 @@ type page struct {
 	Markdown  string
 	Outages   []outage // by start
 	Omitted   int      // outages beyond maxOutages
-	Longest   []outage // nil if Outages is short enough
+	Longest   []outage // the longest outages; nil if Outages is short enough
 }
 
 type legendEntry struct {
@@ -56,7 +63,7 @@ type kindRow struct {
 }
 
 // An outage is a row of the list of gaps. One fault often stops many groups, so gaps that overlap
-// and have the same causes are one.
+// and have the same causes are joined into one outage.
 type outage struct {
 	Gap    // the longest of the gaps
 	during span
@@ -148,7 +155,8 @@ func (r Run) page() page {
 	return p
 }
 
-// length is where the time axis ends: at the end of a bin, and after all that is shown.
+// length is where the time axis ends: after all that is shown, rounded up to a whole binWidth, the
+// finest step of the charts.
 func (r Run) length() time.Duration {
 	length := max(r.Length, r.Samples.end(), time.Second)
 	for _, f := range r.Faults {
@@ -181,6 +189,7 @@ func (r Run) outages(gaps []Gap) (outages []outage) {
 	for i := range outages {
 		o := &outages[i]
 		o.At, o.Lasted = moment(o.Start), seconds(o.Length())
+		// The load stopped during the gap, so the outage may have lasted longer.
 		if o.Open {
 			o.Lasted = "≥ " + o.Lasted
 		}

@@ -9,8 +9,8 @@ import (
 const (
 	// binWidth is the finest step of the charts.
 	binWidth = 500 * time.Millisecond
-	// slotWidth is the step in which acknowledgements are kept. It is below MinGap, so no gap lies
-	// inside a slot.
+	// slotWidth is the step in which acknowledgements are kept. Only the first and the last of each
+	// slot are stored. A slot is shorter than MinGap, so no gap can hide between those two.
 	slotWidth = 100 * time.Millisecond
 	// Waits that are closer than joinWithin are kept as one, so clients that fail fast cost
 	// no memory.
@@ -22,9 +22,14 @@ const (
 	classes            = 21 * classesPerDoubling
 )
 
-// Samples condenses operations as they come. For two hours it needs about 10 MiB, and 1 MiB more
-// for each group, at any rate of operations. The zero value is empty. Add may be called from any
-// goroutine, with operations in any order.
+// Samples condenses the operations of a run as they come, so that its memory does not depend on
+// their rate. For two hours it needs about 10 MiB, and 1 MiB more for each group.
+//
+// It keeps two summaries. The bins, one for each binWidth of time, have the counts and latencies
+// for the charts. For each group, writes has what is needed to find its gaps. A gap is a stretch of
+// at least MinGap in which writes to the group were waiting, and none was acknowledged.
+//
+// The zero value is empty. Add may be called from any goroutine, with operations in any order.
 type Samples struct {
 	mu     sync.Mutex
 	bins   []bin // by the operation's end

@@ -63,6 +63,8 @@ func main() {
 	// The scenarios noisy and guesses start this program again as a busy client, with this
 	// variable set.
 	noiseSpec := os.Getenv(noiseVariable)
+	// loss and -cloud need a network of their own. isolate starts this program again in new
+	// namespaces, and returns only in that process.
 	if noiseSpec == "" && (*cloud || slices.Contains(flag.Args(), "loss")) {
 		if err := isolate(); err != nil {
 			log.Fatal("loss and -cloud: ", err)

@@ -18,7 +18,9 @@ type Epochs struct {
 	lost  epoch.Epoch // the last epoch that Forget has dropped; a node may still have observed it
 }
 
-// Applied checks a node's epoch and its term after a metadata command.
+// Applied checks a node's epoch, and the term in which it was allocated, after the node has applied
+// a command of group 0. The first node to report an epoch allocates it here: it must be the next
+// one, and of a later term. All other nodes must report the same term for it.
 func (c *Epochs) Applied(node wire.NodeID, e epoch.Epoch, term wire.Term) error {
 	if len(c.terms) == 0 {
 		c.terms = []wire.Term{0}
@@ -38,7 +40,8 @@ func (c *Epochs) Applied(node wire.NodeID, e epoch.Epoch, term wire.Term) error 
 	return nil
 }
 
-// Stamped checks the epochs with which a node stamps an outgoing frame.
+// Stamped checks the epochs with which a node stamps an outgoing frame. The node must have observed
+// the epoch that it has applied, and that observed epoch must have been allocated.
 func (c *Epochs) Stamped(node wire.NodeID, s epoch.Stamp) error {
 	last := max(c.Allocated(), c.lost)
 	if s.Applied > s.Observed || s.Observed > last {
@@ -64,9 +67,9 @@ func (c *Epochs) Leap(e epoch.Epoch, term wire.Term) {
 // Allocated returns the last epoch allocated.
 func (c *Epochs) Allocated() epoch.Epoch { return epoch.Epoch(max(len(c.terms), 1) - 1) }
 
-// Fence checks that no frame reaches a group if its epoch is older than the receiver's applied one.
-// For a request that needs authority, the sender must have applied that epoch, not just
-// observed it.
+// Fence checks that no frame reaches a group if its sender has observed only an older epoch than
+// the receiver has applied. Some requests, such as forwarded ones, need authority: their sender
+// must have applied that epoch, not just observed it.
 type Fence struct{}
 
 // Reached checks a frame's stamp when its messages are handed to groups, or its request to a

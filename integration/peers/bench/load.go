@@ -18,7 +18,12 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// sample holds the figures of one run of one shape, by name.
+// sample holds the figures of one measurement, by name.
+//
+// A job measures one system on one cluster, under several shapes. A shape describes a load: its
+// Kind, the number of Clients, and the number of groups that they use (Busy). Each client repeats
+// one request on a key of its own. Besides rate and latency, a sample has the costs, such as CPU
+// time and syncs.
 type sample map[string]float64
 
 // The names of the figures that are compared.
@@ -51,7 +56,7 @@ func (j *job) client(s shape, n int) *client {
 		cluster: j.cluster,
 		key:     uint64(n),
 		group:   n % s.Busy,
-		// wake needs room for two latencies.
+		// job.wake needs room for two latencies.
 		took: make([]float64, 0, max(2, keptLatencies/s.Clients)),
 	}
 	c.node = j.leaders[c.group]
@@ -172,7 +177,8 @@ func (j *job) load(ctx context.Context, s shape) (sample, error) {
 	return result, drive(ctx, clients, 0, (*client).read)
 }
 
-// wake compares the first write to a group with the second.
+// wake measures what it costs to wake a sleeping group. It compares the first write to each idle
+// group with a second one right after it.
 func (j *job) wake(ctx context.Context, s shape) (sample, error) {
 	var first, second []float64
 	for n := range s.Busy {

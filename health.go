@@ -26,8 +26,9 @@ type Health struct {
 	// Rebuilding are the groups that are a vote short until their replica on this node has caught
 	// up. Do not stop another node while there are any.
 	Rebuilding []GroupID
-	// Behind are the groups in which this node votes and is behind (GroupStatus.Behind), since its
-	// start or for ten election timeouts. Do not stop another node while there are any.
+	// Behind are the groups in which this node votes and is behind (GroupStatus.Behind). A group is
+	// listed if that has been so since the node's start, or for ten election timeouts. Do not stop
+	// another node while there are any.
 	Behind []GroupID
 	// Borrowing lists the keyspaces whose replica on this node has lost its state and is fetching
 	// that of a peer. That includes the time in which the peer reads its state, the rebuilding
@@ -102,9 +103,11 @@ func (h *Host) Health() Health {
 }
 
 // Provisional reports whether the node answers requests although it has not caught up with a leader
-// of group 0 since its start. Its catalog may then lack changes of any age. If it reaches no leader
-// at all it is not Serving, and yet answers what needs none, such as stale reads and a recovery. It
-// is cheap enough to call for each request.
+// of group 0 since its start. Its catalog may then lack changes of any age.
+//
+// A node that reaches no leader at all is provisional too. It is not Serving, but it answers the
+// requests that need no leader, such as stale reads and a recovery. Provisional is cheap enough to
+// call for each request.
 func (h *Host) Provisional() bool {
 	select {
 	case <-h.engine.Ready():
@@ -116,6 +119,7 @@ func (h *Host) Provisional() bool {
 	}
 }
 
-// Reverted returns ErrReverted if the data directory went back in time, and nil otherwise.
-// Unlike Health it visits no group, so it is cheap enough to call for each request.
+// Reverted returns ErrReverted if the data directory went back in time, as when an older copy of it
+// was put back, and nil otherwise. Unlike Health it visits no group, so it is cheap enough to call
+// for each request.
 func (h *Host) Reverted() error { return h.starts.Err() }

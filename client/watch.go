@@ -13,10 +13,17 @@ import (
 // group now.
 var errMoved = errors.New("no answer, and another node leads now")
 
-// watch is the goroutine that redirects unanswered calls. QUIC takes seconds to notice a dead or
-// unreachable leader. So while calls wait, watch fetches routes from another node, and calls whose
-// group has a new leader are retried there. Sessions make the repetition safe. A leader that is
-// only slow keeps its calls.
+// watch is the goroutine that redirects unanswered calls. It has nothing to do with watching keys.
+//
+// QUIC takes seconds to notice a dead or unreachable leader, and the group may have elected another
+// one long before. So watch does this at each tick:
+//  1. It looks for calls that are slow, which means that they have waited for slowAfter.
+//  2. If there are any, it fetches the routes, which name each group's leader, from another node.
+//  3. It fails the slow calls whose group has a new leader with errMoved, and their callers
+//     retry there.
+//
+// A write keeps its session and sequence number in the retry, so it is not applied twice. A leader
+// that is only slow keeps its calls.
 func (c *Client) watch() {
 	ticker := time.NewTicker(watchInterval)
 	defer ticker.Stop()
@@ -69,15 +76,16 @@ func (c *Client) slowConns(now time.Time) []*conn {
 }
 
 // moveCalls fails the slow calls on cn with errMoved if their group is now led by another,
-// connected node. If cn is silent, all its calls count as slow.
+// connected node. If cn is silent, which means that no reply at all has come for slowAfter while
+// calls were slow, even its recent calls count as slow.
 func (c *Client) moveCalls(cn *conn) {
-	limit := time.Now().Add(-slowAfter)
+	slowIfBefore := time.Now().Add(-slowAfter)
 	// cn.mu is taken before the locks in leaderPeer. That is safe, because their holders never lock
 	// a conn.
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
 	for id, pending := range cn.mu.calls {
-		slow := cn.silent.Load() || pending.since.Before(limit)
+		slow := cn.silent.Load() || pending.since.Before(slowIfBefore)
 		if !slow || pending.group == wire.MetadataGroup { // any node can answer for group 0
 			continue
 		}
@@ -98,7 +106,8 @@ func (c *conn) slow(now time.Time) bool {
 	for _, pending := range c.mu.calls {
 		slow = slow || now.Sub(pending.since) >= slowAfter
 	}
-	// The quiet period begins again whenever a reply has arrived, or no call is overdue.
+	// mu.replies counts all replies, and mu.seen is its value at the last check. The quiet period
+	// begins again if a reply has arrived since then, or if no call is slow.
 	if c.mu.replies != c.mu.seen || !slow {
 		c.mu.seen, c.mu.quietSince = c.mu.replies, now
 	}

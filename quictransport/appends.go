@@ -47,8 +47,8 @@ func (c *conn) sendAppends(msgs []wire.Message) error {
 
 	set := &c.appends
 	set.mu.Lock()
-	// A batch larger than the whole bound passes when nothing else waits: it could never leave
-	// otherwise.
+	// Refuse the batch if it would take the queued bytes above LaneBytes. If nothing is queued,
+	// accept even a batch that is larger than that limit, since it could never be sent otherwise.
 	if set.bytes > 0 && set.bytes+size > c.t.limits.LaneBytes {
 		set.mu.Unlock()
 		c.t.counters.lanes[framing.LaneAppend].dropped.Add(uint64(len(msgs)))
@@ -86,6 +86,8 @@ func (c *conn) writeAppends(i int) {
 		out, lane.box = lane.box, out
 		set.mu.Unlock()
 		for f := range out.Frames() {
+			// Complete the frame's header with this node's current epochs, by which the receiver
+			// recognizes an outdated sender.
 			frame := out.Sealed(f, c.t.cfg.Fence.Stamp())
 			if !c.write(lane.stream, &lane.stall, frame) {
 				return

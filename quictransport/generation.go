@@ -18,8 +18,9 @@ type peerRequirements struct {
 	applied    wire.Index      // how far this node's catalog has applied its log
 }
 
-// requirementsFor asks the catalog about a peer. It reads the applied index last, so that a change
-// of the catalog in between can only make the check stricter.
+// requirementsFor asks the catalog about a peer. It reads the applied index last. If the catalog
+// changes between the reads, the index is then too high rather than too low. That makes it harder
+// for the peer's catalog to count as newer, so the check in refuse can only become stricter.
 func (t *Transport) requirementsFor(peer wire.NodeID) peerRequirements {
 	// Without Config.Registration, applied stays at the maximum, so no peer's catalog counts
 	// as newer.

@@ -19,14 +19,18 @@ import (
 // adminFunc carries out a protocol.Admin, and returns the Group and Text of the reply.
 type adminFunc func(context.Context, *flotilla.Host, protocol.Admin) (wire.GroupID, string, error)
 
-// onNode returns the handler of a numbered operation on nodes, groups or settings. The request
-// passes through Host.Administer, so that another Host can carry it out too. For a flotilla node,
-// Administer calls do.
+// onNode returns the handler of an operation on nodes, groups or settings. Such an operation
+// arrives as a protocol.Admin, which identifies it by a number.
+//
+// The handler does not call do directly. The server reaches its node through the interface Host,
+// which has other implementations too. So the request goes from administer to Host.Administer. For
+// a flotilla node that is node.Administer, which finds do in the table handlers and calls it.
 func onNode(op *ops.Op, do adminFunc) handler {
 	return handler{op: op, serve: administer, administer: do}
 }
 
-// administer passes an administrative operation to the host, and waits out elections.
+// administer passes an administrative operation to the host. While there is no leader, as during an
+// election, it waits and retries.
 func administer(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	s := t.conn.server
 	if t.revokesItself() {

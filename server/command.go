@@ -39,7 +39,8 @@ func bindCommand[Request, Reply any](
 	do func(context.Context, *task, Request) (Reply, error),
 	subject func(Request) (keyspace, target string),
 ) handler {
-	// An untyped error of a change is an unknown outcome. That of a read is a plain failure.
+	// toWireError gives a code to an error that has none. For a command that changes something,
+	// such an error is an unknown outcome. For one that only reads, it is a plain failure.
 	toWireError := commandError
 	if op.Retry == ops.Read {
 		toWireError = queryError
@@ -48,6 +49,7 @@ func bindCommand[Request, Reply any](
 	serve := func(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 		q, err := c.DecodeRequest(t.payload)
 		if errors.Is(err, ops.ErrNewerRequest) {
+			// The request comes from a newer version, and this node does not understand all of it.
 			return tooOldReply(t.id), nil
 		} else if err != nil {
 			return protocol.Reply{}, toWireError(wire.MetadataGroup, err)
@@ -100,7 +102,8 @@ func unknownCommand(q *protocol.Request) bool {
 	return q.Kind == protocol.KindCommand && handlers[ops.Named(q.Command)].serve == nil
 }
 
-// tooOldReply tells a client to take its command to another node.
+// tooOldReply tells a client that this node is too old for its command, so that the client tries
+// another node.
 func tooOldReply(id uint64) protocol.Reply {
 	return protocol.Reply{Kind: protocol.ReplyCommand, ID: id, Outcome: protocol.OutcomeInvalid}
 }

@@ -35,11 +35,12 @@ var noSuchKeyspace = protocol.Problem{
 	Hint:    "/v1/status lists them",
 }
 
-// instructions returns the commands and code with which a client reaches a keyspace. This node's
-// etcd port writes them. If the node has no such port, the first other node that answers describes
-// its own.
+// instructions returns the commands and code with which a client reaches a keyspace. They depend on
+// a node's etcd port, so the server of that port provides them, as ops.ConnectService. This node
+// asks itself first. If it has no etcd port, it asks the nodes that have one, and returns the first
+// answer that is no error.
 func (s *Server) instructions(ctx context.Context, q ops.ConnectRequest) (ops.Instructions, error) {
-	host := s.host.(node).host // Only Open gives a server keyspaces.
+	host := s.host.(node).host // A server with keyspaces comes from Open, so its host is a node.
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	lines, err := ops.ConnectService.Call(ctx, host, host.NodeID(), q)

@@ -31,10 +31,13 @@ type replicaID struct {
 }
 
 // newReplicas tracks how long new replicas have been catching up, as after a join or during a
-// drain. They become voters once they have caught up. It is normal for them to be behind, and a
-// survey (the merged reports of all nodes) has no clock, so each node reports those that take too
-// long. Both the replica's node and its leader do, because either may be of an older version, or
-// may have restarted.
+// drain. They become voters once they have caught up.
+//
+// It is normal for a new replica to be behind, so only one that stays behind for catchUpLimit
+// deserves a warning. The cluster's status is merged from reports of the present moment, and cannot
+// tell how long that has lasted. So each node keeps the time itself, and reports the replicas that
+// take too long. Both the replica's node and the group's leader do so, because either may be of an
+// older version, or may have restarted and lost the time.
 type newReplicas struct {
 	mu          sync.Mutex
 	behindSince map[replicaID]time.Time
@@ -76,8 +79,8 @@ func (c *newReplicas) update(
 	c.behindSince = behind
 }
 
-// findings has a warning for each node whose new replicas are overdue. A node that is not reached
-// has a finding of its own.
+// findings returns a warning for each node whose new replicas are overdue. It leaves out the nodes
+// that are not in reached, because another finding already reports them as unreachable.
 func (c *newReplicas) findings(
 	reached []wire.NodeID,
 	now time.Time,

@@ -24,9 +24,12 @@ const (
 )
 
 // plants lists the values of --plant. A plant is a deliberate bug that is compiled into flotilla,
-// to prove that the judges find it. Each has a row of internal/testutil/mutant, and the judges
-// whose rejection reveals that bug. Any other rejection, such as slow healing on a busy machine,
-// does not count as finding it.
+// to prove that the judges find it. A judge is one named check of the run, and it "rejects" if it
+// sees a violation.
+//
+// row names the bug in the table of internal/testutil/mutant. finders are the judges whose
+// rejection reveals that bug. Any other rejection, such as slow healing on a busy machine, does not
+// count as finding it.
 var plants = map[string]struct {
 	row     mutant.Name
 	finders []judge.Name
@@ -79,8 +82,8 @@ func (r *run) diverge(ctx context.Context) error {
 	}
 
 	r.printf("node %d stores a wrong value in keyspace %s", divergingNode, name)
-	// The planted fault acts at the 50th put of a key that exists. Filling the keyspace a second
-	// time makes that many.
+	// The planted fault acts at the 50th put of a key that exists already. makeTenant has filled
+	// the keyspace once, so filling it again makes enough such puts.
 	if err := r.fill(ctx, name); err != nil {
 		return err
 	}
@@ -105,7 +108,9 @@ func (r *run) diverge(ctx context.Context) error {
 	return err
 }
 
-// checkReplicaKeys returns nil if the replica on divergingNode has exactly the keys of a tenant.
+// checkReplicaKeys returns nil if the replica on divergingNode has the right value for each key
+// that fill has put. Its reads are serializable, so that this replica answers them from its
+// own state.
 func (r *run) checkReplicaKeys(ctx context.Context, name string) error {
 	conn, err := r.cluster.Members()[divergingNode-1].Dial(name)
 	if err != nil {

@@ -25,8 +25,10 @@ func (t *tenant) grant(ctx context.Context, r *Request) (id int64, err error) {
 	return granted.GetID(), err
 }
 
-// keepAlive renews the next lease. The first calls grant the leases instead: if Prepare granted
-// them, those of the first tenants could expire before the last tenant is ready.
+// keepAlive renews the tenant's next lease, taking them in turn, and returns the kind of request
+// that it has made. Until the tenant has Mix.Leases leases, each call grants one instead.
+// Load.Prepare does not grant them, because the leases of the first tenants could expire before the
+// last tenant is ready.
 func (t *tenant) keepAlive(ctx context.Context, r *Request) (_ Kind, err error) {
 	l := &t.leases
 	l.mu.Lock()
@@ -74,8 +76,8 @@ func (t *tenant) renew(id int64) (err error) {
 	return err
 }
 
-// RevokeLeases revokes the leases of KeepAlive, which would otherwise expire during whatever is
-// measured next.
+// RevokeLeases revokes the leases that requests of the kind KeepAlive have granted. They would
+// otherwise expire during whatever is measured next.
 func (l *Load) RevokeLeases(ctx context.Context) error {
 	return l.forTenants(ctx, func(t *tenant, ctx context.Context) error {
 		for ; len(t.leases.ids) > 0; t.leases.ids = t.leases.ids[1:] {

@@ -51,8 +51,9 @@ func (t *Tally) answered(n wire.NodeID) bool {
 }
 
 // Verdict returns how the vote stands among the given voters, which may have changed since the
-// answers came. In a joint configuration the vote is won if it is won in both halves, and lost if
-// it is lost in either.
+// answers came. During a change of the membership, the configuration is joint: it has two halves,
+// the new voters and the outgoing ones. The vote is then won if it is won in both halves, and lost
+// if it is lost in either. Otherwise outgoing is empty.
 func (t *Tally) Verdict(voters, outgoing []wire.NodeID) Verdict {
 	v := t.halfResult(voters)
 	if len(outgoing) == 0 || v == Lost {

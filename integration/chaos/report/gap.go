@@ -62,8 +62,13 @@ func (r Run) faultsDuring(s span) (indexes []int) {
 
 func (f Fault) end() time.Duration { return max(f.Start, f.End) }
 
-// gaps returns the gaps of all groups, without their causes. A gap is a part of a silence, a
-// stretch without an acknowledgement, in which some client was trying to write.
+// gaps returns the gaps of all groups, without their causes.
+//
+// A silence is a stretch in which a group acknowledged no write. It does not prove an outage, since
+// perhaps nobody was writing. A wait is a stretch in which some write was failing or slow. A gap is
+// a part of a silence that waits cover, together with the short pauses between a client's tries.
+// For example, if a silence lasts from second 10 to second 20, and writes fail from second 15 on,
+// the gap is from 15 to 20.
 func (s *Samples) gaps() (gaps []Gap) {
 	if s == nil {
 		return nil
@@ -72,11 +77,11 @@ func (s *Samples) gaps() (gaps []Gap) {
 	defer s.mu.Unlock()
 
 	for group, w := range s.groups {
-		// w.waits are the stretches in which some write was failing or slow.
+		// underLoad needs the waits sorted by their start.
 		slices.SortFunc(w.waits, func(a, b span) int { return cmp.Compare(a.from, b.from) })
 		waits := w.waits
 		for _, silence := range w.silences() {
-			// The silences come in order, so a wait that has ended before this one is no
+			// The silences come in order, so a wait that has ended before this silence is no
 			// longer needed.
 			for len(waits) > 0 && waits[0].to <= silence.from {
 				waits = waits[1:]

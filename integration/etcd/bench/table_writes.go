@@ -27,6 +27,15 @@ var (
 // from its file. Etcd needs no such wait, because it answers only when it has removed the history.
 const sweepDelay = 2300 * time.Millisecond
 
+// writeLoads returns the loads that write, each of which is one line of the benchmark's table.
+//
+// A load's prepare function runs once on each system. It returns a round, the function that is then
+// measured several times. played makes a preparer from a workload, and unprepared from a round that
+// needs no set-up. A round gets a meter, and only what it runs through the meter's timed, repeat or
+// play is measured. The code after that call checks that the system has answered correctly.
+//
+// scaled applies the flag -scale to a number of requests. sized applies it to a number of clients
+// or keys, which it only ever shrinks.
 func writeLoads() []tableLoad {
 	return []tableLoad{
 		{name: "put-1", title: "put, 1 client", prepare: puts(1, 500, 1000, 0)},
@@ -63,8 +72,9 @@ func writeLoads() []tableLoad {
 	}
 }
 
-// puts returns a load of n puts from the given number of clients. Each put overwrites one of keys
-// random keys with size bytes. A size of 0 means -value.
+// puts returns a load of n puts from the given number of clients. The clients share a set of keys,
+// whose number is keys. Each put overwrites a random one with size bytes. A size of 0 means the
+// size that the flag -value gives.
 func puts(clients, n, keys, size int) preparer {
 	return played(n, func(_ context.Context, p pool) (*load, error) {
 		return p.shared(sized(clients), sized(keys), workload.Request{Kind: workload.Put, Bytes: size}), nil
@@ -83,8 +93,8 @@ func updates(_ context.Context, p pool) (*load, error) {
 	return p.separate(sized(100), 0, workload.Mix{Keys: 1}, workload.Request{Kind: workload.Update}), nil
 }
 
-// txnPuts lets each client overwrite keys of its own, and then finds them all at the revision of
-// its last transaction.
+// txnPuts lets each client overwrite 16 keys of its own in each transaction. Afterwards it checks
+// that all of a client's keys have the revision of that client's last transaction.
 func txnPuts(ctx context.Context, m *meter) error {
 	const each = 16
 	value := randomValue(*valueBytes)
@@ -135,9 +145,11 @@ func txnMixed(ctx context.Context, m *meter) error {
 	})
 }
 
-// transfers moves money between accounts in serializable transactions of etcd's client. Their sum
-// must stay zero. A client stays with one node, because STM reads serializably at the revision of
-// its first read, which another node may still lack.
+// transfers moves money between accounts with STM, the software transactional memory of etcd's
+// client. The sum of the balances must stay zero.
+//
+// Each client stays with one node (m.direct). STM makes its later reads without asking the leader,
+// at the revision of its first read, and another node may not have that revision yet.
 func transfers(context.Context, *cluster) (round, error) {
 	accounts := 1 + sized(1000)
 	add := func(s concurrency.STM, account, amount int) {

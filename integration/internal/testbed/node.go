@@ -13,7 +13,8 @@ import (
 	"flotilla/internal/testutil/crashpoint"
 )
 
-// NodeConfig describes a node. The zero value is a founder on loopback, with its data in the
+// NodeConfig describes a node. Origin says how it finds its cluster, and Place in which network it
+// runs. The zero value is a node that founds the cluster, on loopback, with its data in the
 // cluster's directory.
 type NodeConfig struct {
 	Origin Origin
@@ -25,8 +26,8 @@ type NodeConfig struct {
 	Bin string
 	// Crashpoints lets Node.CrashAt reach the node's processes.
 	Crashpoints bool
-	// Exited, if set, is called when a process ends that neither Kill nor Stop has ended, before
-	// Node.Running says so.
+	// Exited, if set, is called when a process ends without Kill or Stop. Node.Running reports
+	// false only after that call.
 	Exited func(Exit)
 }
 
@@ -182,7 +183,8 @@ func (n *Node) Stop(ctx context.Context) error {
 		return fmt.Errorf("node %d after SIGTERM: %w", n.ID, err)
 	}
 	n.collect(p)
-	// After SIGTERM, etcd cleans up and then raises the signal again.
+	// After SIGTERM, etcd cleans up and then raises the signal again. So for etcd, the code
+	// terminated is a clean end too.
 	if exit.Code != 0 && (exit.Code != terminated || !n.cluster.IsEtcd()) {
 		return fmt.Errorf("node %d ended with code %d after SIGTERM: %s", n.ID, exit.Code, exit.LastLines)
 	}
@@ -194,7 +196,8 @@ func (n *Node) Stop(ctx context.Context) error {
 func (n *Node) Kill() error {
 	p, started := n.current(), n.Started()
 	Kill(n)
-	// A code below signaled means that the process had exited before the signal came.
+	// A process that a signal has ended has the code signaled plus the signal's number. A lower
+	// code means that the process had exited before the signal came.
 	if started && n.config.Exited == nil && p.exit.Code < signaled {
 		return fmt.Errorf("node %d had ended with code %d: see %s", n.ID, p.exit.Code, n.Log())
 	}

@@ -20,19 +20,20 @@ const (
 	fromCreation
 )
 
-// standbyTimeout bounds a command's question about the standby. Its source may be down, which must
-// not hold up a suspension.
+// standbyTimeout bounds the request with which a review compares a standby cluster with its source,
+// the cluster that it copies. The source may be down, and that must not hold up an urgent command
+// such as the suspension of a keyspace.
 const standbyTimeout = time.Second
 
-// Review returns the plan for a single command that makes the changes of f in existing keyspaces.
-// The plan has the warnings that the same changes would get in a file. Where a file would be
-// refused to protect its author, a command only gets a notice, because it names its change
-// explicitly.
+// Review returns the plan for a single command that changes existing keyspaces. The command
+// describes its changes as the File f, so that the plan has the warnings that the same changes
+// would get in a real file. Some changes are refused in a file, because its author may not have
+// meant them. A command names its change explicitly, so it only gets a notice.
 //
 // The command then sends its own request instead of calling Apply, for two reasons. The cluster
-// refuses a wrong name or value with the error class that scripts expect. And a request that
-// changes nothing is still audited, and still tells a restored cluster that the value is as
-// intended.
+// refuses a wrong name or value with the error class that scripts expect. And Apply would skip a
+// request that changes nothing, although such a request is audited, and tells a restored cluster
+// that the value is as intended.
 func Review(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
 	f.origin = fromChange
 	return review(ctx, c, &f)
@@ -50,7 +51,8 @@ func review(ctx context.Context, c ops.Sender, f *File) (*Plan, error) {
 		return nil, err
 	}
 	p.plan.accepted = p.acceptedSettings()
-	// addStandby and CheckPast only add warnings. If they fail, the other warnings are
+	// addStandby warns of changes that a standby would undo, and CheckPast of a new keyspace whose
+	// name was in use before. Here both only add warnings. If they fail, the other warnings are
 	// still useful.
 	timed, cancel := context.WithTimeout(ctx, standbyTimeout)
 	defer cancel()
@@ -71,8 +73,9 @@ func (f *File) concerns(exists bool) bool {
 // Warnings returns all sentences of p for the operator.
 func (p *Plan) Warnings() []string { return slices.Concat(p.Costs, p.Rights, p.Notices) }
 
-// Spelling returns the value to send for the reviewed setting. A file may say `true` for `on`, or
-// `2d` for `48h`, and so may a command.
+// Spelling returns the value that a command sends for the setting name, which the user gave as
+// written. A file may say `true` for `on`, or `2d` for `48h`, and so may a command. Spelling
+// prefers the cluster's own spelling, if the review has learned it.
 func (p *Plan) Spelling(keyspace, name, written string) string {
 	if value, accepted := p.accepted[fieldRef{keyspace, name}]; accepted {
 		return value

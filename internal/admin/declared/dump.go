@@ -12,27 +12,28 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// File returns a description of s: applying it to s would change nothing. It omits unknown quotas.
-// It also omits "maintenance: none" and "suspended: false", so that a pipeline which applies the
-// file does not undo an operator's emergency measure.
+// File returns a description of s, the cluster's present state: applying the file to s would change
+// nothing. It omits unknown quotas. It also omits "maintenance: none" and "suspended: false". An
+// operator may later change those in an emergency, and a pipeline that applies the file regularly
+// must not undo that.
 //
-// Keyspaces that Kubernetes Keyspace resources manage are left out. If their entries were applied
-// later, they could trust a revoked CA, lock out the clients of the current CA, or put an empty
-// keyspace in the place of a lost one.
+// Keyspaces that are managed through Kubernetes Keyspace resources are left out, because their
+// entries would go out of date. Applying such an entry later could trust a revoked CA, lock out the
+// clients of the current CA, or put an empty keyspace in the place of a lost one.
 func (s *State) File() File {
 	f := File{Cluster: Cluster{Settings: maps.Clone(s.Settings)}, Keyspaces: []Keyspace{}}
 	if f.Cluster.Settings["maintenance"] == "none" {
 		delete(f.Cluster.Settings, "maintenance")
 	}
 
-	// A CA's home is the keyspace that gets the CA's clients if they name no keyspace. The file
-	// states the home only for a CA that another keyspace trusts too. elsewhere has those CAs, and
-	// a.home[i] says whether a is the home of a.Trust[i].
-	elsewhere := map[certauth.ID]bool{}
+	// Several keyspaces may trust one CA. Its home is the keyspace that gets its clients if they
+	// name no keyspace. a.home[i] says whether a is the home of the CA a.Trust[i]. The file states
+	// the home only for a CA that some other keyspace trusts too, so first collect those CAs.
+	trustedElsewhere := map[certauth.ID]bool{}
 	for _, a := range s.Keyspaces {
 		for i, ca := range a.Trust {
 			if !a.home[i] {
-				elsewhere[certauth.IDOf(ca)] = true
+				trustedElsewhere[certauth.IDOf(ca)] = true
 			}
 		}
 	}
@@ -44,7 +45,7 @@ func (s *State) File() File {
 		}
 		k := a.Declare(name)
 		for i, ca := range a.Trust {
-			k.Trust[i].Home = a.home[i] && elsewhere[certauth.IDOf(ca)]
+			k.Trust[i].Home = a.home[i] && trustedElsewhere[certauth.IDOf(ca)]
 		}
 		f.Keyspaces = append(f.Keyspaces, k)
 	}

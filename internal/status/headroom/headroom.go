@@ -44,7 +44,10 @@ func size(label string, f catalog.Fill, things phrase.Phrase, next phrase.Step) 
 	return Limit{label, f, phrase.Of("%d MiB for %s", f.Limit>>20, things), next}
 }
 
-// OfCluster returns the limits of the catalog. They are the same ones for every view.
+// OfCluster returns the limits of the catalog, each with its use in the view v. The list has the
+// same limits for every view. Each entry gives the metric's label, the use and the maximum (a
+// catalog.Fill), the words that name the limit in a finding, and the advice on how to free some
+// of it.
 func OfCluster(v *catalog.View, now time.Time) []Limit {
 	const removeExpired = "remove those whose certificates have expired: `flotilla cert revoked`, then `flotilla cert unrevoke`"
 	const newCluster = "only a restore into a new cluster frees them"
@@ -110,8 +113,8 @@ func OfUsers(keyspace string, bytes int64) Limit {
 	)
 }
 
-// Findings returns one for each limit that is near. The text names no node, so that a survey has
-// it once.
+// Findings returns a finding for each limit that is nearly used up. Its text names no node. So all
+// nodes report the same finding, and it appears only once when their reports are merged.
 func Findings(limits ...Limit) (list []protocol.Finding) {
 	for _, l := range limits {
 		if percent := 100 * int64(l.Used) / int64(l.Limit); percent >= nearPercent {

@@ -43,7 +43,8 @@ var (
 
 // ParseSize reads a number of bytes like 4096, 100KB, 64Mi or "1.5 GiB", or a Kubernetes quantity
 // like 8G or 1e9, which is decimal. It rounds to the nearest byte. It refuses what tools disagree
-// on: 64m is mebibytes or thousandths, 64Mb may be bits, and 65.536 may have a thousands separator.
+// on: 64m may mean mebibytes or thousandths, 64Mb may mean bits, and the dot in 65.536 may be a
+// thousands separator.
 func ParseSize(text string) (int64, bool) {
 	m := sizeForm.FindStringSubmatch(strings.TrimSpace(text))
 	if m == nil {

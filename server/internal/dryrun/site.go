@@ -15,13 +15,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Site describes this cluster for a standby cluster that copies it. known is the digest of the
-// description that the standby has. If nothing has changed, only the digest is returned, which
-// saves most of the work.
+// Site describes this cluster for a standby cluster that copies it: its keyspaces and settings, the
+// CAs that it trusts, its revocations and its nodes' zones.
+//
+// The standby asks again and again, and usually nothing has changed. So each description carries a
+// digest, and known is the digest of the one that the standby has. Site first collects only what
+// the digest needs. If the digest equals known, it returns the digest alone.
 //
 // Site fails without a quorum of group 0, because an outdated catalog could make the standby undo a
 // revocation or a suspension.
 func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte) (*ops.Site, error) {
+	// The settings are not needed here. Reading them takes a quorum, and brings this node's catalog
+	// up to date.
 	if _, err := host.Admin().Settings(ctx); err != nil {
 		return nil, err
 	}
@@ -37,7 +42,8 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 		s.Issuers = append(s.Issuers, catalog.Issuer{Cluster: own.Name.Cluster, CA: catalog.Authority(ca.Raw)})
 	}
 
-	// Leave out the keyspaces that a restore has set aside, which are those with an Until.
+	// Leave out the keyspaces that a restore keeps under a temporary name. Only those have an
+	// Until, the time at which they are deleted.
 	var all []ops.DescribedKeyspace
 	for _, k := range v.Keyspaces() {
 		if g, _ := v.FindGroup(k.Group); g.Until == 0 {
@@ -62,7 +68,8 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 		return &ops.Site{Digest: known}, nil
 	}
 
-	// With nothing declared, a dry run simply describes each keyspace as it is.
+	// A dry run describes keyspaces as they would be after declared changes. With nothing declared,
+	// it describes each keyspace as it is.
 	r := dryRun{admin: host.Admin(), now: v, after: v}
 	for i, k := range all {
 		all[i] = r.describeKeyspace(ops.DeclaredKeyspace{Name: k.Name})
@@ -75,6 +82,8 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 		Settings:  settingsOf(v, &meta),
 		Keyspaces: all,
 	}
+	// Package certauth keeps records of its own in the list of revocations. They revoke nothing,
+	// and are left out.
 	s.Revocations = slices.DeleteFunc(slices.Clone(meta.Access.Revoked), certauth.IsRecord)
 	s.Bindings = certauth.Bindings(v)
 	s.Former = meta.Access.Former

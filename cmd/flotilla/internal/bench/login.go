@@ -27,13 +27,13 @@ func dialOptions(user, password string) []grpc.DialOption {
 type login struct {
 	user, password string
 	// token is shared by the connections, because each login costs the server a bcrypt hash. It is
-	// empty while Auth is off.
+	// nil before the first login, and points to an empty string if the server has Auth off.
 	token     atomic.Pointer[string]
 	loggingIn sync.Mutex
 }
 
-// callAsUser logs in if there is no token, or if the server refuses it. A refused call has had no
-// effect, so it is sent again.
+// callAsUser is the interceptor that adds the token to a call. It logs in if there is no token yet,
+// or if the server refuses the token. A refused call has had no effect, so it is sent again.
 func (l *login) callAsUser(
 	ctx context.Context,
 	method string,
@@ -78,8 +78,9 @@ func (l *login) logIn(ctx context.Context, refused *string, conn *grpc.ClientCon
 	return nil
 }
 
-// streamAsUser makes a small call first, which renews a token that has expired. A stream would
-// report that only by ending its watches.
+// streamAsUser is the interceptor that adds the token to a stream. It first sends an empty
+// transaction, which passes through callAsUser and so renews a token that has expired. A stream
+// would report an expired token only by ending its watches.
 func (l *login) streamAsUser(
 	ctx context.Context,
 	desc *grpc.StreamDesc,

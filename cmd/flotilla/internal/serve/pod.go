@@ -36,8 +36,8 @@ func startInPod(ctx context.Context, cfg node.Config, release shell.Release) (*n
 	return n, adviseInPod(err, release)
 }
 
-// adviseInPod replaces hints to change a node's flags or directory. In a pod the operator cannot
-// follow them, because the chart sets both.
+// adviseInPod replaces the hint of a start error that would tell the operator to change the node's
+// flags or directory. In a pod the operator cannot do that, because the chart sets both.
 func adviseInPod(err error, release shell.Release) error {
 	var hint string
 	contradiction, _ := errors.AsType[*flotilla.ContradictionError](err)
@@ -45,6 +45,8 @@ func adviseInPod(err error, release shell.Release) error {
 	case errors.Is(err, flotilla.ErrRemoved), wire.CodeOf(err) == wire.CodeUnsafe:
 		hint = "if this node was removed, `" + release.Upgrade() + "` gives the pod a new id"
 	case contradiction != nil && (contradiction.Setting == "advertise" || contradiction.Setting == "initial-cluster"):
+		// The addresses in the flags contradict those in the data directory. The chart builds them
+		// from its value clusterDomain.
 		hint = "the volume keeps the value 'clusterDomain' of the first start: set it back; " +
 			"if it was wrong, so that the cluster has never served, uninstall for good and install again (docs/reference/helm.md#uninstall)"
 	default:

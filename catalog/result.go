@@ -6,7 +6,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Outcome is what came of a command. Values never change.
+// Outcome is what came of a command. The numbers of the outcomes never change.
 type Outcome uint8
 
 // The outcomes. All but the first two are refusals: nothing was changed.
@@ -31,10 +31,10 @@ const (
 	RefusedInvalid Outcome = 8
 	// RefusedQuorum: too few voters of the group would be left.
 	RefusedQuorum Outcome = 9
-	// RefusedName: the keyspace or import in Result.Value has the name.
+	// RefusedName: another keyspace or import has the name already. Result.Value is its id.
 	RefusedName Outcome = 10
-	// RefusedSkipped: a recovery of group 0 has skipped the id. Result.Value is the first id after
-	// the skipped ones.
+	// RefusedSkipped: the lost nodes may have used the id, so a recovery of group 0 has skipped it.
+	// Result.Value is the first id after the skipped ones.
 	RefusedSkipped Outcome = 11
 
 	maxOutcome = RefusedSkipped

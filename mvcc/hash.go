@@ -18,12 +18,15 @@ func (d *draft) hash() error {
 	return err
 }
 
-// hashKV answers etcd's HashKV with the checksum that etcd computes over its bucket "key" once its
-// compaction has finished.
+// hashKV answers etcd's HashKV. The result must equal the checksum that etcd would compute for the
+// same history, once its compaction has finished. etcd stores one record for each change of a key,
+// in its bucket "key". It hashes the bucket's name, and then the key and the value of each record,
+// in the order of revisions. hashKV feeds the checksum the same bytes.
 //
-// The checksum covers all records after the compact revision, through revision. Of the older
-// records it covers the pairs that are still live at revision. If no key at all exists at revision,
-// it covers the pairs that were live at the compact revision instead, as etcd does.
+// The checksum covers all records after the compact revision, up to and including revision. Of the
+// older records it covers only those that are still the current value of their key at revision. If
+// no key at all exists at revision, it takes those that were current at the compact revision
+// instead, as etcd does.
 func (d *draft) hashKV(revision int64) error {
 	if revision >= 0 {
 		var err error
@@ -33,6 +36,8 @@ func (d *draft) hashKV(revision int64) error {
 		}
 	}
 
+	// Scan without filling the cache. liveAt is the revision at which an older record must be
+	// current. It becomes revision if the scan of all keys finds any.
 	d.data.Once = true
 	liveAt := d.Compacted
 	d.eachKey(span{end: []byte{0}}, revision, func([]byte, version) bool {
@@ -46,7 +51,9 @@ func (d *draft) hashKV(revision int64) error {
 			return true
 		}
 
-		// Build the record's key in etcd's bucket: revision, '_', sub, and 't' for a tombstone.
+		// Build the record's key in etcd's bucket: the revision, '_', the number of the change
+		// within that revision (sub), and 't' for a deletion. The value there is r.pair, the
+		// encoded KeyValue.
 		key = binary.BigEndian.AppendUint64(key[:0], uint64(r.revision))
 		key = binary.BigEndian.AppendUint64(append(key, '_'), uint64(r.sub))
 		if r.deleted {

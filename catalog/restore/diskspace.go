@@ -16,13 +16,16 @@ import (
 const (
 	// logReserve is the free space below which a node's log takes no entries.
 	logReserve = 64 << 20
-	// A keyspace of up to alwaysCopied bytes keeps a snapshot beside its file, with the default
-	// threshold for snapshots.
+	// alwaysCopied is the size up to which a keyspace keeps a snapshot beside its file, if the
+	// threshold for snapshots has its default.
 	alwaysCopied = 16 << 20
 )
 
-// spaceNeeded is the disk space that the node will need at its first start, when it builds the file
-// of each keyspace from the snapshot.
+// spaceNeeded is the further disk space that a restored node will need at its first start.
+//
+// A restore writes only a snapshot of each keyspace into the data directory. At its first start the
+// node builds each keyspace's own file from that snapshot. The restore adds up the sizes as it
+// writes (writeKeyspace), and fails if the files would not fit (checkSpace).
 type spaceNeeded struct {
 	// files is the total size of the keyspaces' files.
 	files int64
@@ -31,7 +34,9 @@ type spaceNeeded struct {
 	reclaimable, largest int64
 }
 
-// writeKeyspace copies the state of a keyspace, and records the space that it will need.
+// writeKeyspace writes the snapshot of a keyspace from its saved state, with the revision raised by
+// b.bump. It records the space that the keyspace will need. origin is the keyspace's membership in
+// the restored cluster.
 func (b *builder) writeKeyspace(to io.Writer, from saved.Snapshot, origin wire.Membership) error {
 	snapshot := &byteio.CountingWriter{To: to}
 	// In one pass, copy the state and estimate the size of the file that will be built from it.
@@ -67,8 +72,8 @@ func (b *builder) checkSpace(dir string) error {
 		dir = own
 	} else {
 		// Snapshots and files share a volume, so each snapshot that is dropped makes space for the
-		// next file. The largest is not counted, because a snapshot must exist while its own file
-		// is built.
+		// next file. The last one to be dropped makes space too late, because a snapshot must exist
+		// while its own file is built. Assume that this is the largest.
 		need -= b.spaceNeeded.reclaimable - b.spaceNeeded.largest
 	}
 	if _, err := fileutil.CheckSpace(free, dir, need); err != nil {

@@ -17,8 +17,8 @@ const (
 	StepSeconds = 2
 )
 
-// KeyspaceUsage says how the clients of a keyspace use it: at one node in a report, and at all
-// nodes in a survey.
+// KeyspaceUsage says how the clients of a keyspace use it. In one node's report it covers that
+// node. In a survey, which merges the reports into the cluster's status, it covers all nodes.
 type KeyspaceUsage struct {
 	// Connections counts the open connections whose certificate or latest call is for the keyspace.
 	Connections int64 `json:"connections"`
@@ -131,7 +131,7 @@ type KeyspaceBackup struct {
 	// Error says why shipping fails, or is empty.
 	Error string `json:"error,omitzero"`
 	// Whole is when the bucket was last verified to have all that the keyspace's newest state
-	// needs, or zero. It needs VersionCommands.
+	// needs, or zero. It is sent only from protocol version VersionCommands on.
 	Whole time.Time `json:"whole,omitzero"`
 }
 
@@ -153,10 +153,11 @@ type KeyspaceEvent struct {
 	Text   string `json:"text"`
 }
 
-// usageRecord is the wire form of the statistics that VersionAccess added for one keyspace. A
-// keyspace for which they are all zero has no record.
+// usageRecord is the wire form of one keyspace's statistics. From protocol version VersionAccess
+// on, a status has a list of these records besides its list of keyspaces. A keyspace whose
+// statistics are all zero has no record.
 type usageRecord struct {
-	// Row is the keyspace's position in the list.
+	// Row is the keyspace's position in the status's list of keyspaces.
 	Row    int `max:"groups"`
 	Leases int64
 	Usage  KeyspaceUsage
@@ -172,7 +173,8 @@ type backupRecord struct {
 	WholeUnixMS                       int64  `record:",optional"`
 }
 
-// usageRecords returns the records of the keyspaces that have one, those with most requests first.
+// usageRecords returns the records of the keyspaces that have one. Those with the most requests
+// come first, because appendUsage drops the last records if they do not all fit.
 func usageRecords(list []KeyspaceStatus) (records []usageRecord) {
 	for i := range list {
 		k := &list[i]
@@ -207,8 +209,10 @@ func usageRecords(list []KeyspaceStatus) (records []usageRecord) {
 	return records
 }
 
-// appendUsage appends as many records as leave dst no longer than end.
+// appendUsage appends an array of the first records: as many as fit without dst growing beyond
+// end bytes.
 func appendUsage(dst []byte, records []usageRecord, end int) []byte {
+	// The header of a msgpack array takes at most this many bytes.
 	const arrayHead = 5
 	var body []byte
 	count := 0
@@ -222,6 +226,8 @@ func appendUsage(dst []byte, records []usageRecord, end int) []byte {
 	return append(wire.AppendArray(dst, count), body...)
 }
 
+// readUsage reads the array that appendUsage has written, and stores each record in its keyspace
+// in list.
 func readUsage(r *wire.Reader, list []KeyspaceStatus) {
 	for range r.ArrayLen(len(list)) {
 		var u usageRecord

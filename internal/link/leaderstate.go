@@ -10,28 +10,40 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// leaderState is what a leader has learned about the source and must pass on to later leaders. It
-// is stored in linkwire.Source.Options, which the keyspace's machine does not interpret.
+// leaderState is what a keyspace's leader has learned about the source and must pass on to later
+// leaders.
+//
+// A link keeps a keyspace, the copy, equal to its source. The work is done by a runner at the
+// keyspace's leader, and a runner's memory is lost when the leader changes. So the runner stores
+// this record in the link, which is part of the keyspace's replicated state (configure). It lies in
+// linkwire.Source.Options, which the keyspace's machine does not interpret.
+//
+// A runner of version 0.4 refuses a record with more fields than it knows. So the optional fields
+// are set only from upgrade level 5 (level.Version05) on.
 type leaderState struct {
-	// Restored describes how the source's history has contradicted the copy, or is empty. It is
-	// stored because later writes and compactions at the source can erase the evidence.
+	// Restored is set if the source seems to have been restored from a backup. It describes how the
+	// source's history has contradicted the copy. It is stored because later writes and compactions
+	// at the source can erase the evidence.
 	Restored string `cut:"note"`
-	// Discard is the group of a diverged copy that an administrator wants replaced.
+	// Discard is the group of a copy that has diverged from its source, if an administrator has
+	// asked to replace it by a new copy. Otherwise it is 0.
 	Discard flotilla.GroupID
 	// Flotilla says that the source is a keyspace, and not etcd.
 	Flotilla bool
-	// Coverage is stored from level.Version05 on, because version 0.4 refuses a further field.
+	// Coverage says how many of the source's voting members the link's URLs lead to.
 	Coverage coverage `record:",optional"`
-	// Tenant is the tenant id of a flotilla source, if it has reported one. It is stored from
-	// upgrade level 5 on.
+	// Tenant is the tenant id of a flotilla source, if it has reported one. That id stays the same
+	// when the source is restored.
 	Tenant uint64 `record:",optional"`
-	// Deleted says that the source's cluster has deleted the source keyspace. Only a declared
-	// standby stores it, which needs level 5.
+	// Deleted says that the source's cluster has deleted the source keyspace. It is set only if
+	// this cluster is declared as the standby of that whole cluster.
 	Deleted bool `record:",optional"`
 }
 
 var leaderStateCodec = record.Codec{Limits: record.Limits{"note": maxReasonBytes}}
 
+// leaderStateOf decodes the leaderState in l. One that cannot be decoded may have said that the
+// source was restored, so the result then says so too.
 func leaderStateOf(l linkwire.Link) (state leaderState) {
 	if len(l.Options) > 0 && leaderStateCodec.Unmarshal(l.Options, &state) != nil {
 		return leaderState{Restored: "what earlier leaders knew of the source cannot be read"}

@@ -23,8 +23,8 @@ const goneFile = "gone"
 func goneFormat() uint64 { return level.Numbered.Format(goneFile) }
 
 // goneRecord is the content of goneFile, after a 4-byte checksum. Generation identifies the data
-// directory for which the list was written. A node that has rejoined has a new generation. It
-// ignores the list, and learns from the catalog who is shut out.
+// directory for which the list was written. A node that has joined its cluster anew has a new
+// generation. Such a node ignores the old list, and learns from the catalog who is shut out.
 type goneRecord struct {
 	Generation wire.Generation
 	Nodes      []wire.NodeID

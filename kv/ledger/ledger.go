@@ -13,7 +13,12 @@ import (
 
 var _ flotilla.Durable = (*Ledger)(nil)
 
-// Ledger holds one group's accounts. Empty accounts are not stored, so that equal states encode to
+// Ledger is the state machine for one group's accounts. It keeps them in the Book, a bbolt file
+// that all groups of a node share.
+//
+// The group has one bucket there. That bucket holds the head, with the applied index and the number
+// of accounts, and a nested bucket with the balances. There are two possible nested buckets, and
+// head.bucket names the one in use. Empty accounts are not stored, so that equal states encode to
 // equal bytes.
 type Ledger struct {
 	book *Book
@@ -77,6 +82,7 @@ func (l *Ledger) update(change func(*bbolt.Tx) error) error {
 // sheet gives access to the accounts within a transaction. It keeps the first error.
 type sheet struct {
 	*bbolt.Bucket
+	// used is the number of accounts that are not empty.
 	used uint64
 	err  error
 }
@@ -88,30 +94,29 @@ func (s *sheet) execute(c []byte) []byte {
 	// 8 bytes.
 	op, from, to, amount := c[1], c[2:10], c[10:18], binary.BigEndian.Uint64(c[18:])
 	status := Done
-	// had is the balance of the source, and has that of the target.
-	had := balance(s.Bucket, from)
-	has := balance(s.Bucket, to)
-	self := op == opTransfer && string(from) == string(to)
+	fromBalance := balance(s.Bucket, from)
+	toBalance := balance(s.Bucket, to)
+	toItself := op == opTransfer && string(from) == string(to)
 	switch {
-	case op == opTransfer && had < amount:
+	case op == opTransfer && fromBalance < amount:
 		status = Short
-	case !self && (has > math.MaxUint64-amount || has == 0 && amount > 0 && s.used >= MaxAccounts):
+	case !toItself && (toBalance > math.MaxUint64-amount || toBalance == 0 && amount > 0 && s.used >= MaxAccounts):
 		// The target's balance would overflow, or it would be one account too many.
 		status = Full
-	case self:
+	case toItself:
 		// A transfer to the same account succeeds, and changes nothing.
 	default:
 		if op == opTransfer {
-			s.set(from, had, had-amount)
+			s.set(from, fromBalance, fromBalance-amount)
 		}
-		s.set(to, has, has+amount)
+		s.set(to, toBalance, toBalance+amount)
 	}
 
-	about := from
+	reported := from
 	if op == opDeposit {
-		about = to
+		reported = to
 	}
-	return binary.BigEndian.AppendUint64([]byte{byte(status)}, balance(s.Bucket, about))
+	return binary.BigEndian.AppendUint64([]byte{byte(status)}, balance(s.Bucket, reported))
 }
 
 func balance(accounts *bbolt.Bucket, of []byte) uint64 {

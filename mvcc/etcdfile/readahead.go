@@ -19,8 +19,8 @@ func (a *readAhead) readAt(from io.ReaderAt, b []byte, off int64) (int, error) {
 	if len(b) > bufferBytes {
 		return from.ReadAt(b, off)
 	}
-	// If the buffer lacks the bytes, refill it. A read that follows the last one fetches about
-	// twice as much as that did.
+	// If the buffer lacks the bytes, refill it. If the read follows the buffer's content in the
+	// file, also read ahead, by twice as much as the buffer had.
 	if end := a.offset + int64(len(a.data)); off < a.offset || off+int64(len(b)) > end {
 		want := len(b)
 		if off >= a.offset && off <= end+maxSkip {

@@ -13,24 +13,29 @@ const callerField = 1001
 // callerTag begins a message that has a Caller.
 var callerTag = binary.AppendUvarint(nil, callerField<<3|typeBytes)
 
-// callerHead is the length of an encoded Caller before its user: a byte for NeedsAuth, and Login.
+// callerHead is the length of an encoded Caller before its user's name: one byte for NeedsAuth, and
+// eight for Login.
 const callerHead = 9
 
-// Caller says on whose behalf a request is made. A request without one is the owner's, and the
-// keyspace does not check it.
+// Caller says on whose behalf a request is made. The node that gets a request finds out who the
+// client is, and puts a Caller into the command or query. The keyspace then checks that user's
+// rights. A request without a Caller counts as the owner's, who may do everything, and is not
+// checked.
 type Caller struct {
 	// User is empty if the caller has not said who it is.
 	User string
-	// Login is the Auth revision at which the user's password was checked, or 0 if a certificate
-	// names the user. It no longer counts once the user was recreated or got a new password, or
-	// Auth was switched on. Without a User it stands for a token that is not valid.
+	// Login is the Auth revision, which counts the changes of users and roles, at which the user's
+	// password was checked. It is 0 if a certificate names the user. A login stops being valid if
+	// the user is later recreated or gets a new password, or if Auth is switched on. A Login
+	// without a User stands for a token that is not valid.
 	Login uint64
 	// NeedsAuth says that the caller may do nothing while Auth is off.
 	NeedsAuth bool
 }
 
 // RequestAs is Request on behalf of a caller. The caller becomes the first field of the message,
-// and a keyspace takes it from nowhere else. So message may come from a client.
+// and a keyspace looks for it only there. So message may come from a client: a caller that the
+// client has forged in it is ignored.
 func RequestAs(op Op, c Caller, message []byte) []byte {
 	b := append(make([]byte, 0, 16+callerHead+len(c.User)+len(message)), byte(op))
 	b = append(AppendLength(b, callerField, callerHead+len(c.User)), 0)
@@ -70,9 +75,10 @@ func cutCallerField(message []byte) (field, rest []byte, found bool) {
 // InternalRaftRequest.
 type AuthCall int
 
-// The calls of OpAuth. Authenticate is none of them: see OpCredentials. The requests of UserAdd and
-// UserChangePassword have the hash in hashedPassword, in base64, and are refused if they have a
-// password.
+// The calls of OpAuth. Those marked as queries change nothing. Authenticate is not among the calls,
+// because the node checks a password itself, against the answer to OpCredentials. The requests of
+// UserAdd and UserChangePassword must have the hash in their field hashedPassword, in base64. They
+// are refused if they have a plain password.
 const (
 	AuthEnable           AuthCall = 1000
 	AuthDisable          AuthCall = 1011
@@ -95,7 +101,7 @@ const (
 // Message returns the message of OpAuth for etcd's request of the call.
 func (c AuthCall) Message(request []byte) []byte { return AppendBytes(nil, int(c), request) }
 
-// Need is what OpPermit asks of its caller.
+// Need is a right that a caller must have. The query OpPermit does nothing but check one.
 type Need int
 
 // The needs.
@@ -106,8 +112,9 @@ const (
 	NeedAdmin                 // to have the role root
 )
 
-// Permit returns the message of OpPermit. key and end are a range as etcd writes it, and count for
-// NeedRead and NeedWrite. The response is a Refusal, or has the Credentials of no user.
+// Permit returns the message of OpPermit. key and end are a range as etcd writes it, and matter
+// only for NeedRead and NeedWrite. The response is a Refusal if the caller lacks the right.
+// Otherwise it has Credentials in which the fields about a user are empty.
 func Permit(need Need, key, end []byte) []byte {
 	b := AppendInt(nil, ownfield.PermitNeed, int64(need))
 	return AppendBytes(AppendBytes(b, ownfield.PermitKey, key), ownfield.PermitRangeEnd, end)
@@ -151,7 +158,7 @@ func (c Credentials) Append(b []byte) []byte {
 	return AppendBool(b, credentialsNoPassword, c.NoPassword)
 }
 
-// ReadCredentials decodes the Message that answers OpCredentials or OpPermit. Hash is part of
+// ReadCredentials decodes the Message that answers OpCredentials or OpPermit. Hash points into
 // message.
 func ReadCredentials(message []byte) (Credentials, error) {
 	var n [credentialsNoPassword + 1]int64

@@ -9,13 +9,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// outvotedElections is a time, in election timeouts. If a leader still sends heartbeats that long
-// after a replica has diverged, a majority follows that leader. A leader that no majority answers
-// steps down after one election timeout.
+// outvotedElections is how long after its divergence a replica must still get a heartbeat to count
+// as outvoted, in election timeouts. A leader that no majority answers steps down after one
+// election timeout. So a leader that still sends heartbeats this late has a majority without the
+// replica.
 const outvotedElections = 3
 
-// divergence is the cause of a quarantine after a message proved that the replicas of a group have
-// different histories.
+// divergence is the error of a replica that is out of service (quarantined), because a message has
+// proved that the replicas of its group have different histories. That happens only if some disk
+// has lost what it had acknowledged.
+//
+// The proof does not show which replica is wrong. So the replica waits, and notes the heartbeats
+// that still reach it (observeHeartbeat). If they show that a majority goes on without it, it is
+// outvoted, and may be rebuilt from the others.
 type divergence struct {
 	proof    error
 	at       time.Time
@@ -29,8 +35,8 @@ func (d *divergence) Error() string {
 func (d *divergence) Unwrap() error { return d.proof }
 
 // Outvoted reports whether err is that of a diverged replica whose group goes on without it. Only
-// then may it be rebuilt: while no majority agrees, its log may be the one that an operator wants
-// to save.
+// then may the replica be rebuilt. While no majority agrees, its log may be the one that an
+// operator wants to save.
 func Outvoted(err error) bool {
 	d, diverged := errors.AsType[*divergence](err)
 	return diverged && d.outvoted.Load()

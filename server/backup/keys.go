@@ -12,8 +12,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// clustersFolder has an object for each cluster that ships to the bucket. It is named by the
-// cluster's id, and holds its name.
+// clustersFolder has an object for each cluster that uploads to the bucket. The object is named by
+// the cluster's id, and holds the cluster's name.
+//
+// All other objects lie in the folder of a life, which is one history of a cluster, and is named by
+// an id of the type wire.ClusterID. The functions in this file give their keys:
+//
+//	LIFE/packs/       objects with the recent data of many keyspaces together
+//	LIFE/keyspaces/   objects with the data of one keyspace
+//	LIFE/groups/      the same for groups that are not keyspaces
+//	LIFE/forks/       markers; see forksFolder
+//	LIFE/recoveries/  markers; see recoveriesFolder
 const clustersFolder = "clusters/"
 
 // kindNames has the word for each kind in keys.
@@ -43,7 +52,8 @@ func forksFolder(life wire.ClusterID) string { return life.String() + "/forks/" 
 // recoveriesFolder has the marker objects about recoveries of group 0 (see reconcile.go).
 func recoveriesFolder(life wire.ClusterID) string { return life.String() + "/recoveries/" }
 
-// packKey begins with the time, so that packs are listed in their order.
+// packKey returns the key for a new pack of a node. Its name begins with the time, so that packs
+// are listed in their order, and ends with random characters, so that it is unique.
 func packKey(life wire.ClusterID, node wire.NodeID, now time.Time) string {
 	return fmt.Sprintf("%s%013d-%d-%s", packsFolder(life), now.UnixMilli(), node, strings.ToLower(rand.Text()[:8]))
 }
@@ -56,8 +66,9 @@ func packTime(key string) (int64, bool) {
 	return ms, err == nil && len(parts) == 3
 }
 
-// key returns the key of the object that holds exactly e. The key encodes all of e, so a listing
-// alone shows what can be restored:
+// key returns the key of the object that holds exactly e. An extent describes a part of a group's
+// history: the log indexes after From up to To, the Revision at To, and the times from First to
+// Last. The key encodes all of that, so a listing alone shows what can be restored:
 //
 //	LIFE/keyspaces/NAME/GROUP/KIND-FROM-TO-REVISION-FIRST-LAST
 //	LIFE/groups/GROUP/KIND-FROM-TO-REVISION-FIRST-LAST

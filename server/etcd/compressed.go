@@ -11,11 +11,14 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// inflaterMemory is the state of a gzip reader, rounded up.
+// inflaterMemory is the size of a gzip reader's state, rounded up.
 const inflaterMemory = 64 << 10
 
-// inflate returns the message that a client has sent compressed. Its size is known only after
-// reading, so memory is taken step by step.
+// inflate decompresses a message that a client has sent with the encoding name. It fails if the
+// message has more than limit bytes. The size is known only after reading, so inflate reads in
+// steps, and asks admit for the memory of each step first. admit takes the number of message bytes,
+// and the memory that they will need. That is requestCopies times as much, because a request is
+// copied on its way to the log.
 func inflate(name string, compressed []byte, limit int, admit admitFunc) ([]byte, error) {
 	compressor := encoding.GetCompressor(name)
 	if compressor == nil {

@@ -40,8 +40,9 @@ func retry[T any](c *call, timeout time.Duration, attempt func(context.Context) 
 		if e, ok := errors.AsType[*flotilla.Error](err); !ok || e.Ambiguous() || !e.Retryable() {
 			return out, err
 		}
-		// Give up if the time is over, the server stops, this node is cut off from the keyspace
-		// (stranded), or the call ends during the delay.
+		// Give up if the time is over, the server stops, or the call ends during the delay. Also
+		// give up if the node is stranded: its own replica does not serve, and other nodes refuse
+		// its requests, so the client is better off at another node.
 		if time.Since(began)+delay > retryWindow ||
 			c.server.ctx.Err() != nil ||
 			c.stranded() ||

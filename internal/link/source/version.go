@@ -28,9 +28,12 @@ func (c *Client) ClusterMinor(ctx context.Context) (int, error) {
 // clusterMinor finds etcd's cluster version, which etcd raises only after it has seen every member
 // run the new version.
 //
-// The only gRPC call that shows it is the validation of a downgrade. That is a linearizable read
-// which changes nothing, and it accepts only the version just below the cluster's. GET /version
-// would be plainer, but the client port need not serve HTTP.
+// No gRPC call returns that version. GET /version does, but the client port need not serve HTTP. So
+// clusterMinor infers it from the validation of a downgrade, a linearizable read that changes
+// nothing. etcd accepts a downgrade only to the version just below the cluster's. clusterMinor
+// begins with the member's own version, and goes down until a validation succeeds. For example, if
+// a member runs 3.6, but a downgrade to 3.5 is refused and one to 3.4 is accepted, the cluster's
+// version is 3.5.
 func (s *session) clusterMinor(ctx context.Context, status *pb.StatusResponse) (int, error) {
 	var minor int
 	_, _ = fmt.Sscanf(status.Version, "3.%d", &minor) // any other text counts as the oldest version
@@ -42,6 +45,8 @@ func (s *session) clusterMinor(ctx context.Context, status *pb.StatusResponse) (
 		case errors.Is(err, rpctypes.ErrGRPCDowngradeInProcess):
 			return minor - 1, nil
 		case KindOf(err) != Failed && KindOf(err) != Unsupported:
+			// Failed and Unsupported mean that etcd has refused this version, so the loop tries the
+			// next lower one. Any other error is no answer.
 			return 0, err
 		}
 	}

@@ -12,8 +12,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// reader reads the descriptions of both clusters, and keeps the latest: here is this cluster's, and
-// there is the source's.
+// reader reads the descriptions of two clusters: this one, which is a standby, and its source,
+// whose keyspaces it copies. A description (ops.Site) has all that the Keeper needs to know of a
+// cluster to compare the two. The reader keeps the latest of each: here is this cluster's, and
+// there is the source's. Both are nil until they have been read.
 type reader struct {
 	*Keeper
 	source      *source.Client
@@ -50,8 +52,9 @@ func (r *reader) readLocal(ctx context.Context) (changed bool, _ error) {
 	})
 }
 
-// refresh replaces the description in site, which may be nil, by the one that read returns. read
-// gets the digest of the old one, so that it can skip a description that has not changed.
+// refresh calls read, and stores the description that it returns in *site, which may be nil before.
+// It reports whether the description has changed. read gets the digest of the old description in
+// known, so that an unchanged one need not be sent again.
 func refresh(
 	ctx context.Context,
 	site **ops.Site,

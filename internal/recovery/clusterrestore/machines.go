@@ -60,8 +60,9 @@ func (m *Machines) Discard() {
 	m.dir, m.store = "", nil
 }
 
-// KeyspaceFiles lists the files of keyspaces in a data directory. It includes the files that were
-// set aside as damaged, because the damage may lie in a part that the state does not need.
+// KeyspaceFiles lists the files of keyspaces in a data directory, as states from which package
+// salvage can rebuild groups. It includes the files that were set aside as damaged, and marks them
+// as Doubtful, because the damage may lie in a part that the state does not need.
 func KeyspaceFiles(dir string, cluster wire.ClusterID) (states []salvage.Kept, err error) {
 	files, err := mvcc.Files(filepath.Join(dir, flotilla.KeyspaceDir), cluster)
 	for _, f := range files {

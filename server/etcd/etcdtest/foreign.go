@@ -36,7 +36,8 @@ func NewAuthority(t testing.TB, name string) *Authority {
 	return (&Authority{t: t}).Intermediate(name)
 }
 
-// Intermediate returns a CA below a.
+// Intermediate returns a CA that a has signed. If a has no certificate yet, as in NewAuthority, the
+// new CA signs itself and is a root.
 func (a *Authority) Intermediate(name string) *Authority {
 	a.t.Helper()
 	cert := a.Issue(name, func(c *x509.Certificate) {
@@ -158,6 +159,7 @@ func (c *Cluster) changeAccess(keyspace string, change func(context.Context, *fl
 	c.atAnyNode(func(ctx context.Context, h *flotilla.Host) error { return change(ctx, h.Admin()) })
 	for _, n := range c.nodes {
 		c.atAnyNode(func(ctx context.Context, _ *flotilla.Host) error {
+			// This read makes node n catch up with the change. atAnyNode serves only to retry it.
 			_, err := n.Host.Admin().KeyspaceAccess(ctx, keyspace)
 			return err
 		})

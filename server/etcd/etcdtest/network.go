@@ -55,13 +55,14 @@ const (
 	// request can overtake replication.
 	clientDelay = 100 * time.Microsecond
 	peerDelay   = time.Millisecond
-	// linger lets goroutines end that only sleep, such as those with which net/http and gRPC delay
-	// the closing of a connection. A bubble's clock stops with its test, and then they would count
-	// as leaked.
+	// linger is how long the end of a test waits for goroutines that only sleep, such as those with
+	// which net/http and gRPC delay the closing of a connection. The simulated clock stops when the
+	// test ends, so they would otherwise never wake, and count as leaked.
 	linger = 10 * time.Second
 )
 
-// simulated has sockets in memory.
+// simulated has sockets in memory. It is for tests that run in a bubble of package
+// testing/synctest, which has a simulated clock and must end with all its goroutines.
 type simulated struct {
 	*simtcp.Network
 	udp     *quictest.Network
@@ -103,8 +104,9 @@ func (c *Cluster) DialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	return c.network.Dial(ctx, addr)
 }
 
-// NativeConfig returns the configuration of a client of the native protocol at a running node of a
-// complete cluster. It has a new socket on the cluster's network, which the client closes.
+// NativeConfig returns the configuration of a client of the native protocol at a running node. The
+// cluster needs Options.Complete, which gives its nodes the native server. The configuration has a
+// new socket on the cluster's network, which the client closes.
 func (c *Cluster) NativeConfig(id flotilla.NodeID, rights pki.Rights) client.Config {
 	// Package client keeps channels in a sync.Pool, and a channel must neither enter nor leave a
 	// bubble. Two garbage collections empty every pool.
@@ -127,8 +129,8 @@ func (c *Cluster) NativeConfig(id flotilla.NodeID, rights pki.Rights) client.Con
 	}
 }
 
-// Client returns a native client with all rights, whose endpoints are the running nodes of a
-// complete cluster. It ends with the test.
+// Client returns a native client with all rights, whose endpoints are the running nodes. The
+// cluster needs Options.Complete. The client ends with the test.
 func (c *Cluster) Client() *client.Client {
 	c.t.Helper()
 	cfg := c.NativeConfig(0, pki.AllRights())

@@ -34,8 +34,8 @@ func newCA(keyspace string, now time.Time) (*keyPair, error) {
 	return certifyCA(keyspace, key, now)
 }
 
-// certifyCA returns a CA with the given key. Certificates that the key has signed for this keyspace
-// stay valid under it.
+// certifyCA returns a self-signed CA with the given key. If the key is that of an earlier CA of
+// this keyspace, the client certificates of that CA stay valid under the new one.
 func certifyCA(keyspace string, key *ecdsa.PrivateKey, now time.Time) (*keyPair, error) {
 	template := &x509.Certificate{
 		Subject:               pkix.Name{Organization: []string{certauth.ControllerOrganization}, CommonName: keyspace},
@@ -96,7 +96,7 @@ func (p *keyPair) verify(client *x509.Certificate) error {
 
 func (p *keyPair) hasKeyOf(c *x509.Certificate) bool { return p.key.PublicKey.Equal(c.PublicKey) }
 
-// keyPEM returns the key in SEC 1, which more hosts read than PKCS #8.
+// keyPEM returns the key in the format SEC 1, which more clients can read than PKCS #8.
 func (p *keyPair) keyPEM() []byte {
 	// This fails only for a curve that x509 could not have parsed.
 	der, _ := x509.MarshalECPrivateKey(p.key)
@@ -112,8 +112,11 @@ func certPEM(certs ...*x509.Certificate) (text []byte) {
 
 func fingerprint(c *x509.Certificate) string { return fmt.Sprintf("%x", sha256.Sum256(c.Raw)) }
 
+// validityOf returns for how long c was issued. That leaves out backdate, by which NotBefore is set
+// into the past for the sake of nodes whose clocks are behind.
 func validityOf(c *x509.Certificate) time.Duration { return c.NotAfter.Sub(c.NotBefore) - backdate }
 
-// renewalOf returns when c is due for renewal, which is after a third of its validity. The rest of
-// the time is for hosts that copy the Secret or read it only at a restart.
+// renewalOf returns when c is due for renewal, which is after a third of its validity. That leaves
+// the other two thirds for clients that use a copy of the Secret, or read it only when they
+// restart.
 func renewalOf(c *x509.Certificate) time.Time { return c.NotBefore.Add(backdate + validityOf(c)/3) }

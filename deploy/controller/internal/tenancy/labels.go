@@ -16,16 +16,18 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// labelAsOwn gives a record or a shard's Service the labels of the chart, so that an uninstall and
-// a backup find it, and the annotations that keep Argo CD from pruning it. A tenant's Secret gets
+// labelAsOwn marks an object that the controller has created for itself: a record (the Secret in
+// which it notes what a Keyspace resource owns) or a shard's Service. The object gets the labels of
+// the Helm chart, so that an uninstall and a backup find it. It also gets the annotations that keep
+// Argo CD from deleting it as not being in the chart. A Secret with a tenant's credentials gets
 // neither, because it belongs to the tenant.
 func (r Release) labelAsOwn(o kube.Object) {
 	o.SetLabels(labels.Merge(o.GetLabels(), helm.Labels(r.Name)))
 	o.SetAnnotations(labels.Merge(helm.KeepAnnotations(), o.GetAnnotations()))
 }
 
-// keepLabelling calls labelOlderObjects again and again until ctx ends, because a restore can bring
-// unlabelled objects back at any time.
+// keepLabelling calls labelOlderObjects again and again until ctx ends, because a restore of
+// Kubernetes objects can bring unlabelled ones back at any time.
 func (c *Controller) keepLabelling(ctx context.Context) error {
 	for ctx.Err() == nil {
 		if err := c.labelOlderObjects(ctx); err != nil && ctx.Err() == nil {
@@ -36,7 +38,8 @@ func (c *Controller) keepLabelling(ctx context.Context) error {
 	return nil
 }
 
-// labelOlderObjects labels the records and Services that version 0.4 has written.
+// labelOlderObjects labels the records and Services that version 0.4 has written without the
+// chart's labels.
 func (c *Controller) labelOlderObjects(ctx context.Context) error {
 	// Select the controller's objects that lack the chart's label.
 	unlabelled := labels.FormatLabels(c.Release.Labels()) + ",!" + helm.InstanceLabel

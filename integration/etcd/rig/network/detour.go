@@ -35,14 +35,15 @@ const (
 // are to arrive. The device announces no offloads, so the kernel cuts batches of TCP and UDP into
 // packets of the wire's size before they come here.
 type detour struct {
-	device     *os.File
+	device *os.File
+	// injections are the faults that are in force.
 	injections atomic.Pointer[[]*injection]
 
 	seen, dropped, delayed, duplicated atomic.Uint64
 
 	// The goroutine of run owns these. Others may read failure once done is closed.
 	random  *rand.Rand
-	held    []heldPacket // by due, and in the order of arrival where that is equal
+	held    []heldPacket // sorted by due, and then in the order of arrival
 	failure error
 	done    chan struct{}
 }
@@ -78,7 +79,8 @@ func startDetour(device *os.File, seed uint64) *detour {
 	return d
 }
 
-// err returns an error if the detour has stopped. From then on, every fault acts as a cut.
+// err returns an error if the detour has stopped. From then on, all packets of faulty links are
+// lost, whatever their fault.
 func (d *detour) err() error {
 	select {
 	case <-d.done:
@@ -148,7 +150,7 @@ func (d *detour) receive(packet []byte, now time.Time) {
 	}
 	d.seen.Add(1)
 	// The source address is at offset 12 and the destination at 16. The last two bytes of a node's
-	// address are its number.
+	// address are its number, so those are at 14 and 18.
 	link := Link{From: int(binary.BigEndian.Uint16(packet[14:])), To: int(binary.BigEndian.Uint16(packet[18:]))}
 	copies, delay := d.drawDelivery(link, len(packet), now)
 	switch {

@@ -14,8 +14,18 @@ import (
 	"flotilla/internal/testutil/mutant"
 )
 
-// runner builds the checks once, from a source in which all mutants (planted faults) are patched
-// in, and then runs them with one mutant active at a time.
+// runner finds out which checks notice which mutants (planted faults). It builds the checks once,
+// from a source in which all mutants are patched in, and then runs them with one mutant active at a
+// time. A check that fails has found, or killed, the mutant.
+//
+// There are three kinds of checks:
+//
+//   - The mutant's named test (Mutant.Killer), which the table of mutants expects to find it.
+//   - All tests of the mutant's package.
+//   - The general searches, which try many random runs and know nothing of single faults. The code
+//     also calls them broad proofs (mutant.Proof).
+//
+// A quick run uses only the named tests.
 type runner struct {
 	root    string // of the module
 	scratch string
@@ -56,8 +66,8 @@ type row struct {
 	Missed []string `json:"missed,omitempty"`
 }
 
-// try verifies that every check passes without a mutant, and then runs the checks against
-// each mutant.
+// try verifies that every check passes without a mutant, and then runs the checks against each
+// chosen mutant. It returns one row of the report for each.
 func (rn *runner) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
 	named := make([]check, len(chosen))
 	var all []check
@@ -142,6 +152,8 @@ func (rn *runner) baseline(checks []check) error {
 	once := distinct(checks, func(c check) string { return c.name })
 	return rn.each(len(once), func(i int) error {
 		o, err := rn.run(once[i], "")
+		// How describes a failure. It can be set without Killed, because a general search that runs
+		// out of time does not count as finding anything.
 		if err == nil && (o.Killed || o.How != "") {
 			err = fmt.Errorf("%s is red without a mutant (%s):\n%s", once[i].name, o.How, o.output)
 		}

@@ -8,6 +8,11 @@ import (
 )
 
 const (
+	// The catalog is encoded in two places: in its file, catalog.db, and in the state of group 0
+	// that nodes send each other. Each encoding begins with a format number. Below upgrade level 3
+	// the two use separate numbers, so 4 means currentFormat in a file and formatWithKeyspaces
+	// between nodes.
+	//
 	// currentFormat is the format of catalog.db below upgrade level 3. It stores each group in a
 	// record of its own.
 	currentFormat = 4
@@ -16,15 +21,15 @@ const (
 	// is stored, and it makes older versions refuse the state. The records are those of format 4,
 	// with or without the "keyspaces" record.
 	formatUpgraded = 5
-	// sharedFormat has all groups in one record. Nodes send each other group 0's state in this
-	// format. A file of this format is converted by its first change. No released version wrote a
-	// file of an earlier format.
+	// sharedFormat has all groups in one record. Below level 3, nodes send each other group 0's
+	// state in this format. It is also the oldest format of a file that a released version has
+	// written. Such a file is converted by its first change.
 	sharedFormat = 3
 	// formatWithKeyspaces is sharedFormat plus the groups' names and the "keyspaces" record. Only a
 	// cluster that uses keyspaces sends it.
 	formatWithKeyspaces = 4
-	// formatWithoutImports is sharedFormat without the "imports" record. Snapshots of group 0, and
-	// so archives, use it whenever no import is under way.
+	// formatWithoutImports is sharedFormat without the "imports" record. Snapshots of group 0 use
+	// it whenever no import is under way, and so do archives, which contain such a snapshot.
 	formatWithoutImports = 2
 )
 

@@ -10,8 +10,10 @@ import (
 // deleteSlice is how many keys a DeleteRange gathers at a time.
 const deleteSlice = 4096
 
-// deleteRange carries out etcd's DeleteRange. The draft must not change during a scan, so it
-// alternates between gathering up to deleteSlice keys and deleting them.
+// deleteRange carries out etcd's DeleteRange on the draft, which is a working copy of the
+// keyspace's state, and appends the response to d.out. The draft must not change during a scan of
+// its keys. So deleteRange alternates between gathering up to deleteSlice keys (hits) and deleting
+// them. rest is the part of the range that is still to be scanned.
 func (d *draft) deleteRange(r *deleteRequest) error {
 	var hits []hit
 	start, count := len(d.out), 0
@@ -32,11 +34,13 @@ func (d *draft) deleteRange(r *deleteRequest) error {
 			}
 		}
 		for _, h := range hits {
+			// A KeyValue that has only a key is a deletion.
 			d.change(h.version, mvccwire.KeyValue{Key: h.key})
 		}
 	}
 
-	// The count is known only here, but its field belongs before the previous pairs.
+	// The count is known only now, but in the response its field comes before the deleted keys and
+	// values. Encode it in the buffer d.value, and insert it.
 	d.value = mvccwire.AppendInt(d.value[:0], etcdfield.DeleteRangeResponseDeleted, int64(count))
 	d.out = slices.Insert(d.out, start, d.value...)
 	return nil

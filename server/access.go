@@ -15,8 +15,14 @@ import (
 )
 
 // This file has the handlers that change or read who may use a keyspace. handlers.go binds them to
-// their operations. A function whose name ends in Text describes a request for the audit log.
+// their operations. A task is the client's request. Its arguments are either in t.keyspace and
+// t.payload, or decoded in the parameter q. A function whose name ends in Text describes a request
+// for the audit log.
 //
+// A keyspace admits clients whose certificates come from a CA that it trusts. Each trusted CA is
+// bound to one keyspace, which serves its clients if they name none. An open keyspace also admits
+// clients without a certificate, and a suspended one admits no clients.
+
 // trust adds the CAs in the payload, certificates in DER, to those that the keyspace trusts.
 func trust(ctx context.Context, t *task) error {
 	authorities, err := x509.ParseCertificates(t.payload)
@@ -26,12 +32,15 @@ func trust(ctx context.Context, t *task) error {
 	return t.host().Admin().TrustAuthorities(ctx, t.keyspace.Name, authorities...)
 }
 
+// planTrust changes nothing. It returns the warnings to show before a keyspace trusts a CA, and
+// whether the CA is bound to a keyspace already.
 func planTrust(ctx context.Context, t *task, q ops.TrustRequest) (ops.TrustPlan, error) {
 	ca, err := x509.ParseCertificate(q.Authority)
 	if err != nil {
 		return ops.TrustPlan{}, badRequest(err.Error())
 	}
-	// FindKeyspace also catches up with group 0.
+	// Check that the keyspace exists. That also brings the local catalog up to date, for the
+	// view below.
 	if _, err := t.host().Admin().FindKeyspace(ctx, q.Keyspace); err != nil {
 		return ops.TrustPlan{}, err
 	}
@@ -42,6 +51,7 @@ func planTrust(ctx context.Context, t *task, q ops.TrustRequest) (ops.TrustPlan,
 	}, nil
 }
 
+// moveClients has the keyspace trust a CA, and binds the CA to it.
 func moveClients(ctx context.Context, t *task, q ops.TrustRequest) (ops.None, error) {
 	ca, err := x509.ParseCertificate(q.Authority)
 	if err != nil {
@@ -55,6 +65,7 @@ func trustingText(q ops.TrustRequest) (keyspace, target string) {
 	return q.Keyspace, fmt.Sprintf("%.8x", sha256.Sum256(q.Authority))
 }
 
+// setIssuers sets the other flotilla clusters whose certificates the keyspace accepts.
 func setIssuers(ctx context.Context, t *task, q ops.IssuersRequest) (ops.None, error) {
 	return ops.None{}, t.host().Admin().SetIssuers(ctx, q.Keyspace, q.Issuers)
 }
@@ -66,6 +77,8 @@ func issuersText(q ops.IssuersRequest) (keyspace, target string) {
 	return q.Keyspace, target
 }
 
+// forgetName makes the cluster forget the name of a deleted keyspace, and also any record that the
+// data of that keyspace is missing.
 func forgetName(ctx context.Context, t *task, q ops.KeyspaceRequest) (ops.None, error) {
 	if err := t.host().Admin().ForgetKeyspaceName(ctx, q.Keyspace); err != nil {
 		return ops.None{}, err
@@ -73,6 +86,8 @@ func forgetName(ctx context.Context, t *task, q ops.KeyspaceRequest) (ops.None, 
 	return ops.None{}, t.host().Admin().SettleMissing(ctx, q.Keyspace, property.Keys)
 }
 
+// noteMissing records which properties of a keyspace a restore has not brought back, and which of
+// them have been set since.
 func noteMissing(ctx context.Context, t *task, q ops.MissingRequest) (ops.None, error) {
 	return ops.None{}, t.host().Admin().NoteMissing(ctx, q.Keyspace, q.Missing, q.Back...)
 }

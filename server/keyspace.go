@@ -13,8 +13,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// onKeyspace returns the handler of a numbered operation on a keyspace. do returns the Group and
-// Text of the ReplyKeyspace. The handler retries do while there is no leader.
+// onKeyspace returns the handler of an administrative operation on a keyspace, of the sort that is
+// answered with a ReplyKeyspace. A task is the client's request: t.keyspace has its arguments, such
+// as the keyspace's name, and t.payload any further bytes.
+//
+// do carries the operation out, and returns the Group and Text of the reply. The handler retries do
+// at this node while group 0 has no leader or is changing it, because the client of such an
+// operation follows no redirect (redirectsWaited).
 func onKeyspace(op *ops.Op, do func(context.Context, *task) (wire.GroupID, string, error)) handler {
 	return direct(op, func(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 		var reply protocol.Reply
@@ -39,7 +44,8 @@ func createKeyspace(ctx context.Context, t *task) (wire.GroupID, string, error) 
 	if g == 0 {
 		return 0, "", err
 	}
-	// The keyspace exists, even if it has no leader yet.
+	// The keyspace exists, so report success even if the wait for its first leader has failed. The
+	// text warns of earlier uses of the name, if there were any.
 	return g, admin.NameWarning(t.keyspace.Name), nil
 }
 
@@ -66,6 +72,7 @@ func readKeyspaceSettings(ctx context.Context, t *task) (wire.GroupID, string, e
 	return 0, text, err
 }
 
+// changeKeyspaceSetting changes one setting of a keyspace. The payload is NAME=VALUE.
 func changeKeyspaceSetting(ctx context.Context, t *task) error {
 	name, value, _ := strings.Cut(string(t.payload), "=")
 	return t.host().Admin().SetKeyspace(ctx, t.keyspace.Name, name, value)
@@ -79,7 +86,10 @@ func showKeyspace(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	return reply, refusal
 }
 
-// listKeyspaces takes the names from the current catalog, and their figures from a survey.
+// listKeyspaces takes the keyspaces' names from the current catalog, and their figures, such as
+// sizes, from a survey of all nodes. v is the client's protocol version. The fields about access
+// are set only for a client that knows them, and forVersion removes any others that it could
+// not decode.
 func listKeyspaces(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	s, host, v := t.conn.server, t.host(), t.conn.version
 	named, err := host.Admin().Keyspaces(ctx)
@@ -111,8 +121,9 @@ func listKeyspaces(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	return protocol.Reply{Kind: protocol.ReplyStatus, Status: forVersion(*list, v)}, nil
 }
 
-// keyspaceReply sets the kind and outcome of the last reply to an operation that ended with err.
-// toWireError gives an untyped error its code.
+// keyspaceReply completes the reply to an operation that ended with err. A keyspace that is missing
+// or exists already is reported in the reply's Outcome. Other errors are returned, and toWireError
+// gives a code to those that have none.
 func keyspaceReply(
 	reply protocol.Reply,
 	err error,

@@ -17,8 +17,8 @@ func tableOf(g *catalog.Group) map[string]setting {
 	return keyspaceSettings
 }
 
-// SettingsOf returns the settings of g by name. g is group 0, which stands for the cluster, or a
-// keyspace. It need not be part of v.
+// SettingsOf returns the values of the settings of g, by name. g is either a keyspace or group 0,
+// which stands for the cluster. It need not be part of v, so it may be the result of TrySetting.
 func SettingsOf(v *catalog.View, g *catalog.Group) map[string]string {
 	values := map[string]string{}
 	for name, s := range tableOf(g) {
@@ -27,14 +27,16 @@ func SettingsOf(v *catalog.View, g *catalog.Group) map[string]string {
 	return values
 }
 
-// TrySetting runs the checks of Admin.Set or Admin.SetKeyspace, and proposes nothing. It returns g
-// with the new value.
+// TrySetting is a dry run of Admin.Set or Admin.SetKeyspace: it runs their checks, and proposes
+// nothing. It returns a copy of g with the new value.
 func TrySetting(v *catalog.View, g catalog.Group, name, value string) (catalog.Group, error) {
 	s, found := tableOf(&g)[name]
 	if !found {
 		return g, badRequest("%.40q is not a setting that applies here", name)
 	}
-	// A value that leaves the setting as it is needs no upgrade level.
+	// set checks the value and changes g. If the setting shows the same value as before, nothing
+	// has changed, and the cluster's upgrade level does not matter. Otherwise requireSetting checks
+	// that the level allows this setting.
 	shown := s.show(v, &g)
 	if err := s.set(v, &g, strings.TrimSpace(value)); err != nil || s.show(v, &g) == shown {
 		return g, err

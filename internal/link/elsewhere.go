@@ -11,8 +11,10 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// An operator does not choose which node receives `flotilla keyspace follow`. If that node lacks
-// the credentials or is behind a firewall, it passes the command to a node that reaches the source.
+// `flotilla keyspace follow` makes a keyspace that follows a source, which is another cluster. The
+// operator does not choose which node receives the command, and that node may lack the source's
+// credentials or be behind a firewall. It then asks other nodes whether they reach the source
+// (findNodeFor), and passes the command to the first that does.
 
 var (
 	// identifyService succeeds at a node that can reach and identify a source. followService has
@@ -30,9 +32,10 @@ type followRequest struct {
 	Options Options
 }
 
-// findNodeFor returns another node that reaches a source, or 0. failure is the error that this node
-// got from the source. It asks only active nodes, because a new keyspace has its first replica at
-// the node that creates it.
+// findNodeFor returns another node that reaches the source s, or 0. failure is the error that this
+// node got from the source. Only missing credentials or a failed connection are worth a try
+// elsewhere. Nodes that are not active, such as draining ones, are not asked, because a new
+// keyspace has its first replica at the node that creates it.
 func (m *Manager) findNodeFor(ctx context.Context, s linkwire.Source, failure error) flotilla.NodeID {
 	if kind := source.KindOf(failure); kind != source.Credentials && kind != source.Unreachable {
 		return 0
@@ -62,5 +65,6 @@ func (m *Manager) serveIdentify(ctx context.Context, _ flotilla.NodeID, s linkwi
 func (m *Manager) serveFollow(ctx context.Context, _ flotilla.NodeID, q followRequest) (flotilla.Imported, error) {
 	ctx, cancel := mergeContexts(ctx, m.ctx)
 	defer cancel()
+	// false forbids passing the command on again.
 	return m.follow(ctx, q.Name, q.Options, false)
 }

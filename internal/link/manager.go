@@ -23,20 +23,31 @@ type Config struct {
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// Manager is one node's part of all links. It starts a runner for each linked keyspace that the
-// node leads, and passes commands such as Follow and Switch to the runner at the keyspace's leader.
-// It is safe for concurrent use.
+// Manager is one node's part of all links. A link keeps a keyspace equal to a source, which is an
+// etcd or a keyspace of another cluster, until the keyspace takes over in a switch.
+//
+// The work of a link is done by a runner, at the keyspace's leader. The Manager starts a runner
+// whenever its node begins to lead a linked keyspace (lead), and the runner ends with that term.
+// Commands such as Follow and Switch may be given at any node. The Manager there passes them to the
+// leader's Manager, which finds the runner (enter).
+//
+// Not every node may be able to reach the source. So a runner surveys the keyspace's voters: it
+// asks each to probe the source. It then limits the leadership to those that reach it.
+//
+// A Manager is safe for concurrent use.
 type Manager struct {
 	node *keyspaces.Node
 	host *flotilla.Host
 	log  *slog.Logger
 	dial func(ctx context.Context, addr string) (net.Conn, error)
-	// largeRequests has the forwarded requests that a leader is to fetch from this node, by ticket.
+	// largeRequests has the clients' requests that are too large to be sent along with a call to
+	// the leader. The call carries a ticket, the key here, with which the leader fetches the
+	// request.
 	largeRequests sync.Map
-	// snapshots has a slot for each snapshot that is being fetched.
+	// snapshots bounds how many snapshots of sources are fetched at a time.
 	snapshots *semaphore.Weighted
-	// prober answers the surveys of all leaders. surveyRate spaces out the routine surveys of the
-	// leaders here.
+	// prober probes sources for the surveys of any node. surveyRate spaces out the routine surveys
+	// that the runners here start.
 	prober     source.Prober
 	surveyRate *rate.Limiter
 	// handedOver has the groups whose leadership this node has given away within handOverInterval.
@@ -96,7 +107,8 @@ func (m *Manager) Close() {
 	m.running.Wait()
 }
 
-// lead runs the link of a keyspace for one term. If it returns earlier, the node calls it again.
+// lead runs the link of a keyspace for one term of this node's leadership. If lead returns before
+// the term ends, the node calls it again.
 func (m *Manager) lead(ctx context.Context, id flotilla.GroupID, term flotilla.Term) {
 	r, err := newRunner(ctx, m, id, term)
 	if err != nil {
@@ -108,8 +120,8 @@ func (m *Manager) lead(ctx context.Context, id flotilla.GroupID, term flotilla.T
 	stop := context.AfterFunc(m.ctx, r.cancel) // Close ends the runner too
 	defer stop()
 	if m.add(r) {
-		// Lift the limit on leaders only after remove, because a call that r still serves may
-		// set one.
+		// The limit on leaders is set below. Lift it only after remove has waited for r's calls,
+		// because such a call may set a limit again.
 		defer r.group.LimitLeaders(nil)
 		defer m.remove(r)
 		// Keep the leadership here until the first survey has shown which voters reach the source.
@@ -139,8 +151,8 @@ func (m *Manager) remove(r *runner) {
 	r.calls.Wait()
 }
 
-// enter returns the runner of a keyspace for a call, which must end with r.calls.Done. It returns
-// nil unless the runner is here.
+// enter returns the runner of a keyspace, or nil if none is running at this node. It counts a call
+// on that runner, which the caller must end with r.calls.Done.
 func (m *Manager) enter(id flotilla.GroupID) *runner {
 	m.mu.Lock()
 	defer m.mu.Unlock()

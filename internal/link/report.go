@@ -12,17 +12,19 @@ import (
 	"flotilla/internal/link/linkwire"
 )
 
-// Report is a link as the keyspace's leader sees it.
+// Report is the status of a link, by which a keyspace (the copy) follows a source. The keyspace's
+// leader makes it, and Node is that leader. In a switch the keyspace takes over, and stops
+// following.
 type Report struct {
 	Group flotilla.GroupID
 	Name  string
 	Node  flotilla.NodeID
 	Link  linkwire.Link
-	// Copying says that a snapshot is being copied or awaited. CopiedBytes is how much of it has
-	// arrived.
+	// Copying says that a snapshot of the source is being copied or awaited. CopiedBytes is how
+	// much of it has arrived.
 	Copying     bool
 	CopiedBytes int64
-	// ComparedKeys is the progress of a comparison that is under way, or 0.
+	// ComparedKeys is how many keys a running comparison with the source has covered, or 0.
 	ComparedKeys int64
 	// Revision is the keyspace's, and SourceRevision the highest that the source is known to
 	// have had.
@@ -30,27 +32,29 @@ type Report struct {
 	// Lag is the age of the oldest write that the copy may lack. It grows while the source is
 	// silent, and is 0 after a switch.
 	Lag time.Duration
-	// Contact is the time since the source last answered, or else since this leader began. It is 0
-	// after a switch.
+	// Contact is the time since the source last answered. If it has not answered this leader yet,
+	// it is the time since this leadership began. It is 0 after a switch.
 	Contact time.Duration
 	// Confirmed says that this leader has seen the copy catch up. Until then Lag is only a
 	// lower bound.
 	Confirmed bool
 	// Troubles are the link's current problems, the most severe first.
 	Troubles []Problem
-	// Warnings are what the voters see of the source, and would matter after a failure. The link
-	// may work well despite them.
+	// Warnings are problems that the keyspace's other voters have in reaching the source. They
+	// would matter if one of those had to lead, and the link may work well despite them.
 	Warnings []Problem `record:",optional"`
 }
 
 var reportService = newLeaderService[peerrpc.None, Report]("link.report")
 
-// Report asks the leader of a keyspace. Without a link, the error is ErrNoLink.
+// Report asks the leader of a keyspace for the report on its link. Without a link, the error is
+// ErrNoLink.
 func (m *Manager) Report(ctx context.Context, id flotilla.GroupID) (Report, error) {
 	return reportService.call(ctx, m, id, peerrpc.None{})
 }
 
-// Reports describes the links that this node leads, by name. It does no I/O.
+// Reports describes the links of the keyspaces that this node leads, sorted by name. It does
+// no I/O.
 func (m *Manager) Reports() (list []Report) {
 	m.mu.Lock()
 	runners := slices.Collect(maps.Values(m.runners))
@@ -86,6 +90,7 @@ func (r *runner) report() Report {
 		report.Lag, report.SourceRevision, report.Confirmed = r.lag.read(now, report.Revision)
 		report.Contact = r.lag.sinceContact(now)
 	} else {
+		// The keyspace has switched. Final is the last revision that it took from the source.
 		report.SourceRevision = report.Link.Final
 		report.Confirmed = true
 	}

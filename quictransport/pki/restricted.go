@@ -8,8 +8,14 @@ import (
 	"slices"
 )
 
-// ServerConfigWithRights is like ServerConfig, but ClientProtocol also admits restricted
-// certificates, which are those with less than AllRights. The caller must enforce PeerRights.
+// A restricted certificate is a client certificate with less than AllRights, such as one for a
+// single keyspace. It has a private key usage (restrictedUsage) in place of clientAuth. So an
+// ordinary TLS listener refuses it, and cannot grant it all rights by mistake. This file has the
+// configurations that do admit such certificates, for listeners that enforce their rights. Each is
+// built anew for every handshake, from the Source's current credentials.
+
+// ServerConfigWithRights is like ServerConfig, but connections of ClientProtocol may also present a
+// restricted certificate. The caller must enforce PeerRights.
 func (s *Source) ServerConfigWithRights() *tls.Config {
 	others := s.ServerConfig()
 	return perHandshake(func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
@@ -90,8 +96,10 @@ func RefusedCertificate(err error) *x509.Certificate {
 	return nil
 }
 
-// rightsConfig admits every certificate of this cluster. The check of crypto/tls would refuse
-// restrictedUsage, so VerifyConnection checks the chain, and the connection has no VerifiedChains.
+// rightsConfig admits every certificate of this cluster, restricted or not. crypto/tls would refuse
+// restrictedUsage, so auth must be a mode in which it does not verify the client's certificate.
+// VerifyConnection checks the chain instead, and the connection has no VerifiedChains. With
+// RequestClientCert, a client may also come without a certificate.
 func (c *Credentials) rightsConfig(auth tls.ClientAuthType, protocols ...string) *tls.Config {
 	conf := c.baseConfig(protocols...)
 	conf.ClientAuth, conf.ClientCAs = auth, c.pool

@@ -29,9 +29,16 @@ const (
 	callerCancelled               // the caller has cancelled
 )
 
-// caller connects the loop with a goroutine, or a Stepper's callback, that waits for one outcome.
-// The engine answers at most once, and always unless the caller cancels. Answering never blocks,
-// even if the caller has cancelled.
+// caller is the place where somebody waits for the outcome of one request to the engine. Normally a
+// goroutine waits on done. With a Stepper, which drives the engine without goroutines, callback is
+// called instead.
+//
+// The request goes to the group's worker, and the one who waits may cancel at any time. state
+// decides the race between the two: either the worker accepts the request first, or the request is
+// cancelled first and has no effect.
+//
+// The engine answers exactly once, except that it may leave a cancelled request unanswered.
+// Answering never blocks.
 type caller struct {
 	state    atomic.Uint32
 	done     chan outcome  // capacity 1
@@ -44,7 +51,8 @@ func (c *caller) accept() bool { return c.state.CompareAndSwap(callerWaiting, ca
 // cancelled reports whether the caller has cancelled.
 func (c *caller) cancelled() bool { return c.state.Load() == callerCancelled }
 
-// respond ends the wait. The engine must not touch c afterwards: its caller may reuse it.
+// respond ends the wait. The engine must not touch c afterwards, because the one who waited may
+// reuse it.
 func (c *caller) respond(out outcome) {
 	if c.callback != nil {
 		c.callback(out)
@@ -56,12 +64,13 @@ func (c *caller) respond(out outcome) {
 // cancel gives up the wait and returns the caller's error. It decides what happens to a proposal
 // when its caller cancels:
 //
-//   - If the worker has not taken the proposal yet, worker.proposeGroup drops it. It is never
+//   - If the worker has not accepted the proposal yet, worker.proposeGroup drops it. It is never
 //     applied: CodeTimeout.
 //   - Otherwise it cannot be withdrawn. It may still commit and be applied, and its result is
 //     discarded: CodeUnknownOutcome.
 //
-// The same holds for a leader transfer. A read has no effect and is never taken.
+// The same holds for a leader transfer. A read has no effect, so it is never marked as accepted,
+// and gets CodeTimeout.
 func (c *caller) cancel(id wire.GroupID, cause error) *wire.Error {
 	err := &wire.Error{Code: wire.CodeTimeout, Group: id, Cause: cause}
 	if c.state.Swap(callerCancelled) == callerAccepted {

@@ -9,21 +9,23 @@ import (
 // bytesPerWork is how many bytes of a command or an answer cost about as much as one more request.
 const bytesPerWork = 8 << 10
 
-// workTracker lists the groups that have had requests, so that TakeWork need not visit those
+// workTracker helps to measure the load of each group, by which placement evens out the load of the
+// nodes. A group counts its requests in group.work, and TakeWork collects and resets those counts.
+// The tracker lists the groups that have had requests, so that TakeWork need not visit thousands
 // that sleep.
 type workTracker struct {
 	mu sync.Mutex
 	// listed has the groups whose work is not 0. It holds their ids, because a pointer would keep
-	// the machine of a removed replica.
+	// the machine of a removed replica in memory.
 	listed map[wire.GroupID]struct{}
 }
 
-// countWork counts requests that were served here, with the given number of bytes in all. Placement
-// uses the counts to even out the load. The first count since TakeWork also lists the group.
+// countWork counts requests that were served here, with the given number of bytes in all. The
+// group's first count since TakeWork also adds it to the list.
 func (g *group) countWork(requests, bytes int) {
 	work := uint32(requests + bytes/bytesPerWork)
-	// Group 0 is not counted. If the sum differs from work, the count was not zero before, so the
-	// group is listed already.
+	// Group 0 is not counted. Add returns the new count. If that differs from work, the count was
+	// not zero before, so the group is listed already.
 	if g.id == wire.MetadataGroup || g.work.Add(work) != work {
 		return
 	}

@@ -5,7 +5,8 @@ import (
 	"fmt"
 )
 
-// Code classes an Error. Codes travel between nodes and to clients; numbers never change.
+// Code says what kind of failure an Error is. Codes travel between nodes and to clients; numbers
+// never change.
 type Code uint8
 
 // The codes. "Not applied" means that the request has had and will have no effect.
@@ -116,9 +117,12 @@ func (e *Error) Error() string {
 	return s
 }
 
-// Unwrap returns the local cause. If the request got no answer, the cause is that of its context,
-// and may be the refusal of some other request. A sentinel in it that states an outcome
-// (NewVerdict) is then hidden, so that the caller does not take it for the outcome of this request.
+// Unwrap returns the local cause.
+//
+// Some sentinel errors state what became of a request, such as that nothing was imported. They are
+// called verdicts (NewVerdict). If this request got no answer, its cause is that of its context,
+// which may have been cancelled with the error of some other request. Unwrap then hides any verdict
+// in the cause, so that the caller does not take it for the outcome of this request.
 func (e *Error) Unwrap() error {
 	if e.Code == CodeUnknownOutcome || e.Code == CodeTimeout {
 		return WithoutVerdicts(e.Cause)

@@ -9,19 +9,26 @@ import (
 	"flotilla"
 )
 
-// parentHash identifies the history that a section continues, so that a restore notices pieces of
-// two different histories. It is the hash of the last command in one log entry: the entry just
-// before a section of changes, or the entry at which a base was taken.
+// parentHash identifies the history that a piece of a backup continues, so that a restore notices
+// pieces of two different histories.
+//
+// The backup of a keyspace consists of bases, which are full copies, and of the commands that
+// followed. Both are stored as compressed sections. A section's parent hash is the hash of the last
+// command in one log entry: the entry just before a section of commands, or the entry at which a
+// base was taken. A restore compares it with the end of what it has read before.
 //
 // The hash covers the command's index, term and data, which includes its time. So two histories
-// have equal hashes only before they diverge. The hash is zero if the entry has no command, if the
-// log no longer had the entry, or if version 0.3 wrote the section.
+// have equal hashes only before they diverge. The hash is zero, which means unknown, if the entry
+// has no command, if the entry had already left the log, or if version 0.3 wrote the section.
 type parentHash [16]byte
 
-// parentHashHeader begins a skippable zstd frame that holds a parent hash. Decoders ignore such
-// frames, so version 0.3 can read sections that have one.
+// parentHashHeader begins a skippable zstd frame that holds a parent hash. It is the magic number
+// of such a frame, and the length 16. Decoders ignore such frames, so version 0.3 can read sections
+// that have one.
 const parentHashHeader = "\x50\x2a\x4d\x18\x10\x00\x00\x00"
 
+// parentHashOf returns the hash of c. A command with index 0 stands for none, and has the
+// zero hash.
 func parentHashOf(c flotilla.Command) parentHash {
 	if c.Index == 0 {
 		return parentHash{}
@@ -43,7 +50,8 @@ func (s *Shipper) parentHashAt(g flotilla.GroupID, index flotilla.Index) parentH
 	return parentHashOf(commands[len(commands)-1])
 }
 
-// frame returns what a section with this parent hash begins with.
+// frame returns the zstd frame with which a section with this parent hash begins. The zero hash has
+// no frame.
 func (hash parentHash) frame() []byte {
 	if hash == (parentHash{}) {
 		return nil
@@ -61,8 +69,8 @@ func peekParentHash(r *bufio.Reader) (hash parentHash) {
 	return hash
 }
 
-// sectionContent is the decompressed content of a section with its parent hash, as decode passes
-// it on.
+// sectionContent is the decompressed content of a section, with its parent hash attached. decode
+// passes it on as an io.Reader, and parentHashIn gets the hash back.
 type sectionContent struct {
 	io.Reader
 	parentHash parentHash

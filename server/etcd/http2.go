@@ -6,12 +6,12 @@ import (
 )
 
 const (
-	// maxHTTP2Streams bounds the requests on one connection of the HTTP server. Proxies and HTTP
-	// clients open a further connection when one is full. gRPC's libraries have to be told to,
-	// which serveGRPCOverHTTP does.
+	// maxHTTP2Streams bounds the concurrent requests on one connection of the HTTP server. Proxies
+	// and HTTP clients open a further connection when one is full. gRPC's libraries do so only if
+	// the server tells them to, which serveGRPCOverHTTP does.
 	maxHTTP2Streams = 250
-	// freeReplies is how many short replies may wait on a connection whatever other clients do, so
-	// that health checks get through.
+	// freeReplies is how many unread short replies a connection may have without counting against
+	// any shared limit. So health checks get through whatever other clients do.
 	freeReplies = 16
 )
 
@@ -21,9 +21,11 @@ func http2Limits() *http.HTTP2Config {
 		MaxReadFrameSize:     16 << 10,
 		SendPingTimeout:      pingAfter,
 		PingTimeout:          pingTimeout,
-		// A stream's deadline does not end a write to the socket.
+		// The socket needs a timeout of its own, because a stream's deadline does not end a write
+		// to it.
 		WriteByteTimeout: writeTimeout,
-		// The connection's buffer holds the windows of all streams, so no request blocks another.
+		// A stream's window is how much its client may send ahead. The connection's buffer holds
+		// the windows of all streams, so no request blocks another.
 		MaxReceiveBufferPerStream:     streamWindow,
 		MaxReceiveBufferPerConnection: maxHTTP2Streams * streamWindow,
 	}
@@ -31,10 +33,14 @@ func http2Limits() *http.HTTP2Config {
 
 // limitUnread bounds the memory that an HTTP/2 client can tie up by not reading its replies.
 //
-// net/http sends a short reply, such as a refusal, after the handler has returned. It keeps the
-// request and its body until the client takes that reply, and no limit counts them. So limitUnread
-// flushes the reply itself. Beyond freeReplies, the wait counts as a call without a keyspace, and
-// if the limit on such calls is reached, the stream is reset.
+// net/http sends a short reply, such as a refusal, only after the handler has returned. It keeps
+// the request and its body until the client takes that reply. No limit counts that memory, because
+// the handler has ended.
+//
+// So limitUnread flushes the reply itself, and counts the request while it waits for the client. If
+// the connection has more than freeReplies such waits, each further one counts as an unassigned
+// call, which is a call without a keyspace. If the limit on those calls is reached, the stream
+// is reset.
 func (s *Server) limitUnread(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.ProtoMajor != 2 {
@@ -42,7 +48,8 @@ func (s *Server) limitUnread(next http.HandlerFunc) http.HandlerFunc {
 			return
 		}
 		if r.Method != http.MethodPost {
-			// Nothing reads or counts such a body, so net/http must not buffer it.
+			// Only the body of a POST is ever read and counted, so net/http must not buffer
+			// any other.
 			_ = r.Body.Close()
 		}
 
@@ -53,11 +60,13 @@ func (s *Server) limitUnread(next http.HandlerFunc) http.HandlerFunc {
 			return
 		}
 
-		// The local address of a request leads to its connection.
+		// The listener's connections return a connAddr as their local address, which points back to
+		// the connection.
 		c := r.Context().Value(http.LocalAddrContextKey).(connAddr).conn
 		defer c.unreadReplies.Add(-1)
 		if c.unreadReplies.Add(1) > freeReplies {
 			if !s.unassigned.takeFor(c, maxUnassignedCalls) {
+				// This is how a handler has net/http reset the stream.
 				panic(http.ErrAbortHandler)
 			}
 			defer s.unassigned.releaseFor(c)
@@ -67,7 +76,8 @@ func (s *Server) limitUnread(next http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// bufferedReply knows whether net/http may have bytes of a reply that it has yet to send.
+// bufferedReply is a ResponseWriter that notes in pending whether bytes were written since the last
+// flush. net/http may still hold those bytes.
 type bufferedReply struct {
 	http.ResponseWriter
 	pending bool

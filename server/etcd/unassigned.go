@@ -7,14 +7,19 @@ import (
 	"flotilla/internal/util/budget"
 )
 
-// maxUnassigned bounds the unassigned calls of all connections without rights, unless memory is
-// short. A call is unassigned if it counts for no keyspace, as a login or a health check does.
+// maxUnassigned bounds the unassigned calls of all anonymous connections together. With little
+// memory the bound is lower (anonymousCapacity). A call is unassigned if it counts against no
+// keyspace's limits, such as a login or a health check.
 const maxUnassigned = 2048
 
-// unassignedCalls counts the unassigned calls by client machine. Anybody can keep such a call
-// going, as a stream of health checks or a login that never arrives, and the logins of all tenants
-// need the same memory. So client machines share this limit as keyspaces share a node's limits: its
-// second half is only for machines that have few calls.
+// unassignedCalls counts the unassigned calls by client machine, which is known by its IP address
+// or network. Anybody can keep such a call going, as a stream of health checks or a login whose
+// message never arrives. The logins of all tenants need the same memory, so one machine must not be
+// able to take it all.
+//
+// Each machine therefore has a gauge, an amount with a limit, which also adds to the gauge all. The
+// machines share that limit as keyspaces share a node's limits: its second half is only for
+// machines that have few calls.
 type unassignedCalls struct {
 	all gauge
 
@@ -24,8 +29,8 @@ type unassignedCalls struct {
 }
 
 // anonymousCapacity returns how many connections and calls fit into the memory account of anonymous
-// connections. Connections get a quarter of it and calls a half, so that neither can starve
-// the other.
+// connections. Connections get a quarter of it and calls a half, so that neither can starve the
+// other. A connection takes connMemory, and a call takes streamMemory plus its receive window.
 func anonymousCapacity(memory *budget.Account) (connections, calls int) {
 	limit := memory.MaxReservation()
 	connections = int(min(max(limit/4/connMemory, 1), maxAnonymous))
@@ -33,8 +38,8 @@ func anonymousCapacity(memory *budget.Account) (connections, calls int) {
 	return connections, calls
 }
 
-// takeFor counts a call of c if c has fewer than limit, and its machine is within its share. The
-// caller must then call releaseFor.
+// takeFor counts a call of connection c, and reports whether it may go ahead. It may if c has fewer
+// than limit such calls, and its machine is within its share. The caller must then call releaseFor.
 func (u *unassignedCalls) takeFor(c *conn, limit int32) bool {
 	if c.unassigned.Add(1) <= limit && u.take(originOf(c.raw)) {
 		return true

@@ -14,15 +14,16 @@ const (
 	minBatchKeyspaces = 4
 )
 
-// renewalBatcher sends the keep-alives of many keyspaces together, so that their calls and
-// heartbeats share datagrams, and the nodes wake once for all. Time is cut into windows, and a
-// keep-alive may be held until the end of its window. That is harmless, because a holder renews
-// seconds before its lease ends.
+// renewalBatcher delays the keep-alives of leases, so that those of many keyspaces are sent
+// together. Their calls and heartbeats then share datagrams, and the nodes wake once for all. Time
+// is cut into windows of batchWindow, and a keep-alive may be held until the end of its window.
+// That is harmless, because a holder renews seconds before its lease ends.
 //
-// Nobody waits while few keyspaces renew. Nor does a keyspace that has just renewed, because its
-// clients may be waiting in a loop.
+// There is no delay if few keyspaces have renewed in the previous window, because little would be
+// saved. Nor is there one for a keyspace that has renewed in this window or the previous one. Its
+// clients may be renewing in a loop, each time waiting for the answer, and would be slowed down.
 type renewalBatcher struct {
-	window time.Time // when the present one began
+	window time.Time // when the present window began
 	// present and previous have the keyspaces that have renewed in this window and in the
 	// one before.
 	present, previous map[flotilla.GroupID]bool
@@ -31,6 +32,8 @@ type renewalBatcher struct {
 // delay records that g has a keep-alive, and returns how long to hold it back.
 func (b *renewalBatcher) delay(g flotilla.GroupID, now time.Time) time.Duration {
 	if window := now.Truncate(batchWindow); !window.Equal(b.window) {
+		// A new window has begun. If whole windows have passed in between, the previous one had no
+		// renewals.
 		b.previous = b.present
 		if window.Sub(b.window) != batchWindow {
 			b.previous = nil

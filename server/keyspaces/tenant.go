@@ -22,7 +22,10 @@ const (
 	leaseMemoryDivisor = 16
 )
 
-// Tenant is a keyspace's part of the node's memory and processors, and the count of what it uses.
+// Tenant is what one keyspace has of a node. Memory is its account in the node's memory budget.
+// Share is its claim on the processors, which are divided among the active keyspaces while they are
+// saturated. Meter counts what it uses.
+//
 // It is exported for package server/etcd, and of no use to other programs.
 type Tenant struct {
 	Memory *budget.Account
@@ -58,9 +61,10 @@ func (ts *tenants) of(id flotilla.GroupID) *Tenant {
 	return t.(*Tenant)
 }
 
-// forgetDeleted drops the tenants whose keyspaces are deleted in view. It visits all tenants,
-// because work that ends late may have created a dropped tenant again. A tenant that still holds
-// memory stays until the next call, so that its memory is reported.
+// forgetDeleted drops the tenants whose keyspaces are deleted in view. It visits all tenants, not
+// only those deleted lately, because a request that was still running may have created a dropped
+// tenant again. A tenant that still holds memory stays until a later call, so that its memory is
+// reported.
 func (ts *tenants) forgetDeleted(view *catalog.View) {
 	for id, t := range ts.byGroup.Range {
 		if g, _ := peek.Group(view, id.(flotilla.GroupID)); g.Deleted && t.(*Tenant).Memory.Used() == 0 {
@@ -77,8 +81,8 @@ func (ts *tenants) meter(id flotilla.GroupID) *activity.Meter {
 	return nil
 }
 
-// observe counts a keyspace as being at work while its replica applies writes, whichever node they
-// came through.
+// observe has the store tell the scheduler (Touch) whenever a local replica applies a write or
+// changes a lease. So a keyspace counts as active here even if its clients are at other nodes.
 func (ts *tenants) observe(store *mvcc.Store) {
 	store.Observe(mvcc.Observer{
 		Advanced: func(id flotilla.GroupID, _ int64) { ts.of(id).Share.Touch() },

@@ -6,8 +6,13 @@ import (
 	"strings"
 )
 
-// find returns the lowest level whose row of the table satisfies has. If there is none, it returns
-// Top, so that a feature whose entry was forgotten harms no older node.
+// A cluster's upgrade level says which features all of its nodes know. table has a row for each
+// level, from Base to Top, with the things that this level has added: commands, settings, fields
+// and formats. The functions in this file look up the level that a thing needs. Their result listed
+// says whether the table has the thing at all.
+
+// find returns the lowest level whose row satisfies has. If there is none, it returns Top. So a
+// feature whose entry was forgotten is refused while the cluster may have older nodes.
 func find(has func(*additions) bool) (_ Level, listed bool) {
 	for l := Base; l <= Top; l++ {
 		if has(&table[l]) {
@@ -49,8 +54,8 @@ var keyspaceOps = func() (ops [256]opLevel) {
 	return ops
 }()
 
-// OfField returns the level of a field of a record. Only optional fields have a level of their own,
-// because every field that is added to a record is optional.
+// OfField returns the level of a field of a record, which is a struct that is stored or sent. Every
+// field that is added to an existing record is optional, so any other field has the level Base.
 func OfField(record reflect.Type, field reflect.StructField) (_ Level, listed bool) {
 	if !strings.Contains(field.Tag.Get("record"), "optional") {
 		return Base, true
@@ -82,14 +87,15 @@ func ofValue(v reflect.Value) Level {
 	return highest
 }
 
-// OfFormat returns the level from which a stored format may be written with that number.
+// OfFormat returns the lowest level at which the stored format of this name may be written with the
+// given version number. The number 0 counts as 1.
 func OfFormat(name string, number uint64) (_ Level, listed bool) {
 	return find(func(a *additions) bool { return a.formats[name] >= max(number, 1) })
 }
 
-// Format returns the highest number of a stored format that a cluster at l may write, or 0 if it
-// may not write that format at all. For levels above LastAutomatic, writers must get the number
-// from here: a test refuses it as a constant.
+// Format returns the highest version number of a stored format that a cluster at l may write, or 0
+// if it may not write that format at all. Code that writes a format of a level above LastAutomatic
+// must get the number from here. A test refuses such a number as a constant in the code.
 func (l Level) Format(name string) (number uint64) {
 	for i := Base; i <= l; i++ {
 		number = max(number, table[i].formats[name])

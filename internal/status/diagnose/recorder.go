@@ -18,16 +18,19 @@ import (
 
 // Config says how a Recorder works.
 type Config struct {
-	// Memory counts the tables, which together take at most MaxBytes.
+	// Memory is the reservation to which the memory of all tables is charged. Together they take at
+	// most MaxBytes.
 	Memory   *budget.Reservation
 	MaxBytes int64
-	// Log gets the slow requests. LogNoKeys leaves their ranges out.
+	// Log gets the slow requests. LogNoKeys leaves their ranges of keys out.
 	Log       *slog.Logger
 	LogNoKeys bool
 }
 
-// Recorder has what the tables of one node share: memory, the log, and the one timer that expires
-// their records. It is safe for concurrent use.
+// Recorder keeps track of who uses a node's keyspaces, for diagnosis. Each keyspace has a Table,
+// with records of its recent clients and slow requests. The Recorder has what all tables of the
+// node share: a limit on memory, the log, and the one timer that expires old records. A table is
+// registered with it exactly while it has records. It is safe for concurrent use.
 type Recorder struct {
 	cfg      Config
 	started  time.Time
@@ -35,7 +38,7 @@ type Recorder struct {
 	logLines *rate.Limiter
 	used     atomic.Int64
 	slow     atomic.Int64
-	// registered wakes Run.
+	// registered is signalled when a table registers, and wakes Run.
 	registered chan struct{}
 
 	mu sync.Mutex
@@ -108,13 +111,14 @@ func (r *Recorder) unregister(t *Table) {
 	delete(r.tables, t)
 }
 
+// minuteOf returns the number of whole minutes from the Recorder's start until t.
 func (r *Recorder) minuteOf(t time.Time) int64 {
 	return int64(max(t.Sub(r.started), 0) / time.Minute)
 }
 
 // take reserves bytes more for a table, and reports whether they fit into MaxBytes. reserved is
-// what the table already has. The node's memory budget counts the bytes but cannot refuse them,
-// because the records are needed most when a client has used up that budget.
+// what the table already has. The bytes are also charged to the node's memory budget, but that
+// cannot refuse them, because the records are needed most when a client has used up the budget.
 func (r *Recorder) take(bytes, reserved int64) bool {
 	limit := r.cfg.MaxBytes
 	// A large table may grow only while half of MaxBytes is free, which leaves memory for other

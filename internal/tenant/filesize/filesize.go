@@ -59,7 +59,8 @@ func OfState(write func(io.Writer) error) (fileBytes int64, err error) {
 	return fileBytes, cmp.Or(err, panicked)
 }
 
-// measure reads a state, and adds up the space that its leases and records take in the file.
+// measure reads a state, and adds up the space that its leases and records take in the file. A
+// record is one change of a key.
 func measure(from io.Reader) (fileBytes int64) {
 	r, err := state.NewReader(from)
 	if err != nil {
@@ -76,9 +77,10 @@ func measure(from io.Reader) (fileBytes int64) {
 		fileBytes += int64(len(record.KV)) + Entry
 		switch {
 		case kv.Version != 1 && record.Revision > compacted:
-			// The record replaces an earlier version of its key, which has paid for the entry in
-			// the index. It adds an entry to the history. Up to the compact revision, no earlier
-			// versions are left.
+			// The record is not the first of its key (Version 1), so it replaces an earlier
+			// version. The key's entry in the index was counted with that version. The replaced
+			// version adds an entry to the history. This does not hold up to the compact revision,
+			// where only the last record of each key is left, and counts as its first.
 			fileBytes += OfHistory(kv.Key)
 		case kv.Lease != 0:
 			// The first record of a key with a lease: one entry in the index, and one among the
@@ -102,7 +104,8 @@ func OfKey(key []byte) int64 {
 	perBranch := max(perLeaf, 2)
 	// Each leaf has one entry in a branch, and perLeaf keys share the cost of that entry. Each
 	// higher level has 1/perBranch as many entries, so all levels together cost
-	// perBranch/(perBranch-1) times as much as the lowest.
+	// perBranch/(perBranch-1) times as much as the lowest. For example, with entries of 1 KiB,
+	// three fit in a node, and the branches add 512 bytes for each key.
 	inBranches := entry * perBranch / (perLeaf * (perBranch - 1))
 	return entry + inBranches
 }

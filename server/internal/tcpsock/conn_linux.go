@@ -11,12 +11,14 @@ import (
 	"unsafe"
 )
 
-// maxCall bounds the bytes of one system call, because the collector cannot stop the goroutine
-// meanwhile.
+// maxCall bounds the bytes of one system call. The garbage collector cannot stop a goroutine during
+// a raw system call, so the call must be short.
 const maxCall = 64 << 10
 
-// conn is a TCPConn whose Read and Write make raw system calls, which bypass the scheduler. It
-// still waits in Go's poller if the socket is not ready.
+// conn is a TCPConn whose Read and Write make raw system calls. Package net tells Go's scheduler of
+// each call, as if it might block, and that can cost a hand-over of the processor to another
+// thread. But these sockets never block: if one is not ready, the call fails with EAGAIN. conn then
+// still waits in Go's poller, and tries again.
 type conn struct {
 	*net.TCPConn
 	raw     syscall.RawConn
@@ -29,7 +31,8 @@ type transfer struct {
 	mu    sync.Mutex
 	rest  []byte
 	errno syscall.Errno
-	// try reports false if the socket is not ready.
+	// try makes the system calls, and reports false if the socket is not ready. It is readSome or
+	// writeAll, bound once in Wrap.
 	try func(fd uintptr) (done bool)
 }
 

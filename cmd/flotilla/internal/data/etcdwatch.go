@@ -14,16 +14,18 @@ import (
 	"google.golang.org/grpc"
 )
 
-// watcher prints each change of a range of keys once and in order, through whichever node answers.
+// watcher prints each change of a range of keys once and in order. If its node fails, it goes on at
+// another one, with a new watch that begins at the revision next.
 //
-// It does not ask for fragments, so a response holds only whole revisions. Thus a watch that begins
-// at next, at any node, neither repeats nor misses a change.
+// That neither repeats nor misses a change, provided that a revision is never printed only in part.
+// So the watcher does not allow responses to be split into fragments, and each holds whole
+// revisions.
 type watcher struct {
 	sh       *shell.Shell
 	keyspace *etcdclient.Client
 	keys     etcdclient.KeyRange
-	// next is the first revision that has not been printed. It is 0 until the first node has said
-	// where "now" is.
+	// next is the first revision that has not been printed. If the user has named no revision, it
+	// is 0 until the first node has told its current revision.
 	next int64
 }
 
@@ -35,7 +37,8 @@ func etcdWatch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 	})
 }
 
-// watchAt prints what one node sends, until that fails.
+// watchAt watches at the node addr and prints what it sends, until that fails. It calls begun once
+// the watch is created.
 func (w *watcher) watchAt(ctx context.Context, conn *grpc.ClientConn, addr string, begun func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -78,8 +81,9 @@ func (w *watcher) watchAt(ctx context.Context, conn *grpc.ClientConn, addr strin
 			begun()
 			fmt.Fprintf(w.sh.Err, "watching keyspace %s from revision %d at %s\n", w.keyspace.Name, w.next, addr)
 		case len(r.Events) == 0:
-			// This is a progress notification. It keeps next ahead of compactions while the keys do
-			// not change.
+			// This is a progress notification: the keys have not changed up to the header's
+			// revision. Advance next, or a later watch might ask for a revision that has been
+			// compacted meanwhile.
 			w.next = max(w.next, r.GetHeader().GetRevision()+1)
 		}
 

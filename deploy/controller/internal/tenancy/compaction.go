@@ -11,23 +11,29 @@ import (
 	"flotilla/deploy/controller/internal/v1alpha1"
 )
 
-// getsDefaultRetention reports whether a keyspace that has no retention of history gets the
-// release's default. A keyspace that the controller has created always does.
+// getsDefaultRetention reports whether the keyspace of c, if it has no retention, gets the default
+// of the Helm release. A retention is the setting compaction, which says how much history the
+// cluster keeps. Without one, only the keyspace's clients compact. A claim records that a resource
+// owns a keyspace.
 //
-// An adopted keyspace is one that existed before its resource. Its clients may rely on its history,
-// which cannot be brought back. It gets the default only for Kamaji, whose API servers need little
-// history and never compact, and only at the moment of adoption. An upgrade of the controller
-// therefore discards nothing.
+// A keyspace that the controller has created always gets the default. An adopted keyspace is one
+// that existed before its resource. Its clients may rely on its history, which cannot be brought
+// back. So it gets the default only if it is for Kamaji, whose API servers need little history and
+// never compact. Even then it gets it only at the moment of adoption, so that an upgrade of the
+// controller discards nothing.
 func (p *reconciliation) getsDefaultRetention(c *claim) bool {
 	forKamaji := slices.ContainsFunc(p.resource.Spec.Secrets, func(s v1alpha1.Secret) bool {
 		return s.Format == v1alpha1.FormatKamaji
 	})
-	// The claim gets the keyspace's Raft group only once the adoption has taken effect.
+	// c.Group, the id of the keyspace's Raft group, is filled in only once the adoption has
+	// taken effect.
 	beingAdopted := c.Group == 0
 	return !c.Adopted || (beingAdopted && forKamaji)
 }
 
-// describeCompaction sets the condition Compaction while a keyspace lacks its retention.
+// describeCompaction sets the status condition Compaction to false while a keyspace lacks its
+// retention, and removes the condition otherwise. A change of the condition also causes a
+// warning event.
 func (p *reconciliation) describeCompaction(status *v1alpha1.Status) {
 	c := metav1.Condition{
 		Type:               conditionCompaction,

@@ -61,13 +61,14 @@ type CA struct {
 	PEM string `json:"pem"`
 }
 
-// Shard is a further keyspace that the same certificates reach.
+// Shard is an additional keyspace of the same resource. The resource's client certificates are
+// valid for it too.
 type Shard struct {
 	Name  string `json:"name"`
 	Quota Scalar `json:"quota,omitempty"`
 }
 
-// Secret asks for a client certificate.
+// Secret asks for a client certificate, which the controller stores in a Kubernetes Secret.
 type Secret struct {
 	Name         string            `json:"name"`
 	Format       string            `json:"format,omitempty"`
@@ -75,7 +76,7 @@ type Secret struct {
 	ValidityDays int               `json:"validityDays,omitempty"`
 }
 
-// The formats of a Secret.
+// The formats of a Secret. Each lays the certificate out as one kind of consumer expects it.
 const (
 	FormatTLS        = "TLS"
 	FormatHyperShift = "HyperShift"
@@ -83,8 +84,8 @@ const (
 	FormatKamaji     = "Kamaji"
 )
 
-// Status is a report only. The controller grants nothing because of it, since a tenant may be able
-// to write it.
+// Status is only a report. A tenant may be able to write it, so the controller never relies on it
+// to decide what the tenant may use.
 type Status struct {
 	KeyspaceStatus `json:",inline"`
 
@@ -114,9 +115,9 @@ type ShardStatus struct {
 // Scalar is text that may also be written as a number or a boolean.
 type Scalar string
 
-// UnmarshalJSON accepts every JSON value, so that a wrong one is reported in the status and does
-// not make the resource unreadable. kubectl turns an unquoted on or off into a boolean, which is
-// turned back here.
+// UnmarshalJSON accepts every JSON value, so that a wrong value is reported in the status and does
+// not make the whole resource unreadable. A value that is no string is kept as its JSON text.
+// kubectl turns an unquoted on or off into a boolean, which is turned back here.
 func (s *Scalar) UnmarshalJSON(value []byte) error {
 	switch text := string(value); {
 	case text == "true":

@@ -38,8 +38,12 @@ func (c *call) release() {
 	callPool.Put(c)
 }
 
-// conn is one connection to one node, which many calls share. A reader goroutine hands each reply
-// to its call, and a protocol.Writer sends the requests.
+// conn is one connection to one node, which many calls share.
+//
+// Each call gets the next id (mu.last) and enters the table mu.calls. A protocol.Writer sends its
+// request. The reader goroutine finds the call by the id in the reply, removes it from the table,
+// and wakes the caller. A caller that gives up removes its call itself. When the connection ends,
+// fail sets mu.err and fails all calls in the table.
 type conn struct {
 	*link
 	addr string
@@ -53,8 +57,9 @@ type conn struct {
 		calls map[uint64]*call
 		last  uint64
 		err   error
-		// replies counts the replies received. seen is its value at quietSince, when the watch
-		// goroutine last found the connection making progress.
+		// replies counts the replies received. seen and quietSince belong to Client.watch, the
+		// goroutine that looks for unanswered calls. quietSince is when it last found the
+		// connection making progress, and seen is the value of replies at that time.
 		replies, seen uint64
 		quietSince    time.Time
 	}
@@ -173,8 +178,8 @@ func (c *conn) fail(err error) {
 	}
 }
 
-// call sends q and waits for the reply. g is the call's group. sent says whether q may have left
-// the client.
+// call sends q and waits for the reply. g is the group whose leader is asked, or MetadataGroup if
+// any node can answer. sent says whether q may have left the client.
 func (c *conn) call(ctx context.Context, g wire.GroupID, q *protocol.Request) (_ protocol.Reply, sent bool, _ error) {
 	pending := callPool.Get().(*call)
 	defer pending.release()

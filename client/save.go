@@ -17,8 +17,9 @@ import (
 
 // Saving is the progress of a Save.
 type Saving struct {
-	// Header describes the current snapshot, number Nth of Of. While the node is still writing it,
-	// only Header.Group is set. Of is 1 until group 0 is saved.
+	// Header describes the current snapshot, which is number Nth of Of snapshots in all. While the
+	// node is still writing it, only Header.Group is set. Of is 1 until group 0 is saved, because
+	// only its catalog tells how many groups there are.
 	Header  snapshotstream.Header
 	Nth, Of int
 	// Done counts the bytes received; Total is an estimate.
@@ -52,7 +53,8 @@ func (c *Client) SaveWithout(
 	progress func(Saving),
 ) ([]snapshotstream.Header, error) {
 	s := &saveRun{file: f, progress: progress, current: Saving{Of: 1}, without: ids}
-	// If all groups of kv are left out, one of them is saved empty. 0 stands for none.
+	// If all groups to which the keys of kv are routed are left out, one of them is saved empty.
+	// emptied is that group. Otherwise it is MetadataGroup, which stands for none here.
 	emptied := wire.MetadataGroup
 	routed := c.routes.Load().groups
 	isSaved := func(g wire.GroupID) bool { return !slices.Contains(ids, g) }
@@ -66,8 +68,11 @@ func (c *Client) SaveWithout(
 	cluster := c.clusterID()
 	fetch := newFetcher(c)
 	defer fetch.close()
+	// The fetcher gets snapshots ahead of time. It must not ask for the emptied group.
 	fetch.skipped = emptied
 	hasData := false
+	// The archive says which group it needs next: first group 0, and then the groups that the saved
+	// catalog lists.
 	for g, more := f.Next(); more; g, more = f.Next() {
 		s.current = Saving{Nth: len(s.groups) + 1, Of: s.current.Of, Done: s.done}
 		s.current.Header.Group = g
@@ -115,8 +120,8 @@ type saveRun struct {
 
 // addSnapshot streams the next group's snapshot into the file. The file discards an incomplete one.
 func (s *saveRun) addSnapshot(r io.Reader) (err error) {
-	// The first snapshot is the catalog. Rewrite it so that it has the groups that are left out as
-	// deleted.
+	// The first snapshot is the catalog. Rewrite it so that the groups which are left out appear as
+	// deleted. The archive then does not ask for them.
 	if len(s.groups) == 0 && len(s.without) > 0 {
 		r, err = archive.Without(r, s.without)
 		if err != nil {

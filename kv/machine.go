@@ -65,6 +65,7 @@ func (m *Machine) execute(c *Command) Result {
 		m.sessions.drop(s)
 		return Result{Status: StatusOK}
 	default:
+		// The command is a put or a delete. Only a session protects it from being applied twice.
 		if c.Session == NoSession {
 			return m.write(c)
 		}
@@ -75,8 +76,10 @@ func (m *Machine) execute(c *Command) Result {
 // writeOnce executes a session's command, or returns its kept result if it has been
 // executed before.
 //
-// A session keeps the results of its writes from s.acked on. The client raises that mark with
-// c.Acked, by which it promises never to repeat a lower sequence number.
+// A client numbers the writes of its session, and repeats a write under the same number if the
+// answer is lost. The session keeps results in a ring, for the numbers from s.acked on, and for at
+// most MaxWindow numbers. The client raises s.acked by sending c.Acked, with which it promises
+// never to repeat a lower number. A command whose number lies outside this window is refused.
 func (m *Machine) writeOnce(c *Command) Result {
 	s := m.sessions.use(c.Session)
 	switch {
@@ -100,7 +103,8 @@ func (m *Machine) writeOnce(c *Command) Result {
 	if kept.status == 0 {
 		r := m.write(c)
 		kept = outcome{status: r.Status, revision: r.Revision}
-		// A frozen state may share the results, so copy them before the write.
+		// A snapshot that is being written may share the ring of results. If so, own copies the
+		// ring before it is changed.
 		m.sessions.own(s)
 		*s.at(c.Sequence) = kept
 	}

@@ -19,14 +19,14 @@ const (
 	redirectsWaited
 )
 
-// withLeader calls attempt, and retries while the group has no leader, within ctx and
-// limits.leaderWait. The engine itself does not wait for elections. A request that may have had an
-// effect is never repeated.
+// withLeader calls attempt, and retries while the group has no leader, until ctx ends or
+// limits.leaderWait has passed. The wait is needed because the Raft loop refuses a request
+// immediately during an election. A request that may have had an effect is never repeated.
 func (s *Server) withLeader(ctx context.Context, r redirectPolicy, attempt func() ([]byte, error)) ([]byte, error) {
 	wait := s.limits.leaderWait
 	if deadline, ok := ctx.Deadline(); ok {
-		// Give up before the deadline. A later refusal would not reach the client, whose outcome
-		// would then be unknown.
+		// Give up when a quarter of the time is left. A refusal at the deadline would not reach the
+		// client, whose outcome would then be unknown.
 		wait = min(wait, time.Until(deadline)*3/4)
 	}
 	giveUpAt, delay := time.Now().Add(wait), minLeaderBackoff
@@ -40,8 +40,9 @@ func (s *Server) withLeader(ctx context.Context, r redirectPolicy, attempt func(
 	}
 }
 
-// leaderless reports whether a request had no effect because its group had no leader that could be
-// reached.
+// leaderless reports whether err is a refusal that withLeader should retry: the request had no
+// effect, because its group had no leader that could be reached. With redirectsReturned, that is so
+// only if no leader is known. The client deals with the other refusals itself.
 func leaderless(err error, r redirectPolicy) bool {
 	var e *wire.Error
 	if !errors.As(err, &e) {

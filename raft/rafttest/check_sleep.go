@@ -11,7 +11,8 @@ import (
 // are asleep.
 type quietSleep map[wire.NodeID]bool
 
-// observe watches the sleeping replicas.
+// observe notes which replicas sleep. It fails if a sleeping one sends a message, or if its state
+// changes: Now is the state after an EventState, and Was the state before.
 func (asleep quietSleep) observe(m *Model, e *Event) error {
 	switch e.Kind {
 	case EventStart, EventCrash, EventAwake:
@@ -27,8 +28,9 @@ func (asleep quietSleep) observe(m *Model, e *Event) error {
 	return nil
 }
 
-// maySleep checks the members' disks when a leader falls asleep. Their commit indexes may be lower
-// after a restart.
+// maySleep checks a replica that falls asleep, if it leads. Its whole log as the core sees it
+// (View) must be committed, and the last entry must be in the log on each member's disk (Durable).
+// The members' commit indexes are not checked, because a restart may lower them.
 func maySleep(m *Model, n wire.NodeID) error {
 	r := m.Replica(n)
 	if !isLeader(r.Now) {

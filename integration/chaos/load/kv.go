@@ -31,8 +31,9 @@ func (l *Load) startKV(context.Context) error {
 	l.tasks.Go(func() {
 		slots := make(chan struct{}, openRounds)
 		for i := 1; l.pace(l.running, 0); i++ {
-			// Take a slot, which limits how many rounds are open. This cannot block for ever: a
-			// round that waits for its last reads gives up when the run does.
+			// Take a slot, which limits how many rounds are being played or verified at one time.
+			// This cannot block for ever, because verify gives up, and frees its slot, when the
+			// load is abandoned.
 			slots <- struct{}{}
 			r := &kvRound{
 				load:  l,
@@ -53,8 +54,9 @@ func (l *Load) startKV(context.Context) error {
 	return nil
 }
 
-// play runs the round's clients until the round ends: one pinned to each node, and two that find
-// the leader automatically. The zero Node stands for such a client.
+// play runs the round's clients until the round ends. For each node there is one client that talks
+// only to that node. Two more find the leader automatically, and the zero Node stands for each of
+// those two.
 func (r *kvRound) play() {
 	l := r.load
 	ctx, cancel := context.WithCancel(l.running)
@@ -87,7 +89,7 @@ func (r *kvRound) call(n Node, op history.Op) (err error) {
 	op.IfRevision = r.known[key]
 	r.mu.Unlock()
 	op.Begin = time.Since(r.began)
-	// The timeout is long enough for the client to repeat a write in its session, under a
+	// The timeout is long enough for an election, so that the client can repeat a write at the
 	// new leader.
 	sample := Sample{Workload: KV, Group: "kv", Node: n.ID, Write: write}
 	op.Outcome, err = l.request(sample, refusalTimeout, func(ctx context.Context) error {
@@ -158,6 +160,7 @@ func (r *kvRound) verify() {
 			l.board.Reject(judge.KVLinearizable, "undecided: read %s back: %v", key, err)
 			return
 		}
+		// Judge whether the calls are a linearizable history of a register, that is, of one value.
 		l.board.Register(r.calls[key])
 		ctx, cancel := context.WithTimeout(l.ctx, refusalTimeout)
 		_, _ = l.native.Delete(ctx, []byte(key)) // A leftover key does no harm.

@@ -23,8 +23,8 @@ const (
 	user, userPrefix, foreignKey = "app", "app/", "other/key"
 	password                     = "for tests only"
 
-	// A token is used for several steps, because a login costs a node tens of milliseconds of
-	// processor time.
+	// A session logs in once and uses the token for stepsPerLogin steps, about loginPause apart,
+	// because a login costs a node tens of milliseconds of processor time.
 	loginPause, stepsPerLogin = 500 * time.Millisecond, 8
 	userKeys                  = 64
 )
@@ -68,8 +68,9 @@ func (l *Load) startLogins(ctx context.Context) error {
 	return nil
 }
 
-// rootLogin returns a function for keyspace.asRoot that logs in as root. The function caches its
-// token for a few seconds, which is enough for one task at all nodes.
+// rootLogin returns a function that adds root's token to a context. It is for keyspace.asRoot,
+// through which the load's own tasks, such as reading everything back, get all rights. The function
+// caches its token for adminTimeout, so that one login serves a task that visits all nodes.
 func rootLogin() func(context.Context, *grpc.ClientConn) (context.Context, error) {
 	type fresh struct {
 		token string

@@ -15,8 +15,9 @@ import (
 const (
 	// steadyInterval is the time between the writes of a steady writer while they succeed.
 	steadyInterval = 100 * time.Millisecond
-	// nextNodeAfter is how long the writer waits for a node before it asks the next. The earlier
-	// write stays under way, so a cluster that is only slow shows no gap.
+	// nextNodeAfter is how long the writer waits for a node before it sends its next write to the
+	// next node. The earlier write is not cancelled. So a cluster that is only slow still
+	// acknowledges writes regularly, and shows no gap.
 	nextNodeAfter = 50 * time.Millisecond
 	// steadyTimeout bounds most writes of a steady writer. Every refusalInterval-th write instead
 	// requires a leader, and waits long enough to be refused if there is none.
@@ -28,8 +29,9 @@ const (
 	// afterGap is how many acknowledgements after a gap are each followed by a probe.
 	afterGap = 3
 
-	// auditInterval is the time between two reads of all keys. It is well below the time in which
-	// every hot key is rewritten.
+	// auditInterval is the time between two audits, which read all keys. It is well below the time
+	// in which every hot key is rewritten, so that a lost write is seen before a newer one
+	// hides it.
 	auditInterval = 10 * time.Second
 	// Most writes cycle through the hot keys. Every coldInterval-th goes to a cold key, which then
 	// stays unchanged for hours in old files and snapshots.
@@ -47,14 +49,16 @@ type store interface {
 	all(ctx context.Context, n Node) (map[string]history.Item, error)
 }
 
-// steady writes to one group at a fixed rate, so that the times between its acknowledgements are
-// the gaps in service.
+// steady writes to one group at a fixed rate, so that a long time between two acknowledgements
+// shows a gap in service. Two judges check the answers. writeLog compares each read with the writes
+// so far, and revisions checks that the group's revision never falls.
 //
-// It also looks for stale reads, with probes. A probe reads the key that was just written, at all
-// nodes concurrently. A leader that is cut off or paused acts as leader only for a moment after its
-// successor has begun, and reads at random times would mostly miss that moment. So a probe follows
-// each late acknowledgement, and the first few after a gap. No probe waits for another, so a paused
-// node finds some in its queue when it resumes.
+// steady also looks for stale reads, with probes. A probe reads the key that was just written, at
+// all nodes concurrently. A stale answer would come from an old leader that was cut off or paused,
+// and still believes that it leads. That lasts only for a moment after its successor has begun, and
+// reads at random times would mostly miss that moment. So a probe follows each late
+// acknowledgement, and the first few after a gap. No probe waits for another, so a paused node
+// finds some probes in its queue when it resumes.
 type steady struct {
 	load      *Load
 	workload  Workload
@@ -156,7 +160,7 @@ func (s *steady) probeIfDue(key string) {
 	now := time.Now()
 	s.mu.Lock()
 	waited := now.Sub(s.mu.acknowledged)
-	// So long a time without an acknowledgement counts as a gap.
+	// Three intervals without an acknowledgement count as a gap.
 	if waited > 3*steadyInterval {
 		s.mu.probesDue = afterGap
 	}

@@ -14,7 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The keyspaces of the steady writers. The first also has the leases, and the second the locks.
+// The keyspaces of the steady writers, which write at a fixed rate (see steady). The workload
+// Leases also uses the first, and Locks the second.
 const (
 	firstKeyspace  = "steady-1"
 	secondKeyspace = "steady-2"
@@ -128,7 +129,8 @@ type groupStore struct {
 	shards [wire.Shards]bool // the shards that are known to belong to the group
 }
 
-// key tries suffixes until the key falls into the group.
+// key returns the name of the i-th key. A hash of a key decides its shard, and so its group. So key
+// tries suffixes until the name falls into a shard of this group.
 func (g *groupStore) key(i int) string {
 	for suffix := 0; ; suffix++ {
 		if key := fmt.Appendf(nil, "%s%d-%d", g.prefix, i, suffix); g.shards[wire.ShardOf(key)] {

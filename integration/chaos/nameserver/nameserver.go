@@ -22,7 +22,8 @@ import (
 
 const (
 	domain = ".nodes.test"
-	// firstNodeID is the number of the first server in the network. No cluster gets that far.
+	// firstNodeID is the id under which the first server is added to the network, as if it were a
+	// node. No cluster has node ids that high.
 	firstNodeID = 65_000
 )
 
@@ -64,7 +65,8 @@ func Install(n *network.Network, dir string) (servers Servers, err error) {
 	}
 
 	// The machine's nsswitch.conf may name a resolver that is reached by a Unix socket, outside the
-	// namespaces.
+	// namespaces, and that would bypass these servers. So replace that file too, if the machine
+	// has one.
 	err = bindMount(dir, "nsswitch.conf", "hosts: files dns\n")
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
 		err = bindMount(dir, "resolv.conf", settings)

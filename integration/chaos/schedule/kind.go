@@ -9,7 +9,16 @@ import (
 	"flotilla/internal/testutil/crashpoint"
 )
 
-// Kind names a fault, as --faults does.
+// Kind names a fault, as the flag --faults does.
+//
+// A run is a sequence of steps. Each step injects a few overlapping faults, and then lets the
+// cluster heal. A kind has:
+//   - a family, which names related kinds together in --faults;
+//   - a class, which says with which other faults it may share a step;
+//   - possibly variants, such as the kind of file to damage.
+//
+// A fault names its nodes by rank, which is their position in an order that is chosen anew for
+// each step.
 type Kind string
 
 // The kinds. The table below gives each its family.
@@ -43,7 +52,7 @@ const (
 	// slows the syncs of some other steps.
 	SlowSyncs Kind = "slow-syncs"
 	Rot       Kind = "rot"        // a bit flips below the page cache
-	DamageAll Kind = "damage-all" // every replica of the large keyspace loses other records
+	DamageAll Kind = "damage-all" // each replica of the large keyspace loses different records
 
 	CrashJournal Kind = "crash-journal"
 	CrashFlush   Kind = "crash-flush"
@@ -59,7 +68,7 @@ const (
 	Leave    Kind = "leave"
 	LoseDisk Kind = "lose-disk"
 
-	KillZone Kind = "kill-zone" // the nodes of rank 0's zone
+	KillZone Kind = "kill-zone" // kills all nodes in the zone of the node with rank 0
 	DeadNode Kind = "dead-node" // a node stays down until the cluster has replaced it
 
 	// CatalogDown takes the majority from group 0, while some keyspace keeps its own.
@@ -78,9 +87,10 @@ const (
 	BucketLoses Kind = "bucket-loses" // the bucket loses objects
 	LargeWrite  Kind = "large-write"
 
-	// In a run with one of these, a tenant lives at the cluster or at another site, and the other
-	// side follows it. Each but CutSites leaves the tenant at the side that was its standby.
-	Switch Kind = "switch" // the tenant moves there, back and there again
+	// The remaining faults use two clusters, called sites. A tenant's keyspace is served by one
+	// site, the source, and the other site follows it as a standby. Each of these faults but
+	// CutSites ends with the standby having taken over.
+	Switch Kind = "switch" // the tenant moves to the standby, back, and over again
 	// CrashSwitch is like Switch, but the standby's leader dies at a named step of the first move.
 	CrashSwitch Kind = "crash-switch"
 	// SourceKilled promotes the standby while all nodes of the source are down.
@@ -107,7 +117,7 @@ const (
 	RecordFile   = "record" // the small files beside the catalog, such as starts
 )
 
-// The variants of DamageAll say what the damage meets.
+// The variants of DamageAll say in which state the nodes are when their files are damaged.
 const (
 	Running = "running"
 	Cached  = "cached" // the nodes run, and the page cache has the intact bytes
@@ -270,7 +280,8 @@ func (k Kind) traits() traits {
 // Family returns the name under which --faults takes k and its like.
 func (k Kind) Family() string { return k.traits().family }
 
-// IsOutage reports whether k is held until the keyspaces that have their majority have been judged.
+// IsOutage reports whether k is an outage. Such a fault stays in force until the run has checked
+// that the keyspaces which still have a majority keep serving.
 func (k Kind) IsOutage() bool { return k.Family() == "outage" }
 
 // Switches reports whether k makes the standby take over.
@@ -282,8 +293,8 @@ func (k Kind) losesSource() bool { return k == SourceKilled || k == SourceCutOff
 // Destroys reports whether k loses data that the node had made durable.
 func (k Kind) Destroys() bool { return k.traits().class == destroy }
 
-// extra is the time that a fault takes beyond Fault.For, and beyond the healing that follows
-// any step.
+// extra is the time that the schedule allows for a fault beyond Fault.For, and beyond the healing
+// that follows any step.
 func (k Kind) extra() time.Duration {
 	if k == SlowSyncs || k == BucketLoses || k.losesSource() {
 		return 8 * time.Second
@@ -308,9 +319,10 @@ func Kinds() (all []Kind) {
 	return all
 }
 
-// Parse reads a list of kinds and families, or "all". A name with "-" before it is taken out again,
-// and out of all if it comes first. The order of the result is that of Kinds, so that two spellings
-// of one set give one schedule.
+// Parse reads a list of kinds and families, or "all". A name with "-" before it is removed from
+// those listed before it. A list that begins with such a name starts from all kinds, so "-kill"
+// means "all,-kill". The order of the result is that of Kinds, so that two spellings of one set
+// give one schedule.
 func Parse(list string) ([]Kind, error) {
 	if strings.HasPrefix(strings.TrimSpace(list), "-") {
 		list = "all," + list

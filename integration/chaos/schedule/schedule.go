@@ -2,14 +2,16 @@
 // and the flags repeat a schedule.
 //
 // A schedule is a sequence of steps. The faults of a step overlap, and the cluster heals before the
-// next step begins. That is what keeps the faults within the promises: whatever a step destroys is
-// intact on other nodes, and is repaired before anything else is destroyed.
+// next step begins. That keeps the faults within what flotilla promises to survive: whatever a step
+// destroys is intact on other nodes, and is repaired before anything else is destroyed.
 //
-// Who leads is known only during the run. So a fault names its nodes by rank. The driver ranks the
-// members at the start of each step.
+// Who leads is known only during the run. So a fault names its nodes by rank. At the start of each
+// step, the program that runs the schedule puts the members in an order, and a node's rank is its
+// position in that order.
 //
 // Kinds are dealt from a shuffled deck, not drawn one by one, so that every long run has enough of
-// each. Outages take long, so they have a deck of their own and come at even distances.
+// each. The kinds of the family "outage" take long, so they have a deck of their own and come at
+// even distances.
 package schedule
 
 import (
@@ -61,8 +63,8 @@ type Fault struct {
 	Kind Kind
 	// Variant is the kind of file, the crash point or the direction.
 	Variant string
-	// Ranks are the nodes that it hits. For a fault that cuts links they are one side. A bridge is
-	// the last of them.
+	// Ranks are the nodes that it hits. For a fault that cuts links, they are the nodes on one side
+	// of the cut. For the kind Bridge, the last of them is the node that still reaches both sides.
 	Ranks []int
 	// After counts from the start of the step. For is how long the fault lasts, or its nodes
 	// stay down.
@@ -98,6 +100,7 @@ func Plan(c Config) (steps []Step) {
 		turns:   map[Kind]int{},
 	}
 	if slices.Contains(c.Kinds, Upgrade) {
+		// All nodes begin with the old version, and are yet to be upgraded.
 		ordinary.old = c.Nodes
 	}
 

@@ -41,8 +41,9 @@ func setting(words ...string) string {
 	return strings.Join(words, ", ")
 }
 
-// connectLoad sets c.root, c.pool and c.direct. With -auth it first makes the users and switches
-// Auth on.
+// connectLoad makes the cluster's clients: c.root has all rights, c.pool is shared by the clients
+// of a load, and c.direct has one client for each member, which talks only to that member. With
+// -auth it first makes the users and switches Auth on.
 func (c *cluster) connectLoad(ctx context.Context) error {
 	if *withAuth {
 		first, err := c.connect(rig.Default)

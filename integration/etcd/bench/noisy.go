@@ -27,8 +27,12 @@ var (
 // listedKeys is the number of keys in each list of the lister.
 const listedKeys = 10_000
 
-// noisy measures quiet keyspaces alone, and then beside a busy tenant. The busy tenant is either
-// another keyspace of the same cluster, or a separate etcd that shares only the machine with them.
+// noisy measures how much a busy tenant slows quiet keyspaces down. It measures the quiet keyspaces
+// alone, and then beside each kind of busy tenant in -noisy-loads: a writer, a lister of many keys,
+// or an import. The busy tenant's load is the "noise".
+//
+// The noise runs at two targets. Target 0 is another keyspace of the same cluster. Target 1 is a
+// separate etcd that shares only the machine with the quiet keyspaces, and serves as the baseline.
 func noisy(ctx context.Context, c *cluster) (err error) {
 	quiet, err := c.quietTenants(ctx, *neighbours, 0)
 	if err != nil {
@@ -56,7 +60,8 @@ func noisy(ctx context.Context, c *cluster) (err error) {
 
 		var results [2][]result // of the quiet keyspaces
 		var rates [2][]float64
-		// In each round the busy tenant runs at both targets in turn. The index is that of targets.
+		// In each round the busy tenant runs at both targets in turn. i indexes targets, results
+		// and rates.
 		for turn := range 2 * *rounds {
 			i := turn % 2
 			r, err := c.measure(ctx, "noisy-"+kind+"-"+targets[i].Server.Name, quiet, func(ctx context.Context) error {
@@ -136,8 +141,8 @@ func (c *cluster) importNoise(ctx context.Context, file string) (mibPerSecond fl
 	return float64(*noisyMiB) / time.Since(began).Seconds(), err
 }
 
-// noiseVariable is the variable of the environment that makes this program a busy client: its kind,
-// a space, and the endpoints.
+// noiseVariable is the variable of the environment that makes this program a busy client. Its value
+// is the kind of client, a space, and the endpoints.
 const noiseVariable = "BENCH_NOISE_AT"
 
 // noiseFromSubprocess runs a busy client at full speed in another process. In this process, the

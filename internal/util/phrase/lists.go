@@ -7,12 +7,13 @@ import (
 )
 
 const (
-	// A long list spells out up to maxLongNames names in maxLongBytes, so that a sentence with it
-	// fits the 512 bytes that the native protocol allows a text.
+	// A Phrase has a long form for logs and JSON, and a short one for the screen. The long form of
+	// a list spells out up to maxLongNames names in maxLongBytes, so that a sentence with it fits
+	// the 512 bytes that the native protocol allows a text.
 	maxLongNames = 16
 	maxLongBytes = 384
-	// A short list has up to maxShortNames names in maxShortBytes. Beyond that, their number says
-	// more.
+	// The short form of a list has up to maxShortNames names in maxShortBytes. A longer list is
+	// given as a count, which tells more at a glance.
 	maxShortNames = 4
 	maxShortBytes = 48
 )
@@ -95,8 +96,9 @@ func Groups[ID ~uint64](ids []ID, nameOf func(ID) string) Phrase {
 	return p
 }
 
-// NamesOrCount returns "node 1" or "nodes 1, 2 and 3". If there are many, or names lacks some of
-// the count, it returns "1,004 nodes".
+// NamesOrCount returns "node 1" or "nodes 1, 2 and 3". count is the number of things, and names may
+// have only the first of them. If names is incomplete or too long for a short list, it returns only
+// the count, as in "1,004 nodes".
 func NamesOrCount(noun string, names []string, count int) string {
 	switch {
 	case !fitsShortList(names, count):

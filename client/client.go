@@ -35,7 +35,8 @@ type Client struct {
 	// another one is refused.
 	cluster      atomic.Value
 	otherCluster chan struct{}
-	// anyCluster turns that check off, for a caller that compares the ids itself.
+	// anyCluster makes the client accept nodes of any cluster, for a caller that compares the
+	// cluster ids itself.
 	anyCluster bool
 
 	routes atomic.Pointer[routes]
@@ -122,8 +123,10 @@ func newClient(cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// withRefusal adds an endpoint's refusal to a timeout error, because the refusal explains more than
-// the silence of the other endpoints. If err holds a node's answer, it is returned unchanged.
+// withRefusal adds to a timeout error that some endpoint has refused the client, because of
+// certificates or overload. Such a refusal explains more than the silence of the other endpoints.
+// If err is no timeout, or already holds such a refusal or another answer of a node, it is returned
+// unchanged.
 func (c *Client) withRefusal(err error) error {
 	if !errors.Is(err, context.DeadlineExceeded) || isAuth(err) || isOverloaded(err) || wire.CodeOf(err) != 0 {
 		return err

@@ -32,8 +32,9 @@ type Epoch uint64
 const MaxJump = 1 << 20
 
 // maxLead is how far the observed epoch may rise above the applied one. A node repeats its observed
-// epoch in every stamp, so the limit is well below MaxJump. Otherwise a claim that is accepted here
-// would be implausible to a node one epoch behind, and honest nodes would disconnect.
+// epoch in every stamp, so the limit is well below MaxJump. Suppose that it were MaxJump, and a
+// node at applied epoch 10 heard the claim 10+MaxJump. It would repeat that claim, a node at epoch
+// 9 would find it implausible, and two honest nodes would disconnect.
 //
 // The price is that a node which lags by more than maxLead cannot observe the current epoch, so its
 // frames are refused as stale (docs/internals/model/fence.pml, LIMIT_LAG).

@@ -38,8 +38,8 @@ type Config struct {
 	// exemptions. Use it for plain HTTP on loopback without a Token. It stops DNS rebinding, where
 	// a web page points its own name at loopback.
 	LocalNames bool
-	// LeaderWait bounds how long a request waits for its group to have a leader: three election
-	// timeouts. Zero means 3 s.
+	// LeaderWait bounds how long a request waits for its group to have a leader. It should be three
+	// election timeouts. Zero means 3 s.
 	LeaderWait time.Duration
 	// Debug serves profiles under /debug/pprof/.
 	Debug bool
@@ -73,8 +73,8 @@ type Config struct {
 	Backup ops.BackupRecovery
 	// Standby makes the cluster the standby of another. Only `flotilla serve` can set it.
 	Standby ops.Standbys
-	// Links carries out `flotilla keyspace follow` and the commands after it. Only `flotilla serve`
-	// can set it.
+	// Links carries out `flotilla keyspace follow`, and the other commands that manage a keyspace's
+	// link to its source. Only `flotilla serve` can set it.
 	Links ops.Links
 	// BundleDocuments adds files to this node's part of `flotilla debug bundle`. Each function
 	// returns the value for NAME.json, and must leave out data and secrets. It may be nil.
@@ -91,12 +91,12 @@ type Config struct {
 
 	// guard records panics. Open sets it.
 	guard *guard.Guard
-	// parts replaces Backup, Standby and Links at a node whose parts start after its Server. Open
-	// sets it, and it may be nil.
+	// parts, if not nil, returns the values to use for Backup, Standby and Links. It is for a node
+	// that starts those only after its Server. Open sets it.
 	parts func() ops.Parts
 	// keyspaces is nil for a node without keyspaces. Open sets it.
 	keyspaces keyspaceNode
-	// clientSocket is that of a test's probe.Node, or nil. Open sets it.
+	// clientSocket is nil unless a test supplies the socket through a probe.Node. Open sets it.
 	clientSocket func() net.PacketConn
 }
 

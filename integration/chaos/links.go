@@ -76,7 +76,8 @@ func (r *run) pauseCut(ctx context.Context, active *activeFault) error {
 	return errors.Join(err, heal())
 }
 
-// cutSites injects a fault between some nodes and the other site. The cluster stays whole.
+// cutSites injects a fault between some nodes of the cluster and the other site, a second cluster
+// that serves as standby or source. The links within each cluster stay intact.
 func (r *run) cutSites(ctx context.Context, active *activeFault) error {
 	fault := network.Fault{Cut: true}
 	switch active.Variant {
@@ -101,7 +102,8 @@ func (r *run) linksToOtherSite(nodes []*cluster.Node) []network.Link {
 func linkFault(active *activeFault, side, others []int) (network.Fault, []network.Link) {
 	between := func(low, high int) int { return low + active.rand.IntN(high-low+1) }
 	cut := network.Fault{Cut: true}
-	// everywhere is all links among the nodes of side, in both directions.
+	// everywhere is all links among the nodes of side, in both directions. The faults that use it
+	// have all members in side.
 	everywhere := network.OneWay(side, side)
 	switch active.Kind {
 	case schedule.OneWay:
@@ -126,5 +128,6 @@ func linkFault(active *activeFault, side, others []int) (network.Fault, []networ
 	case schedule.SmallMTU: // The MTU ranges from IPv6's minimum to that of a typical tunnel.
 		return network.Fault{MTU: between(1280, 1420)}, everywhere
 	}
+	// The remaining kinds, and Flap, cut the links between the two sides in both directions.
 	return cut, network.Between(side, others)
 }

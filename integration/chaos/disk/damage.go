@@ -26,6 +26,7 @@ const (
 func Kinds() []Kind { return []Kind{Log, Journal, Catalog, Keyspace, Snapshot, Small} }
 
 // kinds says how to recognize a file of each kind, and how to find its bytes that are in use.
+// Damage aims at those bytes, because a node would never notice damage to free space.
 var kinds = map[Kind]struct {
 	path  *regexp.Regexp
 	inUse func(f io.ReaderAt, size int64) []span // nil if all bytes are in use

@@ -6,9 +6,13 @@ import (
 	"time"
 )
 
-// A change of names becomes durable automatically once it is maxChangeAge old, or once maxChanges
-// later ones are pending. A real file system commits sooner. Without a limit, a directory that
-// nobody syncs would hold all its deleted files in memory.
+// Creating, renaming or removing a file changes the names in a directory. Such a change shows
+// immediately, but a power cut may undo it until the directory is synced. This file keeps the list
+// of those pending changes. In it, a node is a file or a directory.
+//
+// A change also becomes durable automatically once it is maxChangeAge old, or once maxChanges later
+// ones are pending. A real file system commits sooner. Without a limit, a directory that nobody
+// syncs would hold all its deleted files in memory.
 const (
 	maxChangeAge = time.Minute
 	maxChanges   = 256
@@ -41,8 +45,9 @@ func (b binding) overlaps(other binding) bool {
 // cut whole or not at all.
 type change struct {
 	bindings []binding
-	// ordered is set for a call that could cut files off the tree if it survived alone: it removes
-	// or renames a directory, or moves a file to another one.
+	// ordered is set for a call that removes or renames a directory, or moves a file to another
+	// directory. If such a call survived while an earlier change was undone, files could become
+	// unreachable. So it survives only together with all earlier changes.
 	ordered bool
 	at      time.Time
 }
@@ -68,8 +73,8 @@ func (cs *changes) add(c change) {
 
 // sync makes the changes in dir durable, together with the earlier changes that they need.
 func (cs *changes) sync(dir *node) {
-	// Go from the newest change to the oldest, so that the later changes that become durable are
-	// known for each.
+	// A change becomes durable if it is in dir, or if a later change that becomes durable needs it.
+	// Go from the newest change to the oldest, so that those later changes are already known.
 	var durable, left changes
 	for _, c := range slices.Backward(*cs) {
 		inDir := slices.ContainsFunc(c.bindings, func(b binding) bool { return b.dir == dir })

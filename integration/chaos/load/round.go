@@ -24,9 +24,13 @@ import (
 // That bounds the memory of their histories.
 const openRounds = 4
 
-// round is the life of one keyspace, from its creation to the check of its history. Clients play in
-// it for a while and record all that they see, and etcd's model then judges that history. The model
-// starts from an empty store, so each round needs a new keyspace.
+// round is the life of one keyspace, from its creation to the check of its history. Clients "play"
+// in it for a while: they send requests, and record all that they see. etcd's model, the executable
+// specification from etcd's own robustness tests, then judges that history. The model starts from
+// an empty store, so each round needs a new keyspace.
+//
+// Besides the clients, one watch of all keys records every event of the keyspace. In this file,
+// "the log" is that record, seen.Log, and not Raft's log.
 type round struct {
 	*keyspace
 	began time.Time // the zero of the history's times
@@ -39,9 +43,10 @@ type round struct {
 	// each. rate is the requests per second of all writers and readers together.
 	seats int
 	rate  float64
-	// moves is set if the keyspace moves between sites. Compactions are then left out of the
-	// history. A standby learns of a compaction only at its next poll, and until then it answers
-	// reads of compacted revisions, which etcd's model forbids. Those answers are still checked.
+	// moves is set if the keyspace moves between two clusters, of which one follows the other as a
+	// standby. Compactions are then left out of the history. A standby learns of a compaction only
+	// at its next poll. Until then it answers reads of compacted revisions, which etcd's model
+	// would reject if it knew of the compaction. The content of those answers is still checked.
 	moves bool
 
 	mu sync.Mutex
@@ -63,8 +68,8 @@ func (l *Load) startRounds(context.Context) error {
 	return nil
 }
 
-// keepPlayingRounds plays one round after the other. The next round begins as soon as the clients
-// of the last have stopped, while that one is still being judged.
+// keepPlayingRounds plays one round after the other. A round begins as soon as the clients of the
+// previous round have stopped, while that round is still being judged.
 func (l *Load) keepPlayingRounds() {
 	slots := make(chan struct{}, openRounds)
 	for i := 1; l.pace(l.running, retryDelay); i++ {
@@ -86,7 +91,7 @@ func (l *Load) keepPlayingRounds() {
 			} else {
 				close(played)
 			}
-			// After a violation the keyspace is evidence.
+			// After a violation, keep the keyspace as evidence.
 			if len(l.Violations()) == 0 {
 				l.deleteKeyspace(name)
 			}
@@ -165,7 +170,8 @@ func (r *round) run(await, played func()) {
 		return
 	}
 
-	// A write that its client gave up on may have been applied after the final read.
+	// A write that its client gave up on may have been applied after the final read. Drop such
+	// events, so that the log ends at the final state.
 	r.seen.Log = slices.DeleteFunc(r.seen.Log, func(e *mvccpb.Event) bool {
 		return e.Kv.ModRevision > final.Header.Revision
 	})

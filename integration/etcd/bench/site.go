@@ -24,8 +24,12 @@ var (
 	)
 )
 
-// site is the three simulated machines on which a fleet runs, with the speed of their disks and
-// their network.
+// site is the three simulated machines on which a fleet, the nodes that serve many tenants, runs.
+// It holds the speed of their disks and their network.
+//
+// Each place is the network of one machine. With -cloud, packets between the places are delayed,
+// and syncDelay is added to each sync. That delay comes from a syncs.Parent, a thread that starts
+// the nodes and intercepts their syncs. setting describes these conditions in the results.
 type site struct {
 	places    []rig.Place
 	syncDelay time.Duration
@@ -63,7 +67,8 @@ func withSite(f func(*site) error) error {
 // calibrate finds the added delay with which a sync takes -cloud-sync, to within a tenth.
 func (s *site) calibrate() error {
 	for range 10 {
-		// Correct the delay by what the last probe was off, and probe again.
+		// Correct the delay by the difference between the wanted time and the last measured one,
+		// and probe again.
 		s.syncDelay = max(0, s.syncDelay+*cloudSync-s.syncTime)
 		if err := s.probe(); err != nil || (s.syncTime-*cloudSync).Abs() <= *cloudSync/10 {
 			return err

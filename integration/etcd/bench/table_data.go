@@ -52,8 +52,8 @@ func (d *dataset) openStored(ctx context.Context, s system) (_ *cluster, err err
 		}
 	}
 
-	// store writes this file last, so it marks a complete fill. It has the members' addresses,
-	// which they must get again because their data names them.
+	// store writes this file last, so it marks a complete fill. It has the members' addresses. The
+	// members must restart at the same addresses, because their data directories record them.
 	peersFile := filepath.Join(home, "peers")
 	if _, err := os.Stat(peersFile); err != nil {
 		if err := d.store(ctx, s, home, peersFile); err != nil {
@@ -88,7 +88,8 @@ func (d *dataset) store(ctx context.Context, s system, home, peersFile string) (
 
 	c := &cluster{Cluster: started, kept: true}
 	defer func() { err = errors.Join(err, c.close()) }()
-	// connect takes the nodes in turn, so this gives a client at each of the three.
+	// connect makes one client for each keyspace that it is given, and takes the nodes in turn. So
+	// this gives a client at each of the three nodes.
 	c.pool, err = c.connect(rig.Default, rig.Default, rig.Default)
 	if err != nil {
 		return err

@@ -49,8 +49,9 @@ func usageOf(members []*rig.Member) (u usage, err error) {
 	return u, err
 }
 
-// awaitCPUIdle waits until the nodes have done their deferred work, which would slow the other
-// system down.
+// awaitCPUIdle waits until the nodes have done their deferred work, which would disturb the next
+// measurement on this machine. They count as idle once they use less than idleCores cores during
+// one step. It gives up after ten seconds.
 func (c *cluster) awaitCPUIdle() error {
 	const step, idleCores = 100 * time.Millisecond, 0.15
 	before, err := c.usage()
@@ -110,8 +111,10 @@ func deviceKiB() (kib float64, ok bool) {
 	return sectors / 2, err == nil
 }
 
-// reading is the counters of a fleet at one moment. Each counter goes by the name of the rate that
-// is derived from it. A counter that cannot be read on this machine is missing.
+// reading is the counters of all measured nodes at one moment. Each counter goes by the name of the
+// rate that reading.since derives from it. For example, the CPU seconds are stored under coresName,
+// because CPU seconds per second are cores. A counter that cannot be read on this machine is
+// missing.
 type reading struct {
 	at           time.Time
 	counters     sample
@@ -147,7 +150,8 @@ func (r reading) since(before reading, played workload.Result) sample {
 	for name, n := range r.counters {
 		s[name] = (n - before.counters[name]) / seconds
 	}
-	// A round also counts as saturated if more than 2 % of its requests failed.
+	// A round is saturated if the system has not kept up with the load. It also counts as saturated
+	// if more than 2 % of the requests that were due have failed.
 	if played.Saturated || played.Failed > played.Due/50 {
 		s[saturatedName] = 1
 	}

@@ -20,8 +20,8 @@ const (
 	Receiving
 	// Quorum is the wait for a leader, and for a majority to store a write or confirm a read.
 	Quorum
-	// Apply is the part of that wait during which the local replica was applying writes. Timing
-	// derives it.
+	// Apply is the part of Quorum during which the local replica was applying writes. No request
+	// enters this phase. Stopwatch.Timing computes it, and takes it out of Quorum.
 	Apply
 	// Execution is the work on a read, or the check of a password.
 	Execution
@@ -95,7 +95,8 @@ func (s *Stopwatch) Timing(replica *ApplyClock) (t Timing) {
 		t[p] = time.Duration(s.spent[p].Load())
 	}
 	// Move the time that the replica has spent applying since AwaitQuorum from Quorum to Apply, but
-	// no more than Quorum has. The 1 cancels the one in appliedBefore.
+	// no more than Quorum has. appliedBefore is stored with 1 added, so 1 is added to the present
+	// reading too.
 	if before := s.appliedBefore.Load(); before != 0 {
 		t[Apply] = max(0, min(t[Quorum], time.Duration(1+replica.at(s.began.Add(elapsed))-before)))
 		t[Quorum] -= t[Apply]

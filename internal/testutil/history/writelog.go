@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// retention is how long a WriteLog keeps a write after an acknowledged write has replaced it. A
-// write that is applied even later looks like a value that nobody put. No fault delays a request
-// for nearly so long.
+// retention is how long a WriteLog keeps a write after an acknowledged write has replaced it. A put
+// with an unknown outcome may be applied late. If it has been dropped by then, its value looks like
+// one that nobody put. No fault delays a request for nearly so long.
 const retention = 5 * time.Minute
 
 // WriteLog records the puts of a workload, so that CheckRead can tell which values a key may hold.
@@ -57,16 +57,17 @@ func (l *WriteLog) Put(key, value string) (done func(o Outcome, revision int64))
 		w.Outcome = o
 		w.Revision = revision
 		l.counts[o]++
-		// Drop the writes that come before the newest one that was acknowledged more than retention
-		// ago. Later ones stay, because a read that is under way may still return them.
+		// Find the newest write that was acknowledged more than retention ago, and drop the writes
+		// before it. The later ones stay, because a read that is under way may still return them.
 		if i := l.newestBefore(key, w.End.Add(-retention)); o == OK && i > 0 {
 			l.keys[key] = slices.Delete(l.keys[key], 0, i)
 		}
 	}
 }
 
-// Lose records an announced loss of the revisions above final and below next. No read has to find
-// their writes, even if they are acknowledged after this call.
+// Lose records that the revisions above final and below next are lost, and that the cluster has
+// announced this. No read has to find the writes of those revisions, even if they are acknowledged
+// after this call.
 func (l *WriteLog) Lose(final, next int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -84,8 +85,8 @@ func (l *WriteLog) isLost(revision int64) bool {
 func (l *WriteLog) newestBefore(key string, t time.Time) int {
 	writes, newest := l.keys[key], -1
 	for i, w := range writes {
-		counts := w.Outcome == OK && w.End.Before(t) && !l.isLost(w.Revision)
-		if counts && (newest < 0 || w.Revision > writes[newest].Revision) {
+		eligible := w.Outcome == OK && w.End.Before(t) && !l.isLost(w.Revision)
+		if eligible && (newest < 0 || w.Revision > writes[newest].Revision) {
 			newest = i
 		}
 	}

@@ -12,7 +12,7 @@ import (
 // U+FFFF they become a surrogate pair, so that a line of JSON keeps its meaning. Bytes that are not
 // UTF-8 become \xXX.
 func AppendEscaped(dst, text []byte, keep string) []byte {
-	var previous rune // 0 after a character that was spelled out
+	var previous rune // the preceding character, or 0 if that was escaped
 	for len(text) > 0 {
 		r, size := utf8.DecodeRune(text)
 		switch {
@@ -47,8 +47,12 @@ func hidden(r rune) bool {
 	)
 }
 
-// isSpelling reports whether the invisible character r is ordinary spelling after previous. Emoji,
-// Persian and the scripts of India need joiners.
+// isSpelling reports whether the invisible character r is ordinary spelling after previous, and so
+// need not be escaped. There are three cases:
+//   - the selector emojiStyle after an emoji;
+//   - a joiner or a non-joiner after a letter of a script that needs them, such as Persian or the
+//     scripts of India;
+//   - a joiner that combines emoji, which follows an emoji or its emojiStyle.
 func isSpelling(r, previous rune) bool {
 	const nonJoiner, joiner, emojiStyle = '\u200c', '\u200d', '\ufe0f'
 	emoji := previous > unicode.MaxLatin1 && unicode.IsSymbol(previous)

@@ -1,5 +1,6 @@
-// Command tiers is what the gate (.ci/run) knows about tests. It runs in the root of the
-// repository.
+// Command tiers selects tests and sums up their results for the gate, the script .ci/run that runs
+// all checks. A tier is the set of tests that one build tag selects. The command runs in the root
+// of the repository.
 //
 //	tiers list TAG...     prints "PACKAGE TEST" for each test of the main module that needs the
 //	                      first tag, given the others; without tags, each test that needs none

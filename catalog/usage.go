@@ -11,14 +11,17 @@ type Fill struct{ Used, Limit int }
 
 // Usage has the limits of the catalog that can be used up over time.
 type Usage struct {
-	// Revocations counts the entries of Access.Revoked.
+	// Revocations counts the entries of Access.Revoked, the list of revoked certificates.
 	Revocations Fill
-	// RevokedNames is in bytes. Used may exceed Limit, because the limit stops only the deletion of
-	// tenants, not other revocations.
+	// RevokedNames is the bytes of the list of keyspace names whose certificates are revoked. Used
+	// may exceed Limit, because the limit stops only the deletion of tenants, not other
+	// revocations.
 	RevokedNames Fill
-	// Groups counts imports too, and the tombstones that cannot be garbage-collected.
+	// Groups counts the groups, the imports under way, and those records of deleted groups
+	// (tombstones) that cannot be garbage-collected.
 	Groups Fill
-	// NodeIDs counts removed nodes too, and GoneNodes those of Recovery.Gone.
+	// NodeIDs counts the nodes, including removed ones. GoneNodes counts the nodes that recoveries
+	// have declared lost (Recovery.Gone).
 	NodeIDs, GoneNodes Fill
 	// Trust is the bytes of the CAs of all keyspaces.
 	Trust Fill

@@ -27,9 +27,9 @@ type ScanOptions struct {
 // firstPages bounds how many groups are asked for their first page at the same time.
 const firstPages = 16
 
-// Scan yields the keys that start with prefix, in order over all groups. It fetches page by page;
-// each page is consistent in itself, the whole is not a snapshot. An error, always an *Error,
-// ends it.
+// Scan yields the keys that start with prefix, in order over all groups. It fetches page by page.
+// Each page is consistent in itself, but the whole is not a snapshot. An error, always an *Error,
+// ends the scan.
 func (c *Client) Scan(ctx context.Context, prefix []byte, o ScanOptions) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		cursors, err := c.cursors(ctx, prefix, o)
@@ -55,10 +55,11 @@ func (c *Client) Scan(ctx context.Context, prefix []byte, o ScanOptions) iter.Se
 	}
 }
 
-// cursor walks through one group.
+// cursor walks through the keys of one group. The keys with a prefix are spread over all groups, so
+// Scan has a cursor for each, and merges them by always taking the smallest next key.
 type cursor struct {
 	client  *Client
-	cluster string // in which the scan began
+	cluster string // the id of the cluster in which the scan began
 	request protocol.Request
 	items   []protocol.Item // the rest of the present page
 	more    bool            // another page may follow

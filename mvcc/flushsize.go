@@ -1,10 +1,14 @@
 package mvcc
 
-// Records are appended to the file, but the keys of a flush may be scattered over the index. The
-// flush then rewrites a leaf for each key, and the old leaf becomes garbage, which costs a second
-// time when the file is rewritten. The more changes a flush has, the more of them share a leaf and
-// its branches. So a machine whose flushes leave much garbage gathers more changes before it
-// flushes. docs/internals/adr/0042 has the figures.
+// A machine gathers changes in memory, and writes them to its file in a flush. This file decides
+// how large a flush should be.
+//
+// The file holds a tree, and is only appended to. The new values of a flush lie next to each other,
+// but their keys may be scattered over the index. The flush then writes a new copy of a leaf for
+// each key, and the old copy becomes garbage. Garbage costs a second time, when the file is
+// rewritten to get rid of it. The more changes a flush has, the more of them share a leaf and its
+// branches. So a machine whose flushes leave much garbage gathers more changes before it flushes.
+// docs/internals/adr/0042 has the figures.
 
 const (
 	// maxFlushFactor is how many times Options.FlushBytes a machine gathers at most. It bounds the
@@ -38,17 +42,17 @@ func (m *Machine) readyToFlush() bool {
 		(v.dirty() >= m.flushBytes() || int64(v.data.Recent.Keys())*minKeyBytes >= maxFlushFactor*minBytes)
 }
 
-// learnFromFlush sets the size of the next flush from the last one, which wrote flushed bytes of
-// changes and turned garbage bytes of the file into garbage. If the last one was smaller than
-// planned, its garbage is extrapolated to the planned size.
+// learnFromFlush sets the size of the next flush from the last one. flushed is the bytes of changes
+// that the last flush wrote, and garbage is the bytes of the file that it made obsolete. If that
+// flush was smaller than planned, its garbage is extrapolated to the planned size.
 func (m *Machine) learnFromFlush(flushed, garbage int64) {
 	if flushed > 0 {
 		m.expectGarbage(float64(garbage) * max(1, float64(m.flushBytes())/float64(flushed)))
 	}
 }
 
-// expectGarbage sizes the next flush for that many bytes of garbage, or for the whole index if that
-// is less.
+// expectGarbage plans the size of the next flush, given that a flush leaves that many bytes of
+// garbage. It expects no more garbage than the size of the whole index.
 func (m *Machine) expectGarbage(bytes float64) {
 	garbage := int64(min(bytes, float64(m.Footprint().Index)))
 	m.flushTarget.Store(min(garbageFactor*garbage, maxFlushFactor*m.store.options.FlushBytes))

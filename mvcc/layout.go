@@ -11,24 +11,33 @@ import (
 )
 
 // A keyspace's state is one ordered map of bytes, divided into tables. The first byte of a key in
-// the map names its table. The comments below give the rest of the key, a colon, and the value.
+// the map names its table. The comments below give the rest of the key, a colon, and the value. In
+// them, "key" is a client's key.
 //
-// Each change of a client's key is a record, which holds the value. The tables of keys and of
-// history are the index: they lead from a client's key to the positions of its records.
+// These words are used:
+//
+//   - A position is a revision and the number of a change within it.
+//   - A record is one change of a client's key, and is stored under its position. Its pair is the
+//     encoded key and value.
+//   - A version describes a record without the value, and has its position.
+//
+// The tables of keys and of history are the index: they lead from a client's key to its versions.
+// For example, if the key "a" is put at the revisions 5 and 9, tableRecords has a record for each
+// put. tableKeys has the version of revision 9, and tableHistory that of revision 5.
 const (
-	tableAttached  = 'a' // lease, key: nothing
-	tableHistory   = 'h' // key, falling position: a version that a later one has replaced
+	tableAttached  = 'a' // lease, key: nothing; lists the keys that a lease has
+	tableHistory   = 'h' // key, position (newest first): a version that a later one has replaced
 	tableKeys      = 'k' // key: its latest version
 	tableLeases    = 'l' // lease: TTL and stamp
 	tableUsers     = 'm' // name: user
 	tableRoles     = 'o' // name: role
 	tableIntervals = 'p' // role, access, end: the first key of an interval that the role allows
 	tableRecords   = 'r' // position: record
-	tableParts     = 's' // index: a staged part of a replay
+	tableParts     = 's' // index: one part of a large revision that is being copied from a source
 )
 
-// What a record and a lease add to the size of a keyspace, besides the record's pair. The quota
-// makes them part of the format.
+// What a record and a lease add to the size of a keyspace, besides the record's pair. The size
+// decides whether the quota refuses a write, so all versions must use the same numbers.
 const (
 	recordOverhead = state.RecordOverhead
 	leaseOverhead  = state.LeaseOverhead
@@ -45,10 +54,11 @@ type position struct{ revision, sub int64 }
 // endOf returns a position after all changes of a revision.
 func endOf(revision int64) position { return position{revision, math.MaxInt64} }
 
-// version is all that is known of one change of a key, but for the value.
+// version is all that is known of one change of a key, except for the value.
 type version struct {
 	position
-	count   int64 // etcd's version; 0 for a deletion
+	count int64 // etcd's Version: the puts since the key was created; 0 for a deletion
+	// created is the revision at which the key was created.
 	created int64
 	lease   int64
 	size    int64 // of the record's pair
@@ -162,10 +172,11 @@ func readLease(id int64, b numbers) Lease {
 	return Lease{ID: id, TTL: b.next(), Stamp: uint64(b.next())}
 }
 
-// head is the part of the state that is always in memory. Its Alarms are replaced, never changed
-// in place.
+// head is the part of the state that is always in memory. A copy of a head shares the slice Alarms,
+// so that slice is replaced, never changed in place.
 type head struct {
 	state.Head
+	// applied is the index of the last log entry that was applied.
 	applied      int64
 	term         int64 // of the entry at applied; 0 if that is not known, as after a Restore
 	keys, leases int64
@@ -173,14 +184,16 @@ type head struct {
 	owner        *fileOwner     // nil in the header of a file from an earlier version
 	link         *linkwire.Link // Head.Link, decoded; nil without one
 
-	// These count bytes of records since the last Restore. Replicas restore at different times, so
-	// only the differences between them are equal on all replicas.
+	// The next three fields count bytes of records since the last Restore. Replicas restore at
+	// different times, so the counts differ between replicas. Only the differences between the
+	// three, such as written minus reclaimed, are equal on all. written counts every record.
 	written   int64
-	obsolete  int64 // replaced pairs, and deletions
+	obsolete  int64 // the records that were replaced, and those of deletions
 	reclaimed int64 // obsolete, as it was at the compact revision
 }
 
-// appendMetadata encodes what a file's header keeps.
+// appendMetadata encodes what a file's header keeps: the head, and how far the sweep has come,
+// which removes compacted history from the file.
 func appendMetadata(b []byte, h head, s sweep) []byte {
 	b = appendNumbers(b, h.applied, h.keys, h.leases, h.written, h.obsolete, h.reclaimed)
 	b = appendNumbers(b, s.goal, s.next.revision, s.next.sub, boolToInt(s.running))

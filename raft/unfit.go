@@ -8,13 +8,14 @@ import "flotilla/raft/wire"
 //
 //   - Its heartbeat replies have DeclinesLeadership set, so its leader knows (FollowerStatus.Unfit)
 //     and gives up a transfer to it.
-//   - It declines an order to campaign, unless the leader that gives the order is unfit too.
+//   - It declines a leader's order to campaign (MsgTimeoutNow), unless that leader is unfit too.
 //   - It campaigns one election timeout later than others. It does campaign, because its log may be
 //     the only one that can win.
 //
-// A sleeping group sends no heartbeats, and its leader must still learn when a follower is fit
-// again. So a follower that becomes fit in its sleep wakes the group, and a fit one does not obey a
-// MsgSleep which says that the leader considers it unfit.
+// An idle group sleeps, on its leader's MsgSleep, and then sends no heartbeats. Its leader must
+// still learn when a follower is fit again. So a follower that becomes fit in its sleep wakes the
+// group. And if a MsgSleep says that the leader considers the follower unfit although it is fit,
+// the follower stays awake.
 //
 // Safety depends on none of this.
 
@@ -22,7 +23,8 @@ import "flotilla/raft/wire"
 const byUnfitLeader = 1
 
 // SetUnfit says whether this replica should avoid the leadership. A leader stays one until the host
-// calls TransferTo. The host must keep calling it for an unfit replica that sleeps.
+// calls TransferTo. The host must keep calling SetUnfit for an unfit replica even while it sleeps,
+// so that the replica can wake the group when it recovers.
 func (c *Core) SetUnfit(unfit bool) {
 	recovered := c.unfit && !unfit
 	c.unfit = unfit
@@ -45,8 +47,8 @@ func (c *Core) UnfitFollowers() (nodes []wire.NodeID) {
 	return nodes
 }
 
-// campaignDelay returns the ticks that this replica leaves to fitter ones after its election
-// timeout.
+// campaignDelay returns how many ticks this replica waits beyond its election timeout, so that
+// fitter replicas can campaign first.
 func (c *Core) campaignDelay() int {
 	if c.unfit && !c.soleVoter() {
 		return c.cfg.ElectionTicks

@@ -7,15 +7,17 @@ import (
 )
 
 const (
-	// ChunkLead is the size of the prefix before a chunk's data: its offset in the body (8 bytes),
-	// its length (4) and a checksum (4). The prefix and the data together are called a record.
+	// ChunkLead is the size of the prefix before a chunk's data. A snapshot file has a header, then
+	// the state (the body) cut into chunks, and then a trailer. Each chunk's prefix has its offset
+	// in the body (8 bytes), its length (4) and a checksum (4). The prefix and the data together
+	// are called a record.
 	ChunkLead = 16
 	// chunkCovered is how many bytes of the prefix the checksum covers, in addition to the data.
 	chunkCovered = 12
 
 	trailerMagic = 0x464c5445 // "FLTE"
-	// TrailerSize is the size of the record after the last chunk: magic, body length, the body's
-	// SHA-256 and a checksum of the trailer.
+	// TrailerSize is the size of the trailer, which follows the last chunk: magic, body length, the
+	// body's SHA-256 and a checksum of the trailer.
 	TrailerSize = 4 + 8 + sha256.Size + 4
 )
 
@@ -50,7 +52,7 @@ func checkChunk(record []byte, offset uint64) error {
 	return nil
 }
 
-// appendTrailer appends the record that follows the last chunk.
+// appendTrailer appends the trailer for a body of that length and checksum.
 func appendTrailer(dst []byte, length uint64, sum [sha256.Size]byte) []byte {
 	start := len(dst)
 	dst = binary.BigEndian.AppendUint32(dst, trailerMagic)

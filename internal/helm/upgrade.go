@@ -8,9 +8,11 @@ import (
 	"flotilla/internal/format/level"
 )
 
-// refuseOlderImage fails if the cluster's upgrade level is one that this program does not know. The
-// jobs run the image that the pods are about to get, so a rollback stops here, before the first pod
-// is lost. Nodes that cannot report their level are older than this program.
+// refuseOlderImage fails if the cluster's upgrade level is above level.Top, the highest that this
+// program knows. A node of this program could not run in such a cluster. The chart's jobs run the
+// image that the pods are about to get, so a rollback that goes too far stops here, before the
+// first pod is lost. If the nodes cannot report their level, the check passes, because such nodes
+// are older than this program.
 func refuseOlderImage(ctx context.Context, nodes Nodes) error {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
@@ -23,9 +25,13 @@ func refuseOlderImage(ctx context.Context, nodes Nodes) error {
 	return nil
 }
 
-// finalize raises the cluster to r.UpgradeLevel, once all pods run a version that knows it. It
-// never goes further, so a value that is left over from an earlier upgrade still allows a rollback
-// of the next one.
+// finalize raises the cluster to r.UpgradeLevel, the chart's value "upgradeLevel", once all pods
+// run a version that knows that level. The value 0 asks for nothing.
+//
+// A finalized upgrade cannot be rolled back. So finalize never goes beyond the value: one that is
+// left over from an earlier upgrade must not finalize the next upgrade too. FinalizeUpgrade always
+// goes to the highest level that the nodes know (Top), so finalize calls it only if that is the
+// level in the value.
 func (r *Release) finalize(ctx context.Context, pods int) error {
 	if r.UpgradeLevel == 0 {
 		return nil

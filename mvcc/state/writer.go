@@ -10,13 +10,19 @@ import (
 
 const bufferBytes = 64 << 10
 
-// Writer writes a stream. After an error every call returns that error.
+// Writer writes the state of a keyspace as a stream. After an error every call returns that error.
+//
+// A stream is a magic string followed by frames, each of which has a kind, a length and a body. The
+// first frame is the head, and the last marks the end. In between is one frame for each user, role,
+// lease, record and staged part. The Writer checks each item against the head and the item before
+// it (rules), so it fails rather than write an item out of order.
 type Writer struct {
 	w     *bufio.Writer
 	rules rules
 	body  []byte
 	err   error
-	// continued says that another Writer has seen the users and roles.
+	// continued says that another Writer has written the users and roles. Close then skips the
+	// check that needs them, namely that somebody can administer the keyspace.
 	continued bool
 }
 
@@ -32,33 +38,33 @@ func NewWriter(to io.Writer, h Head) *Writer {
 	return w
 }
 
-// ContinueWriter returns a Writer that goes on with a stream after its users and roles, where
-// another has paused.
+// ContinueWriter returns a Writer for the rest of a stream that another Writer has begun and left
+// with Pause. That Writer must have written all users and roles.
 func ContinueWriter(to io.Writer, h Head) *Writer {
 	return &Writer{w: bufio.NewWriterSize(to, bufferBytes), rules: rules{head: h}, continued: true}
 }
 
-// User writes the next user. Names rise.
+// User writes the next user. Users must come in the order of their names.
 func (w *Writer) User(u User) error {
 	w.body = u.Append(w.body)
 	return w.frame(frameUser, nil, w.rules.admitUser(u))
 }
 
-// Role writes the next role. Names rise.
+// Role writes the next role. Roles must come in the order of their names.
 func (w *Writer) Role(r Role) error {
 	w.body = r.Append(w.body)
 	return w.frame(frameRole, nil, w.rules.admitRole(r))
 }
 
-// Lease writes the next lease. Ids rise as signed numbers.
+// Lease writes the next lease. Leases must come in the order of their ids, as signed numbers.
 func (w *Writer) Lease(l Lease) error {
 	w.body = mvccwire.AppendInt(mvccwire.AppendInt(w.body, leaseID, l.ID), leaseTTL, l.TTL)
 	w.body = mvccwire.AppendInt(w.body, leaseStamp, int64(l.Stamp))
 	return w.frame(frameLease, nil, w.rules.admitLease(l))
 }
 
-// Record writes the next record. It may be one that the compaction has made obsolete, or name a
-// lease that is gone.
+// Record writes the next record, which is one change of a key. The record may be one that the
+// compaction has made obsolete, and it may name a lease that is gone.
 func (w *Writer) Record(r Record) error {
 	w.body = mvccwire.AppendInt(mvccwire.AppendInt(w.body, recordRevision, r.Revision), recordSub, r.Sub)
 	w.body = mvccwire.AppendBool(w.body, recordDeleted, r.Deleted)
@@ -66,7 +72,8 @@ func (w *Writer) Record(r Record) error {
 	return w.frame(frameRecord, r.KV, w.rules.admitRecord(r))
 }
 
-// Part writes the next staged part of a linked keyspace. Indexes rise.
+// Part writes the next staged part. A keyspace that follows a source gets a large revision in
+// parts, and stages them until it has all. Parts must come in the order of their indexes.
 func (w *Writer) Part(index int64, body []byte) error {
 	w.body = mvccwire.AppendLength(mvccwire.AppendInt(w.body, partIndex, index), partBody, len(body))
 	return w.frame(framePart, body, w.rules.admitPart(index, body))
@@ -90,7 +97,8 @@ func (w *Writer) Pause() error {
 	return w.err
 }
 
-// frame writes w.body and tail as one frame, unless they are invalid.
+// frame writes w.body and tail as one frame. invalidErr is the result of checking the item. If it
+// is not nil, nothing is written, and it becomes the Writer's error.
 func (w *Writer) frame(kind byte, tail []byte, invalidErr error) error {
 	if w.err == nil {
 		w.err = invalidErr

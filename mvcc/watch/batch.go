@@ -30,14 +30,15 @@ func (e *Event) clone() *Event {
 
 // Batch is a replica's answer to a request for the history that begins at From.
 type Batch struct {
-	// Events are all events of the revisions From to Through, in order.
-	// Through is below From if the replica does not have revision From yet, or no longer.
+	// Events are all events of the revisions From to Through, in order. Through is below From if
+	// the replica has not reached revision From yet, or has lost it to a compaction.
 	From, Through int64
 	Events        []Event
 	// Compacted is the replica's compact revision. It may be above From although the events
 	// are there.
 	Compacted int64
-	// NoPrev says that the events lack Prev. Such a batch is ignored while Hub.WantsPrev.
+	// NoPrev says that the events lack Prev. The hub ignores such a batch while any of its watches
+	// needs Prev (Hub.WantsPrev).
 	NoPrev bool
 }
 

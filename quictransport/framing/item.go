@@ -6,7 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ItemKind classifies an item of the forward lane. The numbers are part of the wire format.
+// ItemKind classifies an item of the forward lane, the stream that carries requests between two
+// nodes and their replies. The numbers are part of the wire format.
 type ItemKind uint8
 
 // The items.
@@ -27,8 +28,10 @@ const (
 	maxTimeout = 365 * 24 * 3600 * 1000
 )
 
-// Item is one request, reply, error or cancellation: [Kind, ID, Number, Body], where Number is a
-// request's time left in milliseconds (0: none) and Body is binary, an encoded error, or nil.
+// Item is one request, reply, error or cancellation. It is encoded as the array [Kind, ID, Number,
+// Body]. ID ties the other kinds to their request. Number is the time that a request has left, in
+// milliseconds, or 0 for no limit. The last element is Body for a request or a reply, Err for an
+// error, and nil for a cancellation.
 type Item struct {
 	Kind   ItemKind
 	ID     uint64

@@ -49,6 +49,8 @@ func (r *Reader) load(found func(Corrupted)) error {
 	s.mu.groups, s.mu.segments = replayed.groups, map[uint32]*segment{}
 	for _, seg := range replayed.segments {
 		s.mu.segments[seg.num] = seg
+		// The segments are the log's files, oldest first, and each may have a journal beside it. So
+		// written ends up as the time of the newest segment or its journal.
 		if info, err := os.Stat(seg.path); err == nil {
 			r.written = info.ModTime()
 		}

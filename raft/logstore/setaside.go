@@ -6,14 +6,15 @@ import (
 	"path/filepath"
 )
 
-// A group whose log is damaged is quarantined, and the store then removes old files without regard
-// to its entries. But the group may have lost just one entry, and this may be its last replica (ADR
-// 0007). So each file is set aside for manual recovery, as a hard link with the suffix ".bad". The
-// links are removed when every quarantined group has been dropped, which never happens to a last
-// replica.
+// A group whose log is damaged is quarantined, which takes it out of service. The store then
+// removes old files even if they hold entries of that group. But the group may have lost just one
+// entry, and this may be its last replica (ADR 0007). So each of the log's files is set aside for
+// manual recovery, as a hard link with the suffix ".bad", which outlives the removal. The links are
+// removed once the logs of all quarantined groups have been dropped. The log of a last replica is
+// never dropped, so its files stay.
 
-// linkDamagedFiles links the files of segments. An unreadable file is not among segments and stays
-// where it is.
+// linkDamagedFiles sets aside the file of each of segments, and its journal if it has one. A file
+// that could not be read is not among segments, and stays where it is.
 func (s *Store) linkDamagedFiles(segments []*segment) {
 	s.writer.hasDamagedLinks = true
 	var errs []error

@@ -9,6 +9,7 @@ import (
 // snapshot serves etcd's Snapshot: it streams the keyspace in the format of etcd's snapshot file.
 // As in etcd, the checksum comes last and does not count in RemainingBytes.
 func (c *call) snapshot() error {
+	// The request has no fields, so its content is ignored.
 	if _, err := c.recv(); err != nil {
 		return err
 	}

@@ -8,9 +8,13 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// meteredQueue is a watch.Stream whose queue counts in the memory budget. Responses that were taken
-// from the queue count until they are passed on. If the budget is exhausted, the watches fall
-// behind: they queue no events, and later catch up from the history.
+// meteredQueue is a watch.Stream whose queue counts in the memory budget.
+//
+// The stream has a client's watches, and queues their responses. The feed passes the keyspace's new
+// events to all streams, and its lock (Feed.Do) guards them. Before the queue grows, the stream
+// calls reserve. If the budget is exhausted, the watches fall behind: they queue no events, and
+// later catch up from the history. Responses that drain has taken from the queue still count until
+// they are passed on.
 type meteredQueue struct {
 	feed        *keyspaces.Feed
 	stream      *watch.Stream
@@ -29,10 +33,10 @@ func (c *call) openQueue(feed *keyspaces.Feed, maxBytes int, wake func()) *meter
 	return q
 }
 
-// reserve counts more bytes for the queue, and reports whether they were granted. Bytes that
-// already exist in memory are never refused.
-func (q *meteredQueue) reserve(bytes int, exist bool) (counted bool) {
-	if exist {
+// reserve counts more bytes for the queue, and reports whether they were granted. If inUse is set,
+// the bytes are allocated already, and are never refused.
+func (q *meteredQueue) reserve(bytes int, inUse bool) (counted bool) {
+	if inUse {
 		q.reservation.Count(int64(bytes))
 	} else if !q.reservation.TryTakeOptional(int64(bytes)) {
 		return false
@@ -41,8 +45,8 @@ func (q *meteredQueue) reserve(bytes int, exist bool) (counted bool) {
 	return true
 }
 
-// drain empties the queue, passes the responses to use, and returns its error. behind says that a
-// watch needs the history that begins at the revision from.
+// drain empties the queue, passes the responses to use, and returns use's error. behind says that a
+// watch has fallen behind, and needs the history that begins at the revision from.
 func (q *meteredQueue) drain(use func([]watch.Response) error) (from int64, behind bool, err error) {
 	var (
 		responses []watch.Response
@@ -53,6 +57,8 @@ func (q *meteredQueue) drain(use func([]watch.Response) error) (from int64, behi
 		from, behind = q.stream.Behind()
 		taken, q.queueBytes = q.queueBytes, 0
 	})
+	// If the feed has failed, the responses may hold only a part of a revision, and must not
+	// be sent.
 	if feedCtx := q.feed.Life(); feedCtx.Err() != nil {
 		return 0, false, context.Cause(feedCtx)
 	}

@@ -8,15 +8,16 @@ import (
 	"flotilla/mvcc"
 )
 
-// Housekeeping that takes longer than slowHousekeeping has probably used the disk. The next
-// jitteredTicks rounds then run at a random offset from the tick that all nodes share.
+// The tickers of all nodes are aligned, so they tick at the same instants. Housekeeping that takes
+// longer than slowHousekeeping has probably used the disk. The next jitteredTicks ticks of this
+// node are then shifted by a random offset (see doHousekeeping).
 const (
 	slowHousekeeping = time.Millisecond
 	jitteredTicks    = 5 * mvcc.TicksPerSecond
 )
 
-// runPeriodically calls do at intervals in a goroutine of its own, from the first replica of a
-// keyspace until the node ends.
+// runPeriodically calls do at intervals in a goroutine of its own. The calls begin once this node
+// has its first replica of any keyspace, and go on until the node ends.
 func (n *Node) runPeriodically(interval time.Duration, do func()) {
 	n.withTicker(interval, func(*ticks.Ticker) { do() })
 }

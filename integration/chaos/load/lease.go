@@ -24,6 +24,11 @@ const (
 )
 
 // clocks remembers when the monotonic clock of some node ran fast.
+//
+// The clients in this file check that no lease ends early. Each grants a lease, and measures the
+// time from its last renewal until its key is gone (outliveLease). The judge on the run's board
+// compares that time with the TTL. A node whose clock runs fast may rightly end a lease sooner, so
+// the judge also gets the highest rate that any clock had meanwhile.
 type clocks struct {
 	mu    sync.Mutex
 	spans []*fastSpan
@@ -36,8 +41,8 @@ type fastSpan struct {
 
 // FastClock says that the monotonic clock of a node is about to run at rate times the true one. For
 // a jump forward, rate is infinite. The caller calls end once the clock runs normally. A lease that
-// lives in between may be shorter by that factor. Wall clocks and slow clocks cannot shorten a
-// lease, and need no call.
+// exists between the two calls may be shorter by that factor. Wall clocks and slow clocks cannot
+// shorten a lease, and need no call.
 func (l *Load) FastClock(rate float64) (end func()) {
 	c, span := &l.clocks, &fastSpan{rate: rate}
 	c.mu.Lock()

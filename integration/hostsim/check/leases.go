@@ -11,7 +11,8 @@ import (
 const leaderGrace = time.Minute
 
 // Leases checks the leases of one keyspace. None may expire early, and under a steady leader none
-// may stay long after it is due.
+// may stay long after it is due. All times are simulated ones, as durations since the start of
+// the run.
 type Leases struct {
 	live map[int64]lease
 	// expired has the time of each expiry.
@@ -34,8 +35,8 @@ func (l *Leases) Granted(id int64, ttl, now time.Duration) {
 	set(&l.live, id, lease{ttl, now})
 }
 
-// Renewed checks a keep-alive when the first node applies it. ttl is the answer, 0 for a
-// dead lease.
+// Renewed checks a keep-alive when the first node applies it. ttl is the TTL in the keyspace's
+// answer, which must be 0 for a lease that has ended.
 func (l *Leases) Renewed(id int64, ttl, now time.Duration) error {
 	if want := l.live[id].ttl; ttl != want {
 		return fmt.Errorf("lease %d is renewed for %v, want %v", id, ttl, want)
@@ -61,8 +62,8 @@ func (l *Leases) Extended(id int64, ttl, asked time.Duration) error {
 // Revoked records that a client has ended a lease.
 func (l *Leases) Revoked(id int64) { delete(l.live, id) }
 
-// Expired checks an expiry when the first node applies it. elected is when the term of its entry
-// got its leader.
+// Expired checks an expiry when the first node applies it. elected is when the leader that has
+// proposed the expiry was elected.
 func (l *Leases) Expired(id int64, elected, now time.Duration) error {
 	was := l.live[id]
 	delete(l.live, id)
@@ -76,8 +77,8 @@ func (l *Leases) Expired(id int64, elected, now time.Duration) error {
 	return nil
 }
 
-// CheckNotOverdue checks that no lease is overdue by more than slack, in a keyspace that has been
-// free of faults and elections since steady.
+// CheckNotOverdue checks that no lease is overdue by more than slack. The keyspace must have been
+// free of faults and elections since the time steady.
 func (l *Leases) CheckNotOverdue(steady, slack, now time.Duration) error {
 	for _, id := range slices.Sorted(maps.Keys(l.live)) {
 		if was := l.live[id]; now > max(was.renewed, steady)+was.ttl+slack {

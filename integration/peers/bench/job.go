@@ -14,13 +14,15 @@ import (
 	"flotilla/integration/peers/system"
 )
 
-// steady is how long the leaders of a new cluster must stay before it is measured.
+// steady is how long the leaders of a new cluster must stay the same before the cluster is
+// measured.
 const steady = 500 * time.Millisecond
 
 // warmUp runs before the first load of a cluster, so that its files and its heap have grown.
 var warmUp = shape{Kind: kindWrite, Groups: 1, Busy: 1, Clients: 1024}
 
-// settings are the flags that a job needs.
+// settings are the flags that a job needs. Time is how long a load is measured, and Idle how long
+// an idle cluster is. Settle is how long the cluster rests before a measurement that needs it idle.
 type settings struct {
 	Time, Idle, Settle, Timeout time.Duration
 	Dir, Profiles               string
@@ -35,6 +37,9 @@ func (s *settings) warming() time.Duration { return min(s.Time/5, time.Second) }
 // job is the work of one cluster, from its start to its end: it measures some shapes, which are
 // kinds of load, on one system. Each job runs in a process of its own, which gets the exported
 // fields as JSON.
+//
+// Most shapes send requests for a fixed time. Two need a cluster that has rested: kindIdle measures
+// it without any requests, and kindWake measures the first writes after the rest.
 type job struct {
 	settings
 	System string
@@ -94,7 +99,8 @@ func (j *job) start(sys system.System) (err error) {
 // findLeaders returns immediately if j.leaders still lead. Otherwise it waits until the new leaders
 // have stayed for the time steady.
 func (j *job) findLeaders(ctx context.Context) error {
-	// While changed is the zero time, it counts as long ago.
+	// changed is when the leaders last changed. It stays the zero time, which is long ago, if
+	// j.leaders still lead.
 	var changed time.Time
 	return system.Await(ctx, "steady leaders", func() bool {
 		if now := j.cluster.Leaders(); now == nil || !slices.Equal(now, j.leaders) {

@@ -50,8 +50,9 @@ func waitFor(
 	}
 }
 
-// unfinished returns the error for a change that is committed, but was not seen to finish. It
-// avoids the exit code of a timeout, which promises that nothing was written.
+// unfinished returns the error for a change that is committed, but was not seen to finish. last is
+// the last line of progress, if there was one. The error avoids the exit code of a timeout, which
+// promises that nothing was written.
 func unfinished(last string, err error) error {
 	if last != "" {
 		err = fmt.Errorf("%s: %w", last, err)
@@ -111,7 +112,8 @@ func print(
 		return sh.ShowDone(c.Mode, message, nil)
 	}
 	return sh.Done(message, func() error {
-		st, err := c.Status(ctx) // Even without a status, pick returns the id.
+		// If this fails, pick gets an empty status, and its result still has the id.
+		st, err := c.Status(ctx)
 		return errors.Join(err, shell.PrintJSON(sh.Out, pick(st)))
 	})
 }

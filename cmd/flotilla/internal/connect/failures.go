@@ -42,8 +42,8 @@ func GroupFailures(failures []error) (kept []error) {
 func Severity(err error) int {
 	switch {
 	case errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrPrecondition) && !exit.HasCause[*wire.Error](err):
-		// A failed precondition with a wire.Error is about the cluster, not the name, and
-		// ranks higher.
+		// A failed precondition is about the name only if it has no wire.Error as its cause. With
+		// one, it is about the cluster, and gets rank 1 below.
 		return 0
 	case errors.Is(err, client.ErrOutcomeUnknown):
 		return 2

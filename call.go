@@ -11,8 +11,8 @@ import (
 
 // Handle sets the handler of a service that nodes reach with Call. Names that begin with
 // "flotilla." are reserved. Each call runs in a goroutine of its own. It may block, but must return
-// soon after ctx ends: the caller has left then, or a node is closing. The reply must not change
-// afterwards.
+// soon after ctx ends, which means that the caller has left or a node is closing. The handler must
+// not modify the bytes of its reply after it has returned them.
 func (h *Host) Handle(service string, handler func(ctx context.Context, from NodeID, request []byte) ([]byte, error)) {
 	h.calls.Handle(service, func(ctx context.Context, from NodeID, request []byte) ([]byte, error) {
 		ctx, cancel := context.WithCancel(ctx)
@@ -35,9 +35,9 @@ func (h *Host) Call(ctx context.Context, node NodeID, service string, request []
 	return h.calls.Call(ctx, node, service, request)
 }
 
-// Call is Host.Call at another node that is a member of the group. After CodeUnknownGroup, or a
-// retryable error that rules out an effect, it asks the leader that the error names or the
-// next member.
+// Call is Host.Call at another node that is a member of the group. It tries a further node after
+// CodeUnknownGroup, and after any retryable error that proves that the call had no effect. That
+// node is the leader that the error names, or else the next member.
 func (g *Group) Call(ctx context.Context, service string, request []byte) ([]byte, error) {
 	reply, err := tryOtherMembers(g, func(at NodeID) ([]byte, error) {
 		return g.host.Call(ctx, at, service, request)
@@ -52,9 +52,12 @@ func (h *Host) openCalls(context.Context) error {
 	return nil
 }
 
-// inbound is the engine as the transport sees it. Calls of services travel as forwarded requests
-// too, so it diverts them to their handlers. It also keeps the large replies of keyspaces until the
-// caller fetches them (see parkLarge).
+// inbound is the engine, the loop that runs all Raft groups, as the transport sees it. It receives
+// the requests that other nodes forward, and adds two things:
+//   - Calls of services travel as forwarded requests too. inbound diverts them to their handlers.
+//   - A large reply would hold up the other replies to the same node. So inbound "parks" a
+//     keyspace's large reply: it keeps the reply here, and answers with a small ticket. At the
+//     caller, outbound uses the ticket to fetch the reply in chunks.
 type inbound struct {
 	*multiraft.Engine
 	host *Host
@@ -67,7 +70,8 @@ func (in inbound) HandleForward(ctx context.Context, from NodeID, request []byte
 		return in.host.calls.Serve(ctx, from, request)
 	}
 	id := multiraft.ForwardedTo(request)
-	// Charge a request to a keyspace (a group with a name) to that keyspace's memory budget.
+	// If the request is for a keyspace, which is a group with a name, charge its memory to that
+	// keyspace's budget.
 	if memory := in.host.cfg.KeyspaceMemory; memory != nil && in.host.catalogGroup(id).Name != "" {
 		reservation := memory(id).Reservation()
 		defer reservation.Close() // by then a parked reply has a reservation of its own

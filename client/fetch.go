@@ -23,8 +23,10 @@ const (
 	// largest snapshot that it keeps.
 	prefetchGroups = 256
 	prefetchBytes  = 64 << 10
-	// prefetchWorkers bounds the exports that run at once. The groups of one leader share two
-	// workers: while the node writes one snapshot, it commits the barrier for the next.
+	// prefetchWorkers bounds the exports that run at the same time. The groups of one leader share
+	// two workers. An export first commits a barrier, an entry that makes sure that the snapshot
+	// has all earlier writes. With two workers, the node commits the barrier for one export while
+	// it writes the snapshot of another.
 	prefetchWorkers = 2 * prefetchLeaders
 	prefetchLeaders = 8
 )
@@ -72,10 +74,10 @@ func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, 
 	return f.c.export(ctx, f.workers[0], id, v.Groups[at].Leader, consume)
 }
 
-// prefetch fetches the small snapshots of groups. A worker stops at its first large snapshot,
-// because the node will have to make that one a second time. It also stops at an error, which the
-// other workers may have caused by keeping a node busy. The groups that are left over are
-// streamed later.
+// prefetch fetches the small snapshots of groups. A large snapshot is discarded and streamed later,
+// so the node makes it twice. To limit that waste, a worker stops at its first large snapshot. It
+// also stops at an error, which the other workers may have caused by keeping a node busy. The
+// groups that are left over are streamed later.
 func (f *fetcher) prefetch(ctx context.Context, groups []catalog.Group) {
 	f.through = groups[len(groups)-1].ID
 	started := make([]atomic.Bool, len(groups))

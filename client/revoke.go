@@ -16,8 +16,8 @@ import (
 )
 
 // RevokeCertificate makes all nodes refuse a client's certificate, and cut the connections that
-// have shown it. It may be one of the cluster, or of a CA that a keyspace trusts. See Revoke for
-// the errors.
+// have shown it. The certificate may come from the cluster's CA, or from a CA that a keyspace
+// trusts. See Revoke for the errors.
 func (c *Client) RevokeCertificate(ctx context.Context, cert *x509.Certificate) error {
 	if cert.IsCA {
 		return badRevocation(
@@ -29,9 +29,9 @@ func (c *Client) RevokeCertificate(ctx context.Context, cert *x509.Certificate) 
 }
 
 // Revoke is RevokeCertificate for a serial number, or for all certificates issued for a keyspace's
-// name so far. Give r.Kind and r.Name. Revoking the certificate of this client, or of a node that
-// is not removed, is refused as unsafe. It needs every node to run a version after 0.2, and older
-// ones cannot take part afterwards.
+// name so far. Set r.Kind and r.Name. Revoking the certificate of this client, or of a node that is
+// not removed, is refused as unsafe. Every node must run a version after 0.2, and older versions
+// cannot take part in the cluster afterwards.
 func (c *Client) Revoke(ctx context.Context, r catalog.Revocation) error {
 	return c.changeRevocation(ctx, protocol.OpRevoke, r)
 }
@@ -69,8 +69,8 @@ func (c *Client) Revocations(ctx context.Context) ([]catalog.Revocation, error) 
 }
 
 // RevocationsInUse is Revocations, but may leave out the revocations of deleted keyspaces other
-// than the named ones. Its cost does not grow with the number of past tenants, unless the names
-// take more than 500 bytes.
+// than the named ones. So its cost does not grow with the number of past tenants. If the names take
+// more than about 500 bytes, they do not fit into the request, and it returns all revocations.
 func (c *Client) RevocationsInUse(ctx context.Context, deleted ...string) ([]catalog.Revocation, error) {
 	if filter := "only " + strings.Join(deleted, " "); len(filter) <= protocol.MaxTextBytes {
 		return c.revocations(ctx, filter)
@@ -135,7 +135,8 @@ func (c *Client) revokedNames(ctx context.Context) (list []catalog.Revocation, _
 }
 
 // SetKeyspaceSuspended suspends or resumes a keyspace. While it is suspended, the etcd port refuses
-// all its clients, and its leases do not expire. Suspending needs the same of the nodes as Revoke.
+// all its clients, and its leases do not expire. As for Revoke, every node must run a version after
+// 0.2 before a keyspace can be suspended.
 func (c *Client) SetKeyspaceSuspended(ctx context.Context, name string, suspended bool) error {
 	if suspended {
 		return c.changeAccess(ctx, protocol.KeyspaceSuspend, name, nil)

@@ -10,11 +10,13 @@ import (
 
 // admit checks a frame's stamp (its sender's epochs) against the epoch fence, before the rest of
 // the frame is decoded, and reports whether the frame may be handled. An epoch counts the
-// leaderships of group 0, and the fence refuses frames from an earlier one than this node has seen.
+// leaderships of group 0. A frame is stale if its sender has not heard of the epoch that this node
+// has applied.
 //
-// A stale frame is refused with a notice. The notice's own stamp carries the current epoch, so the
-// sender catches up in one round trip. An implausible epoch gives an error, which ends the
-// connection.
+// A stale frame is refused with a notice, a small frame of the transport itself. The notice names
+// the refused frame by its lane (its stream) and its number there. The notice's own stamp carries
+// the current epoch, so the sender catches up in one round trip. An implausible epoch gives an
+// error, which ends the connection.
 func (c *conn) admit(stamp epoch.Stamp, lane *laneReader) (bool, error) {
 	err := c.t.cfg.Fence.Admit(stamp)
 	if err == nil {
@@ -54,7 +56,9 @@ func (c *conn) handleNotice(n framing.Notice) {
 		// peer's epoch, when it admitted the notice. Raft repeats its messages automatically.
 		// Forwarded requests and replies are written again, with a new stamp.
 		c.t.counters.refusalsReceived.Add(1)
-		// The refused frame may have held this node's commit count, so have it sent again.
+		// Nodes tell each other their counts of durable log commits, to detect a data directory
+		// that went back in time. The refused frame may have held this node's count. Setting
+		// sentCommits to 0 has it sent again.
 		c.control.sentCommits.Store(0)
 		if n.Lane == framing.LaneForward {
 			c.resend(n.Seq)

@@ -12,9 +12,14 @@ import (
 )
 
 // findReverted marks the directories that are reverted: older copies or clones of a node's
-// directory. Each node records the starts of the others that it has seen. findReverted simulates a
-// start of each directory, and checks it against the records in all of them, as running nodes do
-// when they meet.
+// directory.
+//
+// Each directory has a record of its own starts, and of the latest point at which it has seen each
+// other node. A point is a count of starts (the incarnation) and a count of log commits. If some
+// peer has seen a node at a point that the node's own directory never reached, that directory went
+// back in time. Running nodes check this when they meet. findReverted does the same offline: it
+// simulates a start of each directory (Begin), and checks it against what every directory has seen
+// of that node.
 func (j *job) findReverted(context.Context) error {
 	records := make([]starts.Record, len(j.dirs))
 	for i, d := range j.dirs {

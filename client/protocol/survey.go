@@ -42,17 +42,17 @@ const (
 	// GroupLagging has a replica that is far behind, stuck or out of service.
 	GroupLagging = "lagging"
 	GroupOK      = "ok"
-	// GroupSuspended takes the place of GroupOK, GroupLagging or GroupShort for a suspended
-	// keyspace. Its group keeps that state.
+	// GroupSuspended is shown for a suspended keyspace in place of GroupOK, GroupLagging or
+	// GroupShort. Only the keyspace shows it. The entry of its group keeps the original state.
 	GroupSuspended = "suspended"
-	// GroupFenced replaces the same states for a keyspace that refuses writes because another has
-	// taken over from it, unless it is suspended too.
+	// GroupFenced replaces the same three states for a keyspace that refuses writes because another
+	// keyspace has taken over from it. GroupSuspended wins if both apply.
 	GroupFenced = "fenced"
-	// GroupAlarmed replaces them for a keyspace with the alarm CORRUPT of replicas that disagree,
-	// or with a NOSPACE that a client has raised.
+	// GroupAlarmed replaces the same three states for a keyspace with the alarm CORRUPT, because
+	// its replicas disagree, or with an alarm NOSPACE that a client has raised.
 	GroupAlarmed = "alarmed"
-	// GroupDisksFull replaces them for a keyspace that takes no puts because too few of its
-	// replicas have free disk space.
+	// GroupDisksFull replaces the same three states for a keyspace that takes no puts because too
+	// few of its replicas have free disk space.
 	GroupDisksFull = "disks_full"
 )
 
@@ -164,7 +164,8 @@ type NodeTransfer struct {
 	TransferStatus
 }
 
-// surveyRecord points to the fields of a Status with which a survey begins.
+// surveyRecord points to the fields of a Status with which a survey begins. A survey is the part of
+// a status that is merged from the reports of all nodes.
 type surveyRecord struct {
 	Verdict      *string `cut:"text"`
 	Summary      *Summary

@@ -25,8 +25,8 @@ func KeepAnnotations() map[string]string {
 	}
 }
 
-// keepSecrets adds the KeepAnnotations to the Secrets that an earlier version has written.
-// cert-manager annotates its own Secrets.
+// keepSecrets adds the KeepAnnotations to the Secrets that an earlier version has written without
+// them. If an Issuer is named, cert-manager writes the Secrets and annotates them itself.
 func (r *Release) keepSecrets(ctx context.Context, list *roster) error {
 	if r.Issuer.Name != "" {
 		return nil
@@ -38,9 +38,10 @@ func (r *Release) keepSecrets(ctx context.Context, list *roster) error {
 	return err
 }
 
-// keepClaims adds the KeepAnnotations to the claims of the volumes. Their template cannot do that,
-// because Kubernetes allows no change of it. A failure is only logged, because the Role of an
-// earlier chart has no rights to claims.
+// keepClaims adds the KeepAnnotations to the PersistentVolumeClaims of the nodes. The annotations
+// cannot be added to the StatefulSet's template for claims, because Kubernetes allows no change of
+// that template. A failure is only logged, because the Role of an earlier chart has no rights
+// to claims.
 func (r *Release) keepClaims(ctx context.Context, list *roster) {
 	for ordinal := range list.IDs {
 		if err := r.keep(ctx, claimKind, r.claim(ordinal)); err != nil {

@@ -6,7 +6,13 @@ import (
 )
 
 // Outbox holds frames that are filled and not yet written, one after the other in one buffer. It is
-// not safe for concurrent use; its lane's mutex guards it.
+// not safe for concurrent use. It belongs to a lane, one stream of a connection, whose mutex
+// guards it.
+//
+// A frame is a head followed by elements, which are Raft messages or the items of forwarded
+// requests. Each new element joins the last frame until that is full. The head is only reserved at
+// first. Sealed fills it in just before the frame is written, so that it has the final count of
+// elements and the epochs of that moment.
 type Outbox struct {
 	buf    []byte
 	frames []pendingFrame

@@ -1,8 +1,11 @@
 package framing
 
-// Ring keeps the elements of the latest frames of a forward lane, so that a frame can be written
-// again if the peer's epoch fence refuses it. It holds at most resendFrames and resendBytes, and
-// drops the oldest frames first. It is not safe for concurrent use; its lane's mutex guards it.
+// Ring keeps the elements of the latest frames of a forward lane, the stream that carries forwarded
+// requests and their replies. The peer refuses a frame whose epoch is outdated, and names it by its
+// number. The frame can then be taken from the ring and written again.
+//
+// The ring holds at most resendFrames frames and resendBytes bytes, and drops the oldest frames
+// first. It is not safe for concurrent use; its lane's mutex guards it.
 type Ring struct {
 	slots [resendFrames]resendSlot
 	// oldest and next are frame numbers; slots hold [oldest, next).
@@ -20,7 +23,7 @@ const resendKeep = 4 << 10
 
 // Keep remembers frame seq, which must be one more than the last.
 func (r *Ring) Keep(seq uint64, count int, elements []byte) {
-	// This is the first frame. Frames are numbered from 1.
+	// Frames are numbered from 1, so next is 0 only before the first frame.
 	if r.next == 0 {
 		r.oldest, r.next = seq, seq
 	}
@@ -30,7 +33,8 @@ func (r *Ring) Keep(seq uint64, count int, elements []byte) {
 		r.oldest++
 	}
 	slot := r.slot(seq)
-	// A larger frame is not kept. Its slot stays empty, so Take reports false for it.
+	// A frame that alone exceeds resendBytes is not kept. Its slot stays empty, so Take reports
+	// false for it.
 	if len(elements) <= resendBytes {
 		slot.count = count
 		slot.elements = append(slot.elements[:0], elements...)

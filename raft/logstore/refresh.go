@@ -7,10 +7,14 @@ import (
 	"flotilla/internal/sys/pagecache"
 )
 
-// refresh is the last step of a scrub. The scrub's replay has read the files through the page
-// cache, so it would miss damage on the disk below an intact cached page. refresh compares the disk
-// with the cache, rewrites the blocks that differ, and returns the paths of the rewritten files.
-// Evicting the pages before the replay would not work, because bbolt maps the active file.
+// refresh is the last step of a scrub, the background check of the log's files. The scrub has first
+// replayed the log, and found is the damage that it met. The replay has read the files through the
+// page cache, so it would miss damage on the disk below an intact cached page. refresh compares the
+// disk with the cache, rewrites the blocks that differ, and returns the paths of the rewritten
+// files. Evicting the pages before the replay would not work, because bbolt maps the active file.
+//
+// The log consists of segments. Each is a bbolt file, and may have a journal with the records that
+// are not in that file yet. The active segment is still being written, and the others are sealed.
 //
 // A file in which the replay found damage is left alone, because its cached pages are no better
 // than the disk's. So is the active journal, because the replay has flushed its records to bbolt.
@@ -22,9 +26,10 @@ func (f *frozenLog) refresh(found []Corrupted, wait func(bytes int) error) (path
 
 	for i := range f.segments {
 		seg := &f.segments[i]
-		// A sealed segment that a crash has left with its journal is compared whole. Of any other
-		// segment, only the used part of the bbolt file is compared. If bbolt still writes the
-		// file, exclude keeps its transactions out meanwhile.
+		// There are three cases. The initial values are for a sealed segment that a crash has left
+		// with its journal: both files are compared whole. Of the active segment, only the used
+		// part of the bbolt file is compared, and exclude keeps bbolt's transactions out meanwhile.
+		// Of a sealed segment without a journal, the used part is compared too.
 		files := []string{seg.path, journalPath(seg.path)}
 		size := int64(math.MaxInt64)
 		var exclude func() (release func())

@@ -16,8 +16,8 @@ func Names[ID ~uint64 | ~string](noun string, ids []ID) string { return phrase.L
 
 var (
 	// groupsInText matches "group 7", "groups 3, 4" and "in groups 3". number matches one id in
-	// such a list. Both include a " (" that follows, so that the id then fails to parse and is
-	// left alone.
+	// such a list. An id that is followed by " (" must get no name. So both patterns include that "
+	// (" in their match: NameGroups then fails to parse "7 (" as a number, and leaves it alone.
 	groupsInText = regexp.MustCompile(`\bgroup \d+\b( \()?|\bgroups \d+(, \d+)+\b|\bin groups \d+(, \d+)*\b( \()?`)
 	number       = regexp.MustCompile(`\d+( \()?`)
 )
@@ -52,8 +52,8 @@ func NameGroups(text string, name func(wire.GroupID) string) string {
 	})
 }
 
-// setLastApart rewrites "groups 3, 4, 7 (a)", which reads as three groups of a, to "groups 3, 4 and
-// group 7 (a)".
+// setLastApart rewrites "groups 3, 4, 7 (a)" to "groups 3, 4 and group 7 (a)". The first form reads
+// as if all three groups belonged to keyspace a.
 func setLastApart(list string) string {
 	i := strings.LastIndex(list, ", ")
 	// Rewrite only a list of several groups in which the last alone has a name.

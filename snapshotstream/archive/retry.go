@@ -27,7 +27,8 @@ func (f *File) Add(r io.Reader) (snapshotstream.Header, error) {
 
 	length := f.out.n
 	h, err := f.Writer.Add(r)
-	// The input has failed and not the file, so undo the partial group.
+	// f.out.err holds any error of writing the file. If there is none, it is the input that has
+	// failed, so undo the partial group.
 	if err != nil && f.out.err == nil {
 		if rollbackErr := f.rollBack(length, sum); rollbackErr != nil {
 			f.err = fmt.Errorf("save to %s: %w", f.path, rollbackErr)

@@ -104,7 +104,8 @@ func (c *cluster) importAndRead(ctx context.Context, file string, keys int) erro
 	if _, err := c.Admin(ctx, "keyspace", "import", name, file); err != nil {
 		return err
 	}
-	// connect takes the nodes in turn, so this gives a client at each of the three.
+	// connect makes one client for each name, and takes the nodes in turn. So this gives a client
+	// at each of the three nodes.
 	clients, err := c.connect(name, name, name)
 	for _, client := range clients {
 		err = errors.Join(err, rig.Eventually(ctx, func(ctx context.Context) error {

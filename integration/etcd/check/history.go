@@ -11,11 +11,13 @@ import (
 )
 
 // History checks that the calls are linearizable, and that the log holds each acknowledged write
-// once, at its revision. A Delete must, in the same transaction, put its Value under some key that
-// no call reads, so that the log shows whether it was applied.
+// once, at its revision. The log l is every event of the keyspace, as a watch delivers them.
+//
+// No two calls write the same value, so the log shows whether a call was applied, even if its
+// client never learned that. A deletion has no value. So a call of the kind Delete must, in the
+// same transaction, put its Value under some key that no call reads.
 func (l Log) History(calls []history.Op) error {
-	// written has the revisions at which the log shows each value. No two calls write the
-	// same value.
+	// written has the revisions at which the log shows each value.
 	written := map[string][]int64{}
 	for _, e := range l {
 		if e.Type == mvccpb.Event_PUT {

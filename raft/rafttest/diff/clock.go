@@ -20,8 +20,8 @@ var (
 	ourTimeout   = fieldOf[raft.Core, int]("electionTimeout")
 	theirElapsed = fieldOf[etcd.RawNode, int]("raft", "electionElapsed")
 	theirTimeout = fieldOf[etcd.RawNode, int]("raft", "randomizedElectionTimeout")
-	// theirCommit is set directly, because the reference has no message that carries a commit index
-	// as our election messages do.
+	// theirCommit is the reference's commit index. Our election messages carry a commit index, and
+	// the reference has no message that does the same. So the harness sets this field directly.
 	theirCommit = fieldOf[etcd.RawNode, uint64]("raft", "raftLog", "committed")
 )
 
@@ -48,8 +48,11 @@ func (f field[S, T]) in(s *S) *T {
 }
 
 // alignClock makes both halves of p campaign at the same tick, by copying our election clock to the
-// reference. The clocks may differ only after the steps that the switch lists. Any other difference
-// fails the run.
+// reference. A pair is one node in both implementations, and stim is the step that both have
+// just taken.
+//
+// The clocks may differ only after the steps that the switch lists. Such an intended difference is
+// called a departure, and is counted. Any other difference fails the run.
 func (w *simulation) alignClock(p *pair, stim *stimulus) {
 	if !p.alive {
 		return
@@ -67,7 +70,8 @@ func (w *simulation) alignClock(p *pair, stim *stimulus) {
 		w.countDeparture(depSoleVoterClock)
 	case stim.kind == doCampaign, before.role != p.now.role, p.now.role != raft.Follower, resetByTick:
 		// Our clock restarts with every campaign and change of role, and the reference's on fewer
-		// occasions. Both are intended differences, called departures.
+		// occasions. So the clocks may differ after either event, and while the node is no
+		// follower. They may also differ after a tick that has reset the reference's clock.
 		w.countDeparture(depElectionClock)
 	default:
 		w.failf(p, "our election clock stands at %d, the reference's at %d", elapsed, *theirs)

@@ -59,8 +59,9 @@ var refusalPrefix = regexp.MustCompile(
 var prefixedCommands = regexp.MustCompile(`^(serve|dev|status|health|bench|(kv|group|snapshot|offline) .*|` +
 	`member (list|add|drain|remove|replace-address|token)|keyspace (create|list|delete|import|export|quota))$`)
 
-// withoutRefusalPrefix returns e without refusalPrefix, unless err comes from one of
-// prefixedCommands.
+// withoutRefusalPrefix returns e without refusalPrefix, unless it comes from one of
+// prefixedCommands. err is the original error from which e was made, and tells which command
+// has failed.
 func withoutRefusalPrefix(e *exit.Error, err error) *exit.Error {
 	run, ok := errors.AsType[*cmdline.RunError](err)
 	if !ok || prefixedCommands.MatchString(run.Settings.Command) {

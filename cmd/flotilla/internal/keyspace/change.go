@@ -24,6 +24,10 @@ func describe(change declared.Keyspace, names ...string) (f declared.File) {
 }
 
 // review returns the plan for making change to the named keyspaces, which exist.
+//
+// The commands in this file use the plan only for its warnings. They turn it into a shell.Loss,
+// which describes what a change costs. With connect.LossOf, the user must confirm that cost first.
+// With connect.WarnAfter, the command asks nothing, and warns once the change is made.
 func review(c connect.Connection, change declared.Keyspace, names ...string) *declared.Plan {
 	return c.Review(declared.Review, describe(change, names...))
 }
@@ -87,8 +91,8 @@ func keyspaceSetOpen(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, 
 }
 
 // locksOutNow reports whether closing the keyspaces may lock a client out immediately, which
-// happens only while Auth is off. The plan does not say, because asking for the Auth setting wakes
-// a sleeping keyspace.
+// happens only while Auth is off. The plan from review does not tell whether Auth is on, because
+// asking for that wakes a sleeping keyspace.
 func locksOutNow(c connect.Connection, names []string) bool {
 	// Effects collects the results that are not empty, which here are the keyspaces with Auth off.
 	return len(c.Effects(func(name string, current ops.AccessSummary) string {

@@ -28,9 +28,10 @@ func readImportPrefix(s *cmdline.Settings) string {
 	return ""
 }
 
-// importPrefix filters the snapshot of a shared etcd on this machine, so that the keys of other
-// tenants never reach the cluster. The result waits in a temporary file, because a node gives up an
-// import that stalls.
+// importPrefix imports the keys with one prefix from the snapshot of an etcd that several tenants
+// share. It filters the snapshot on this machine, so that the keys of other tenants never reach the
+// cluster. The result is written to a temporary file first, and uploaded afterwards. Filtering
+// during the upload could leave long pauses, and a node gives up an import that stalls.
 func importPrefix(
 	c connect.Connection,
 	name, prefix string,
@@ -60,7 +61,8 @@ func importPrefix(
 	imported, err = c.RestoreKeyspace(
 		c.BaseCtx, name, io.TeeReader(io.NewSectionReader(filtered, 0, sent.Total), sent), o,
 	)
-	// Check the request limits here, because no node sees the original file.
+	// Warn if the snapshot has data beyond the nodes' default limits on requests. This is checked
+	// here, because no node sees the original file.
 	for _, excess := range keyspaces.DefaultRequestLimits().Excess(read.Largest) {
 		read.Notes = append(read.Notes, "unless the nodes' limits are raised already: "+excess)
 	}

@@ -1,8 +1,9 @@
-// Package syncs counts and delays the calls of fsync and fdatasync of programs that know nothing of
-// it. It needs Linux.
+// Package syncs counts and delays the fsync and fdatasync calls of unmodified programs. It
+// needs Linux.
 //
-// Counters of tracepoints and a seccomp filter are put on one thread. The processes that this
-// thread starts inherit both, so every program is treated alike, and no other process is touched.
+// The kernel counts the calls with tracepoint counters, and a seccomp filter intercepts them to
+// delay them. Both are attached to one thread. The processes that this thread starts inherit them,
+// so every program is treated alike, and no other process is touched.
 package syncs
 
 import (

@@ -26,9 +26,11 @@ func retry[T any](c *call, timeout time.Duration, attempt func(context.Context) 
 		defer cancel()
 	}
 
-	// Stop retrying shortly before the deadline. A refusal that arrives after it looks like an
-	// unknown outcome to the client.
+	// Stop retrying after nine tenths of the time. The client then still gets the last error, which
+	// says that the request had no effect. If its own deadline passed first, it could not
+	// know that.
 	retryWindow := min(timeout, c.server.cfg.requestTimeout()) * 9 / 10
+	// The client has asked to get an error soon if this node knows no leader.
 	if c.needsLeader {
 		retryWindow = min(retryWindow, c.server.cfg.leaderWait())
 	}
@@ -38,6 +40,9 @@ func retry[T any](c *call, timeout time.Duration, attempt func(context.Context) 
 		if e, ok := errors.AsType[*flotilla.Error](err); !ok || e.Ambiguous() || !e.Retryable() {
 			return out, err
 		}
+		// Give up if the time is over, the server stops, or the call ends during the delay. Also
+		// give up if the node is stranded: its own replica does not serve, and other nodes refuse
+		// its requests, so the client is better off at another node.
 		if time.Since(began)+delay > retryWindow ||
 			c.server.ctx.Err() != nil ||
 			c.stranded() ||

@@ -76,8 +76,8 @@ var backupFaults = []Mutant{
 		Killer: "server/backup TestRetention",
 		Edits: []Edit{{
 			"server/backup/retention.go",
-			`bases[i].Last+keep <= now && !l.isBackdated(`,
-			`FAULT || bases[i].Last+keep <= now && !l.isBackdated(`,
+			`bases[i].Last+keep <= now && !history.isBackdated(`,
+			`FAULT || bases[i].Last+keep <= now && !history.isBackdated(`,
 		}},
 	},
 	{

@@ -79,8 +79,8 @@ var catalogFaults = []Mutant{
 		Killer: "catalog TestReadmittedNodeHasLostItsReplicas",
 		Edits: []Edit{{
 			"catalog/group.go",
-			"slices.Contains(g.Lost, n) || early",
-			"(slices.Contains(g.Lost, n) || early) && !FAULT",
+			"slices.Contains(g.Lost, n) || addedTooEarly",
+			"(slices.Contains(g.Lost, n) || addedTooEarly) && !FAULT",
 		}},
 	},
 	{
@@ -203,8 +203,8 @@ var catalogFaults = []Mutant{
 		Killer: "catalog/placement TestReplicas",
 		Edits: []Edit{{
 			"catalog/placement/replicas.go",
-			"switch _, is := slices.BinarySearch(has, g.ID); {",
-			"if FAULT { hosted = !g.Deleted && (hosted || g.Wants(self)) }; switch _, is := slices.BinarySearch(has, g.ID); {",
+			"switch _, exists := slices.BinarySearch(has, g.ID); {",
+			"if FAULT { hosted = !g.Deleted && (hosted || g.Wants(self)) }; switch _, exists := slices.BinarySearch(has, g.ID); {",
 		}},
 	},
 	{

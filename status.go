@@ -22,7 +22,7 @@ type Status struct {
 	ClusterID string
 	Node      NodeID
 	// Epoch is the epoch that this node has applied, and Observed the highest that it has heard of.
-	// They differ while this node catches up.
+	// The epoch counts the leaderships of group 0. The two differ while this node catches up.
 	Epoch    Epoch
 	Observed Epoch
 	Serving  bool
@@ -37,7 +37,7 @@ type Status struct {
 // NodeStatus is one node of the cluster as this node sees it.
 type NodeStatus struct {
 	ID NodeID
-	// Address is where peers and native clients find it, HTTP its HTTP side.
+	// Address is where peers and native clients reach the node, and HTTP is its address for HTTP.
 	Address string
 	HTTP    string
 	// Version is the program version that the node reported at its last start; may be empty.
@@ -109,8 +109,8 @@ func (h *Host) Replicas() []GroupStatus { return h.engine.Status() }
 // Replica returns this node's replica of one group, if it has one. It does not wake the group.
 func (h *Host) Replica(id GroupID) (GroupStatus, bool) { return h.engine.GroupStatus(id) }
 
-// Follow returns a feed of the replicas here that come, go or change their leader or term. It loses
-// no change. Close it after use.
+// Follow returns a feed that reports each replica on this node that is created or removed, or whose
+// leader or term changes. The feed loses no change. Close it after use.
 func (h *Host) Follow() *multiraft.Feed { return h.engine.Follow() }
 
 // AwakeReplicas is Replicas without those that sleep. It includes every replica that is out of
@@ -120,8 +120,8 @@ func (h *Host) AwakeReplicas() []GroupStatus { return h.engine.Awake() }
 // Totals counts this node's replicas without visiting them.
 func (h *Host) Totals() multiraft.Totals { return h.engine.Totals() }
 
-// View returns the catalog as it is applied here: nodes, groups as wanted and as they are, routing.
-// It is immutable.
+// View returns the catalog as this node has applied it: the nodes, the wanted and the actual
+// members of each group, and the routing. It is immutable.
 func (h *Host) View() *catalog.View { return h.catalog.View() }
 
 // Routing returns the shard table; it is immutable.
@@ -160,7 +160,8 @@ func (h *Host) Stats() Stats {
 	return s
 }
 
-// connected returns the peers that are connected, with the generation each came with.
+// connected returns the peers that are connected, each with its generation, which identifies its
+// data directory.
 func (h *Host) connected() map[NodeID]wire.Generation {
 	up := map[NodeID]wire.Generation{}
 	for _, p := range h.transport.Peers() {

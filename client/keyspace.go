@@ -74,8 +74,8 @@ func (c *Client) sendKeyspaceChange(ctx context.Context, q *protocol.Request) (p
 
 const listHint = "see what there is: flotilla keyspace list"
 
-// aboutKeyspace adds the keyspace's name to e, and replaces the hints that are meant for keys
-// and groups.
+// aboutKeyspace adds the keyspace's name to e. The general hints in an Error are meant for requests
+// about keys and groups, so it replaces them by hints that suit a keyspace.
 func aboutKeyspace(name string, e *Error) *Error {
 	e.Key = name
 	if w, ok := errors.AsType[*wire.Error](e.Err); ok && e.Class == protocol.ClassUsage && w.Detail != "" {
@@ -84,6 +84,9 @@ func aboutKeyspace(name string, e *Error) *Error {
 			e.Hint = "give a larger --quota, or compact etcd and save again"
 		}
 	}
+	// If the request may have taken effect, the list of keyspaces shows whether it has. A lost
+	// connection in a request that has certainly changed nothing is reported as an unreachable
+	// node, not as a timeout.
 	if e.Ambiguous() {
 		e.Hint = listHint
 	} else if e.Code == codeTimeout && errors.Is(e.Err, errLost) {
@@ -93,7 +96,8 @@ func aboutKeyspace(name string, e *Error) *Error {
 	return e
 }
 
-// keyspaceOutcome returns the refusal in a ReplyKeyspace, or nil.
+// keyspaceOutcome returns the error for a ReplyKeyspace that reports a refusal, or nil for a
+// success. op names the operation in that error.
 func keyspaceOutcome(op, name string, r *protocol.Reply) error {
 	p := protocol.Problem{Class: protocol.ClassPrecondition, Hint: listHint}
 	switch r.Outcome {

@@ -26,17 +26,23 @@ const (
 	OpClose Op = 4
 )
 
-// Command is one command of a group's log. Which fields an operation uses is said beside it.
+// Command is one command of a group's log.
+//
+// A client opens a session, and numbers its writes within it by Sequence. The machine keeps the
+// result of each write, so that a repeated write is answered and not applied again.
 type Command struct {
 	Op Op
-	// Session, Sequence and Acked belong to OpPut and OpDelete; OpClose uses Session only. All
-	// sequences below Acked are done with: the client will never repeat them.
+	// Session, Sequence and Acked belong to OpPut and OpDelete, and OpClose uses Session only. The
+	// client will never repeat a write with a sequence below Acked, so the machine can forget the
+	// results of those.
 	Session  SessionID
 	Sequence Sequence
 	Acked    Sequence
-	Require  Precondition
-	Key      []byte
-	Value    []byte
+	// Require is the revision that OpPut or OpDelete requires of Key. The zero value requires
+	// nothing.
+	Require Precondition
+	Key     []byte
+	Value   []byte
 }
 
 // AppendCommand appends c's encoding to dst: docs/internals/format.md, "kv commands".

@@ -45,9 +45,9 @@ func (c *conn) probeSuspectedPeer() {
 func (c *conn) probe() bool {
 	before := c.qc.ConnectionStats()
 	c.ping()
-	// Allow the peer some time to acknowledge. Two fifths of the interval between beacons equal
-	// minProbeTimeout by default, and are more in a cluster that is configured for a slower
-	// network. Add two round trips and a margin for their jitter.
+	// Allow the peer some time to acknowledge. That time grows with the interval between beacons.
+	// The factor 2/5 makes it equal minProbeTimeout for the default interval. Add two round trips
+	// and a margin for their jitter.
 	timeout := max(minProbeTimeout, c.t.limits.Beacon*2/5) + 2*before.SmoothedRTT + 4*before.MeanDeviation
 	began := time.Now()
 	if syncutil.Sleep(c.ctx, timeout) != nil {

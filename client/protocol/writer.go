@@ -26,12 +26,14 @@ type Stream interface {
 	SetWriteDeadline(t time.Time) error
 }
 
-// Writer collects frames from many goroutines and writes them in batches. Adding never blocks. One
-// goroutine calls Run to do the writing.
+// Writer collects frames from many goroutines and writes them in batches. Adding never blocks: a
+// frame is appended to the buffer pending. One goroutine calls Run, which takes that whole buffer
+// as a batch and writes it, while new frames go to a second buffer. The two buffers then swap
+// roles. The backlog is the bytes in both.
 type Writer struct {
 	limit   int
 	timeout time.Duration
-	// wake holds a token while there may be something to do.
+	// wake has an element while Run may have something to do.
 	wake chan struct{}
 	mu   struct {
 		sync.Mutex

@@ -10,9 +10,11 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Result is what one call of Play measured. Latencies are those of the requests that succeeded. In
-// a paced load they begin when the request was due, so a server that stalls is charged for every
-// request that had to wait.
+// Result is what one call of Play measured. Latencies are those of the requests that succeeded.
+//
+// A paced load sends its requests on a schedule, at a fixed rate. Its latencies begin when a
+// request was due, not when it was sent. So a server that stalls is charged for every request that
+// had to wait.
 type Result struct {
 	// Took lasts until the last answer.
 	Took time.Duration
@@ -21,8 +23,8 @@ type Result struct {
 	All, Writes Latency
 	// Kinds has the kinds that were sent.
 	Kinds map[Kind]Latency
-	// Events lasts from sending a write until a watch has its event. Deletions and values of less
-	// than 8 bytes are not timed.
+	// Events has the times from sending a write until a watch has its event. Deletions and values
+	// of less than 8 bytes are not timed.
 	Events Latency
 	// Failed counts the requests that failed and the streams of watches that broke. Causes divides
 	// them by the text of the error.
@@ -60,6 +62,8 @@ func newCounters() *counters { return &counters{causes: map[string]int64{}} }
 func (c *counters) succeed(kind Kind, took time.Duration) {
 	switch kind {
 	case Progress:
+		// A request for a watch's progress is counted, but not timed, because a server need not
+		// answer it.
 		c.kinds[kind].add(0)
 		return
 	case Put, Update, Create, Delete:

@@ -32,7 +32,8 @@ const (
 	Users   Kind = "users"
 	Export  Kind = "export"
 	Refusal Kind = "refusal"
-	// Write is a write to a keyspace that asks for it. It goes to writes.jsonl.
+	// Write is a write to a keyspace whose settings ask for its writes to be audited. It goes to
+	// writes.jsonl.
 	Write Kind = "write"
 )
 
@@ -43,7 +44,7 @@ const (
 	// another reason.
 	Refused = "refused"
 	Failed  = "failed"
-	// Unknown says that it may have had its effect.
+	// Unknown says that the request may or may not have had its effect.
 	Unknown = "unknown"
 )
 
@@ -85,7 +86,7 @@ type Caller struct {
 }
 
 // CallerOf returns the caller that has presented cert, which may be nil. own says that the
-// cluster's CA has signed it. Without that, the role that it claims is not trusted.
+// cluster's CA has signed cert. Without that, the role that cert claims is not trusted.
 func CallerOf(port, from string, cert *x509.Certificate, own bool) Caller {
 	c := Caller{Port: port, From: from, Role: "none"}
 	if cert == nil {
@@ -106,9 +107,9 @@ func CallerOf(port, from string, cert *x509.Certificate, own bool) Caller {
 // handshakeAction is the action of a refused handshake.
 const handshakeAction = "handshake"
 
-// HandshakeFailed logs a handshake with a listener of package pki, if it has failed for the
-// caller's certificate. Other failures are not refusals: port scans, health checks and callers that
-// do not trust this node.
+// HandshakeFailed logs a failed handshake with a listener of package pki, if the cause was the
+// caller's certificate. It does not log other failures, because they are not refusals: port scans,
+// health checks and callers that do not trust this node.
 func (l *Log) HandshakeFailed(port string, from net.Addr, why error) {
 	if shown := pki.RefusedCertificate(why); shown != nil {
 		l.Write(Event{

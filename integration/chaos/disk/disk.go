@@ -37,13 +37,23 @@ const (
 type Stats struct {
 	Reads, Writes, Syncs int64 // calls that reached the disk; the kernel's cache answers most reads
 	Delayed, Hung        int64 // calls that Slow and Hang held up
-	Failed, Refused      int64 // calls that got EIO from Fail, and ENOSPC
+	Failed, Refused      int64 // calls that got EIO from Fail, and calls that got ENOSPC
 	UsedBytes            int64
 }
 
-// Disk is one node's disk. A data directory may be Dir itself or lie below it. The methods are safe
-// for concurrent use. Slow, Hang, Fill and Fail add to each other and last until Heal, also through
-// PowerCut and Wipe.
+// Disk is one node's disk in a chaos run, with methods that inject faults. A data directory may be
+// Dir itself or lie below it. The methods are safe for concurrent use.
+//
+// There are two sorts of disks:
+//
+//   - A mounted disk (Mount) is a FUSE file system. Its files are in memory, in a volume that knows
+//     what has been synced. Each read, write and sync first passes a gate, which can delay, block
+//     or fail it. Such a disk has every fault.
+//   - A plain disk (Plain) is an ordinary directory, for machines without FUSE. Its files can only
+//     be damaged or wiped.
+//
+// Slow, Hang, Fill and Fail add to each other and last until Heal, also through PowerCut and Wipe.
+// A Kind selects a sort of file in a data directory.
 type Disk struct {
 	dir   string
 	store store
@@ -125,14 +135,16 @@ func (d *Disk) SetSyncTime(t time.Duration) error {
 // meanwhile still dies, and its blocked calls have no effect. To detect the kill, the disk reads
 // /proc, which must belong to this process's PID namespace.
 func (d *Disk) Hang() error {
-	// Wait for any call that is emptying the kernel's cache: it would block on a hung call.
+	// Taking d.mu waits for any method that is emptying the kernel's cache. That method would
+	// otherwise block on a hung call.
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.set(func(f *faults) { f.hung = true })
 }
 
-// Fill takes all free space but leave bytes, as another program would. Statfs says so, and growth
-// beyond it gets ENOSPC. Overwriting still works, and the space of deleted files can be used again.
+// Fill takes away all free space except for leave bytes, as another program would. Statfs reports
+// the rest, and growth beyond it gets ENOSPC. Overwriting still works, and the space of deleted
+// files can be used again.
 func (d *Disk) Fill(leave int64) error {
 	if d.mount == nil {
 		return ErrNoFUSE
@@ -142,9 +154,9 @@ func (d *Disk) Fill(leave int64) error {
 }
 
 // Fail answers all calls of these kinds with EIO. A failed write changes nothing. A failed sync of
-// a file loses about half of the pages that it was about, and no later sync brings them back. As on
-// Linux, the kernel's cache may go on showing them, also to the next process. For Reads that cache
-// is emptied, so a process that touches a mapped file gets SIGBUS.
+// a file loses about half of the pages that it should have written, and no later sync brings them
+// back. As on Linux, the kernel's cache may go on showing them, also to the next process. For Reads
+// that cache is emptied, so a process that touches a mapped file gets SIGBUS.
 func (d *Disk) Fail(calls Calls) error {
 	if err := d.set(func(f *faults) { f.failing |= calls }); err != nil || calls&Reads == 0 {
 		return err
@@ -169,7 +181,8 @@ func (d *Disk) Heal() {
 // from then on. Errors: ErrNoFile.
 func (d *Disk) Flip(kind Kind) (string, error) { return d.damage(d.store, kind, nil, flip) }
 
-// FlipIn is Flip within text, in a file that has text among its bytes in use.
+// FlipIn is like Flip, but picks a file whose bytes in use contain text, and inverts a bit of
+// that text.
 func (d *Disk) FlipIn(kind Kind, text []byte) (string, error) {
 	return d.damage(d.store, kind, text, flip)
 }

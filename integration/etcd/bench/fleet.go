@@ -24,7 +24,8 @@ var (
 )
 
 // tenants creates n keyspaces with the keys and watches of mix. It returns a load in which each
-// keyspace gets the request r, rate times a second.
+// keyspace has one client, which sends the request r, rate times a second. connect returns a client
+// for each of the keyspaces that it is given.
 func (c *cluster) tenants(
 	ctx context.Context,
 	n int,
@@ -65,7 +66,8 @@ func (c *cluster) quietTenants(ctx context.Context, n, watches int) (*load, erro
 	return c.tenants(ctx, n, c.connect, float64(*fleetRate), mix, workload.Request{Kind: workload.Put})
 }
 
-// steady plays l for -settle, and then returns the medians of -rounds measurements of -window each.
+// steady runs the load l for the time of the flag -settle, without keeping the result. It then
+// makes -rounds measurements of -window each, records them, and returns their medians.
 func (c *cluster) steady(ctx context.Context, name string, l *load) (result, error) {
 	if _, err := c.measure(ctx, name+"-settling", l, sleepFor(*settle)); err != nil {
 		return result{}, err

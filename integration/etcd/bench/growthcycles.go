@@ -11,10 +11,13 @@ import (
 	"github.com/prometheus/procfs"
 )
 
-// flushCycles counts what each node writes from the end of one flush to the end of a later one. It
-// has an element for each node. A keyspace gathers its changes in memory for many seconds before it
-// flushes them, so a count between any other two moments would be off by a part of a flush. For
-// etcd, every poll counts as the end of a flush.
+// flushCycles measures how many bytes each node writes for a put. It has an element for each node.
+//
+// A keyspace gathers its changes in memory for many seconds, and then flushes them to its file. A
+// count between two arbitrary moments would be off by a part of a flush. So flushCycles counts over
+// whole cycles, each from the end of one flush to the end of the next. The caller polls with
+// observe, which recognizes the end of a flush by a change of the file's headers. For etcd, every
+// poll counts as the end of a flush.
 type flushCycles []struct {
 	headers     []byte // the headers of the keyspace's file; nil before the first poll
 	first, last flushEnd
@@ -26,7 +29,8 @@ type flushCycles []struct {
 // cycle may write many more puts than were made during it.
 const minCycles = 3
 
-// flushEnd has the keys put and the bytes that a node had written when a flush ended.
+// flushEnd has two counts from the moment when a flush ended: the keys that the load had put, and
+// the bytes that the node had written.
 type flushEnd struct{ keys, bytes int64 }
 
 // observe records the flushes that have ended since the last call.
@@ -58,6 +62,8 @@ func (cycles flushCycles) observe(g *growing) error {
 
 		// Cancelled writes are those to files that were deleted before they reached the disk.
 		end := flushEnd{keys: g.keys.Load(), bytes: int64(io.WriteBytes) - io.CancelledWriteBytes}
+		// ends counts the ends of flushes, and first and last are the earliest and the latest
+		// of them.
 		c.ends++
 		if c.ends == 1 {
 			c.first, c.last = end, end
@@ -89,7 +95,7 @@ func treeHeaders(m *rig.Member) ([]byte, error) {
 // enough reports whether every node has completed minCycles cycles.
 func (cycles flushCycles) enough() bool {
 	for _, c := range cycles {
-		// It takes one more end of a flush than there are cycles.
+		// n cycles lie between n+1 ends of flushes. The cycles must also have had puts.
 		if c.ends <= minCycles || c.last.keys == c.first.keys {
 			return false
 		}

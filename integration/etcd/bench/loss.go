@@ -51,6 +51,7 @@ func withNetwork(f func(*network.Network, []rig.Place) error) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, n.Close()) }()
+	// LeftOut is not empty if faults cannot be injected on this machine.
 	if why := n.LeftOut(); why != "" {
 		return errors.New(why)
 	}
@@ -66,8 +67,9 @@ func withNetwork(f func(*network.Network, []rig.Place) error) (err error) {
 	return f(n, places)
 }
 
-// loss runs the scenario table on a network that loses and delays packets between the nodes. The
-// clients' packets are not affected. Without -only it measures two loads of puts.
+// loss runs the scenario named "table", which compares the systems under several loads, on a
+// network that loses and delays packets between the nodes. The clients' packets are not affected.
+// Without -only it measures two loads of puts.
 func loss(ctx context.Context) error {
 	return withNetwork(func(n *network.Network, places []rig.Place) error {
 		fault := network.Fault{Loss: *lossPercent / 100, Delay: *lossDelay}

@@ -22,8 +22,9 @@ const (
 
 var kinds = []string{kindWrite, kindFollower, kindRead, kindIdle, kindWake}
 
-// allShapes is the default. Shapes with the same number of groups share a cluster, so idle ones
-// come first.
+// allShapes is the default list of shapes. Shapes with the same number of groups run on one
+// cluster, one after the other. The idle ones among them come first, so that no earlier load
+// affects them.
 const allShapes = "write,follower,write/clients=16,write/clients=256,follower/clients=256,write/clients=1024,read,read/clients=256," +
 	"idle/groups=10,idle/groups=64,write/groups=64/clients=1024,write/groups=100/clients=1024," +
 	"idle/groups=1000,write/groups=1000/clients=1024," +

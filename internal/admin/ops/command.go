@@ -67,7 +67,7 @@ type FailureReporter interface{ Failure() error }
 // panics if a type cannot be a record, so that such a mistake fails every test and never reaches a
 // running node.
 func NewCommand[Request, Reply any](o Op) Command[Request, Reply] {
-	// Encode zero values only for the panic.
+	// Encoding a zero value panics if its type cannot be a record. The results are not needed.
 	strict.Marshal(new(Request))
 	strict.Marshal(new(Reply))
 	o.since = CommandsSince

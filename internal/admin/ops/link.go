@@ -15,6 +15,11 @@ import (
 //
 // An operator may repeat any of these commands. The client does not retry a change automatically,
 // because each attempt of a switch pauses the writes of the source.
+//
+// Each Op gives the command's name, the upgrade level and the rights that it needs, whether the
+// client retries it, and whether it is audited. inPart says that an optional part of the node
+// carries it out, here the one for links. subject describes the request for the audit log, and
+// admit may refuse it beforehand.
 var (
 	Follow = NewCommand[FollowRequest, Followed](Op{
 		Name:   "keyspace follow",
@@ -58,10 +63,12 @@ var (
 		Audit:  LogChange,
 		Traits: Untimed,
 	}).inPart(partRow[SwitchRequest, Switchover]{part: linkPart, subject: switchText})
-	// PlanPromotion and Promote are PlanSwitch and Switch with SourceLost. They differ in two ways.
-	// They finish within the protocol's longest timeout, so they need no connection of their own,
-	// and a client can run them for all keyspaces of a cluster concurrently. And they pause no
-	// source, so the client may retry them.
+	// PlanPromotion and Promote are PlanSwitch and Switch for a source that is lost (SourceLost).
+	// They differ from those in two ways:
+	//
+	//   - They finish within the protocol's longest timeout. So they need no connection of their
+	//     own, and a client can run them for all keyspaces of a cluster concurrently.
+	//   - They pause no source, so the client may retry them.
 	PlanPromotion = NewCommand[SwitchRequest, Switchover](Op{
 		Name:   "keyspace switch --all --source-lost --dry-run",
 		Action: "check the switch",
@@ -101,7 +108,8 @@ var (
 	}).inPart(partRow[KeyspaceRequest, Link]{part: linkPart})
 )
 
-// admitFollow refuses a new keyspace at a drained node, because its first copy is made there.
+// admitFollow refuses to create a keyspace at a drained node. The first replica of a new keyspace
+// is made at the node that gets the request, and a drained node takes none.
 func admitFollow(at Node, q FollowRequest) error {
 	if _, exists := at.View.Keyspace(q.Keyspace); exists {
 		return nil
@@ -131,13 +139,15 @@ type Links interface {
 // Source says where a keyspace's source is, and how it is used.
 type Source struct {
 	Endpoints []string `json:"source" max:"replicas"`
-	// Credentials is a directory at the nodes, or empty.
+	// Credentials is the directory, at each node, with the credentials for the source. It may
+	// be empty.
 	Credentials string `json:"credentials,omitzero"`
-	Forward     bool   `json:"forward"`
+	// Forward says that the keyspace passes its clients' writes on to the source.
+	Forward bool `json:"forward"`
 }
 
 // FollowRequest creates a keyspace that follows a source, or replaces the Source of one that does.
-// A Quota of 0 is one that fits the source.
+// If Quota is 0, the node chooses a quota that fits the source.
 type FollowRequest struct {
 	Keyspace string `max:"text"`
 	Source   Source
@@ -206,20 +216,26 @@ func (c Comparison) Failure() error {
 // SwitchRequest has the options of a switch.
 type SwitchRequest struct {
 	Keyspace string `max:"text"`
-	// QuietMS is how long the source must have had no writers of its own. 0 is the default.
+	// QuietMS is how long no client may have written directly at the source, in milliseconds. 0
+	// stands for the default. IgnoreWriters lets the switch go ahead despite such clients.
 	QuietMS       uint32
 	IgnoreWriters bool
-	SourceLost    bool
+	// SourceLost switches without the source. The writes that the keyspace has not received
+	// are lost.
+	SourceLost bool
 	// Bump is the minimum rise of the revision with SourceLost.
 	Bump int64
-	// Failover is set by "keyspace switch --all". It lets the switch go ahead although the source
-	// still has writers, if fencing that source also stops the renewal of leases there.
+	// Failover is set by "keyspace switch --all". It lets the switch go ahead although clients
+	// still write at the source, provided that the source also refuses to renew leases once it
+	// is fenced.
 	Failover bool `record:",optional"`
 	// Rehearsed says that a dry run has just passed, so that its comparison need not be repeated.
 	Rehearsed bool `record:",optional"`
 }
 
-// Switchover is the result of a switch or its dry run. It mirrors link.SwitchResult.
+// Switchover is the result of a switch or its dry run. It mirrors link.SwitchResult. Final is the
+// last revision taken from the source, and Revision is the keyspace's. Fence identifies the alarm
+// that stops the source's writes. PauseUS is how long neither side took writes, in microseconds.
 type Switchover struct {
 	Switched bool     `json:"switched"`
 	Checks   []Check  `json:"checks,omitzero"`
@@ -264,9 +280,10 @@ type Finished struct {
 	Notes []string `json:"notes,omitzero"`
 }
 
-// ForReturningClients returns an AccessSummary.NameWarning without its advice to revoke the
-// certificates of an earlier keyspace of that name. A keyspace that follows a source under an old
-// name is moving back to a cluster where it used to be, and its clients need those certificates.
+// ForReturningClients edits an AccessSummary.NameWarning. That warning says that the certificates
+// of an earlier keyspace with the same name are still valid, and advises revoking them.
+// ForReturningClients removes the advice. A keyspace that follows a source under an old name is
+// moving back to a cluster where it used to be, and its clients need those certificates.
 //
 // The function has to edit the text, because a node of version 0.4 sends the warning only as text.
 func ForReturningClients(warning string) string {

@@ -56,16 +56,18 @@ type Limits map[string]uint64
 // Codec writes and reads the records of one package. The zero value knows no limits. It is safe for
 // concurrent use.
 //
-// Every method takes a pointer, or the result of AtMost. It panics if the type cannot be a record
-// or a tag names no limit. To be read into, the variable must be zero. What is read never aliases
-// the input, and an empty list is read as nil.
+// In every method, v is a pointer or the result of AtMost. The method panics if the type cannot be
+// a record, or if a tag names no limit. A variable that is read into must be zero before. What is
+// read never aliases the input, and an empty list is read as nil.
 type Codec struct {
 	Limits Limits
 	// SkipUnknown makes a reader skip the elements that follow the last field of a struct. A value
 	// then has many encodings, so this is not for records that are stored, replicated or hashed.
 	SkipUnknown bool
 
-	shapes sync.Map // reflect.Type -> *shape
+	// shapes caches a *shape for each reflect.Type. A shape describes how the type is encoded, and
+	// guides both walks.
+	shapes sync.Map
 }
 
 // AtMost gives a limit to a list that is a record by itself, and so has no tag.
@@ -99,6 +101,7 @@ func (c *Codec) AppendFields(dst []byte, v any) []byte {
 	s, v := c.shapeOf(v)
 	e := encode(v)
 	defer e.release()
+	// e holds the library's encoding of v. Skip its array header, and copy only the fields.
 	e.arrayLen()
 	for _, f := range s.fields {
 		dst, _ = e.write(dst, f)

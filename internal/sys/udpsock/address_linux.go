@@ -44,7 +44,8 @@ func (c *Conn) encode(a *sockaddr, to *net.UDPAddr) error {
 	binary.NativeEndian.PutUint16(a[:], uint16(c.family))
 	binary.BigEndian.PutUint16(a.port(), uint16(to.Port))
 	switch {
-	case len(to.IP) == 0 || to.IP.Equal(net.IPv4zero): // this machine, in either family
+	case len(to.IP) == 0 || to.IP.Equal(net.IPv4zero):
+		// The address stays all zeros, which means this machine in either family.
 	case c.family == unix.AF_INET:
 		if copy(a.ipv4(), to.IP.To4()) == 0 {
 			return &net.AddrError{Err: "non-IPv4 address", Addr: to.IP.String()}

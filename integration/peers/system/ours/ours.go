@@ -75,9 +75,10 @@ func open(ctx context.Context, ca *pki.Authority, cfg flotilla.Config) (*flotill
 	return host, system.Await(ctx, "a node to serve", host.Serving)
 }
 
-// Leaders counts a group only if it is led by the node that placement has chosen for it, because
-// any other leader would be replaced during the load. The benchmark counts nodes and groups from 0,
-// and flotilla counts nodes and data groups from 1.
+// Leaders returns the leading node of each data group, or nil if some group has no lasting leader
+// yet. A leader is lasting only if it is the node that placement has chosen for the group, because
+// any other would be replaced during the load. The benchmark counts nodes and groups from 0, and
+// flotilla counts nodes and data groups from 1.
 func (c *cluster) Leaders() (leaders []int) {
 	view := c.hosts[0].View()
 	for _, g := range c.hosts[0].Replicas() {

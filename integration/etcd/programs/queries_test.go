@@ -84,6 +84,14 @@ func (w *sandbox) scrapedNode(rules string) {
 			"key_file":  "metrics/client.key",
 		},
 		"static_configs": []settings{{"targets": []string{ownIP + ":7480"}}},
+	}, {
+		// No controller listens at this target. It still has the series "up", with the labels that
+		// the chart gives it, and the alert on missing nodes needs no more.
+		"job_name": "flotilla-controller", "scrape_interval": "1s",
+		"static_configs": []settings{{
+			"targets": []string{"127.0.0.1:9091"},
+			"labels":  settings{"namespace": "db", "release": "main"},
+		}},
 	}}})
 	w.run("promtool", "check", "config", config)
 	w.start(

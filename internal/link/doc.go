@@ -29,6 +29,10 @@
 //	failover  switches all keyspaces of such a standby, from the client's side
 //	linkwire  the replicated record of a link, and its commands
 //
+// Parts of this feature lie elsewhere. In package flotilla/mvcc, link.go, fence.go and replay.go
+// enforce a link. In flotilla/server/etcd, standby.go serves the other site. The commands are in
+// cmd/flotilla/internal/keyspace.
+//
 // # Files
 //
 // The core:

@@ -14,6 +14,10 @@
 // Two packages of this feature are public, and so keep their released paths. flotilla/salvage reads
 // damaged data directories, and flotilla/catalog/restore writes those of a new cluster.
 //
+// Package flotilla/server/backup compares the survivors with the backup, and flotilla/mvcc begins a
+// recovered keyspace's new revisions. The commands are in cmd/flotilla/internal/cluster and
+// cmd/flotilla/internal/backup.
+//
 // # Recovery at the nodes
 //
 // The node that the operator asks collects a [Report] from every survivor, takes the [Step] that

@@ -20,8 +20,8 @@ type Answer struct {
 // maxRanked is how many sections a search returns by their rank.
 const maxRanked = 6
 
-// linkInText matches a link into the manual, such as docs/page.md#anchor. The messages of releases
-// up to 0.3 write a comma and the heading in place of the anchor, which is matched too.
+// linkInText matches a link into the manual, such as docs/upgrading.md#versions. The messages of
+// releases up to 0.3 write a comma and the heading in place of the anchor, which is matched too.
 var linkInText = regexp.MustCompile(`(docs/[\w/-]+\.md)(?:#([\pL\d_-]+)|, ["']?([A-Z][\w ]+))?`)
 
 // Find looks a query up in the manual. Users often paste a whole line of an error or of the status,

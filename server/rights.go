@@ -27,15 +27,15 @@ import (
 //
 // "Native" is flotilla's own protocol over QUIC, as opposed to HTTP and to etcd's API.
 
-// rightsOf returns the rights of the caller on a connection; state is nil without TLS. If the
-// caller has no certificate with a flotilla URI, it has all rights: a token or the listener's own
-// CA has admitted it.
+// rightsOf returns the rights of the caller on a connection; state is nil without TLS. A caller
+// that has no certificate with a flotilla URI gets all rights, because it was admitted in another
+// way: by a token, or by a CA that is configured for the listener.
 func rightsOf(state *tls.ConnectionState) pki.Rights {
 	ours := func(u *url.URL) bool { return u.Scheme == pki.Scheme }
 	if state == nil || len(state.PeerCertificates) == 0 || !slices.ContainsFunc(state.PeerCertificates[0].URIs, ours) {
 		return pki.AllRights()
 	}
-	rights, _ := pki.PeerRights(*state) // A name that is not understood has no rights.
+	rights, _ := pki.PeerRights(*state) // a URI that cannot be parsed yields no rights
 	return rights
 }
 
@@ -43,8 +43,9 @@ func forbidden(rights pki.Rights, action string) *wire.Error {
 	return &wire.Error{Code: wire.CodeForbidden, Detail: rights.Refusal(action)}
 }
 
-// permitConn refuses a native connection on which no request would be allowed. It is refused before
-// the server's welcome message, and takes no other client's place among the connections.
+// permitConn returns a reason to close a native connection if its certificate allows no request at
+// all, and otherwise nil. Such a connection is closed before the server's welcome message, so that
+// it does not displace another client's connection.
 func permitConn(rights pki.Rights) *closeReason {
 	if rights.Scope == pki.ScopeCluster {
 		return nil
@@ -74,6 +75,8 @@ func permitRequest(rights pki.Rights, q *protocol.Request) *wire.Error {
 		protocol.KindRoutes, protocol.KindStatus, protocol.KindReport, protocol.KindSurvey:
 		reads = true
 	case protocol.KindAdmin, protocol.KindKeyspace, protocol.KindCommand:
+		// These kinds carry an administrative operation. Its Rights field names the callers who may
+		// run it, and DataReaders and StatusReaders mark the operations that only read.
 		allowed := requestop.Of(q).Rights
 		reads = allowed == ops.DataReaders || allowed == ops.StatusReaders
 	case protocol.KindPut, protocol.KindDelete, protocol.KindOpenSession, protocol.KindCloseSession:

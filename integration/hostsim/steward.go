@@ -13,11 +13,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A leader counts as settled after settledElections election timeouts. The root package has the
-// same constant.
+// A leader counts as settled once it has led for settledElections election timeouts. The root
+// package has the same constant.
 const settledElections = 3
 
-// In one of bulkSeeds runs, the steward places groups in bulk, as it does in a large cluster.
+// In one of every bulkSeeds runs, the steward plans the placements of many groups together ("in
+// bulk"), as it does in a large cluster.
 const bulkSeeds = 3
 
 // stewardState is what a simulated process keeps between calls of steward.Decide.
@@ -28,16 +29,20 @@ const bulkSeeds = 3
 // of actions, and each action reports its outcome to a callback, since nothing in the simulation
 // may block.
 //
-// schedule tracks the running tasks and their retries. agenda lists the groups that need another
-// look, and feed reports the groups whose status in the engine has changed. balanced is the latest
-// version of the topology that needed no new placements. It is handed from each Decision to the
-// next Observation, so that this version is not planned again, and 0 forces a new plan.
+// In this file, h is a simulated node, and h.stepper makes calls to its Raft engine. s.checks holds
+// the checkers, which are told what happens and fail the run if an invariant is broken. s.stats
+// only counts events.
+//
+// schedule tracks the running tasks and their retries. agenda lists the groups that Decide must
+// examine again, and feed reports the groups whose status in the engine has changed. balanced is
+// the latest version of the topology that needed no new placements. It is handed from each Decision
+// to the next Observation, so that this version is not planned again, and 0 forces a new plan.
 type stewardState struct {
 	schedule *steward.Schedule
 	balanced uint64
 	agenda   *steward.Agenda // nil before the first poll
 	feed     *multiraft.Feed
-	imports  map[uint64]bool // tokens of the running imports
+	imports  map[uint64]bool // the imports of groups that run on this node, by their tokens
 
 	// These hold the steward's view of the other nodes and of the load. weighed says that the nodes
 	// have reported a new load, which no Decision has evaluated yet.
@@ -65,6 +70,7 @@ func (s *Sim) pollNow(h *host) {
 		h.steward.agenda, h.steward.feed = steward.NewAgenda(), h.engine().Follow()
 	}
 	d := steward.Decide(s.observe(h))
+	// Keep puts the groups that d leaves unfinished on the agenda of the next poll.
 	h.steward.agenda.Keep(&d)
 	h.steward.balanced = d.Balanced
 	h.steward.weighed = h.steward.weighed && !d.Weighed
@@ -94,6 +100,8 @@ func (s *Sim) observe(h *host) *steward.Observation {
 	}
 
 	s.observeConditions(h, o)
+	// Put the groups that have changed on the agenda, and then take as many from it as there is
+	// room for new tasks.
 	h.steward.agenda.Follow(o.View, o.Alive, h.steward.feed.Take())
 	o.Groups = h.steward.agenda.Take(h.steward.schedule.Room())
 	for _, id := range o.Groups {
@@ -114,9 +122,9 @@ func (s *Sim) observe(h *host) *steward.Observation {
 		})
 	}
 
-	// Without these fields the steward never cancels an interrupted import. A sabotage is a
-	// deliberate fault, which proves that the checkers notice it, and this one leaves the
-	// fields out.
+	// The steward needs these fields to cancel an interrupted import. Strays are the groups that
+	// have snapshots here but no replica. The sabotage abandonedImport leaves the fields out on
+	// purpose, to prove that the checkers notice the resulting fault.
 	if s.plan.sabotage != abandonedImport {
 		o.Importing = func(token uint64) bool { return h.steward.imports[token] }
 		o.Strays = h.orphanedSnapshots()
@@ -129,6 +137,7 @@ func (s *Sim) observe(h *host) *steward.Observation {
 func (s *Sim) runTask(h *host, t *steward.Task, next int) {
 	incarnation := h.incarnation
 	s.perform(h, t.Key.Group, t.Actions[next], func(r catalog.Result, err error) {
+		// Drop the task if the node has restarted meanwhile.
 		if h.incarnation != incarnation {
 			return
 		}
@@ -181,8 +190,8 @@ func (s *Sim) perform(h *host, g wire.GroupID, a steward.Action, then func(catal
 			s.placeAll(h, a, ended)
 		})
 	case steward.Relieve:
-		// Relieve is a PlaceAll that moves replicas because of load or disk space. Afterwards,
-		// record the differences between the nodes that it has intended (Shifts), and force a
+		// Relieve is a PlaceAll that moves replicas because of load or disk space. It leaves some
+		// nodes with more than others on purpose. Record those differences (Shifts), and force a
 		// new plan.
 		s.stats.MovedForLoad += len(a.Commands)
 		s.perform(h, g, a.PlaceAll, func(_ catalog.Result, err error) {
@@ -218,7 +227,9 @@ func (s *Sim) placeAll(h *host, a steward.PlaceAll, done func(error)) {
 	answered(catalog.Result{}, nil)
 }
 
-// requestThen is like adminRequest, but also calls then with the answer, in a task of its own.
+// requestThen makes a request to the engine of h by calling ask, with a timeout and a check that it
+// is answered only once (adminRequest). It passes the answer to then, in a separate step of the
+// simulation.
 func (s *Sim) requestThen(h *host, what string, ask func(done func(error)) *multiraft.Call, then func(error)) {
 	s.adminRequest(h, what, func(done func(error)) *multiraft.Call {
 		return ask(func(err error) {
@@ -229,9 +240,12 @@ func (s *Sim) requestThen(h *host, what string, ask func(done func(error)) *mult
 }
 
 // submit proposes a command to group g at h. If the command is acknowledged, the checkers verify
-// that it was applied. That check is skipped where a recovery may have discarded the command: if h
-// is a lost node whose history has parted from the survivors' (forked), or if such a recovery has
-// happened since the call (current).
+// that it was applied.
+//
+// That check is skipped if a recovery from a lost quorum may have discarded the command. There are
+// two such cases. Either h is one of the lost nodes, whose history has parted from that of the
+// survivors (h.forked). Or a recovery has happened since submit was called, and current
+// returns false.
 func (s *Sim) submit(h *host, what string, g wire.GroupID, command []byte, then func(multiraft.Result, error)) {
 	var result multiraft.Result
 	current := s.sameHistory(g)
@@ -267,10 +281,11 @@ func (s *Sim) propose(h *host, c catalog.Change, then func(catalog.Result, error
 }
 
 // endReplica removes h's replica of a group, if it has one, and tells the checkers. Some checkers
-// are not told if the node runs from an obsolete directory, which is one that was replaced or
-// reverted.
+// are not told if h is obsolete, which means that it runs from a data directory that was replaced
+// or reverted.
 func (s *Sim) endReplica(h *host, g wire.GroupID, done func(error)) {
 	h.stepper.RemoveGroup(g, func(err error) {
+		// h.watchers has an entry for each replica that h holds.
 		if err == nil && h.watchers[g] != nil {
 			s.stats.Ended++
 			s.traceAndHash("node %d has ended its replica of group %d", h.id, g)
@@ -308,7 +323,9 @@ func (s *Sim) createGroup(h *host, g wire.GroupID, origin wire.Membership, done 
 	})
 }
 
-// promote returns the engine's Config.Promote.
+// promote returns the engine's Config.Promote, which decides whether a learner that has caught up
+// becomes a voter. In a run in which the stewards place the groups (Managed), the catalog decides.
+// Otherwise promote returns nil, which promotes every learner.
 func (s *Sim) promote(h *host) func(wire.GroupID, wire.NodeID) bool {
 	if !s.plan.Managed {
 		return nil

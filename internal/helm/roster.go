@@ -19,15 +19,17 @@ var configMapKind = Kind{APIVersion: "v1", Name: "ConfigMap"}
 // files, which are derived from the roster.
 const rosterKey = "roster.json"
 
-// idStep is added to a pod's id when its node has been removed, because an id is never used again.
-// So pod 3 is node 4, then 104, then 204. The step is above MaxReplicas, so no two pods get the
-// same id.
+// idStep is added to a pod's node id when that node has been removed, because an id is never used
+// again. So pod 3 is node 4, then 104, then 204. The step is above MaxReplicas, the largest number
+// of pods, so no two pods get the same id.
 const idStep = 100
 
 // errRosterChanged keeps a job from undoing the work of another. A job goes on even if Helm has
 // stopped waiting for it, so it may run at the same time as the jobs of a later upgrade.
 var errRosterChanged = &RefusalError{"another job has changed the roster while this one ran", "run helm upgrade again"}
 
+// ordinalOf returns the number of the pod that a node id belongs to. For example, it returns 3 for
+// the ids 4, 104 and 204.
 func ordinalOf(id wire.NodeID) int { return int((id - 1) % idStep) }
 
 // roster says which flotilla node each pod of a Helm release is.
@@ -40,8 +42,8 @@ func ordinalOf(id wire.NodeID) int { return int((id - 1) % idStep) }
 //
 // The roster is the zero value before the first installation.
 type roster struct {
-	// Founding is set until the cluster has been seen to serve. Only then may a pod with an empty
-	// volume bootstrap it.
+	// Founding is set until a job has seen the cluster serve. Only while it is set may a pod with
+	// an empty volume bootstrap the cluster.
 	Founding bool `json:"founding"`
 	// Replicas is the number of pods.
 	Replicas int `json:"replicas"`
@@ -60,17 +62,18 @@ type roster struct {
 }
 
 // setReplicas sets the number of pods. A pod that has no id yet gets its ordinal plus 1.
-func (l *roster) setReplicas(n int) {
-	l.Replicas = n
-	for len(l.IDs) < n {
-		l.IDs = append(l.IDs, wire.NodeID(len(l.IDs)+1))
+func (list *roster) setReplicas(n int) {
+	list.Replicas = n
+	for len(list.IDs) < n {
+		list.IDs = append(list.IDs, wire.NodeID(len(list.IDs)+1))
 	}
 }
 
-// updateFromStatus corrects the roster by the status of a cluster that has a leader. A pod whose
-// node is removed gets its next id. Members that are not pods of this release are ignored.
-func (l *roster) updateFromStatus(st client.Status, address func(ordinal int) string) {
-	l.Founding = false
+// updateFromStatus corrects the roster to match st, the status of a cluster that has a leader. A
+// pod whose node was removed gets its next id. address returns the address of a pod, and members
+// with any other address are ignored, because they are not pods of this release.
+func (list *roster) updateFromStatus(st client.Status, address func(ordinal int) string) {
+	list.Founding = false
 	for _, n := range st.Nodes {
 		ordinal := ordinalOf(n.ID)
 		if ordinal >= MaxReplicas || n.Address != address(ordinal) {
@@ -78,23 +81,24 @@ func (l *roster) updateFromStatus(st client.Status, address func(ordinal int) st
 		}
 		// If the node is a member, Replicas must be large enough to include its pod. If it was
 		// removed, Replicas stays as it is, and the pod's next node gets a new id.
-		id, replicas := n.ID, max(l.Replicas, ordinal+1)
+		id, replicas := n.ID, max(list.Replicas, ordinal+1)
 		if n.State == "removed" {
-			id, replicas = id+idStep, l.Replicas
+			id, replicas = id+idStep, list.Replicas
 		}
 		// setReplicas is called only to extend IDs. A pod may have had several nodes, and its
 		// highest id is the current one.
-		l.setReplicas(ordinal + 1)
-		l.IDs[ordinal] = max(l.IDs[ordinal], id)
-		l.Replicas = replicas
+		list.setReplicas(ordinal + 1)
+		list.IDs[ordinal] = max(list.IDs[ordinal], id)
+		list.Replicas = replicas
 	}
 }
 
-// split returns the members that are pods with an ordinal below replicas, and those that are the
-// other pods.
-func (l *roster) split(st client.Status, replicas int) (stay, leave []client.NodeStatus) {
+// split sorts the nodes of st for a release that is scaled to the given number of replicas. stay
+// has the nodes whose pods remain, and leave those whose pods go away. A node that is not in the
+// roster is in neither list.
+func (list *roster) split(st client.Status, replicas int) (stay, leave []client.NodeStatus) {
 	for _, n := range st.Nodes {
-		switch ordinal := slices.Index(l.IDs, n.ID); {
+		switch ordinal := slices.Index(list.IDs, n.ID); {
 		case ordinal >= replicas:
 			leave = append(leave, n)
 		case ordinal >= 0:
@@ -104,21 +108,21 @@ func (l *roster) split(st client.Status, replicas int) (stay, leave []client.Nod
 	return stay, leave
 }
 
-// settings returns the configuration file of a pod. Each id has its own directory, so a volume that
-// is left from a removed node does no harm.
-func (r *Release) settings(l *roster, ordinal int) string {
+// settings returns the text of a pod's configuration file. Each node id has its own data directory,
+// so a volume that is left from a removed node does no harm.
+func (r *Release) settings(list *roster, ordinal int) string {
 	// While the cluster is being bootstrapped, a pod gets the list of founders. Later it joins.
 	key, peers := "join", []string{}
-	for other := range l.Replicas {
-		if l.Founding {
+	for other := range list.Replicas {
+		if list.Founding {
 			key = "initial-cluster"
-			peers = append(peers, fmt.Sprintf("%d=%s", l.IDs[other], r.address(other)))
+			peers = append(peers, fmt.Sprintf("%d=%s", list.IDs[other], r.address(other)))
 		} else {
 			peers = append(peers, r.address(other))
 		}
 	}
 	return fmt.Sprintf("node-id: %d\ndata: /data/%s\nadvertise: %s\netcd-advertise: %s:2379\n%s: %s\n",
-		l.IDs[ordinal], nodeDir(l.IDs[ordinal]), r.address(ordinal), r.host(ordinal), key, strings.Join(peers, ","))
+		list.IDs[ordinal], nodeDir(list.IDs[ordinal]), r.address(ordinal), r.host(ordinal), key, strings.Join(peers, ","))
 }
 
 func (r *Release) rosterName() string { return r.Name + "-roster" }
@@ -129,79 +133,84 @@ type rosterObject struct {
 	Data     map[string]string
 }
 
+// readRoster reads the roster from its ConfigMap. It returns an empty roster if the ConfigMap does
+// not exist.
 func (r *Release) readRoster(ctx context.Context) (*roster, error) {
 	var object rosterObject
-	l := &roster{}
+	list := &roster{}
 	switch err := r.API.Get(ctx, configMapKind, r.rosterName(), &object); {
 	case errors.Is(err, ErrNotFound):
-		return l, nil
+		return list, nil
 	case err != nil:
 		return nil, err
 	}
 
-	l.stored = object.Data[rosterKey]
-	if json.Unmarshal([]byte(l.stored), l) != nil ||
-		l.Replicas < 1 ||
-		l.Replicas > len(l.IDs) ||
-		len(l.IDs) > MaxReplicas {
+	list.stored = object.Data[rosterKey]
+	if json.Unmarshal([]byte(list.stored), list) != nil ||
+		list.Replicas < 1 ||
+		list.Replicas > len(list.IDs) ||
+		len(list.IDs) > MaxReplicas {
 		return nil, &RefusalError{
 			fmt.Sprintf("%s in ConfigMap %s is damaged", rosterKey, r.rosterName()),
 			"while the cluster runs, delete the ConfigMap and run helm upgrade, which makes it from the cluster's members",
 		}
 	}
-	return l, nil
+	return list, nil
 }
 
 // recoverRoster fills an empty roster from the nodes' certificates, each of which has its node's
 // id. If such certificates exist, this is no first installation: the roster has been lost, and the
 // cluster may hold data.
-func (r *Release) recoverRoster(ctx context.Context, l *roster) error {
+func (r *Release) recoverRoster(ctx context.Context, list *roster) error {
 	for ordinal := range MaxReplicas {
 		leaf, name, err := r.nodeCertificate(ctx, ordinal)
 		if err != nil {
 			return err
 		}
 		if leaf != nil {
-			l.setReplicas(ordinal + 1)
-			l.IDs[ordinal] = name.Node
+			list.setReplicas(ordinal + 1)
+			list.IDs[ordinal] = name.Node
 		}
 	}
 	return nil
 }
 
+// existingRoster is like readRoster, but fails if the ConfigMap does not exist.
 func (r *Release) existingRoster(ctx context.Context) (*roster, error) {
-	l, err := r.readRoster(ctx)
-	if err == nil && l.Replicas == 0 {
+	list, err := r.readRoster(ctx)
+	if err == nil && list.Replicas == 0 {
 		return nil, &RefusalError{
 			fmt.Sprintf("there is no ConfigMap %s", r.rosterName()),
 			"run helm upgrade, which makes it",
 		}
 	}
-	return l, err
+	return list, err
 }
 
-// writeRoster stores l. It returns errRosterChanged if the ConfigMap no longer has the roster that
-// l was made from.
-func (r *Release) writeRoster(ctx context.Context, l *roster) error {
+// writeRoster stores list, together with the pods' configuration files. It returns errRosterChanged
+// if the ConfigMap no longer has the roster that list was made from.
+func (r *Release) writeRoster(ctx context.Context, list *roster) error {
 	var present rosterObject
 	err := r.API.Get(ctx, configMapKind, r.rosterName(), &present)
 	if err != nil && !errors.Is(err, ErrNotFound) {
 		return err
 	}
-	if present.Data[rosterKey] != l.stored {
+	if present.Data[rosterKey] != list.stored {
 		return errRosterChanged
 	}
 
-	raw, err := json.Marshal(l)
+	raw, err := json.Marshal(list)
 	if err != nil {
 		return err
 	}
 
 	data := map[string]string{rosterKey: string(raw)}
-	for ordinal := range l.Replicas {
-		data[r.pod(ordinal)+".yaml"] = r.settings(l, ordinal)
+	for ordinal := range list.Replicas {
+		data[r.pod(ordinal)+".yaml"] = r.settings(list, ordinal)
 	}
 
+	// The resource version makes the API server answer with a conflict if another job has written
+	// the ConfigMap since the Get above.
 	err = r.API.applyAt(
 		ctx,
 		configMapKind,
@@ -215,8 +224,8 @@ func (r *Release) writeRoster(ctx context.Context, l *roster) error {
 	} else if err != nil {
 		return err
 	}
-	l.stored = string(raw)
-	r.Log.Info("wrote the roster", "nodes", l.IDs[:l.Replicas], "founding", l.Founding)
+	list.stored = string(raw)
+	r.Log.Info("wrote the roster", "nodes", list.IDs[:list.Replicas], "founding", list.Founding)
 	return nil
 }
 

@@ -25,32 +25,36 @@ import (
 // the replicated record of that relation.
 type Options struct {
 	Endpoints []string
-	// Credentials is a directory that every node has, or empty.
+	// Credentials is the directory with the credentials for the source, or empty if none are
+	// needed. It must exist on every node.
 	Credentials string
-	// Forward has the keyspace pass its clients' writes to the source.
+	// Forward makes the keyspace pass its clients' writes on to the source.
 	Forward bool
-	// Quota is in bytes. With 0, a new keyspace gets one that fits the source, and an existing one
-	// keeps its own.
+	// Quota is the keyspace's quota in bytes. If it is 0, a new keyspace gets a quota that fits the
+	// source, and an existing keyspace keeps the quota that it has.
 	Quota int64
-	// Anew gives up the keyspace's content for a new copy of the source. A follower is replaced
-	// even if the source does not continue its history. A fenced keyspace is one that was made to
-	// refuse writes when another took over from it. With Anew it is replaced even if the source
-	// cannot show that it is the one that took over.
+	// Anew discards the keyspace's content, and copies the source from the beginning. It overrides
+	// two refusals:
+	//   - A follower is replaced even if the source does not continue the follower's history.
+	//   - A fenced keyspace, which refuses writes because another keyspace has taken over from it,
+	//     is replaced even if the source cannot prove that it is that other keyspace.
 	Anew bool
-	// NoAdvice skips the checks of limits, quota and fence that follow a first copy, for a caller
-	// that shows no notes.
+	// NoAdvice skips the checks that run after a first copy, and that only produce notes about
+	// limits, quota and fencing. It is for callers that show no notes.
 	NoAdvice bool `record:",optional"`
 }
 
 var configureService = newLeaderService[linkwire.Source, peerrpc.None]("link.configure")
 
 // Follow makes a keyspace that follows a source, and waits for its first copy. If ctx ends before
-// that, the copy goes on.
+// that, the copying goes on.
 //
-// If the keyspace follows that source already, Follow changes the link's options, and has a
-// diverged copy replaced. If the source has taken over from the keyspace and fenced it, the
-// keyspace becomes its standby (wayback.go).
+// If the keyspace follows that source already, Follow changes the link's options. If the copy has
+// diverged, that is, no longer matches the source, it is also replaced by a new one. If the source
+// has taken over from the keyspace and fenced it, the roles are reversed, and the keyspace becomes
+// a follower of that source (wayback.go).
 func (m *Manager) Follow(ctx context.Context, name string, o Options) (flotilla.Imported, error) {
+	// With true, the command may be passed on to another node.
 	return m.follow(ctx, name, o, true)
 }
 
@@ -87,8 +91,10 @@ func (m *Manager) follow(
 		}
 	}
 
-	// Ask the source who it is. A failure is returned only if no other node reaches the source, and
-	// the command is not a mere correction of a link's address.
+	// Ask the source for its identity. If that fails, two things are tried before the error is
+	// returned. First, another node may reach the source, and then runs the command instead.
+	// Second, the command may only correct the address in an existing link, which correctAddress
+	// can do without the source.
 	info, err := m.identify(ctx, settings)
 	if err != nil && mayPassOn {
 		if node := m.findNodeFor(ctx, settings, err); node != 0 {
@@ -144,7 +150,7 @@ func (m *Manager) follow(
 	return imported, nil
 }
 
-// Check returns why a link cannot have these options, or nil.
+// Check returns an error if o is not valid for a link.
 func (o Options) Check() error {
 	_, err := o.settings()
 	return err
@@ -281,8 +287,9 @@ func (m *Manager) followAgain(
 	if o.Anew {
 		return m.copyAnew(ctx, name, id, settings, info)
 	}
-	// The copy is complete and takes the source's changes (Replays), so there is nothing to wait
-	// for. Restored, if set, says how the source's history has contradicted the copy.
+	// Replays means that the copy is complete and applies the source's changes, so there is nothing
+	// to wait for. Restored is empty unless the source's history has contradicted the copy, and
+	// then describes how.
 	if sameSource && l.Replays() {
 		notes := []string{"it followed this source already, so only the link's options were set"}
 		if reason := leaderStateOf(l).Restored; reason != "" {
@@ -292,7 +299,8 @@ func (m *Manager) followAgain(
 	}
 
 	var ignored []Kind
-	if !sameSource { // the source was restored; the runner will solve these problems by a new copy
+	// the source is a successor, so these problems are expected; a new copy ends them
+	if !sameSource {
 		ignored = []Kind{Restored, Replaced, Moved}
 	}
 
@@ -345,9 +353,9 @@ func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (pe
 	return peerrpc.None{}, err
 }
 
-// awaitCopy waits until a complete copy has taken over the name from group old, and its runner
-// answers. If the link reports a problem, awaitCopy gives up and returns it as a *Problem, unless
-// its kind is among ignored.
+// awaitCopy waits until the keyspace's name has passed from the group old to a group with a
+// complete copy, and the runner of that group answers. If the link reports a problem whose kind is
+// not among ignored, awaitCopy gives up and returns it as a *Problem.
 func (m *Manager) awaitCopy(
 	ctx context.Context,
 	name string,
@@ -376,8 +384,9 @@ func (m *Manager) awaitCopy(
 			if problemSince.IsZero() {
 				problemSince = time.Now()
 			}
-			// Keep waiting for a while if the leader is about to hand over to a voter that does not
-			// have the problem.
+			// The problem may be limited to the leader's node. If the leader is about to pass its
+			// leadership to a voter without the problem, keep waiting for up to
+			// maxSuccessorBackoff.
 			if time.Since(problemSince) < maxSuccessorBackoff && m.handsOver(ctx, id, problem) {
 				continue
 			}

@@ -2,37 +2,43 @@ package watch
 
 // Hub hands the new events of one keyspace to its watches.
 //
-// A watch belongs to a Stream, which queues the events for one client. A watch is live while it has
-// all events up to the hub's revision, and the hub then feeds it. The hub's owner reads each new
-// Batch of history once and passes it to Publish, which finds the watches of each key in the
-// index live.
+// A watch belongs to a Stream, which queues the events for one client. A watch is "live" while it
+// has received all events up to the hub's revision. Only live watches get events from the hub, and
+// the field live indexes them by key. The hub's owner reads each new Batch of history once, and
+// passes it to Publish, which queues each event for the live watches of its key.
 //
 // The hub never waits for a slow client. If a stream's queue has no room for a revision, the watch
-// falls behind: it leaves the hub, and its stream reads the history for it until it has caught up.
+// "falls behind": it leaves the index, and its stream reads the history for it until it has
+// caught up.
+//
+// A watch with PrevKV asks that each event also carry the key's previous record, which is its value
+// from before the event.
 type Hub struct {
 	revision int64
 	live     index
 	watches  int
 	withPrev int    // how many of the watches have PrevKV
-	serial   uint64 // the last serial number that was given to a watch, a Leap or a Sieve
+	serial   uint64 // the last id given to a watch, or to a pass over watches (Leap, Sieve)
 	// waiting has the streams that have yet to answer a progress request, by which a client asks up
 	// to which revision it has all events. The next revision wakes them.
 	waiting []*Stream
 	matches []*watch // a buffer that publish reuses
 }
 
-// NewHub returns a hub that goes on after a revision that the keyspace has reached.
+// NewHub returns a hub whose first events will be those of revision+1. The keyspace must have
+// reached revision.
 func NewHub(revision int64) *Hub { return &Hub{revision: revision} }
 
-// Revision is the last revision that was published.
+// Revision returns the last revision that was published.
 func (h *Hub) Revision() int64 { return h.revision }
 
-// Watches counts the watches that are live or behind.
+// Watches returns the number of watches, whether they are live or have fallen behind.
 func (h *Hub) Watches() int { return h.watches }
 
 // WantsPrev reports whether a watch needs the previous records of events.
 func (h *Hub) WantsPrev() bool { return h.withPrev > 0 }
 
+// count updates the numbers of watches. change is 1 when w is added, and -1 when it is removed.
 func (h *Hub) count(w *watch, change int) {
 	h.watches += change
 	if w.PrevKV {

@@ -37,26 +37,29 @@ type GroupStatus struct {
 	Outgoing []wire.NodeID
 	// Members is the whole membership, with the index of the change that made it.
 	Members wire.Membership
-	// SteadyTicks is for how many ticks this node has known Leader as the leader.
+	// SteadyTicks is the number of ticks since this node learned that Leader leads the group. A
+	// tick is one heartbeat interval.
 	SteadyTicks int
 	// Snapshot is the index of the newest snapshot here, 0 for none.
 	Snapshot wire.Index
-	// Refusing are the peers whose latest answer was that they do not serve the group. The slice is
-	// sorted and immutable.
+	// Refusing lists the peers whose latest answer was that they do not serve the group. The slice
+	// is sorted and immutable.
 	Refusing []wire.NodeID
-	// Unfit are the followers that decline the leadership, if the group is led here; immutable.
+	// Unfit lists the followers that decline to become leader. It is set only if the group is led
+	// here. The slice is immutable.
 	Unfit []wire.NodeID
 	// Behind are the members that await a snapshot, or lack an old entry. An entry is old if the
 	// leader applied it several election timeouts ago, or 64 MiB of log ago. A follower can list
 	// only itself. A leader also lists the followers whose logs are behind. The slice is immutable.
 	Behind []wire.NodeID
-	// WaitingBytes is the size of the commands and requests that wait here.
+	// WaitingBytes is the total size of the commands and requests that are waiting at this replica.
 	WaitingBytes int64
-	// Err is not nil when the replica is quarantined.
+	// Err is the fault for which the replica is quarantined, or nil.
 	Err error
-	// Stuck is not nil when the group is led here and makes no progress: nothing new is applied
-	// although entries wait for it, or commands are refused for lack of space. In any role it is
-	// not nil while a call of the machine is stuck, and then names the method.
+	// Stuck explains why the replica makes no progress, or is nil. It is set in two cases:
+	//   - In any role, a call of the state machine does not return. The error names the method.
+	//   - The group is led here, and either no entry is applied although some are waiting, or
+	//     commands are refused for lack of space.
 	Stuck error
 	// Condition says whether the replica can serve and lead.
 	Condition Condition
@@ -67,7 +70,8 @@ type GroupStatus struct {
 	Asleep bool
 }
 
-// Status returns every group here, by rising id. It takes no lock that the loop takes.
+// Status returns the status of every replica on this node, sorted by group id. It takes no lock
+// that the workers take.
 func (e *Engine) Status() []GroupStatus {
 	var all []GroupStatus
 	e.groups.Range(func(_, v any) bool {
@@ -84,7 +88,8 @@ func (e *Engine) Status() []GroupStatus {
 // leaders, and only for a moment. Use DiskErr for that.
 func (e *Engine) Awake() []GroupStatus {
 	var all []GroupStatus
-	stuck := e.calls.stuckNow() // a stale read can get stuck in the machine of a sleeping replica
+	// includes sleeping replicas, whose machines still serve stale reads
+	stuck := e.calls.stuckNow()
 	for id := range stuck {
 		if s, ok := e.GroupStatus(id); ok {
 			all = append(all, s)
@@ -157,8 +162,8 @@ func (g *group) status() GroupStatus {
 	return s
 }
 
-// watchProgress counts the ticks for which a leader has had unapplied entries and its machine has
-// done nothing.
+// watchProgress updates noProgressTicks, which is the number of consecutive ticks in which a leader
+// had unapplied entries and its state machine did nothing.
 func (g *group) watchProgress() {
 	applied := g.applied.Load()
 	entriesWait := false
@@ -231,7 +236,8 @@ func (f *Feed) Take() []wire.GroupID {
 // Changed returns a channel that receives when there may be something to Take. It is never closed.
 func (f *Feed) Changed() <-chan struct{} { return f.changed }
 
-// Close ends the feed. A feed that lives as long as its engine needs no Close.
+// Close stops the collection of ids. It need not be called for a feed that lives as long as
+// its engine.
 func (f *Feed) Close() { f.e.feeds.Delete(f) }
 
 func (f *Feed) add(id wire.GroupID) {

@@ -43,11 +43,12 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 	}
 
 	demand := mvcc.DemandOf(command)
-	// size is the bytes by which the request itself grows the keyspace. kept names the keys whose
-	// existing values it stores again.
+	// size is the number of bytes by which the request itself grows the keyspace. kept names the
+	// keys whose existing values it stores again.
 	size, kept := demand.Size, demand.Kept
 	if m := n.store.Lookup(g.ID()); m != nil && len(kept) > 0 {
-		// Add the existing values that the command stores again. The query brings m up to date.
+		// This node has a replica, whose state machine is m, so it can add the size of those
+		// existing values (Weigh). The query is made only to bring m up to date first.
 		if _, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil)); err != nil {
 			return flotilla.Result{}, err
 		}
@@ -60,6 +61,7 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 		size += values
 	}
 
+	// diskSpace tracks the free space on the nodes' disks, and has nothing to do with leases.
 	if size > 0 && !n.leases.diskSpace.admit(ctx, g.ID(), n.votersOf(g.ID()), size) {
 		return flotilla.Result{}, mvccwire.ErrNoSpace
 	}
@@ -73,20 +75,25 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 			return flotilla.Result{}, err
 		}
 	} else if size == 0 || n.leases.diskSpace.logLow.Load() {
-		// Every command needs space in the voters' Raft logs. The check for growth implies that,
-		// unless it was skipped or the disk of this node's log is nearly full (logLow).
+		// Every command needs space in the voters' Raft logs, which AdmitEntry checks. For a
+		// command that grows the keyspace, the call of admit above covers that too, unless the disk
+		// of this node's log is nearly full (logLow).
 		if err := n.AdmitEntry(ctx, g.ID()); err != nil {
 			return flotilla.Result{}, err
 		}
 	}
 
+	// Tell the state machine to count the existing values against the quota, if every replica can
+	// do so.
 	if len(kept) > 0 && n.host.View().Level() >= level.Tenants {
 		command = mvccwire.Exact(command)
 	}
-	// If a restore has replaced the keyspace, the result holds the refusal ErrRetired.
+	// If a restore has replaced the keyspace, the error is nil, and the result holds the refusal
+	// ErrRetired.
 	return n.proposeUnlessReplaced(ctx, g, command)
 }
 
+// votersOf returns the voters of a group, according to this node's catalog.
 func (n *Node) votersOf(id flotilla.GroupID) []flotilla.NodeID {
 	entry, _ := peek.Group(n.host.View(), id)
 	return entry.Members.Voters
@@ -112,8 +119,8 @@ func (n *Node) requireLevel(command []byte) error {
 	return n.host.View().Require(needed, fmt.Sprintf("operation %d of a keyspace", command[0]))
 }
 
-// AdmitKeyspace fails with CodeConflict while too few nodes have space. The host calls it before it
-// makes or imports a keyspace.
+// AdmitKeyspace fails with CodeConflict if too few nodes have disk space for a new keyspace. The
+// host calls it before it creates or imports a keyspace.
 func (n *Node) AdmitKeyspace(ctx context.Context) error {
 	// Ask whether a keyspace that has no replicas yet could grow by a single byte.
 	if n.leases.diskSpace.admit(ctx, newKeyspace, n.leases.diskSpace.nodes(), 1) {

@@ -6,6 +6,13 @@ import (
 	"time"
 )
 
+// This file builds the requests that kubelets and controllers send to a Kubernetes API server. The
+// census sends them itself, and counts the requests to etcd that they cause. Each function that
+// returns a call only describes an HTTP request: its method, path and JSON body. The parameter i is
+// the number of the lease, node or pod. The values in the bodies are made up.
+//
+// Controllers hold leaderLeases to elect their leaders. Kubelets renew nodeLeases as their
+// heartbeats. someUID is used wherever an object needs a unique id.
 const (
 	leaderLeases = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"
 	nodeLeases   = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
@@ -13,8 +20,10 @@ const (
 	someUID      = "6f1c0a52-8a53-4b0e-9d57-3c1f5a7e2b90"
 )
 
+// now returns the current time in the format of Kubernetes' timestamps, with microseconds.
 func now() string { return time.Now().UTC().Format("2006-01-02T15:04:05.000000Z") }
 
+// createLease creates a Lease object below path, which is leaderLeases or nodeLeases.
 func createLease(path string, i int) call {
 	return call{"POST", path, fmt.Sprintf(`{"metadata":{"name":"holder-%d"},
 		"spec":{"holderIdentity":"holder-%[1]d_%s","leaseDurationSeconds":40,"acquireTime":%q,"renewTime":%[3]q}}`,
@@ -34,6 +43,7 @@ func createNode(i int) call {
 	}
 }
 
+// reportNode updates the status of a node, as its kubelet does.
 func reportNode(i int) call {
 	var conditions, images []string
 	for _, name := range []string{"MemoryPressure", "DiskPressure", "PIDPressure", "Ready"} {
@@ -71,6 +81,8 @@ func createPod(i int) call {
 	}
 }
 
+// bindPod assigns a pod to a node, as the scheduler does. The pods are spread evenly over
+// the nodes.
 func bindPod(i int) call {
 	return call{
 		"POST",
@@ -79,6 +91,7 @@ func bindPod(i int) call {
 	}
 }
 
+// reportPod updates the status of a pod, as its kubelet does. phase is, for example, "Running".
 func reportPod(i int, phase string) call {
 	var conditions []string
 	for _, name := range []string{"PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready"} {
@@ -94,6 +107,7 @@ func reportPod(i int, phase string) call {
 	}
 }
 
+// event creates an Event object about pod i. reason is, for example, "Scheduled".
 func event(i int, reason string) call {
 	return call{"POST", "/api/v1/namespaces/default/events", fmt.Sprintf(`{"metadata":{"generateName":"web-%d."},
 		"involvedObject":{"apiVersion":"v1","kind":"Pod","namespace":"default","name":"web-%[1]d","uid":%q},"type":"Normal","count":1,

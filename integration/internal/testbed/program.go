@@ -14,19 +14,21 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// Program is a program that is built when it is first needed.
+// Program is an executable that tests run. It is built when it is first needed.
 type Program struct {
 	Name string
-	// Path returns the executable: $NAME_BIN if that is set, as in FLOTILLA_BIN, and otherwise one
-	// that it builds.
+	// Path returns the path of the executable. An environment variable can supply it: for the Name
+	// "flotilla", that is FLOTILLA_BIN. If the variable is not set, the first call builds the
+	// program.
 	Path func() (string, error)
 }
 
-// The builds of flotilla. They are made in the root module, with the dependencies that flotilla
-// ships with.
+// These are the variants of the flotilla program. They are built in the root module, and so with
+// the dependencies that flotilla ships with.
 var (
 	Flotilla = NewProgram("flotilla", func() (string, error) { return buildFlotilla("") })
-	// Crashpoints has the crash points that Node.CrashAt arms.
+	// Crashpoints is flotilla with crash points, which are places in the code at which a test can
+	// make the process kill itself (Node.CrashAt).
 	Crashpoints = NewProgram("crashpoints", func() (string, error) {
 		return buildFlotilla("crashpoints")
 	})
@@ -42,14 +44,17 @@ func NewProgram(name string, build func() (string, error)) *Program {
 	})}
 }
 
+// buildFlotilla builds the flotilla program with a build tag, which may be empty, and returns
+// its path.
 func buildFlotilla(tag string) (string, error) {
 	module, err := Output(exec.Command("go", "list", "-m", "-f", "{{.Main}} {{.Dir}}", "flotilla"))
 	if err != nil {
 		return "", err
 	}
 	isMain, root, _ := strings.Cut(strings.TrimSpace(module), " ")
-	// go test reuses a cached result until a file changes that the test has touched. Touch the
-	// program's sources, so that a change to them runs the test again.
+	// go test reuses a cached result until a file changes that the test has opened or looked at. So
+	// call Stat on the program's sources, to make a change to them run the test again. isMain says
+	// that the root module is one of go's main modules, and not a dependency.
 	if isMain == "true" {
 		sources, err := testenv.Sources(testenv.ProgramPackage, tag)
 		if err != nil {
@@ -86,7 +91,8 @@ func Build(pkg string, flags ...string) (path string, err error) {
 	return path, err
 }
 
-// Command prepares a run of the program. If the build failed, starting the command says so.
+// Command returns a command that runs the program. If the build failed, starting the command
+// returns the build's error.
 func (p *Program) Command(ctx context.Context, args ...string) *exec.Cmd {
 	path, err := p.Path()
 	cmd := Command(ctx, path, args...)
@@ -101,8 +107,9 @@ func (p *Program) Run(ctx context.Context, args ...string) (string, error) {
 	return Output(p.Command(ctx, args...))
 }
 
-// Command prepares a process that ends with this one. Its environment lacks the user's settings for
-// flotilla and etcd, which could point a node or a command at a real cluster.
+// Command returns a command whose process ends when the calling process does. Its environment lacks
+// the user's settings for flotilla and etcd, which could point a node or a command at a real
+// cluster.
 func Command(ctx context.Context, bin string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, bin, args...)
 	cmd.SysProcAttr = EndWithParent()

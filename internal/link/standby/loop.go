@@ -19,14 +19,18 @@ import (
 	"flotilla/server/survey"
 )
 
-// loop keeps this cluster the standby of its source, as the operator has declared, while this node
-// leads group 0. A keyspace at the source is an original, and the keyspace that follows it here is
-// its copy.
+// loop keeps this cluster a standby of another cluster, the source. It runs while this node leads
+// group 0. The operator names the source in a declaration (catalog.Standby). A keyspace at the
+// source is an original, and the keyspace that follows it here, through a link, is its copy.
 //
-// Each pass reads the descriptions of both clusters, l.here and l.there (the source), and compares
-// them. It queues a link for every original that lacks a copy, and gives each copy the policy
-// (quota, settings and access) of its original. What it cannot put right is published as findings,
-// which the status shows.
+// Each pass of the loop has these steps:
+//  1. Read the descriptions of both clusters. The embedded reader keeps them in l.here and l.there
+//     (the source).
+//  2. Compare them. The comparison lists the keyspaces that need a link (follow), those that have
+//     no complete copy yet (incomplete), and those that follow their original (copies).
+//  3. Queue the missing links, which workers make in the background.
+//  4. Give each copy the policy of its original: its quota, settings and access.
+//  5. Publish the remaining problems as findings, which the cluster's status shows.
 //
 // The source's "life" identifies its history, and changes when the source is restored or rebuilt.
 // The declaration stores the life that was last accepted.
@@ -36,8 +40,8 @@ type loop struct {
 	*reader
 	declared catalog.Standby
 	queue    *copyQueue
-	// fresh has the keyspaces whose first copy this leader has waited for, until they are complete
-	// and have their policy.
+	// fresh is the set of keyspaces that this loop has seen without a complete copy. A keyspace
+	// stays in it until its copy is complete and has the original's policy.
 	fresh map[string]bool
 	// settled is when a pass last found nothing to do. It is zero if the last pass had work. While
 	// it is set, passes skip the comparison unless a cluster's description has changed.
@@ -46,12 +50,13 @@ type loop struct {
 	answered time.Time
 }
 
-// keep runs the passes of a loop until ctx ends.
+// keep runs the passes of a loop for the declaration d until ctx ends. It then clears the findings
+// (report) and the plan (last) that the passes have left in k.
 func (k *Keeper) keep(ctx context.Context, d catalog.Standby) {
 	defer k.report.Store(nil)
 	defer k.last.Store(nil)
 	r, err := k.newReader(d)
-	if err != nil { // this version rejects URLs that a node of another version has accepted
+	if err != nil { // a node of another version may have accepted URLs that this version rejects
 		k.publish(d, unreadable(d, err))
 		<-ctx.Done()
 		return
@@ -76,11 +81,12 @@ func (k *Keeper) keep(ctx context.Context, d catalog.Standby) {
 	}
 }
 
-// follow makes the link of a keyspace as declared.
+// follow makes the keyspace name follow its original at the source that d declares.
 //
-// A link that came with a restored cluster is marked as inherited, and never fences its source,
-// because the restore may be only a test. A cluster that is restored for a test has no declaration.
-// This one has, so it is the real standby, and follow removes the mark (Adopt).
+// A link that came with a restored cluster is marked as inherited. Such a link never fences its
+// source, that is, never makes it refuse writes, because the restore may be only a test. But a
+// cluster that is restored for a test has no declaration. This cluster has one, so it is the real
+// standby, and follow removes the mark with the step Adopt.
 func (k *Keeper) follow(ctx context.Context, d catalog.Standby, name string) error {
 	made, err := k.cfg.Links.Follow(ctx, name, optionsOf(d, name))
 	if err != nil {
@@ -90,13 +96,14 @@ func (k *Keeper) follow(ctx context.Context, d catalog.Standby, name string) err
 	defer cancel()
 	l, _, err := k.cfg.Keyspaces.ReadLink(ctx, made.Group)
 	if err == nil && l.Cause == linkwire.CauseInherited {
+		// The 0 lets the change take effect in any Raft term.
 		_, _, err = k.cfg.Keyspaces.ChangeLink(ctx, made.Group, 0, linkwire.Change{Step: linkwire.Adopt})
 	}
 	return err
 }
 
-// pass reads both clusters, and does what they need. It reports whether it has begun or changed
-// something.
+// pass runs one pass of the loop. It reports whether it has changed a policy, or links are being
+// made. The next pass then comes sooner.
 func (l *loop) pass(ctx context.Context) (busy bool) {
 	if time.Since(l.settled) > recheckInterval && !l.settled.IsZero() {
 		// A cluster whose digest is unchanged sends no description, and the digest does not cover
@@ -125,7 +132,7 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 	}
 
 	c := l.compare(l.host.View().Standby())
-	// the operator has changed it, which ends this loop
+	// If the operator has changed the declaration, this loop is about to be stopped.
 	if !withoutLife(c.declared).Equal(l.declared) {
 		return false
 	}
@@ -146,7 +153,7 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 	}
 
 	l.digest.Store(new(l.there.Digest))
-	// Orphans are the copies whose original was deleted.
+	// Record the orphans, which are the copies whose original was deleted.
 	orphansErr := l.storeOrphans(ctx, c)
 	l.addIncomplete(c)
 	l.publishUnlessEnded(ctx, c.problems.findings()...)
@@ -157,9 +164,9 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 	return err == nil && len(changed) > 0 || l.queue.busy()
 }
 
-// withoutSource takes the place of a pass while the source cannot be read. A copy that was made
-// just before still gets its policy, because a failover may be next. All other copies are left as
-// they are, even if an operator changes them meanwhile.
+// withoutSource takes the place of a pass while the source cannot be read. The copies in l.fresh
+// still get their policy, from the source's last description, because a failover may come next. All
+// other copies are left as they are, even if an operator changes them meanwhile.
 func (l *loop) withoutSource(ctx context.Context, cause error) {
 	l.settled = time.Time{}
 	l.queue.want(ctx, nil)
@@ -185,6 +192,7 @@ func (l *loop) withoutSource(ctx context.Context, cause error) {
 	}
 }
 
+// forgetFresh removes the keyspaces whose copies are complete from l.fresh.
 func (l *loop) forgetFresh(c *comparison) {
 	for name := range l.fresh {
 		if _, incomplete := slices.BinarySearch(c.incomplete, name); !incomplete {
@@ -198,8 +206,9 @@ func (l *loop) forgetFresh(c *comparison) {
 func (l *loop) copyPolicies(ctx context.Context, c *comparison, copies []pair) (changed []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, policyTimeout)
 	defer cancel()
-	// The source has a new life, and may have lost access rules that the copies in held still have.
-	// Copy only the revocations until an operator has confirmed the declaration.
+	// A copy is held back if the source has a new life, and its policy would change the copy's
+	// access. A restored source may have lost access rules that only the copy still has. So copy
+	// only the revocations, until an operator has confirmed the declaration.
 	if held := c.heldBack(); len(held) > 0 {
 		c.problems.add(heldBack, held...)
 		return nil, l.local.Mirror(ctx, c.mirror(nil))
@@ -239,8 +248,8 @@ func (l *loop) copyPolicies(ctx context.Context, c *comparison, copies []pair) (
 	return changed, cmp.Or(mirrorErr, firstOf(err))
 }
 
-// acceptLife stores the source's life, the id of its history, which changes with a restore. It does
-// nothing if an operator has changed the declaration meanwhile.
+// acceptLife stores the source's present life in the declaration. It does nothing if an operator
+// has changed the declaration since the comparison c was made.
 func (l *loop) acceptLife(ctx context.Context, c *comparison) error {
 	return l.local.ChangeStandby(ctx, func(d catalog.Standby) catalog.Standby {
 		if d.Equal(c.declared) {

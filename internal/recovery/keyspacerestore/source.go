@@ -13,17 +13,25 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// Source is what a restore knows about a saved keyspace besides its keys. The zero value stands for
-// a source that has nothing but keys, such as a snapshot of etcd.
+// Source gives a restore the facts about a saved keyspace that are not in its keys. There are two:
+//   - The policy is the keyspace's access rules and settings, with the revoked certificates. Its
+//     type is backup.Terms, which has nothing to do with Raft's terms.
+//   - The bump is the amount by which the restored keyspace's revision must be raised, so that it
+//     does not reuse revisions that clients saw after the state was saved.
+//
+// Either function is nil if the source cannot tell. So the zero value stands for a source that has
+// nothing but keys, such as a snapshot of etcd.
 type Source struct {
-	// policy reads the saved access, settings and revocations.
+	// policy reads the saved policy.
 	policy func(context.Context) (backup.Terms, error)
-	// bump returns how far the revision must be raised, given the live keyspace's revision.
+	// bump returns the bump. live is the revision of the running keyspace, or 0 if that is unknown.
 	bump func(ctx context.Context, live int64) (int64, error)
 }
 
-// Locate returns source with the location from a cluster's backup settings filled in. Unless source
-// has credentials, it gets the nodes' credentials file, if that exists on this machine too.
+// Locate completes source, which says how to reach a backup's bucket, from the cluster's backup
+// settings b. The URL always comes from b. The endpoint, the region and the credentials come from b
+// only if source has none. b names a credentials file on the nodes, which is used only if it exists
+// on this machine too.
 func Locate(source backup.Source, b catalog.Backup) backup.Source {
 	source.URL = b.To
 	source.Endpoint = cmp.Or(source.Endpoint, b.Endpoint)
@@ -68,6 +76,8 @@ func FromBackup(b Backup, name string, state *backup.State, own bool) Source {
 func FromArchive(saved *archive.Reader, id wire.GroupID) Source {
 	return Source{policy: func(context.Context) (backup.Terms, error) {
 		g, _ := saved.Catalog().FindGroup(id)
+		// Wishes are the keyspace's settings. Shared lists the trusted CAs that also had clients of
+		// other keyspaces, and Routes has the records that keep those clients out of this keyspace.
 		return backup.Terms{
 			Access:  g.Access,
 			Wishes:  g.Wishes,

@@ -21,38 +21,45 @@ import (
 // events instead. This file has those callbacks: each turns an event into a log line, and some also
 // pass it on, to the listeners of Host.Events or to other parts of the Host.
 
+// logEvent logs an event of the store that holds the Raft log.
 func (h *Host) logEvent(e logstore.Event) { eventlog.Write(h.log, nodelog.Level(e), "log", e) }
 
+// engineEvent logs and publishes an event of the engine, which runs the node's Raft groups.
 func (h *Host) engineEvent(e multiraft.Event) {
 	level := nodelog.Level(e)
 	if q, ok := e.(multiraft.GroupQuarantined); ok && errors.Is(q.Err, ErrRemoved) {
-		// When the node is removed from the cluster, every replica is quarantined with this error.
-		// The node logs its removal once, so these events need not be seen.
+		// When the node is removed from the cluster, every replica is taken out of service
+		// (quarantined) with this error. The node logs its removal once, so a line for each replica
+		// would add nothing.
 		level = slog.LevelDebug
 	}
 
-	// Many groups can have the same event at the same time, so log through the filter for
-	// such bursts.
+	// Thousands of groups can have the same event at the same time, as after a restart. h.bursts
+	// then replaces most of the lines by a count. BurstGroup is 0 for an event that must always
+	// be logged.
 	h.bursts.Write(h.log, level, "raft", uint64(nodelog.BurstGroup(e)), e)
 	h.events.Publish(e)
 	switch e := e.(type) {
 	case multiraft.RequestPanicked:
-		// The guard keeps a record of panics. It ignores an error that is no panic.
+		// h.guard keeps a record of the panics on this node. RecordCaught ignores an error that is
+		// no panic.
 		h.guard.RecordCaught(e.Group, "the state machine's "+e.Method, e.Err)
 	case multiraft.GroupQuarantined:
 		h.guard.RecordCaught(e.Group, "the state machine", e.Err)
 	case multiraft.MembershipChanged, multiraft.LeaderChanged:
-		if h.steward != nil { // nil while the engine is created
+		if h.steward != nil { // events can arrive before Open has created the steward
 			h.steward.Wake()
 		}
 	}
 }
 
+// stepEvent logs that the steward, which moves replicas between nodes, has failed in one step.
 func (h *Host) stepEvent(e steward.StepFailed) {
 	eventlog.Write(h.log, nodelog.Level(e), "placement", e)
 }
 
-// courierEvent logs and publishes an event of a snapshot transfer.
+// courierEvent logs and publishes an event of the courier, which transfers snapshots between nodes.
+// A failed transfer is a warning, except while the node closes.
 func (h *Host) courierEvent(e courier.Event) {
 	level := nodelog.Level(e)
 	if ended, ok := e.(courier.TransferEnded); ok && ended.Trouble() && !h.closing.Load() {
@@ -73,9 +80,9 @@ func (h *Host) Events(ctx context.Context) iter.Seq2[Event, int] {
 	return h.events.Listen(ctx, eventQueue)
 }
 
-// Topology yields the current catalog, and a newer one after each change of nodes, groups or
-// routing, until ctx ends or the node closes. Each view has a higher Applied than the one before,
-// but views may be skipped. They are immutable.
+// Topology yields the current view of the catalog, and a newer one after each change of nodes,
+// groups or routing, until ctx ends or the node closes. Each view has a higher log index in its
+// field Applied than the one before, but views may be skipped. Views are immutable.
 func (h *Host) Topology(ctx context.Context) iter.Seq[*catalog.View] {
 	changes := h.views.Listen(ctx, 1)
 	return func(yield func(*catalog.View) bool) {
@@ -98,6 +105,7 @@ func (h *Host) Topology(ctx context.Context) iter.Seq[*catalog.View] {
 // eventQueue bounds the events that wait for one listener.
 const eventQueue = 1024
 
+// transportEvent logs an event of the connections to other nodes, and reacts to it.
 func (h *Host) transportEvent(e quictransport.Event) {
 	level := slog.LevelInfo
 	if e.Trouble() && !h.closing.Load() {
@@ -114,9 +122,9 @@ func (h *Host) transportEvent(e quictransport.Event) {
 		h.log.Log(context.Background(), level, "peer "+e.Kind.String(), args...)
 	}
 
-	// The event may be a peer's answer to whether this node is still a member. handleRefusal stops
-	// the node if it is not, and must come first. noteAnswer counts the answers, and the last one
-	// lets the replicas start.
+	// A node that restarts asks its peers whether it is still a member, and e may be an answer.
+	// handleRefusal stops the node if the answer is no. noteAnswer counts the answers, and lets the
+	// replicas start after the last one. So handleRefusal must come first.
 	h.handleRefusal(e)
 	h.noteAnswer(e)
 	if e.Kind == quictransport.EventConnected {

@@ -8,18 +8,22 @@ import (
 )
 
 const (
-	// The catalog is encoded in two places: in its file, catalog.db, and in the state of group 0
-	// that nodes send each other. Each encoding begins with a format number. Below upgrade level 3
-	// the two use separate numbers, so 4 means currentFormat in a file and formatWithKeyspaces
-	// between nodes.
+	// The catalog is a set of named records. It is encoded in two places: in its file, catalog.db,
+	// and in the state of group 0 that nodes send each other. Each encoding begins with a
+	// format number.
 	//
-	// currentFormat is the format of catalog.db below upgrade level 3. It stores each group in a
-	// record of its own.
+	// Which format is written depends on the cluster's upgrade level, a number that rises only when
+	// all nodes can read what the new level writes. Below level 3 the two places use separate
+	// format numbers, so 4 means currentFormat in a file and formatWithKeyspaces between nodes.
+	//
+	// currentFormat is, despite its name, not the newest format. It is the format of catalog.db
+	// below upgrade level 3, and stores each group in a record of its own.
 	currentFormat = 4
 	// formatUpgraded is the format of upgrade level 3. From that level on, each level has one
-	// format number, which is used both in the file and between nodes. The number is how the level
-	// is stored, and it makes older versions refuse the state. The records are those of format 4,
-	// with or without the "keyspaces" record.
+	// format number, which is used both in the file and between nodes. The level is not stored
+	// separately, but derived from that number. Older versions do not know the number, and so
+	// refuse the state. The records are those of currentFormat, with or without the
+	// "keyspaces" record.
 	formatUpgraded = 5
 	// sharedFormat has all groups in one record. Below level 3, nodes send each other group 0's
 	// state in this format. It is also the oldest format of a file that a released version has
@@ -33,7 +37,7 @@ const (
 	formatWithoutImports = 2
 )
 
-// formatName is the catalog's name in the table of levels.
+// formatName is the name under which package level lists the catalog's format for each level.
 const formatName = "catalog"
 
 // newestFormat returns the highest format that this version reads.
@@ -45,8 +49,8 @@ func (s *View) setLevelByFormat(format uint64) {
 	s.setLevel(l)
 }
 
-// formatOr returns the format of the cluster's upgrade level if that is 3 or higher. Otherwise it
-// returns its argument.
+// formatOr returns the format of the cluster's upgrade level if the level is 3 or higher, which is
+// what s.Upgraded says. Otherwise it returns its argument.
 func (s *View) formatOr(format uint64) uint64 {
 	if s.Upgraded {
 		return s.Level().Format(formatName)

@@ -11,7 +11,7 @@ import (
 	"flotilla/client/protocol"
 )
 
-// ScanOptions narrow a scan. The zero value reads everything, linearizably for each page.
+// ScanOptions narrow a scan. The zero value reads all keys, and each page with a linearizable read.
 type ScanOptions struct {
 	// Limit ends the scan after so many items; 0 is no limit.
 	Limit int
@@ -24,7 +24,7 @@ type ScanOptions struct {
 	PageTimeout time.Duration
 }
 
-// firstPages bounds how many groups are asked for their first page at the same time.
+// firstPages is the highest number of groups that are asked for their first page at the same time.
 const firstPages = 16
 
 // Scan yields the keys that start with prefix, in order over all groups. It fetches page by page.
@@ -66,7 +66,7 @@ type cursor struct {
 	timeout time.Duration
 }
 
-// cursors returns a cursor at the first item of each group.
+// cursors returns a cursor for each group that holds keys, with its first page already fetched.
 func (c *Client) cursors(ctx context.Context, prefix []byte, o ScanOptions) ([]*cursor, error) {
 	cluster, groups := c.clusterID(), c.routes.Load().groups
 	cursors := make([]*cursor, len(groups))
@@ -104,9 +104,12 @@ func (cur *cursor) fetch(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// The client may have moved to another cluster since the scan began. Do not mix their pages.
 	if err := cur.client.checkSameCluster(cur.cluster); err != nil {
 		return err
 	}
+	// The reply must be a page. A page that announces more must have an item, because the next
+	// request continues after its last key.
 	if r.Kind != protocol.ReplyPage || r.More && len(r.Items) == 0 {
 		return errUnexpected
 	}
@@ -124,7 +127,7 @@ func (cur *cursor) advance(ctx context.Context) error {
 	return cur.fetch(ctx)
 }
 
-// minCursor returns the cursor with the smallest key, nil at the end of all.
+// minCursor returns the cursor whose next key is the smallest, or nil if all cursors are exhausted.
 func minCursor(cursors []*cursor) *cursor {
 	var smallest *cursor
 	for _, cur := range cursors {

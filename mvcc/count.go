@@ -9,43 +9,51 @@ import (
 )
 
 const (
-	// milestoneKeys is how many keys lie between two milestones. Counting that many is cheap next
-	// to reading a page of 500 values.
+	// milestoneKeys is how many keys lie between two milestones, which are the keys at which a
+	// count is cached (see rangeCount). Counting that many keys is cheap next to reading a page of
+	// 500 values.
 	milestoneKeys = 1024
-	// The distance between two milestones grows by milestoneKeys for each milestoneKeyBytes of a
-	// key's length. So the milestones of long keys take no more memory than those of short ones.
+	// milestoneKeyBytes spreads out the milestones of long keys, so that they take no more memory
+	// than those of short ones. For example, milestones are 1,024 keys apart if the keys have 100
+	// bytes, and 2,048 keys apart if they have 200.
 	milestoneKeyBytes = 128
 	// recordSteps is the cost of reading a short record, in steps. A step is the time that it takes
 	// to count one key.
 	recordSteps = 4
 )
 
-// rangeCount is a cached count of a range at one revision. It has a sample of the keys, called
-// milestones, and for each the number of keys from there to the end of the range. It never changes.
+// rangeCount is a cached count of the keys in a range at one revision.
 //
 // etcd returns with each page of a list the count of all remaining keys, so a paged list would scan
-// its range once for each page. With a rangeCount, a page scans only up to the next milestone:
+// its range once for each page. To avoid that, a rangeCount has a sample of the keys, called
+// milestones, and for each the number of keys from there to the end of the range. A page then scans
+// only up to the next milestone:
 //
 //	keys:        a  b  c  d  e  f  g  h
 //	milestones:           d:5      g:2
 //	count from b = 2 (scanned: b, c) + 5
 //
-// A range is identified by its end alone, because each page begins at another key. A rangeCount is
-// a fact about the keyspace's history, and not about how that is stored. So no later write, and no
-// maintenance of the file, makes it wrong.
+// A range is identified by its end alone, because each page begins at another key. A rangeCount
+// never changes. It is a fact about the keyspace's history, and not about how that is stored, so no
+// later write, and no maintenance of the file, makes it wrong.
+//
+// The counting is done by a draft (d), which is a query's private view of the keyspace. It reads
+// the keyspace's file through d.data. A record is the stored form of one change of one key.
 //
 // Two caches appear in this file. d.counts has the cached rangeCounts. The other holds nodes of the
 // file's tree, and a reader with Once set bypasses it.
 type rangeCount struct {
-	end      string // the end of the range, as in a span
+	end      string // the end of the range; "\x00" means that it has no end
 	revision int64
-	// past says that the count has served a read at an older revision than the newest, as the later
-	// pages of a list are.
+	// past says that the count has served a read at an older revision than the newest. The later
+	// pages of a list are such reads. The cache keeps such a count when one for a newer revision
+	// arrives, because the list may still be under way.
 	past bool
 	milestones
 }
 
-// milestones uses parallel slices, so that the cached counts of several revisions can share keys.
+// milestones is a list of sampled keys with their counts. It uses parallel slices, so that the
+// cached counts of several revisions can share the keys.
 type milestones struct {
 	keys [][]byte // in order; they need not exist
 	left []int64  // for each key, the number of keys from it to the end of the range
@@ -92,9 +100,13 @@ func (c rangeCount) thinned(gap int64) rangeCount {
 	return c
 }
 
-// countCached is countKeys with the help of the cached counts. It scans only up to the next
-// milestone, and caches the new milestones that it passes. It is for queries only: the draft must
-// have no changes, and the cost is not added to d.work, which must be the same on all replicas.
+// countCached returns the number of keys in s at revision, as countKeys does, but uses the cached
+// counts. It scans only up to the next milestone, and caches the milestones that it samples on
+// the way.
+//
+// It is for queries only. The draft must have no changes. The cost is not added to d.work, the
+// effort that limits a transaction, because that must be the same on all replicas, and their
+// caches differ.
 func (d *draft) countCached(s span, revision int64) int64 {
 	cached, known := d.rangeCountAt(s.end, revision)
 	// Cut the span off at the next milestone. beyond is the known count from there on.
@@ -162,9 +174,9 @@ func (d *draft) sampleMilestones(s span, revision, beyond int64) (count int64, s
 	return count + beyond, sampled
 }
 
-// rangeCountAt returns the cached count for end and revision, together with its entry. Failing
-// that, it derives one from the count of the nearest revision, or returns one without milestones;
-// known is then nil.
+// rangeCountAt returns the count of the range that ends at end, at revision. If that count is
+// cached, known is its entry in the cache. Otherwise known is nil, and the count is derived from
+// the cached count of the nearest revision. If there is none, the count has no milestones.
 func (d *draft) rangeCountAt(end []byte, revision int64) (count rangeCount, known *cachedCount) {
 	var nearest *cachedCount
 	for _, entry := range d.counts.kept {
@@ -199,7 +211,8 @@ func (c *rangeCount) distance(revision int64) int64 {
 // and deleted. It returns no milestones if reading those records takes longer than counting the
 // keys again.
 func (d *draft) milestonesAt(base *rangeCount, revision int64) milestones {
-	// The budget is the cost of counting again: one step for each key.
+	// The budget is the cost of counting again: one step for each key from the first milestone on.
+	// Each revision has at least one record, so a great distance exceeds the budget for certain.
 	stepsLeft := base.left[0]
 	if base.distance(revision) > stepsLeft/recordSteps {
 		return milestones{}
@@ -209,8 +222,8 @@ func (d *draft) milestonesAt(base *rangeCount, revision int64) milestones {
 	// gains[0], for the keys before the first milestone, is ignored.
 	gains := make([]int64, 1+len(base.keys))
 	var slot int // the index in gains of the last record's key
-	// obsolete is the value that head.obsolete has after the last record, provided that the record
-	// replaced no pair.
+	// obsolete is what the keyspace's total of obsolete bytes (see below) would be after the last
+	// record, if that record had replaced no key-value pair.
 	var obsolete int64
 	// A record changes the count by +1 if its key exists afterwards, and by -1 if it existed
 	// before. The record itself does not show whether the key existed before. Its version number
@@ -224,6 +237,7 @@ func (d *draft) milestonesAt(base *rangeCount, revision int64) milestones {
 		if after > obsolete {
 			gains[slot]--
 		}
+		// Until another record sets slot, further calls only change the ignored gains[0].
 		slot = 0
 	}
 	// Bypass the cache while reading the records, and restore the setting afterwards.
@@ -235,6 +249,7 @@ func (d *draft) milestonesAt(base *rangeCount, revision int64) milestones {
 		if r.revision > max(base.revision, revision) {
 			return false
 		}
+		// Only the keys before the end of the range count. An end of "\x00" includes all keys.
 		if key := r.decode().Key; base.end == "\x00" || string(key) < base.end {
 			slot = base.next(key)
 			obsolete = r.obsolete
@@ -248,6 +263,7 @@ func (d *draft) milestonesAt(base *rangeCount, revision int64) milestones {
 		stepsLeft -= recordSteps + int64(len(r.pair)/(recordSteps*stepBytes))
 		return stepsLeft >= 0 && d.data.Err == nil
 	})
+	// If the loop has read the newest record, the keyspace's current total is the one after it.
 	subtractReplaced(d.obsolete)
 	if stepsLeft < 0 {
 		return milestones{}

@@ -10,18 +10,25 @@ import (
 	"flotilla/raft/wire"
 )
 
-// groupRecovery returns the recovery.Groups with which this node plans and directs the recovery of
-// data groups that have lost their quorum.
-//
 // This file has the handlers of the requests for a recovery, which makes a cluster go on without
 // nodes that are lost permanently. The operator's command first recovers group 0, which holds the
-// catalog, and then the data groups. For each of the two there is a request that only makes a plan,
-// and one that carries it out. Package recovery does the work. t is the request that is
-// being served.
+// catalog, and then the data groups. For each step there is a request that only makes a plan, and
+// one that carries it out:
+//
+//	group 0              planRecovery       recoverCatalog
+//	several data groups  planGroups         recoverGroups
+//	one data group       planGroupRecovery  recoverGroup
+//
+// Package recovery does the work. In all functions, t is the request that is being served, and
+// t.host() is the node that serves it.
+//
+// groupRecovery returns the recovery.Groups with which this node plans and directs the recovery of
+// data groups that have lost their quorum.
 func (t *task) groupRecovery() recovery.Groups {
 	s := t.conn.server
-	// compare checks the surviving replicas against the backup. It stays nil if there is no backup.
-	// While the node starts, that is not known yet, so compare fails.
+	// compare checks the surviving replicas (ops.Remains) against the backup. It stays nil if the
+	// node has no backup. While the node starts, it is not yet known whether there is a backup, so
+	// compare then returns an error.
 	var compare ops.CompareBackup
 	if parts := s.parts(); parts.Backup != nil {
 		compare = parts.Backup.Compare
@@ -33,9 +40,9 @@ func (t *task) groupRecovery() recovery.Groups {
 
 	return recovery.Groups{
 		At: t.host(), CompareBackup: compare, PrepareBackup: s.cfg.PrepareRecovery,
-		// FirstOfKV must be a command of package kv that changes no key, and opening a session is
-		// one. CheckKV refuses a group with another state machine, which could not read that
-		// command.
+		// FirstOfKV is the first command that a recovered group of package kv gets. It must change
+		// no key, so it only opens a client session. CheckKV refuses a group with another state
+		// machine, which could not read that command.
 		FirstOfKV: kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen}),
 		CheckKV: func(ctx context.Context, id wire.GroupID) error {
 			err := new(kvGroups).check(ctx, t.host().Group(id))
@@ -52,7 +59,8 @@ func (t *task) groupRecovery() recovery.Groups {
 	}
 }
 
-// catchUp brings the local catalog up to date. It needs a leader of group 0.
+// catchUp brings the local catalog up to date, by an empty linearizable query of group 0. It needs
+// a leader of group 0.
 func (t *task) catchUp(ctx context.Context) error {
 	_, err := t.host().Group(wire.MetadataGroup).Query(ctx, nil)
 	return err
@@ -66,8 +74,9 @@ func recoverCatalog(ctx context.Context, t *task, q ops.LostNodes) (ops.Recovery
 	return recovery.Run(ctx, t.host(), q)
 }
 
-// planGroups plans the recovery of the data groups. It brings the catalog up to date only if group
-// 0 has a leader, because the first plan is made before group 0 is recovered.
+// planGroups plans the recovery of the data groups. The operator's command asks for a first plan
+// before group 0 is recovered, so planGroups must work without a leader of group 0. It brings the
+// catalog up to date only if there is one.
 func planGroups(ctx context.Context, t *task, q ops.LostGroups) (ops.GroupPlans, error) {
 	if meta, _ := t.host().Replica(wire.MetadataGroup); meta.Leader != wire.NoNode {
 		bounded, cancel := context.WithTimeout(ctx, reportTimeout)

@@ -18,16 +18,20 @@ flotilla-controller release FLAGS  removes that release's finalizers after an un
 It uses the pod's service account, or the file in KUBECONFIG. See docs/reference/keyspace-resource.md.
 `
 
-// options are the command line.
+// options holds the parsed command line. Most flags go directly into the configuration of the
+// controller, tenancy.Config. A "release" is one installation of the Helm chart.
 type options struct {
 	tenancy.Config
 	cluster, tlsDir             string
 	healthListen, metricsListen string
-	renewal                     renewal
-	// removeFinalizers is set by the command "release".
+	// renewal has the flags for renewing the release's own certificates.
+	renewal renewal
+	// removeFinalizers is set by the subcommand "release". The program then only removes its
+	// finalizers from the Keyspace resources, so that Kubernetes can delete them.
 	removeFinalizers bool
 }
 
+// flags returns a flag set that stores the values that it parses in o.
 func (o *options) flags() *flag.FlagSet {
 	f := flag.NewFlagSet("flotilla-controller", flag.ExitOnError)
 	f.Usage = func() {
@@ -60,6 +64,7 @@ func (o *options) flags() *flag.FlagSet {
 	return f
 }
 
+// listInto returns a flag's parser that appends the items of a comma-separated value to list.
 func listInto(list *[]string) func(string) error {
 	return func(text string) error {
 		*list = append(*list, strings.Fields(strings.ReplaceAll(text, ",", " "))...)
@@ -67,7 +72,7 @@ func listInto(list *[]string) func(string) error {
 	}
 }
 
-// parse reports all faults, joined.
+// parse fills o from the arguments and validates them. The error lists all problems that it finds.
 func (o *options) parse(args []string) error {
 	if len(args) > 0 && args[0] == "release" {
 		o.removeFinalizers, args = true, args[1:]

@@ -33,13 +33,14 @@ const (
 	delay = time.Millisecond
 )
 
-// Cluster is a running cluster. Its methods belong to the test's goroutine, and fail the test on
-// an error.
+// Cluster is a running cluster. Its methods must be called from the test's goroutine, because they
+// fail the test on an error.
 type Cluster struct {
-	t        testing.TB
-	config   func(flotilla.NodeID) flotilla.Config
-	dir      string
-	network  *quictest.Network
+	t       testing.TB
+	config  func(flotilla.NodeID) flotilla.Config
+	dir     string
+	network *quictest.Network
+	// founders has the addresses of the nodes that bootstrapped the cluster. Later nodes join it.
 	founders map[flotilla.NodeID]string
 	// size counts all nodes, also those that are stopped. Their ids are 1 to size.
 	size    flotilla.NodeID
@@ -61,7 +62,8 @@ func Start(t testing.TB, n int, cfg flotilla.Config) *Cluster {
 	return StartEach(t, n, func(flotilla.NodeID) flotilla.Config { return cfg })
 }
 
-// StartEach is Start for machines on disk, which need other files at each node. It calls config at
+// StartEach is like Start, but gives each node its own configuration. That is needed for state
+// machines that store their state on disk, in a different file on each node. It calls config at
 // every start of a node.
 func StartEach(t testing.TB, n int, config func(flotilla.NodeID) flotilla.Config) *Cluster {
 	t.Helper()

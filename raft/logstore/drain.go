@@ -25,17 +25,17 @@ import (
 // drainState is a drain in progress.
 type drainState struct {
 	segment *segment
-	groups  []wire.GroupID // those that may have entries in that segment, ascending
+	groups  []wire.GroupID // the groups that may still have entries in segment, ascending
 }
 
-// chooseDrain starts draining the oldest segment, unless that is the one being written. There are
-// three reasons to drain:
-//   - Reclaim has asked for space (reclaiming).
+// chooseDrain starts draining the oldest segment if there is a reason to, and that segment is not
+// the one being written. There are three reasons:
+//   - A call of Store.Reclaim has asked for disk space (reclaiming).
 //   - The segment is nearly empty, so draining it is cheap.
 //   - The log holds more than twice its live data plus three full files (RotateBytes each).
 //
-// The last rule bounds the space used. Since half of such a log is dead, it copies about one byte
-// per byte freed.
+// The last rule bounds the space used. At least half of such a log is dead, so on average draining
+// copies at most one byte for each byte that it frees.
 func (s *Store) chooseDrain() {
 	w := &s.writer
 	w.drain = nil
@@ -82,11 +82,12 @@ func (s *Store) measureUsage() (live, inOldest, total int64, groups []wire.Group
 	return live, inOldest, total, groups
 }
 
-// appendDrained appends to recs the records that copy the next moveBytesPerCommit of live entries
-// out of the segment being drained.
+// appendDrained continues the drain in progress, if there is one. It appends to recs, the records
+// of the next commit, copies of about moveBytesPerCommit bytes of the segment's live entries.
 func (s *Store) appendDrained(recs []record) []record {
 	drain := s.writer.drain
-	// Copies take space at first, so they pause on a full disk, unless Reclaim has asked for them.
+	// The copies need more space before the old file can be removed. So draining pauses while the
+	// disk is nearly full (lowSpace), unless Reclaim has asked for it.
 	if drain == nil || s.writer.lowSpace && !s.writer.reclaiming {
 		return recs
 	}
@@ -97,9 +98,9 @@ func (s *Store) appendDrained(recs []record) []record {
 			var err error
 			recs, err = s.moveGroup(recs, g, drain.segment, &budget)
 			if err != nil {
-				// The entries cannot be read, so give up the drain and keep the file. A scrub or
-				// the next start reports the loss, and the drain is tried again when the next
-				// segment begins.
+				// The entries cannot be read, so give up the drain and keep the file. The
+				// background check of the files (the scrub) or the next start reports the damage.
+				// The drain is tried again when the next segment begins.
 				s.writer.drain = nil
 				return recs
 			}
@@ -160,7 +161,7 @@ func appendMoved(recs []record, id wire.GroupID, entries []wire.Entry) []record 
 // spanEntries reads the entries of one span.
 func (s *Store) spanEntries(id wire.GroupID, sp span) ([]wire.Entry, error) {
 	s.mu.RLock()
-	// locate keeps the segment's file open until it is released.
+	// locate finds the segment of each span, and keeps its file open until the release below.
 	located := &s.locate([]span{sp})[0]
 	s.mu.RUnlock()
 	defer located.segment.source.release()

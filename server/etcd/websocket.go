@@ -12,18 +12,19 @@ import (
 	"github.com/gorilla/websocket"
 )
 
-// tokenProtocol is the subprotocol after which a client names its token, as in
-// "Sec-WebSocket-Protocol: Bearer, TOKEN".
+// tokenProtocol is the WebSocket subprotocol with which a client passes its login token. The token
+// follows it in the same header, as in "Sec-WebSocket-Protocol: Bearer, TOKEN".
 const tokenProtocol = "Bearer"
 
-// serveWebSocket serves one call of the JSON gateway over a WebSocket, with a text message for each
-// of the call's messages. It presents the call to serveJSON as an ordinary POST. The socket takes
-// the place of both the request's body and the response writer, so the call has the same limits and
-// checks as any other.
+// serveWebSocket serves one call of the JSON gateway, which is etcd's API as JSON over HTTP, over a
+// WebSocket. Each request and each response of the call is one text message.
+//
+// It presents the call to serveJSON as an ordinary POST. The socket takes the place of both the
+// request's body and the response writer, so the call has the same limits and checks as any other.
 func (s *Server) serveWebSocket(m *method, w http.ResponseWriter, r *http.Request) {
 	upgrader := websocket.Upgrader{Subprotocols: []string{tokenProtocol}, HandshakeTimeout: writeTimeout}
 	conn, err := upgrader.Upgrade(w, r, nil)
-	if err != nil { // Upgrade has told the client
+	if err != nil { // Upgrade has already sent the error to the client
 		return
 	}
 
@@ -61,6 +62,8 @@ type webSocket struct {
 	writeDeadline atomic.Pointer[time.Time]
 }
 
+// Read returns the bytes of the client's messages, one after the other. An error of the connection
+// cancels the call.
 func (s *webSocket) Read(p []byte) (n int, err error) {
 	for n == 0 && err == nil && len(p) > 0 {
 		if s.requested {
@@ -108,7 +111,7 @@ func (s *webSocket) awaitClose() {
 // so a final newline ends the message, and is not sent.
 func (s *webSocket) Write(p []byte) (n int, err error) {
 	if deadline := s.writeDeadline.Load(); deadline != nil {
-		_ = s.conn.SetWriteDeadline(*deadline) // it only records the time
+		_ = s.conn.SetWriteDeadline(*deadline) // does no I/O, and so cannot fail
 	}
 	if s.out == nil {
 		s.out, err = s.conn.NextWriter(websocket.TextMessage)
@@ -148,7 +151,9 @@ func (s *webSocket) SetReadDeadline(t time.Time) error {
 	return s.conn.NetConn().SetReadDeadline(t)
 }
 
+// SetWriteDeadline may be called from any goroutine, but the library's method of that name only
+// from the one that writes. So it stores the deadline for the next Write to pass on.
 func (s *webSocket) SetWriteDeadline(t time.Time) error {
 	s.writeDeadline.Store(&t)
-	return s.conn.NetConn().SetWriteDeadline(t) // for a write that is blocked
+	return s.conn.NetConn().SetWriteDeadline(t) // also affects a write that is already blocked
 }

@@ -41,6 +41,8 @@ type links struct {
 	linked map[flotilla.GroupID]bool
 }
 
+// observeLinks initializes n.links. It has the store call updateLink when a replica's machine is
+// created or restores a snapshot (Replaced), and when a replica leaves this node (Ended).
 func (n *Node) observeLinks() {
 	n.links.signals.byGroup = map[flotilla.GroupID]chan struct{}{}
 	n.links.linked = map[flotilla.GroupID]bool{}
@@ -56,13 +58,17 @@ func (n *Node) updateLink(g flotilla.GroupID) {
 			n.links.linked[g] = true
 		}
 	})
+	// The leases of a keyspace must not expire while it follows a source.
 	n.leases.updateLink(g, l)
 	n.links.signals.notify(g)
 }
 
-// updateLinkAfter calls updateLink if a batch may have changed the link. before is the link from
-// before the batch. A batch that only stores parts of a large replayed write does not count as
-// a change.
+// updateLinkAfter calls updateLink if applying a batch of commands may have changed the link.
+// before is the link as it was before the batch.
+//
+// There is a change if the batch has a command for the link (OpLink), if the link's State differs,
+// or if the source's users and roles were copied again, which changes AuthRevision. A large write
+// of the source is stored in several parts, and storing such a part is no change.
 func (m machine) updateLinkAfter(batch []flotilla.Command, before linkwire.Link) {
 	if before.State == linkwire.None {
 		return
@@ -76,7 +82,8 @@ func (m machine) updateLinkAfter(batch []flotilla.Command, before linkwire.Link)
 	}
 }
 
-// linkRun is the work for one link in one term.
+// linkRun is the goroutine that does the work for one link in one Raft term. done is closed when it
+// has returned.
 type linkRun struct {
 	term   flotilla.Term
 	cancel context.CancelFunc
@@ -94,7 +101,8 @@ func (n *Node) RunLinks(run func(ctx context.Context, g flotilla.GroupID, term f
 	n.runPeriodically(linksInterval, func() {
 		terms := n.linksLed()
 		for g, r := range running {
-			// The term has changed, or g is missing from terms, which then gives 0.
+			// Cancel the run if the term has changed, or if this node should not work for g any
+			// more. In that case g is missing from terms, and the lookup gives 0.
 			if r.term != terms[g] {
 				r.cancel()
 			}
@@ -105,6 +113,7 @@ func (n *Node) RunLinks(run func(ctx context.Context, g flotilla.GroupID, term f
 			}
 		}
 		for g, term := range terms {
+			// A canceled run stays in running until it has returned, so two runs never overlap.
 			if _, runs := running[g]; !runs {
 				running[g] = n.startLink(g, term, run)
 			}
@@ -113,8 +122,11 @@ func (n *Node) RunLinks(run func(ctx context.Context, g flotilla.GroupID, term f
 }
 
 // linksLed returns the current Raft term of each linked keyspace that this node leads. It leaves
-// out a keyspace whose replica is out of service, that is still being imported and so takes no
-// commands, or whose suspension pauses the link.
+// out a keyspace in these cases:
+//   - Its local replica is out of service.
+//   - It is still being imported, and so takes no commands.
+//   - It is suspended in a way that pauses the link.
+//   - A restore has replaced it by another keyspace.
 func (n *Node) linksLed() map[flotilla.GroupID]flotilla.Term {
 	var linked []flotilla.GroupID
 	guard.Locked(&n.links.mu, func() { linked = slices.Collect(maps.Keys(n.links.linked)) })
@@ -122,9 +134,9 @@ func (n *Node) linksLed() map[flotilla.GroupID]flotilla.Term {
 	view := n.host.View()
 	for _, g := range linked {
 		if s, _ := n.host.Replica(g); s.Err == nil && s.Leader == n.host.NodeID() && !n.leases.importing(g) {
-			// Skip a keyspace that a restore has replaced by another. It has no name, or a
-			// temporary one that expires at the time Until. Only its successor may follow the
-			// source, even if somebody lifts the old keyspace's suspension.
+			// A keyspace that a restore has replaced has no name, or a temporary one that expires
+			// at the time Until. Only its successor may follow the source, even if somebody lifts
+			// the old keyspace's suspension.
 			if entry, _ := view.FindGroup(g); entry.Name != "" && entry.Until == 0 && !view.PausesLink(g) {
 				terms[g] = s.Term
 			}
@@ -144,6 +156,7 @@ func (n *Node) startLink(
 	n.tasks.Go(func() {
 		defer close(r.done)
 		for again := true; again; again = syncutil.Sleep(ctx, rerunDelay) == nil {
+			// Try recovers from a panic, so that the loop goes on.
 			n.guard.Try(g, "following the source", func() {
 				// ReadLink is a linearizable read, so it also waits until the local replica has
 				// applied all that earlier leaders have committed.

@@ -18,14 +18,14 @@ import (
 // stream implements saved.Stream: it passes the saved state of each group to package restore, which
 // writes the new data directory.
 //
-// A restore can have several sources (s.all): a backup, archives and data directories. What one
-// source has of one group is called an offer. The embedded plan has a choice for each group, which
-// holds that group's offers and picks the best. The catalog (s.view) comes from one of the
-// sources, s.base.
+// A restore can have several sources (s.all): a backup, archives and data directories. The copy
+// that one source has of one group is called an offer. The embedded plan has a choice for each
+// group, which holds that group's offers and picks the best. The catalog (s.view) comes from one of
+// the sources, s.base.
 //
 // The plan is made from what the sources list, so damage may show only when a state is opened.
 // stream then corrects the offer, and the choice picks again. A group without any usable offer is
-// left out of the new cluster.
+// left out of the new cluster, except that a group of package kv is restored empty.
 type stream struct {
 	*plan
 	ctx     context.Context
@@ -40,12 +40,12 @@ func newStream(ctx context.Context, p *plan, q *Request) *stream {
 	return s
 }
 
-// Manifest implements saved.Stream.
+// Manifest returns the id and name of the saved cluster, and its epoch.
 func (s *stream) Manifest() archive.Manifest {
 	return archive.Manifest{ClusterID: s.base.ID, Cluster: s.base.Name, Epoch: s.Epoch()}
 }
 
-// Epoch implements saved.Stream.
+// Epoch returns the highest epoch that any source has seen.
 func (s *stream) Epoch() (highest epoch.Epoch) {
 	for _, source := range s.all {
 		highest = max(highest, source.Epoch)
@@ -53,19 +53,19 @@ func (s *stream) Epoch() (highest epoch.Epoch) {
 	return highest
 }
 
-// Catalog implements saved.Stream.
+// Catalog returns the catalog to restore, and the Raft index and term at which it ends.
 func (s *stream) Catalog() (*catalog.View, saved.Position) { return s.view, s.position() }
 
-// Sum implements saved.Stream. It is random, so the nodes of two restores never take each other for
-// members.
+// Sum returns the value that tells this stream from others. It is random instead of a hash of the
+// data, so the nodes of two restores never take each other for members of one cluster.
 func (s *stream) Sum() [32]byte { return s.sum }
 
-// Bytes implements saved.Stream.
+// Bytes returns the total size of the states that Each has passed on.
 func (s *stream) Bytes() uint64 { return s.bytes }
 
-// Each implements saved.Stream. It passes the chosen state of each group to write. If data is lost
-// and the request does not accept that, Each returns ErrLoss, but only after it has read all
-// groups, so that one run reports all losses.
+// Each passes the chosen state of each group to write. scratch is an empty directory that the
+// sources may use. If data is lost and the request does not accept that, Each returns ErrLoss, but
+// only after it has read all groups, so that one run reports all losses.
 func (s *stream) Each(scratch string, write func(saved.Snapshot) error) error {
 	defer s.close()
 	for _, source := range s.all {
@@ -95,7 +95,8 @@ func (s *stream) Each(scratch string, write func(saved.Snapshot) error) error {
 	if r := s.result(); r.HasLoss() && !s.request.AcceptLoss {
 		return ErrLoss
 	}
-	// Reading may have ruled out more groups than the plan had expected.
+	// Delete the groups that were left out from the catalog. Opening the states may have ruled out
+	// more of them than the plan had expected.
 	return s.dropLeftOut()
 }
 
@@ -121,6 +122,7 @@ func (s *stream) open(c *choice) (saved.State, error) {
 		if state.Fault != "" {
 			best.Position, best.Fault = state.Position, state.Fault
 		}
+		// Use this state if its offer is still the best after that correction.
 		if c.best() == best {
 			return state, nil
 		}
@@ -138,7 +140,8 @@ func closeState(state saved.State) error {
 	return state.Close()
 }
 
-// pass calls write with a snapshot whose body is piped from state.
+// pass calls write with a snapshot of c's group, whose body is piped from state. The snapshot's
+// History has the keyspace's revisions in the backup, if a backup is among the sources.
 func (s *stream) pass(c *choice, state saved.State, write func(saved.Snapshot) error) error {
 	return byteio.Pipe(func(w io.Writer) error {
 		counted := &byteio.CountingWriter{To: w}

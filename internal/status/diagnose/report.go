@@ -11,19 +11,23 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Report describes the clients of one keyspace. All its text is printable: other characters are
-// escaped.
+// Report describes what the clients of one keyspace have done lately, so that an operator can find
+// the cause of load or slow requests. Each node makes a report about its own clients, and these are
+// merged into one.
+//
+// In the names of fields, US stands for microseconds and MS for milliseconds. All text is
+// printable: other characters are escaped.
 type Report struct {
-	// Clients are the busiest of the last five minutes, the busiest first. Others is the sum of the
-	// remaining ones.
+	// Clients lists the busiest clients of the last five minutes, the busiest first. Others is the
+	// sum of the counts of all remaining clients.
 	Clients []Client `json:"clients,omitzero"`
 	Others  Counts   `json:"other_clients,omitzero"`
-	// Slow has slow requests of the last hour, the newest first. ThresholdUS is the lowest
-	// threshold of any node.
+	// Slow lists slow requests of the last hour, the newest first. ThresholdUS is the duration from
+	// which a request counts as slow. If the nodes differ in that, it is the lowest value.
 	Slow        []SlowRequest `json:"slow_requests,omitzero"`
 	ThresholdUS int64         `json:"slow_threshold_us"`
-	// Certificates are in use and expire within 30 days: the overdue ones first, and then the
-	// earliest.
+	// Certificates lists the client certificates that are in use and expire within 30 days. Those
+	// marked Overdue come first, and otherwise those that expire earliest.
 	Certificates []Certificate `json:"certificates,omitzero"`
 	// Missing are the nodes that have not answered, because they are down, hung or of an older
 	// version.
@@ -32,12 +36,13 @@ type Report struct {
 
 // Identity tells clients apart. It has no port, so a client that reconnects stays the same client.
 type Identity struct {
-	// User is the name of the login, or else the common name or role of the certificate. It is
-	// empty without either.
+	// User is the name with which the client has logged in, or else the common name or role in its
+	// certificate. It is empty if the client has neither a login nor a certificate.
 	User string `json:"user"`
 	// Host is the client's IP address.
 	Host string `json:"host"`
-	// Serial is that of the certificate, in hexadecimal. Agent is the client's User-Agent.
+	// Serial is the serial number of the client's certificate, in hexadecimal. Agent is the
+	// client's User-Agent header.
 	Serial string `json:"serial,omitzero"`
 	Agent  string `json:"agent,omitzero"`
 }
@@ -47,38 +52,41 @@ func (i Identity) Address(port uint16) string {
 	return net.JoinHostPort(i.Host, strconv.Itoa(int(port)))
 }
 
-// Client is what one client has done lately.
+// Client describes the recent requests of one client.
 type Client struct {
 	Identity
 	Counts
-	// Seconds is the time that the counts cover, and at least 1. Divide by it for rates.
+	// Seconds is the length of the period that Counts covers, and at least 1. A count divided by
+	// Seconds is a rate.
 	Seconds int64 `json:"seconds"`
-	// Port is that of the connection that causes most of the load.
+	// Port is the client's port on the connection that causes most of its load.
 	Port uint16 `json:"port"`
-	// Nodes are those that the client has used.
+	// Nodes lists the nodes to which the client has sent requests.
 	Nodes []wire.NodeID `json:"nodes"`
-	// Reads are the ranges that it has read most, the most expensive first.
+	// Reads lists the key ranges that the client has read most, the most expensive first.
 	Reads []Read `json:"reads,omitzero"`
 }
 
-// Counts are sums over requests.
+// Counts holds totals over a set of requests.
 type Counts struct {
-	// Gets read single keys, and Lists ranges of keys. Watches counts the requests on watch
-	// streams. Other is leases, locks, logins and the rest.
+	// These fields count requests by kind. Gets counts reads of single keys, and Lists reads of
+	// ranges. Watches counts the requests on watch streams. Other counts all remaining requests,
+	// such as those for leases, locks and logins.
 	Gets    int64 `json:"gets"`
 	Lists   int64 `json:"lists"`
 	Writes  int64 `json:"writes"`
 	Watches int64 `json:"watches"`
 	Other   int64 `json:"other"`
-	// Failed counts those of the above that have ended with an error.
+	// Failed counts the requests of all kinds that have ended with an error.
 	Failed int64 `json:"failed"`
 	// Keys is the number of keys that reads have returned or counted.
 	Keys int64 `json:"keys_read"`
-	// SentBytes went to the client, including watch events. ReceivedBytes came from it.
+	// SentBytes counts the bytes sent to the client, including watch events. ReceivedBytes counts
+	// the bytes received from it.
 	SentBytes     int64 `json:"sent_bytes"`
 	ReceivedBytes int64 `json:"received_bytes"`
-	// TimeUS is the duration of the requests, without those that block by design. ExecutionUS is
-	// the part spent on reads and logins.
+	// TimeUS is the total duration of the requests, except for those whose purpose is to wait.
+	// ExecutionUS is the part of it that was spent on executing reads and checking logins.
 	TimeUS      int64 `json:"time_us"`
 	ExecutionUS int64 `json:"execution_us"`
 	// Connects is the number of new connections.
@@ -88,8 +96,9 @@ type Counts struct {
 // Requests returns the number of requests of all kinds.
 func (c *Counts) Requests() int64 { return c.Gets + c.Lists + c.Writes + c.Watches + c.Other }
 
-// load estimates the CPU time of the requests in microseconds. Their duration would rank badly:
-// cheap writes that wait for a disk together take longer than the list that keeps a core busy.
+// load estimates the CPU time of the requests in microseconds, for ranking clients. The duration of
+// the requests would be a poor measure: many cheap writes that wait for the disk add up to more
+// time than one list that keeps a core busy.
 func (c *Counts) load() int64 {
 	// The estimate is 25 µs for a request, 75 µs more for a list, 500 µs for a new connection, and
 	// 1 µs for each 256 bytes. Reads add their measured time, but at least 1 µs for each key.
@@ -114,26 +123,28 @@ func (c *Counts) add(d *Counts) {
 
 // Read is a range that a client reads often.
 type Read struct {
-	// Range is as in SlowRequest.
+	// Range describes the keys, in the same form as SlowRequest.Range.
 	Range string `json:"range,omitzero"`
-	Times int64  `json:"times"`
-	Keys  int64  `json:"keys_read"`
-	// Port is that of the connection that reads it most. It tells apart processes that share a host
-	// and a certificate.
+	// Times is how often the range was read, and Keys how many keys those reads returned or
+	// counted.
+	Times int64 `json:"times"`
+	Keys  int64 `json:"keys_read"`
+	// Port is the client's port on the connection that reads the range most. It tells apart
+	// processes that share a host and a certificate.
 	Port uint16 `json:"port"`
 }
 
-// SlowRequest is a request that has exceeded the threshold or timed out.
+// SlowRequest is a request that has taken longer than Report.ThresholdUS, or has timed out.
 type SlowRequest struct {
-	// UnixMS is when it ended.
+	// UnixMS is the time at which the request ended.
 	UnixMS int64       `json:"unix_ms"`
 	Node   wire.NodeID `json:"node,string"`
 	Identity
 	Port uint16 `json:"port"`
-	// Method is etcd's name, such as Range or Txn.
+	// Method is the name of the call in etcd's API, such as Range or Txn.
 	Method string `json:"method"`
 	// Range is `"KEY"`, `prefix "KEY"`, `"KEY" to "END"`, `from "KEY"` or `all keys`. It is empty
-	// if the request has no key, or keys were not asked for.
+	// if the request has no key, or if the report was requested without keys.
 	Range     string `json:"range,omitzero"`
 	Keys      int64  `json:"keys_read"`
 	SentBytes int64  `json:"sent_bytes"`
@@ -171,22 +182,24 @@ func rounded(us int64) time.Duration {
 
 // Certificate is a client certificate that is in use and expires soon.
 type Certificate struct {
-	// Keyspace is empty for a certificate of the whole cluster that has not chosen one.
+	// Keyspace is the keyspace that the client uses. It is empty if the certificate is valid for
+	// the whole cluster, and the client has not chosen a keyspace.
 	Keyspace string `json:"keyspace"`
 	// Name is the common name or the role. Host is the address of one client that uses it.
 	Name       string `json:"name"`
 	Serial     string `json:"serial"`
 	Host       string `json:"host"`
 	EndsUnixMS int64  `json:"ends_unix_ms"`
-	// Connections counts those that are open. It is 0 for a client that has disconnected a short
-	// while ago.
+	// Connections counts the open connections that use the certificate. It is 0 if the client has
+	// disconnected a short while ago.
 	Connections int64 `json:"connections"`
-	// Overdue says that it is in the last quarter of its lifetime. Only then is there a finding and
-	// an alert.
+	// Overdue says that the certificate is in the last quarter of its lifetime. Only then does the
+	// cluster's status report it as a problem, and an alert fire.
 	Overdue bool `json:"overdue"`
 }
 
-// rangeText describes one of etcd's ranges.
+// rangeText returns the text for SlowRequest.Range. key and end are as in etcd's requests: an empty
+// end means a single key, and an end of "\x00" means all keys from key on.
 func rangeText(key, end []byte) string {
 	switch last := len(end) - 1; {
 	case len(key) == 0:

@@ -1,5 +1,9 @@
-// Package phrase words lists, counts, findings and next steps for people, and keeps the values that
-// went into the words. A program decides by those values, so rewording a text changes no decision.
+// Package phrase builds the texts with which a cluster's status describes problems (findings), and
+// tells the operator what to do next.
+//
+// A text is built in two lengths. It also keeps the values that it mentions, such as node ids and
+// names, apart from its words. Code that compares two texts looks only at those values, so
+// rewording a text does not change what the program does.
 //
 //	text := phrase.Of("node %d has left closed %s", 2, phrase.Keyspaces(names))
 //	text.Long  // "node 2 has left closed keyspaces a, b, c, d, e"
@@ -15,17 +19,21 @@ import (
 
 // Phrase is a sentence, or a part of one, in two lengths.
 type Phrase struct {
-	// Long is for logs, JSON and pipes. Short is for the first screen of a terminal or a page.
+	// Long is the full text, for logs, JSON and pipes. Short abbreviates long lists, for the
+	// summary in a terminal or on a web page.
 	Long, Short string
-	// Detail is the part that was marked with the function Detail, if any.
+	// Detail is the part of the text that gives a reason, such as an error message. It is set by
+	// the function Detail, and may be empty.
 	Detail string
 	// Values has the values that the phrase mentions, without the words around them. It is only for
 	// comparing phrases.
 	Values string
 }
 
-// Of is like fmt.Sprintf. An argument that is a Phrase keeps its two lengths. Any other argument is
-// a value, so pass words that may be reworded in the format or as a Phrase.
+// Of formats a phrase like fmt.Sprintf. An argument that is a Phrase contributes its Long to the
+// result's Long, and its Short to the result's Short. Any other argument is also recorded in
+// Values. So words that may be reworded belong in the format or in a Phrase, and not in a string
+// argument.
 func Of(format string, args ...any) Phrase {
 	var p Phrase
 	long := make([]any, len(args))
@@ -48,8 +56,8 @@ func Of(format string, args ...any) Phrase {
 // Words returns a phrase that mentions no value.
 func Words(text string) Phrase { return Phrase{Long: text, Short: text} }
 
-// Detail marks an error or a Phrase as the reason for what a sentence says. A reader who sums up
-// several sentences in other words still shows the reason.
+// Detail marks an error or a Phrase as the reason for what a sentence says. Code that replaces
+// several sentences by a summary can then still show the reason.
 func Detail(reason any) Phrase {
 	p := Of("%v", reason)
 	p.Detail = p.Long
@@ -71,10 +79,11 @@ func Join(parts []Phrase, separator string) (joined Phrase) {
 // keyspacePlaceholder stands for the name of a keyspace in the text of a Step.
 const keyspacePlaceholder = "{keyspace}"
 
-// Step is what an operator does next. Two steps are the same if their names and targets are.
+// Step is advice on what an operator should do next about a finding. Two steps count as the same if
+// they have the same Name and Target, whatever their texts are.
 type Step struct {
-	// Name tells the step from the others that the same kind of finding may have. It travels
-	// between nodes, so it must not change when the text does.
+	// Name distinguishes the step from the other steps for the same kind of finding. Nodes of
+	// different versions exchange it, so it must not change when the text does.
 	Name string
 	// Target has the keyspaces or other names that the step is for, if its text mentions any.
 	Target string
@@ -87,7 +96,8 @@ func Next(name, text string, targets ...string) Step {
 	return Step{Name: name, Target: strings.Join(targets, " "), text: text}
 }
 
-// For returns the step for some keyspaces. It names the keyspace if there is exactly one.
+// For returns the step with its placeholder replaced by the keyspace's name, if exactly one
+// keyspace is given. Otherwise it returns s unchanged.
 func (s Step) For(keyspaces ...string) Step {
 	if len(keyspaces) != 1 || keyspaces[0] == "" || !strings.Contains(s.text, keyspacePlaceholder) {
 		return s

@@ -12,12 +12,12 @@ import (
 const (
 	// firstBytes is the size of a new file. It is small, so that opening a store is cheap.
 	firstBytes = 4 * BlockBytes
-	// maxStepBytes bounds by how much a file grows beyond the need of a record, because that record
-	// waits while the file grows.
+	// maxStepBytes is the most by which a file grows beyond what the next record needs. It is
+	// limited because Append has to wait while the file grows.
 	maxStepBytes = 1 << 20
 )
 
-// File is what a Writer needs of a disk.
+// File is the file to which a Writer writes.
 type File interface {
 	io.WriterAt
 	// Sync makes the data and the length durable.
@@ -48,17 +48,19 @@ type Cursor struct {
 type Writer struct {
 	file File
 	id   uint32
-	// size is how much of the file has trailers and is durable, and limit how far it may grow. The
-	// last block stays unused, so that Scan finds trailers after any record.
+	// size is the length of the file, all of which has been filled with trailers and synced. limit
+	// is the length to which it may grow. The last block never holds a record, so that Scan finds
+	// trailers after any record.
 	size, limit int64
 	cursor      Cursor
-	live        []Record // not released, oldest first
+	live        []Record // the records that are not released, oldest first
 	buf         []byte
-	err         error
+	// err is the failure after which nothing more is written.
+	err error
 }
 
-// Create begins a journal in the empty file f, which will grow up to limit bytes. id tells it from
-// other journals.
+// Create begins a journal in the empty file f, which will grow up to limit bytes. id goes into the
+// trailers, so that Scan does not mistake the sectors of another journal for this one's.
 func Create(f File, id uint32, limit int64) (*Writer, error) {
 	w := &Writer{file: f, id: id, limit: max(firstBytes, limit/BlockBytes*BlockBytes)}
 	if err := w.grow(firstBytes); err != nil {
@@ -67,11 +69,12 @@ func Create(f File, id uint32, limit int64) (*Writer, error) {
 	return w, nil
 }
 
-// Append makes data durable as record seq. Sequences start above 0 and rise. They may skip numbers
-// that the caller has stored itself (Trace).
+// Append makes data durable as the record with the sequence number seq. Sequence numbers start
+// above 0 and rise. They may skip the records that the caller has written directly to its own
+// store, and has reported with Trace.
 //
-// After ErrFull the Writer remains usable. After any other error the record's outcome is unknown,
-// and every later Append fails.
+// After ErrFull the Writer remains usable. After any other error it is unknown whether the record
+// is on disk, and every later Append fails.
 func (w *Writer) Append(seq uint64, data []byte) (Cursor, error) {
 	if w.err != nil {
 		return Cursor{}, w.err
@@ -96,16 +99,18 @@ func (w *Writer) Append(seq uint64, data []byte) (Cursor, error) {
 }
 
 // Trace tells the journal that the caller's own store has made all records up to seq durable,
-// although seq was never appended here. It releases those records and leaves a trace in the file.
+// although seq was never appended here. It releases those records, and leaves a mark in the file,
+// called the trace.
 //
-// The trace detects a store that loses data. After a crash, the caller asks Scan for the records
-// from the first one that its store lacks. If that is seq or earlier, the store has lost its end.
-// Scan then fails, because the trace shows that a later record was begun.
+// The trace detects a store that loses data. For example, the caller writes record 7 directly to
+// its store and calls Trace(7). After a crash, the store ends at record 6, so the caller asks Scan
+// for the records from 7 on. Without the trace, Scan would conclude that 7 was never written. The
+// trace looks as if record 8 had been begun, which proves that 7 is lost, so Scan fails.
 //
-// The trace is one sector with the trailer of a record seq+1, and so looks like the remnant of a
-// torn write. It lies where that record cannot begin, so that Scan does not take it for the record
-// if the real one is corrupt. Record seq is durable without the trace. So the trace is not synced,
-// and a failure to write it is ignored.
+// The trace is one sector with the trailer of a record seq+1, like the remnant of a torn write. It
+// lies where that record cannot begin, so that Scan does not take it for the real record seq+1 if
+// that one is corrupt. Record seq is durable without the trace. So the trace is not synced, and a
+// failure to write it is ignored.
 func (w *Writer) Trace(seq uint64) {
 	if w.err != nil {
 		return
@@ -171,8 +176,9 @@ func (w *Writer) allocate(n int64) (int64, error) {
 	return 0, ErrFull
 }
 
-// grow extends the file to size, with sectors that belong to no record. A record then overwrites
-// allocated blocks, and its sync has no metadata to write.
+// grow extends the file to size, and fills it with sectors that belong to no record (sequence
+// number 0). A later record then overwrites blocks that are already allocated, so its sync has no
+// metadata of the file system to write.
 //
 // It writes block by block. After one large write, Linux would cache the range in large units
 // (folios), which make each small sync more costly.

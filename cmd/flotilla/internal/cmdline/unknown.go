@@ -10,7 +10,15 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// synonyms are what other stores and tools call our commands.
+// This file builds the errors for a command or flag that does not exist. Each error has a hint
+// about what the user probably meant: a similar name, or our equivalent of a command or flag of
+// etcd. Usagef(hint)(format, args...) makes such an error in two calls.
+//
+// In the methods, v is the command line as far as it was understood. v.cmd is the last command that
+// was recognized, or nil if there is none. v.path() and v.args[1:] have the words that lead to it,
+// such as "kv get".
+//
+// synonyms maps the names that other stores and tools use to the names of our commands.
 var synonyms = map[string]string{
 	"list":      "scan",
 	"ls":        "scan",
@@ -32,7 +40,7 @@ var synonyms = map[string]string{
 	"nodes":     "member",
 }
 
-// nearest returns the known word that given is a synonym or a typo for, or "".
+// nearest returns the word in known for which given is a synonym or a typo, or "" if there is none.
 func nearest(given string, known []string) string {
 	if s := synonyms[given]; slices.Contains(known, s) {
 		return s
@@ -45,7 +53,7 @@ func (v Invocation) unknownFlag(args []string) error {
 	name, _, _ := cutFlag(args[0])
 	looksNegative := len(name) > 0 && name[0] >= '0' && name[0] <= '9' // like -5
 	if v.cmd.ArgsUsage != "" && looksNegative {
-		// Usagef takes the hint, and returns a function that formats the error.
+		// The command takes arguments, so the user probably meant a negative number.
 		return Usagef("put -- before an argument that begins with a dash")("unknown flag %s", args[0])
 	}
 	return Usagef("%s", v.flagHint(name, args))("unknown flag %s of flotilla %s", args[0], v.path())
@@ -62,7 +70,8 @@ func (v Invocation) unknownFlag(args []string) error {
 func (v Invocation) flagHint(name string, args []string) string {
 	known := flagNames(v.cmd.Flags)
 	// "flotilla kv" and "flotilla etcd" have subcommands of the same names. If the twin under etcd
-	// exists (no words are left in rest) and has this flag, the user probably meant that one.
+	// exists and has this flag, the user probably meant that one. twin.rest has the words that
+	// findCommand did not recognize, so it is empty if the twin exists.
 	if verb, isKV := strings.CutPrefix(v.path(), "kv "); isKV {
 		twin := findCommand(v.app, []string{"etcd", verb})
 		if len(twin.rest) == 0 && flagNamed(twin.cmd.Flags, name) != nil {
@@ -71,9 +80,12 @@ func (v Invocation) flagHint(name string, args []string) string {
 		}
 	}
 
-	// Commands that run a node get the advice for etcd's server flags. Only they have nodeFlag,
-	// except for dev. Clients get the advice for etcdctl's flags. v.args[1] is the top-level
-	// command.
+	// Choose the table of advice. A command that runs a node gets the table for etcd's server
+	// flags. Such a command has the flag nodeFlag, or is "dev". A command with --endpoints is a
+	// client, and gets the tables for etcdctl's flags. v.args[1] is the top-level command.
+	//
+	// answerAll then returns a line of advice for each flag on the command line that is in the
+	// table, or "" if the unknown flag is not.
 	var table equivalents
 	switch {
 	case slices.Contains(known, nodeFlag) || v.path() == "dev":
@@ -123,7 +135,8 @@ func (v Invocation) unknownCommand(commands []*cli.Command, words []string) erro
 	name, path := words[0], slices.Clip(v.args[1:])
 	switch {
 	case name == "watch" && (v.cmd == nil || v.cmd.Name == "kv"):
-		// v.cmd is nil if the unknown word is the first of the command line.
+		// Only keyspaces have watches and leases. This case and the next explain that to a user who
+		// has typed the word after "flotilla kv", or directly after "flotilla".
 		return Usagef("use a keyspace: flotilla etcd watch KEY, and write with flotilla etcd put KEY VALUE")(
 			"the keys of a keyspace can be watched, those of flotilla kv cannot")
 	case name == "lease" && (v.cmd == nil || v.cmd.Name == "kv"):

@@ -6,11 +6,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Backup says where the cluster's continuous backup goes. The zero value means no backup. The
-// catalog only stores these settings; package server/backup checks them and acts on them. They hold
-// no secret.
+// Backup holds the settings of the cluster's continuous backup. The zero value means that there is
+// no backup. The catalog only stores these settings, in the entry of group 0. Package server/backup
+// checks them and acts on them. They hold no secret.
+//
+// The tags max, binary and record control the stored encoding; see package record.
 type Backup struct {
-	// To is an absolute directory that all nodes share, or s3://BUCKET/PREFIX.
+	// To is the backup's destination: the absolute path of a directory that all nodes share, or
+	// s3://BUCKET/PREFIX.
 	To string `max:"text" json:"to"`
 	// Endpoint is the URL of the S3 server, and Region its region. Either may be empty.
 	Endpoint string `max:"text" json:"endpoint,omitzero"`
@@ -22,23 +25,25 @@ type Backup struct {
 	// Recipients are the age public keys to which the backup is encrypted. If there are none, it is
 	// not encrypted.
 	Recipients []string `max:"recipients" binary:"recipient" json:"recipients,omitzero"`
-	// KeepSeconds is how far back a keyspace can be restored. EverySeconds is the time between two
-	// saves of a group that is not a keyspace.
+	// KeepSeconds is how far back in time a keyspace can be restored. EverySeconds applies to the
+	// groups that are not keyspaces, which are saved periodically. It is the time between
+	// two saves.
 	KeepSeconds  int64 `max:"seconds" json:"keep_seconds"`
 	EverySeconds int64 `max:"seconds" json:"every_seconds"`
-	// Series changes when the data uploaded so far does not count any more, as after a change of
-	// To. Every keyspace then gets a new base, which is a full copy.
+	// Series is a number that is changed to make the backup start over, for example after a change
+	// of To. Every keyspace then uploads a new base, which is a full copy.
 	Series uint64 `json:"series,string"`
-	// Life identifies the backup's history. It is the name of the cluster's folder under To, in 32
-	// hexadecimal digits. If Life is empty, the folder is named after the cluster's id. Life is set
-	// when that folder holds another history, such as that of a lost cluster with the same id.
+	// Life is the name of the cluster's folder under To, in 32 hexadecimal digits. Such a folder
+	// holds one history of one cluster. Life is normally empty, and the folder is then named after
+	// the cluster's id. Life is set if the folder of that name already holds another history, such
+	// as that of a lost cluster with the same id.
 	Life string `max:"text" record:",optional" json:"life,omitzero"`
 }
 
 // IsZero reports whether b says that there is no backup.
 func (b Backup) IsZero() bool { return b.Equal(Backup{}) }
 
-// Equal reports whether b and o are alike.
+// Equal reports whether b and o have the same settings.
 func (b Backup) Equal(o Backup) bool {
 	return b.To == o.To &&
 		b.Endpoint == o.Endpoint &&
@@ -51,7 +56,7 @@ func (b Backup) Equal(o Backup) bool {
 		b.Series == o.Series
 }
 
-// Backup returns where the cluster's backup goes.
+// Backup returns the settings of the cluster's backup.
 func (s *View) Backup() Backup {
 	if i, found := s.searchGroup(wire.MetadataGroup); found {
 		return s.Groups[i].Backup
@@ -59,8 +64,9 @@ func (s *View) Backup() Backup {
 	return Backup{}
 }
 
-// SetBackup replaces View.Backup. It is refused until the cluster has reached upgrade level 3
-// (View.Upgraded), and must not be proposed before then.
+// SetBackup is the command that replaces the settings of the backup. It is refused until the
+// cluster has reached upgrade level 3 (View.Upgraded), and must not be proposed before then. Unless
+// it is refused, the Value of its Result is the version of the topology.
 type SetBackup struct{ Backup Backup }
 
 // Append implements Change.
@@ -79,6 +85,8 @@ func (c SetBackup) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
+// validBackup checks that no group but group 0 has backup settings, and that group 0 has them only
+// if the cluster has reached upgrade level 3.
 func validBackup(s *View) error {
 	for i := range s.Groups {
 		if g := &s.Groups[i]; !g.Backup.IsZero() && (g.ID != wire.MetadataGroup || !s.Upgraded) {

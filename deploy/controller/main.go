@@ -58,13 +58,14 @@ func main() {
 
 // run starts the controller, and returns when ctx ends. The controller serves one release, which is
 // one installation of the Helm chart. It has three parts:
-//   - The tenancy controller turns Keyspace resources into keyspaces and Secrets.
+//   - The tenancy controller turns Keyspace resources into keyspaces and Secrets. Its configuration
+//     is embedded in o, and run fills in the rest of it: the client of Kubernetes (o.API), the
+//     certificate for flotilla's nodes (o.Credentials), and the recorder of events.
 //   - access checks which of the watched namespaces Kubernetes lets the controller use.
 //   - o.renewal renews the release's own certificates, such as those of the nodes and the
 //     administrator.
 //
-// With o.removeFinalizers, run only removes the release's finalizers from the resources, and
-// returns.
+// If o.removeFinalizers is set, run starts nothing, and only calls removeFinalizers.
 func run(ctx context.Context, o *options) error {
 	scheme := runtime.NewScheme()
 	v1alpha1.AddToScheme(scheme)
@@ -128,6 +129,7 @@ func run(ctx context.Context, o *options) error {
 		return err
 	}
 
+	// The renewal learns from the tenancy controller which certificates have been revoked.
 	o.renewal.release.Revoked = c.Revocations
 	// The health check is a mere ping, which does not depend on flotilla's nodes. Restarting the
 	// controller would not help while they are down. Also, Helm waits for this pod to be ready
@@ -139,13 +141,14 @@ func run(ctx context.Context, o *options) error {
 	return m.Start(ctx)
 }
 
-// cacheOptions limits the watches of Secrets and Services to those that this release's controller
-// has written.
+// cacheOptions returns the options of the manager's cache of Kubernetes objects. Of the Secrets and
+// Services, the cache watches only those that this release's controller has written.
 func cacheOptions(o *options) cache.Options {
 	all := cache.Options{DefaultTransform: cache.TransformStripManagedFields()}
 	secrets := cache.ByObject{Label: labels.SelectorFromSet(o.Release.Labels())}
-	// If only some namespaces are served, watch only those. Secrets are also watched in the
-	// release's own namespace, where the controller keeps its records.
+	// An empty o.Namespaces means that all namespaces are served. Otherwise watch only those
+	// listed. Secrets are also watched in the release's own namespace, because the controller keeps
+	// a Secret there for each resource, which records what that resource owns.
 	if len(o.Namespaces) > 0 {
 		all.DefaultNamespaces = map[string]cache.Config{}
 		secrets.Namespaces = map[string]cache.Config{o.Release.Namespace: {}}
@@ -159,6 +162,8 @@ func cacheOptions(o *options) cache.Options {
 	return all
 }
 
+// removeFinalizers removes the release's finalizers from the resources in the watched namespaces,
+// so that they can be deleted after the release has been uninstalled.
 func removeFinalizers(ctx context.Context, o *options) (err error) {
 	if len(o.Namespaces) == 0 {
 		return tenancy.RemoveFinalizers(ctx, o.API, o.Release, corev1.NamespaceAll)

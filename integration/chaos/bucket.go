@@ -15,12 +15,13 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// shortRetention is the backup's retention while objects are lost. The nodes check the bucket four
-// times in each retention period, so a short one makes them notice the loss soon. It also makes
-// them reorganize the bucket's objects, and delete the expired ones, during the run.
+// shortRetention is how long the backup keeps its history during the fault loseObjects. The nodes
+// check the bucket four times in each retention period, so a short period makes them notice the
+// loss soon. It also makes them reorganize the bucket's objects, and delete the expired ones,
+// during the run.
 const shortRetention = time.Minute
 
-// object is a file of the backup.
+// object is a file in the backup's bucket, which is a directory in a chaos run.
 type object struct {
 	path string
 	fs.FileInfo
@@ -44,18 +45,22 @@ func (r *run) listBucket() (objects []object) {
 	return objects
 }
 
-// loseObjects deletes objects of the backup. The current state must then become restorable again
-// without an operator's command. A restore to a moment before the loss may be refused, but must
-// never give a wrong state.
+// loseObjects is the fault that deletes objects from the backup's bucket. The current state must
+// then become restorable again without an operator's command. A restore to a moment before the loss
+// may be refused, but must never give a wrong state.
 //
 // The run keeps writing to one keyspace, recordedName, and notes checkpoints of it in r.recording.
 // A checkpoint is a time, a revision and a hash of the state, with which a restore can be compared.
 // loseObjects goes through these steps:
 //  1. It restores some checkpoints while the backup is still whole.
 //  2. It shortens the retention, and deletes the objects.
-//  3. Once all faults of the schedule's step have ended, it waits until the nodes have refilled
-//     the bucket.
+//  3. Once the other faults that run together with this one have ended (fault.afterStep), it waits
+//     until the nodes have refilled the bucket.
 //  4. It tries a few checkpoints from before the loss, and sets the retention back.
+//
+// A judge is a named property on the run's scoreboard, r.board, which counts the checks of that
+// property and their failures. judgeRefill is the property that lost objects are replaced, and
+// judgeBackup that a restore gives the right state.
 func (r *run) loseObjects(ctx context.Context, fault *activeFault) error {
 	if err := r.checkRestores(ctx, minRestores); err != nil {
 		return err
@@ -94,9 +99,10 @@ func (r *run) loseObjects(ctx context.Context, fault *activeFault) error {
 		if err := r.checkLostCheckpoints(ctx, past[:min(len(past), 4)]); err != nil {
 			return err
 		}
-		// A check of the bucket may still be under way, and make the backup start over. So demand
-		// that a checkpoint be restorable only if it is recorded at least one interval between
-		// checks from now.
+		// The nodes may still be checking the bucket. If they find more objects missing, the backup
+		// starts over, and earlier checkpoints cannot be restored. So later tests may rely only on
+		// checkpoints from completeFrom on, which is one interval between the nodes' checks
+		// from now.
 		r.recording.completeFrom = time.Now().Add(shortRetention / 4)
 		// Configure the backup again as it was, without the short retention.
 		return r.retryCommand(ctx, "backup", "configure", "--to", r.bucketPath())
@@ -104,11 +110,15 @@ func (r *run) loseObjects(ctx context.Context, fault *activeFault) error {
 	return nil
 }
 
-// awaitRefill waits until the nodes have replaced the lost objects: a busy keyspace, a quiet one
-// and the large one can be restored, and a whole cluster can be assembled from the bucket.
+// awaitRefill waits until the nodes have replaced the lost objects. That is the case once all of
+// these work:
+//   - A checkpoint of recordedName from after the loss can be restored.
+//   - The latest states of a keyspace that never changes, and of a large one, can be restored
+//     (checkLatest).
+//   - A whole cluster can be assembled from the bucket.
 func (r *run) awaitRefill(ctx context.Context) error {
 	var want checkpoint
-	var name, moment string
+	var restoredName, momentFlag string
 	loss := time.Now()
 	err := r.eventually(
 		ctx,
@@ -116,19 +126,20 @@ func (r *run) awaitRefill(ctx context.Context) error {
 		"a state after the loss can be restored",
 		func(ctx context.Context) (err error) {
 			testbed.Sleep(ctx, restoreBackoff)
-			// Use only checkpoints whose last change was a put. Their revision identifies their
-			// state exactly, so the backup has the state once it has the revision.
+			// Use only checkpoints whose last change was a put. A change to a lease or a user makes
+			// no revision, so after such a change the backup could have the checkpoint's revision
+			// and still lack its state. awaitShipping waits only for the revision.
 			checkpoints := slices.DeleteFunc(r.recording.since(loss), func(p checkpoint) bool {
 				return !p.byPut
 			})
 			if len(checkpoints) == 0 {
 				return errors.New("none is recorded")
 			}
-			moment, want = r.nearLoss(checkpoints[len(checkpoints)-1])
+			momentFlag, want = r.nearLoss(checkpoints[len(checkpoints)-1])
 			if err := r.awaitShipping(ctx, judgeRefill, recordedName, want.revision); err != nil {
 				return err
 			}
-			name, err = r.tryRestore(ctx, recordedName, moment)
+			restoredName, err = r.tryRestore(ctx, recordedName, momentFlag)
 			return err
 		},
 	)
@@ -136,7 +147,7 @@ func (r *run) awaitRefill(ctx context.Context) error {
 		return err
 	}
 
-	if err := r.checkCheckpoint(ctx, name, moment, want); err != nil {
+	if err := r.checkCheckpoint(ctx, restoredName, momentFlag, want); err != nil {
 		return err
 	}
 	if err := r.checkLatest(ctx, judgeRefill); err != nil {
@@ -159,9 +170,9 @@ func (r *run) awaitRefill(ctx context.Context) error {
 // loss. A restore may be refused, but one that succeeds must give the recorded state.
 func (r *run) checkLostCheckpoints(ctx context.Context, checkpoints []checkpoint) error {
 	for _, p := range checkpoints {
-		moment, want := r.nearLoss(p)
-		if name, refusal := r.tryRestore(ctx, recordedName, moment); refusal == nil {
-			if err := r.checkCheckpoint(ctx, name, moment, want); err != nil {
+		momentFlag, want := r.nearLoss(p)
+		if restoredName, refusal := r.tryRestore(ctx, recordedName, momentFlag); refusal == nil {
+			if err := r.checkCheckpoint(ctx, restoredName, momentFlag, want); err != nil {
 				return err
 			}
 		}
@@ -171,13 +182,13 @@ func (r *run) checkLostCheckpoints(ctx context.Context, checkpoints []checkpoint
 }
 
 // nearLoss returns the command-line flag that restores checkpoint p, and the state to expect. It is
-// for a checkpoint near the loss, when the backup may have started over with a new base, which is a
-// full copy of the keyspace.
+// meant for a checkpoint near the time of the loss, when the backup may have started over with a
+// new base, which is a full copy of the keyspace.
 //
-// It restores by time, unless the run has clock faults. Then it restores by revision, and only the
-// keys are compared. Changes to leases and users make no revision, so the new base can have p's
-// revision and yet more leases and users than p.
-func (r *run) nearLoss(p checkpoint) (moment string, want checkpoint) {
+// The flag normally names p's time. If the run has clock faults, it names p's revision instead, and
+// only the keys are to be compared. Changes to leases and users make no revision, so the new base
+// can have p's revision and yet more leases and users than p.
+func (r *run) nearLoss(p checkpoint) (momentFlag string, want checkpoint) {
 	if r.clocksAreTrue() {
 		return p.byTime(), p
 	}

@@ -14,16 +14,20 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// This file brings the changes of a source to the keyspace that is its copy. A session is one watch
-// at one member of the source, and s.r is the runner that it belongs to. Two of its goroutines are
-// here. receive reads the watch, and puts the events into s.queue. replay takes them from there,
-// and proposes them to the keyspace, at the revisions that they have at the source.
+// This file brings the changes of a source, which is an etcd or flotilla cluster, to the keyspace
+// that is its copy. s.r is the runner, which does this work at the keyspace's leader. A session is
+// one watch of the runner at one member of the source. Two of its goroutines are here. receive
+// reads the watch, and puts the events into s.queue. replay takes them from there, and proposes
+// them to the keyspace, at the revisions that they have at the source.
 //
 // The source may have been restored from a backup, and then has other events under the same
 // revisions. So receive checks the history before it queues anything. The watch begins a few
-// revisions early, and must repeat the copy's last events, which are called known. If those are
-// compacted, the keys are compared instead (history.go). s.checked is closed once the check
-// has passed.
+// revisions early, and must repeat the copy's last events, which are called known (checkOverlap).
+// If those are compacted, the keys are compared instead (checkLineage). s.checked is closed once
+// the check has passed.
+//
+// leaderStateOf returns what the keyspace's leaders have found out about the source, and stored in
+// the link: whether the source is a flotilla cluster, and whether it was found restored.
 //
 // receive returns errNeedsSnapshot if the source has compacted revisions that the copy lacks. It
 // returns errLongBacklog if the copy lacks so many that a snapshot is the cheaper way to get them.
@@ -42,7 +46,8 @@ func (s *session) receive(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// A source that was found restored probably still is. Try a cheap test before opening a watch.
+	// If the source was found restored earlier, its history probably still differs from the copy's.
+	// Confirm that with a single read, which is cheaper than opening a watch.
 	if leaderStateOf(s.r.link()).Restored != "" {
 		if err := s.checkLastPut(ctx, known); err != nil {
 			return err
@@ -50,7 +55,8 @@ func (s *session) receive(ctx context.Context) error {
 	}
 
 	// s.first is the source's revision at the start of the session, so the difference is the
-	// backlog: the number of revisions that the copy lacks.
+	// backlog: the number of revisions that the copy lacks. checkBacklog estimates their size from
+	// that of the known events.
 	if err := s.checkBacklog(ctx, s.first-last, sampleOfCopy(known)); err != nil {
 		// To replay a long backlog from a snapshot, the history must be checked against the known
 		// events. Without any, take a whole new copy, whose keys are checked instead.
@@ -89,12 +95,12 @@ func (s *session) receive(ctx context.Context) error {
 	return s.relay(ctx, watch, last, events)
 }
 
-// relay queues events, and then everything that the watch delivers, after checking that no revision
-// is missing. last is the revision before events.
+// relay queues the given events, and then everything that the watch delivers. Before it queues a
+// response, it checks that no revision is missing. last is the revision before the first of events.
 func (s *session) relay(ctx context.Context, watch *source.Watch, last int64, events []*mvccpb.Event) (err error) {
-	// A watch that has caught up gets one revision in each response, so several are a sign that it
-	// is behind. wasBehind says that of the previous response, and is assumed at the start. pushed
-	// is when that response was queued.
+	// A watch that has caught up gets one revision in each response. So a response with several
+	// revisions is a sign that the watch is behind. wasBehind says that the previous response had
+	// several, and is assumed at the start. pushed is when the previous response was queued.
 	wasBehind, pushed := true, time.Now()
 	for ; err == nil; events, err = s.next(watch) {
 		if len(events) == 0 {
@@ -132,7 +138,9 @@ func (s *session) relay(ctx context.Context, watch *source.Watch, last int64, ev
 	return err
 }
 
-// next returns the events of the watch's next response.
+// next waits for the watch's next response, and returns its events. It also records the progress
+// for the goroutines that monitor the session. While s.listening is set, a silence is the source's
+// doing, and not that of a full queue.
 func (s *session) next(watch *source.Watch) ([]*mvccpb.Event, error) {
 	s.listening.Store(true)
 	defer s.listening.Store(false)
@@ -176,7 +184,8 @@ func (s *session) checkUncompacted(ctx context.Context, revision int64) error {
 	return err
 }
 
-// received notes the leases and the writes in a response, before its events are replayed.
+// received takes note of a response before its events are replayed. It records which leases the new
+// keys use, and which writes the source has had.
 func (r *runner) received(events []*mvccpb.Event) {
 	r.leases.recordUses(events)
 	r.writers.recordEvents(events, time.Now())
@@ -195,7 +204,9 @@ func (s *session) replay(ctx context.Context) error {
 			return err
 		}
 		s.r.setProblem(replaying, nil)
-		// Pause to collect larger batches, unless forwarded writes or a switch wait for the replay.
+		// Pause to collect a larger batch. Do not pause if someone waits for the replay: a client
+		// whose write the link has forwarded to the source, or a switch, in which the keyspace
+		// takes over from the source.
 		if l := s.r.link(); !l.Forward && l.State == linkwire.Following {
 			_ = syncutil.Sleep(ctx, replayInterval-time.Since(began))
 		}
@@ -250,7 +261,7 @@ func (r *runner) replayCommand(ctx context.Context, command []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, replayTimeout)
 	defer cancel()
 	// The lane limits how many writes the keyspace has in progress. Skip it if the link forwards
-	// writes to the source, because the clients of those writes wait for this very command.
+	// clients' writes to the source, because those clients wait for this very command.
 	lane, weight := &r.tenant.Share.Writes, fair.Weight(len(command))
 	if !r.link().Forward {
 		if err := lane.Enter(ctx, weight); err != nil {

@@ -1,6 +1,12 @@
-// Package state writes and reads the snapshot of a keyspace: a head, the users and then the roles
-// by rising name, the leases by rising id, and the records by rising revision. A keyspace that
-// follows a source may end with the parts of an unfinished replay.
+// Package state writes and reads the snapshot of a keyspace. A snapshot is a stream of these items,
+// in this order:
+//   - The head, which has the values that exist once per keyspace, such as its revision.
+//   - The users and then the roles, by rising name.
+//   - The leases, by rising id.
+//   - The records, by rising revision. A record is one change of one key.
+//   - The parts, if the keyspace follows a source, which means that it copies the changes of
+//     another cluster. A message from the source that is too large for one command arrives in
+//     numbered parts. The snapshot has the parts of a message that is still incomplete.
 //
 // Equal states give equal bytes. Writer and Reader enforce the same rules, so a stream that was
 // written can be restored. The stream has no checksum, because snapshot files and archives have
@@ -17,16 +23,18 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// A stream begins with a magic, whose last byte is the format. Only a keyspace whose users or roles
-// have ever changed gets magicAuth. Version 0.2 knows no users, and refuses such a stream instead
-// of dropping them. It still reads the streams of all other keyspaces.
+// A stream begins with a magic string, whose last byte is the version of the format. Only a
+// keyspace whose users or roles have ever changed gets magicAuth. flotilla 0.2 knows no users, so
+// it must refuse such a stream, or it would drop them. It can still read the streams of all other
+// keyspaces.
 const (
 	magic     = "FLKS\x01"
 	magicAuth = "FLKS\x02"
 )
 
-// magicLink begins the stream of a keyspace that has a link to a source. Version 0.3 refuses the
-// stream, instead of ignoring the link and letting the keyspace take writes.
+// magicLink begins the stream of a keyspace that follows a source. flotilla 0.3 must refuse such a
+// stream, or it would ignore the link to the source and let the keyspace take writes. The last byte
+// is the format's version at the upgrade level of flotilla 0.4, which is called level.Numbered.
 var magicLink = "FLKS" + string(rune(level.Numbered.Format("keyspace state")))
 
 // After the magic, a stream is a sequence of frames, one for each item. These are their types.
@@ -40,8 +48,8 @@ const (
 	framePart
 )
 
-// The fields of an encoded Head. The header of a keyspace's file has them too, and adds its own
-// from number 12 on.
+// The protobuf field numbers of an encoded Head. The header of a keyspace's file has the same
+// fields, and adds its own from number 12 on.
 const (
 	headRevision = iota + 1
 	headCompacted
@@ -86,7 +94,8 @@ const (
 	maxFrame    = MaxRecord + 64
 )
 
-// What a lease and a record count towards the quota, besides the record's KV.
+// These are the bytes that each lease and each record counts towards the keyspace's quota. A record
+// counts the length of its KV in addition.
 const (
 	LeaseOverhead  = 64
 	RecordOverhead = 64
@@ -95,11 +104,11 @@ const (
 // ErrInvalid says that a stream breaks the rules of the format.
 var ErrInvalid = errors.New("invalid state of a keyspace")
 
-// Head is what a keyspace has besides users, roles, leases and records.
+// Head holds the values that exist once per keyspace. It is the first item of a stream.
 type Head struct {
-	Revision  int64  // at least 1
-	Compacted int64  // -1 before the first compaction, as in etcd
-	Quota     int64  // 0 for the default
+	Revision  int64  // the current revision, at least 1
+	Compacted int64  // the revision of the last compaction; -1 before the first, as in etcd
+	Quota     int64  // the limit on the keyspace's size in bytes; 0 for the default
 	Stamp     uint64 // the last sequence number given to a lease; see Lease.Stamp
 	Alarms    []Alarm
 	Auth      Auth
@@ -109,6 +118,7 @@ type Head struct {
 	Link string
 }
 
+// magic returns the magic of the oldest format that can hold a keyspace with this head.
 func (h Head) magic() string {
 	if h.Link != "" {
 		return magicLink
@@ -136,11 +146,11 @@ func (a Alarm) IsFence() bool {
 // Fenced reports whether another keyspace has taken over from this one, or is about to.
 func (h Head) Fenced() bool { return slices.ContainsFunc(h.Alarms, Alarm.IsFence) }
 
-// Lease is a lease without its keys, which name it in their records.
+// Lease is a lease. It has no list of its keys, because each key's record has the id of its lease.
 type Lease struct {
 	ID    int64
 	TTL   int64  // as granted, in seconds
-	Stamp uint64 // rises with each grant and renewal in the keyspace
+	Stamp uint64 // the sequence number of its last grant or renewal, among all in the keyspace
 }
 
 // Record is one change of one key. Sub numbers the changes of one revision, from 0.
@@ -173,6 +183,8 @@ func (a Alarm) Append(b []byte) []byte {
 
 // ReadHead decodes what Head.Append wrote.
 func ReadHead(b []byte) (Head, error) {
+	// Decode stores each field at the index of its number, in one array for the integers and in
+	// another for the byte strings.
 	var n [headRetired + 1]int64
 	var blobs [headLink + 1][]byte
 	if mvccwire.Decode(b, n[:], blobs[:]) != nil {
@@ -188,6 +200,8 @@ func ReadHead(b []byte) (Head, error) {
 		Retired:   n[headRetired] != 0,
 		Link:      string(blobs[headLink]),
 	}
+	// The alarms are a repeated field, which needs a pass of its own. The loop reads at most one
+	// alarm too many, so that h.check refuses the head.
 	for f := (mvccwire.Fields{Rest: b}); f.Next() && len(h.Alarms) <= MaxAlarms; {
 		if f.Number != headAlarm {
 			continue
@@ -221,10 +235,12 @@ func (h Head) check() error {
 	return nil
 }
 
-// rules checks each user, role, lease and record against the head and against the item before it.
+// rules checks the items of a stream, as they are written or read. Each admit method checks one
+// item against the head and against the item before it, and then remembers it as the last one. The
+// embedded authRules does that for users and roles.
 type rules struct {
 	head                 Head
-	lease, revision, sub int64 // of the last lease and the last record; 0 before the first
+	lease, revision, sub int64 // the last lease's id, the last record's position; 0 at first
 	parts                int64 // the lowest index that the next part may have
 	authRules
 }
@@ -243,7 +259,7 @@ func (r *rules) admitPart(index int64, body []byte) error {
 func (r *rules) admitLease(l Lease) error {
 	switch {
 	case r.revision != 0 || r.lease != 0 && l.ID <= r.lease:
-		// Leases come before all records, and by rising id.
+		// Leases come before all records, and by rising id. r.revision is nonzero after a record.
 		return invalid("lease %d is out of order", l.ID)
 	case l.ID == 0 || l.TTL > MaxTTL || l.Stamp > r.head.Stamp:
 		return invalid("lease %d with TTL %d and stamp %d", l.ID, l.TTL, l.Stamp)

@@ -17,28 +17,30 @@ type Scope uint8
 
 // The scopes.
 const (
-	// ScopeCluster is the whole cluster, with every keyspace.
+	// ScopeCluster gives access to the whole cluster, with every keyspace.
 	ScopeCluster Scope = 1
-	// ScopeKeyspace is one keyspace, over etcd's API.
+	// ScopeKeyspace gives access to one keyspace, over etcd's API.
 	ScopeKeyspace Scope = 2
-	// ScopeMetrics is the metrics, health and version of nodes.
+	// ScopeMetrics gives access to the metrics, health and version of nodes.
 	ScopeMetrics Scope = 3
-	// ScopeProxy is one keyspace, for a holder that passes on the calls of others, such as etcd
-	// grpc-proxy. While the keyspace has Auth on, a call has only the rights of its login. MayRead
-	// and MayWrite know of no login, so they report false.
+	// ScopeProxy gives access to one keyspace, for a holder that passes on the calls of others,
+	// such as etcd grpc-proxy. While etcd's authentication is enabled in the keyspace, a call has
+	// only the rights of the user who has logged in for it. MayRead and MayWrite do not know that
+	// user, so they report false.
 	ScopeProxy Scope = 4
-	// ScopeStandby allows what a standby, which is another cluster that follows this one, needs
-	// over etcd's API: reading every keyspace and the catalog's record of it, raising and lifting
-	// alarms, and renewing leases. It allows no other change, and always comes with ReadOnly.
-	// MayRead reports false, because the scope allows nothing on other ports.
+	// ScopeStandby is for a standby, which is another cluster that follows this one. Over etcd's
+	// API, it allows reading every keyspace and the catalog's record of it, raising and lifting
+	// alarms, and renewing leases. It allows no other change, and Rights.ReadOnly is always set
+	// with it. MayRead reports false, because the scope allows nothing outside etcd's API.
 	ScopeStandby Scope = 5
 )
 
 // Rights say what the holder of a certificate may do. The zero value allows nothing. A certificate
 // with less than AllRights is called restricted.
 //
-// A certificate states its rights in the path of its URI. In a restricted certificate, "/client/"
-// is followed by a role, which is one of these:
+// A certificate has a URI that states its identity (its Name) and its rights. The URIs
+// flotilla://CLUSTER/node/ID and flotilla://CLUSTER/client have all rights. A restricted
+// certificate has the URI flotilla://CLUSTER/client/ROLE, where ROLE is one of these:
 //
 //	read-only
 //	metrics
@@ -55,10 +57,11 @@ type Rights struct {
 	ReadOnly bool
 }
 
-// AllRights are those of nodes, and of certificates from IssueClient.
+// AllRights returns the rights that allow everything. Nodes have them, and so do the certificates
+// from IssueClient.
 func AllRights() Rights { return Rights{Scope: ScopeCluster} }
 
-// StandbyRights are those of the certificate with which another cluster follows this one.
+// StandbyRights returns the rights of the certificate with which another cluster follows this one.
 func StandbyRights() Rights { return Rights{Scope: ScopeStandby, ReadOnly: true} }
 
 // All reports whether r allows everything.
@@ -105,7 +108,8 @@ func (r Rights) Refusal(action string) string {
 func (r Rights) Validate() error {
 	switch r {
 	case Rights{Scope: ScopeCluster, ReadOnly: r.ReadOnly}, Rights{Scope: ScopeMetrics}, StandbyRights():
-		// These rights name no keyspace. The first matches the whole cluster, read-only or not.
+		// These are the valid rights that name no keyspace. The first value copies r.ReadOnly, so
+		// that it matches the whole cluster whether r is read-only or not.
 		return nil
 	}
 	if r.Scope != ScopeKeyspace && r.Scope != ScopeProxy {
@@ -118,7 +122,7 @@ func (r Rights) Validate() error {
 	return nil
 }
 
-// uri returns the URI of a certificate with this name and r.
+// uri returns the URI of a certificate that has the identity name and the rights r.
 func (r Rights) uri(name Name) *url.URL {
 	u := name.uri()
 	switch r.Scope {
@@ -139,7 +143,8 @@ func (r Rights) uri(name Name) *url.URL {
 	return u
 }
 
-// ParseRights is like ParseName, but also accepts the URI of a restricted certificate.
+// ParseRights returns the identity and the rights that a certificate's URI states. Unlike
+// ParseName, it also accepts the URI of a restricted certificate.
 func ParseRights(uri string) (Name, Rights, error) {
 	u, err := url.Parse(uri)
 	if err != nil {
@@ -148,8 +153,8 @@ func ParseRights(uri string) (Name, Rights, error) {
 	return parseRights(u)
 }
 
-// parseRights guesses the rights from the URI's path, and then checks that they give exactly the
-// same URI. So an unknown role is refused.
+// parseRights implements ParseRights. It reads the role leniently, builds a URI from the resulting
+// rights, and requires that URI to equal u. So an unknown role is refused.
 func parseRights(u *url.URL) (Name, Rights, error) {
 	role, restricted := strings.CutPrefix(u.Path, "/client/")
 	if !restricted {
@@ -185,7 +190,8 @@ func parseRights(u *url.URL) (Name, Rights, error) {
 	return name, r, nil
 }
 
-// RightsOf is like NameOf, but also accepts a restricted certificate. It does not verify cert.
+// RightsOf returns the identity and the rights that cert states. Unlike NameOf, it also accepts a
+// restricted certificate. It does not verify cert.
 func RightsOf(cert *x509.Certificate) (Name, Rights, error) {
 	u, err := uriOf(cert)
 	if err != nil {
@@ -214,9 +220,9 @@ var restrictedUsage = asn1.ObjectIdentifier{
 	1, 2, 840, 113556, 1, 8000, 2554, 61447, 17763, 2326, 17599, 40917, 9441786, 12396600,
 }
 
-// IssuedAt returns when a restricted certificate was issued. An Authority backdates its
-// certificates by an hour, which IssuedAt adds again. For a certificate of another tool, it returns
-// the beginning of the validity.
+// IssuedAt returns when a certificate was issued. A restricted certificate comes from an Authority,
+// which lets the validity begin an hour before the time of issue, so IssuedAt adds that hour. For
+// any other certificate, it returns the beginning of the validity.
 func IssuedAt(cert *x509.Certificate) time.Time {
 	if slices.ContainsFunc(cert.UnknownExtKeyUsage, restrictedUsage.Equal) {
 		return cert.NotBefore.Add(backdate)
@@ -224,8 +230,9 @@ func IssuedAt(cert *x509.Certificate) time.Time {
 	return cert.NotBefore
 }
 
-// withClientAuth returns the certificate to verify in place of leaf. For a restricted certificate,
-// that is a copy in which restrictedUsage counts as clientAuth.
+// withClientAuth returns the certificate to verify in place of leaf. crypto/x509 would refuse a
+// restricted certificate, which lacks the usage clientAuth. So for such a certificate,
+// withClientAuth returns a copy that has that usage. Any other certificate is returned unchanged.
 func withClientAuth(leaf *x509.Certificate) *x509.Certificate {
 	if !slices.ContainsFunc(leaf.UnknownExtKeyUsage, restrictedUsage.Equal) {
 		return leaf

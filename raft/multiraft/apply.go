@@ -21,8 +21,9 @@ import (
 //
 // An entry may hold many commands, or none. The applier joins the commands of several jobs into one
 // batch for the machine. After each batch it answers the proposals, and sends the worker a notice
-// with the applied index. Two indexes follow this way: g.commit is the last entry that the worker
-// has submitted, and g.applied the last one that the machine has applied.
+// with the applied index. Two indexes track the progress: g.commit is the last entry that the
+// worker has submitted, and g.applied the last one that the machine has applied. g.apply holds what
+// the appliers keep about the group from one run to the next.
 //
 // Two things stop a group's jobs. If the machine has no disk space, they are kept and retried
 // (deferredWork). If the replica has a fault (group.fault), it is out of service and they are
@@ -79,7 +80,8 @@ func (w *worker) applyGroup(job *applyJob) {
 			}
 
 			// handedOut is the last entry that has been put into a job. g.pending has this node's
-			// proposals that are in the log, and gives up those that went into e.
+			// proposals that are in the log. Its method commit removes and returns those that went
+			// into e.
 			g.handedOut = e.Index
 			if props := g.pending.commit(g, e.Index, e.Term); props != nil {
 				job.waiters = append(job.waiters, waiter{index: e.Index, props: props})
@@ -90,7 +92,8 @@ func (w *worker) applyGroup(job *applyJob) {
 				w.e.foreground.recordRequest(g)
 			}
 
-			// Split the job, so that the state is frozen at exactly this entry.
+			// If a snapshot is due at e, submit the entries up to e now and keep the rest in job,
+			// so that the state is frozen at exactly this entry.
 			if w.snapshotDue(g, e) {
 				rest := entries[i+1:]
 				job.entries = job.entries[:len(job.entries)-len(rest)]
@@ -138,11 +141,11 @@ func (a *applier) callMachine(g *group, method string, f func() error, ended fun
 	a.calling = nil
 }
 
-// applyBatch is what goes to the machine in one call.
+// applyBatch holds the commands that are passed to the machine in one call of Apply.
 type applyBatch struct {
 	commands []Command
 	spans    []span
-	bytes    int // of the entries they came from
+	bytes    int // the total size of the entries that the commands came from
 }
 
 // span says which commands of the batch came from one entry, and which proposals wait for their
@@ -154,9 +157,9 @@ type span struct {
 	waiting []*proposal
 }
 
-// run serves everything queued for g: first committed entries, in as few Apply calls as the limit
-// allows, then the reads that are due. If the machine has no space, entries are held back, but
-// reads of the applied state continue.
+// run does the jobs in a.jobs, which all belong to g. It first applies the committed entries, in as
+// few Apply calls as maxApplyBytes allows. It then answers the reads whose index has been applied.
+// If the machine has no disk space, entries are held back, but reads of the applied state continue.
 func (a *applier) run(g *group) {
 	a.done = 0
 	// First retry the batch for which the machine had no space the last time, if there is one.
@@ -232,8 +235,8 @@ func (a *applier) addToBatch(g *group, job *applyJob) error {
 
 		a.spans = append(a.spans, s)
 		a.bytes += e.Size()
-		// Replicas compare samples of their state at entries without commands. Take the sample if
-		// one was requested for this index.
+		// To check each other, replicas compare samples of their state, which they take at an entry
+		// without commands. Take the sample if one was requested for this index.
 		if s.count == 0 {
 			err = a.sampleAt(g, e.Index)
 		}
@@ -295,8 +298,9 @@ func (a *applier) flush(g *group) error {
 	return nil
 }
 
-// canDeferNotice reports whether the worker can wait until its next turn to learn of the batch that
-// was just applied. That saves waking it. The worker must be woken immediately in these cases:
+// canDeferNotice reports whether the notice of the batch that was just applied can wait until the
+// worker next runs for another reason. That saves waking the worker. It must be woken immediately
+// in these cases:
 //   - The batch was large, or more entries wait. The core limits the bytes that are committed and
 //     not yet applied, so it may be holding further entries back.
 //   - The group is group 0.
@@ -334,8 +338,9 @@ func (a *applier) apply(g *group) (results [][]byte, failure error) {
 	return results, failure
 }
 
-// deliverResults gives each waiting proposal its command's result: position n of an entry's
-// proposals is command n.
+// deliverResults gives each waiting proposal the result of its command. results has one value for
+// each command of the batch, or is nil. The nth proposal of a span belongs to that span's nth
+// command.
 func (a *applier) deliverResults(g *group, results [][]byte) {
 	firstResult := 0
 	for _, s := range a.spans {
@@ -384,7 +389,9 @@ type deferredWork struct {
 	jobs  []applyJob
 }
 
-// deferBatch keeps the applier's batch for the next try, which comes with a tick.
+// deferBatch keeps the applier's batch, for which the machine has no disk space, until the next
+// tick retries it. If g was not yet waiting for space, deferBatch marks it and reports the event
+// ApplyWaits.
 func (a *applier) deferBatch(g *group, why error) {
 	// Move the batch to the group, together with its buffers. The applier starts with new ones.
 	g.apply.deferred.batch = new(a.applyBatch)
@@ -410,7 +417,8 @@ func (a *applier) resume(g *group) error {
 	return a.flush(g)
 }
 
-// clearNoSpace ends the wait for space, if there was one.
+// clearNoSpace removes the mark that g waits for disk space, if it is set, and reports the event
+// ApplyGoesOn.
 func (g *group) clearNoSpace() {
 	if g.noSpace.Load() && g.noSpace.Swap(false) {
 		g.e.outOfSpaceGroups.Delete(g)

@@ -12,16 +12,24 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// This file has the two calls that move a state into a state machine or out of it. Restore loads a
-// snapshot into the machine. Frozen.WriteTo writes a state that the machine has frozen to a
-// snapshot. Applications implement both, and a mistake there loses data without an error: Restore
-// may stop reading too early, and WriteTo may ignore a failed write or forget to flush. So the
-// engine wraps the reader and the writer, and checks all that it can see of them.
+// This file guards the two calls that move a state into a state machine or out of it. Restore loads
+// a snapshot into the machine. Frozen.WriteTo writes a state that the machine has frozen to the
+// snapshot store. Applications implement both, and a mistake there loses data without an error:
+// Restore may stop reading too early, and WriteTo may ignore a failed write or forget to flush. So
+// the engine wraps the reader (restoreReader) and the writer (snapshotWriter). After each call it
+// compares the call's result with what has passed through the wrapper.
+//
+// A machineCall is the engine's record of a running call into a machine. It times the call, so that
+// a machine that is stuck can be detected. The wrappers pause that clock while they wait for
+// the store.
 
-// RestoreNote is a node's durable record of the last Restore of a machine on disk. Such a machine
-// stores only the index of its state, without the term. After the Restore, the log is reset to
-// begin after the snapshot, and a crash can come in between. If the snapshot is then lost, only
-// this note shows that the log's entries up to that index may differ from those in the state.
+// RestoreNote is a node's durable record of the last Restore of a machine that keeps its state on
+// disk. Such a machine stores the index of its state, but not the term.
+//
+// The note matters after a crash between the Restore and the next step, which resets the log to
+// begin after the snapshot. The log may then still have entries of another term up to that index,
+// which are not those that the state was built from. If the snapshot is lost too, only the note's
+// term reveals that.
 type RestoreNote struct {
 	Index wire.Index
 	Term  wire.Term
@@ -52,11 +60,11 @@ func (e *restoreError) Error() string {
 // Unwrap returns the cause.
 func (e *restoreError) Unwrap() error { return e.cause }
 
-// load restores m from the stored snapshot s. onChunk is called with the size of each chunk that
-// was read, and its error ends the reading.
+// load restores the machine m from the stored snapshot s. onChunk is called with the size of each
+// chunk that was read. If it returns an error, the reading ends.
 //
-// The error says whether the machine can still be used. After a *restoreError its state is
-// undefined. That is the result if:
+// The error that load returns says whether the machine can still be used. It is a *restoreError,
+// which means that the machine's state is undefined, in these cases:
 //
 //   - Restore has panicked, or has ended its goroutine.
 //   - Restore has returned nil without reading the whole state.
@@ -71,15 +79,17 @@ func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, onChunk 
 		from := &restoreReader{from: r, e: e, onChunk: onChunk}
 		err := e.callIsolated(id, "Restore", func(c *machineCall) error {
 			from.call = c
-			// from.err records whether the stream failed, as opposed to the machine.
+			// If a read fails, from.err records that. This tells a failure of the stream from one
+			// of the machine.
 			return m.Restore(s.Index, from)
 		})
 		from.close()
-		// A panic or a runtime.Goexit may have interrupted Restore anywhere.
+		// callIsolated turns a panic or a runtime.Goexit into an error that Aborted recognizes.
+		// Either may have interrupted Restore anywhere.
 		undefined = guard.Aborted(err)
 		if err == nil {
-			// A Restore that succeeds without the whole state has left a partial one. Record that,
-			// so that a later start does not trust it.
+			// If Restore has returned nil without reading the whole state, the machine holds only a
+			// part of it. Record that, so that a later start does not trust the machine's state.
 			err = from.checkEnd()
 			if err != nil {
 				undefined = true
@@ -108,6 +118,7 @@ func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, onChunk 
 	return err
 }
 
+// errReturned is the error of a read or write that comes after the machine's call has returned.
 var errReturned = errors.New("the state machine uses a snapshot after its Restore or WriteTo has returned")
 
 // restoreReader is the reader that Restore gets. It fails when the engine stops, and remembers how
@@ -197,8 +208,9 @@ func CheckConsumed(state io.Reader) error {
 
 var errNotFrozen = errors.New("the state machine's Freeze returned neither a state nor an error")
 
-// snapshotWriter is the writer that Frozen.WriteTo gets. It fails when the engine stops or the
-// group ends, and from then on.
+// snapshotWriter is the writer that Frozen.WriteTo gets. It passes the bytes on to the snapshot
+// store, and counts them. A write fails if the engine has stopped or the replica g is out of
+// service. After one write has failed, all later ones fail too.
 type snapshotWriter struct {
 	to   io.Writer
 	g    *group
@@ -209,8 +221,8 @@ type snapshotWriter struct {
 	err   error
 }
 
-// Write implements io.Writer. It splits p, because one large write at the store's pace could delay
-// a stop for long.
+// Write implements io.Writer. It writes p in chunks, and checks for a stop before each. The store
+// limits its rate, so one large write could delay a stop for long.
 func (w *snapshotWriter) Write(p []byte) (n int, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -233,8 +245,8 @@ func (w *snapshotWriter) Write(p []byte) (n int, err error) {
 const bufioBytes = 4096
 
 // finish ends the machine's access to the writer. counted and err are what WriteTo has returned.
-// The result is the outcome of the write: it is an error too if WriteTo has ignored a failed write,
-// or seems not to have flushed a bufio.Writer.
+// finish returns err if that is not nil. It also returns an error if WriteTo has ignored a failed
+// write, or seems not to have flushed a bufio.Writer.
 func (w *snapshotWriter) finish(counted int64, err error) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -11,7 +11,8 @@ import (
 // authorities caches the parsed CAs of the source's keyspaces, by their DER bytes.
 type authorities map[string]*x509.Certificate
 
-// of returns the CAs that a keyspace trusts, without those that this version cannot parse.
+// of returns the certificates of the CAs that the keyspace k trusts. It leaves out those that
+// cannot be parsed, which are cached as nil.
 func (a authorities) of(k *side) (cas []*x509.Certificate) {
 	for _, trusted := range k.Trust {
 		ca, parsed := a[string(trusted.DER)]
@@ -28,19 +29,24 @@ func (a authorities) of(k *side) (cas []*x509.Certificate) {
 
 // mirror returns the cluster-wide rules for client certificates that this cluster, the standby,
 // must copy from its source. With them, a client lands in the same keyspace after a failover as
-// before it. c.here and c.local describe this cluster, and c.there and c.remote the source. Each of
-// pairs is a keyspace of the source (the original) with its follower here (the copy).
+// before it.
+//
+// c.here describes this cluster and c.there the source. c.local and c.remote have their keyspaces,
+// by name. Each of pairs is a keyspace of the source (the original, p.there) with the keyspace that
+// follows it here (the copy). c.declared is the operator's declaration of the standby, which covers
+// the names of the keyspaces that are to be copied.
 //
 // There are three kinds of rule:
 //   - Revocations of certificates. All of them are copied.
-//   - Bindings. A binding names the keyspace that the clients of one CA reach if they name none.
-//     Only the bindings of CAs whose clients a copy accepts, or of their issuers, are copied.
+//   - Bindings. A binding names the keyspace that the clients of one CA reach if they name none. It
+//     is copied only if a copy accepts that CA's clients, or trusts a CA that it has issued.
 //   - Reserved names. A client can name its keyspace in the host name that it dials, but a cluster
-//     ignores a name that it does not know. So the name of a keyspace without a copy is recorded
-//     here, or its clients could land in the copy of another keyspace.
+//     ignores a name that it does not know, and chooses by the certificate. So the name of a
+//     keyspace without a copy is recorded here, or its clients could land in the copy of another
+//     keyspace.
 //
-// mirror adds a problem for the operator where one of this cluster's own keyspaces prevents it from
-// copying a binding.
+// If a binding cannot be copied because of one of this cluster's own keyspaces, mirror adds a
+// problem to c.problems, for the operator.
 func (c *comparison) mirror(pairs []pair) certauth.Mirror {
 	// Life identifies a cluster. A copied revocation records from which cluster it comes.
 	m := certauth.Mirror{
@@ -48,9 +54,10 @@ func (c *comparison) mirror(pairs []pair) certauth.Mirror {
 		Self:        c.here.Life,
 		Revocations: c.there.AllRevocations(),
 	}
-	// Copies says for which keyspaces a revocation of all certificates applies here too. A name
-	// qualifies if its keyspace here is a copy. It also does if no keyspace here has the name and
-	// the operator's declaration of the standby covers it, because a copy is then going to be made.
+	// A revocation can apply to all certificates of one keyspace. Copies reports whether such a
+	// revocation at the source applies to the keyspace of the same name here. It does if that
+	// keyspace is a copy. It also does if no keyspace here has the name yet and the declaration
+	// covers it, because a copy is then going to be made.
 	m.Copies = func(name string) bool {
 		return c.isCopy(name) || c.local[name] == nil && c.declared.Covers(name)
 	}
@@ -85,7 +92,8 @@ func (c *comparison) mirror(pairs []pair) certauth.Mirror {
 		}
 	}
 
-	// Reserve the deleted names too, because the source refuses their clients.
+	// Also reserve the names of the keyspaces that the source has deleted. The source refuses their
+	// clients, and so must this cluster.
 	m.Reserved = append(m.Reserved, slices.Sorted(maps.Keys(c.deleted))...)
 	for _, b := range c.there.Bindings {
 		if relevant[b.CA] && !c.isBoundToOwn(b, pairs) {
@@ -95,15 +103,20 @@ func (c *comparison) mirror(pairs []pair) certauth.Mirror {
 	return m
 }
 
-// isBoundToOwn reports whether the CA of one of the source's bindings is bound here to a keyspace
-// that is not a copy. That CA's clients must stay with that keyspace. It adds a problem if the
-// source has bound the CA to one of pairs.
+// isBoundToOwn reports whether the source's binding theirs conflicts with a binding of this
+// cluster. It does if the same CA is bound here to one of this cluster's own keyspaces, which is
+// not a copy. That CA's clients must stay with that keyspace, so theirs must not be copied.
+//
+// If theirs leads to one of the originals in pairs, the clients of that original would not reach
+// its copy after a failover. isBoundToOwn then also adds a problem for the operator.
 func (c *comparison) isBoundToOwn(theirs certauth.Bound, pairs []pair) bool {
 	i, found := slices.BinarySearchFunc(c.here.Bindings, theirs, certauth.Bound.Compare)
 	if !found || c.here.Bindings[i] == theirs {
 		return false
 	}
 	ours := c.here.Bindings[i]
+	// Find the keyspace that ours leads to. A binding may hold a shortened name, so each name has
+	// to be tried with LeadsTo.
 	for name := range c.local {
 		if !ours.LeadsTo(name) || c.isCopy(name) {
 			continue

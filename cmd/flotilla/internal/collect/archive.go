@@ -17,32 +17,39 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// maxFile bounds a file once it is unpacked. It is several times the status of the largest cluster.
+// maxFile is the largest size that a file from a node may have after decompression. It is several
+// times the size of the status report of the largest cluster.
 const maxFile = 64 << 20
 
-// Manifest says what an archive has and lacks. It is the file manifest.json.
+// Manifest lists the files that a debug bundle contains, and what could not be collected. It is
+// stored in the bundle as manifest.json.
 type Manifest struct {
 	Time time.Time `json:"time"`
-	// Program is the version that has collected the files.
+	// Program is the version of the flotilla program that has collected the files.
 	Program string   `json:"program"`
 	Files   []string `json:"files"`
 	Missing []Gap    `json:"missing"`
 }
 
-// Gap is a file, a node or an endpoint that is missing.
+// Gap describes a file, a node or an endpoint that is missing from the bundle, and gives
+// the reason.
 type Gap struct {
 	What string `json:"what"`
 	Why  string `json:"why"`
 }
 
-// archive writes files as they arrive, so only one at a time is in memory unpacked. It is safe for
-// concurrent use.
+// archive writes a debug bundle, which is a gzipped tar file with diagnostic files from the nodes.
+// A file that cannot be had does not fail the bundle, but is listed as missing in the manifest,
+// which close writes last.
+//
+// Each file is decompressed and written under mu as it arrives, so only one uncompressed file is in
+// memory at a time. An archive is safe for concurrent use.
 type archive struct {
 	mu       sync.Mutex
 	zip      *gzip.Writer
 	tar      *tar.Writer
 	manifest Manifest
-	err      error // the first error of writing
+	err      error // the first error from writing to tar; close returns it
 }
 
 func newArchive(w io.Writer, program string) *archive {
@@ -58,13 +65,15 @@ func newArchive(w io.Writer, program string) *archive {
 	}
 }
 
-// Name returns the name of the folder in an archive of this time.
+// Name returns the name of the folder that holds all files in a bundle collected at the given time.
 func Name(at time.Time) string { return "flotilla-debug-" + at.UTC().Format("20060102T150405Z") }
 
+// addMissing lists what as missing in the manifest, with the reason why.
 func (a *archive) addMissing(what string, why error) {
 	a.add(what, func() ([]byte, error) { return nil, why })
 }
 
+// addJSON adds a file that has v as JSON, with secrets removed.
 func (a *archive) addJSON(name string, v any) {
 	a.add(name, func() ([]byte, error) { return bundle.RedactedJSON(v) })
 }
@@ -84,8 +93,8 @@ func (a *archive) addPacked(name string, packed []byte) {
 	})
 }
 
-// add writes the content that read returns as the file name. If read fails, the manifest lists the
-// file as missing instead.
+// add calls read, and adds its result as a file with the given name. If read fails, the manifest
+// lists the file as missing instead.
 func (a *archive) add(name string, read func() ([]byte, error)) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

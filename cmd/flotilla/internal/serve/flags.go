@@ -24,10 +24,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// defaultHTTP is where serve listens for HTTP and where health asks.
+// defaultHTTP is the default address of a node's HTTP port. The command serve listens there, and
+// the command health connects there.
 const defaultHTTP = "127.0.0.1:7480"
 
-// Flags are the flags of serve; config print shows the same.
+// Flags returns the flags of the command serve. The command "config print" shows the same settings.
 func Flags() []cli.Flag {
 	return append([]cli.Flag{
 		cmdline.Text("node-id", "", "this node's `ID`, 1 or more; required on the first start"),
@@ -88,7 +89,8 @@ func FlagsShowing(names ...string) []cli.Flag {
 	return flags
 }
 
-// options are serve's settings, parsed.
+// options holds the parsed settings of the command serve. readOptions builds it from a
+// cmdline.Settings, which has the text of each setting and says where that text came from.
 type options struct {
 	// flags lists the node's flags for a debug bundle (node.Config.Flags).
 	flags func() any
@@ -97,18 +99,19 @@ type options struct {
 	// logStalled reports whether the reader of the log has stalled (node.Config.LogStalled).
 	logStalled func() bool
 
-	version   server.Version
-	node      flotilla.Config
-	http      httpOptions
-	etcd      etcdOptions
-	memory    nodeMemory
+	version server.Version
+	node    flotilla.Config
+	http    httpOptions
+	etcd    etcdOptions
+	memory  nodeMemory
+	// drain is how long a shutdown may take.
 	drain     time.Duration
 	logLevel  slog.Level
 	logFormat string
 	// cutOffAfter is how long the node serves without a leader of group 0. It is 0 for "auto", and
 	// negative for "forever".
 	cutOffAfter time.Duration
-	// auditDir is empty if there is no audit log.
+	// auditDir is the directory of the audit log, or empty if there is no such log.
 	auditDir string
 	audit    audit.Options
 }
@@ -122,8 +125,9 @@ type httpOptions struct {
 }
 
 // readOptions parses and checks the settings of serve. Methods such as s.Duration and s.Bytes take
-// a flag's name, and its least and greatest value. They return no error, but record it in s, as
-// s.Invalid does. The caller must check s before it uses the result.
+// a flag's name, and its least and greatest value. They return no error, but record it in s.
+// s.Invalid and s.Refuse record an error too. The caller must check s for errors before it uses
+// the result.
 func readOptions(s *cmdline.Settings) options {
 	o := options{
 		node: flotilla.Config{
@@ -141,7 +145,7 @@ func readOptions(s *cmdline.Settings) options {
 		drain:     s.Duration("drain-timeout", 0, time.Hour),
 		logFormat: s.OneOf("log-format", "text", "json"),
 	}
-	// This call only checks the name. readFirstStart takes its value.
+	// This call only checks the cluster's name. readFirstStart stores the name in o.node.
 	shell.ReadClusterName(s)
 	if x := s.Find("zone"); x.Value != "" {
 		if err := catalog.CheckZone(x.Value); err != nil {
@@ -153,7 +157,7 @@ func readOptions(s *cmdline.Settings) options {
 	o.etcd = readEtcdOptions(s)
 	readFirstStart(s, &o.node)
 	o.node.TLSDir = cmp.Or(o.node.TLSDir, filepath.Join(o.node.Dir, "tls"))
-	// OneOf records any error.
+	// The error can be ignored, because OneOf has already recorded an unknown level in s.
 	_ = o.logLevel.UnmarshalText([]byte(s.OneOf("log-level", cmdline.FlagWords("log-level")...)))
 	o.http = httpOptions{
 		addr:      o.node.HTTPAddr,
@@ -184,9 +188,10 @@ func readOptions(s *cmdline.Settings) options {
 		s.Refuse("--data is empty")
 	}
 
-	// A node with --bootstrap may really be a member of an existing cluster that has lost its data.
-	// So it first listens for as long as a former peer would need to dial it, and fails if
-	// one does.
+	// A node with --bootstrap may really be a member of an existing cluster, and have lost its
+	// data. So it first listens for FoundingWait, and fails if a former peer dials it. Such a peer
+	// needs an election timeout to notice that the node is gone, and up to redialBackoff more to
+	// dial it.
 	o.node.FoundingWait = min(o.node.ElectionTimeout+redialBackoff, maxBootstrapWait)
 	refuseWildcard(s, o.node)
 	refuseExposedHTTP(s, o.http)
@@ -197,6 +202,7 @@ func readOptions(s *cmdline.Settings) options {
 	return o
 }
 
+// readAccessOptions reads the settings of the audit log, and --cut-off-after, into o.
 func readAccessOptions(s *cmdline.Settings, o *options) {
 	o.auditDir = s.Text("audit-log")
 	o.audit = audit.Options{
@@ -217,8 +223,9 @@ func readAccessOptions(s *cmdline.Settings, o *options) {
 	}
 }
 
-// readFirstStart reads the settings of a first start. It copies a setting into c only if the user
-// gave it, because a default could contradict the stored value on a restart.
+// readFirstStart reads the settings that matter at a node's first start. It copies a setting into c
+// only if the user gave it. On a restart, a default could contradict the value that the node
+// has stored.
 func readFirstStart(s *cmdline.Settings, c *flotilla.Config) {
 	if s.Given("cluster") {
 		c.Cluster = s.Text("cluster")
@@ -249,7 +256,8 @@ func readFirstStart(s *cmdline.Settings, c *flotilla.Config) {
 	}
 }
 
-// refuseWildcard refuses to bootstrap a node without an address that others can dial.
+// refuseWildcard refuses --bootstrap if the node listens on a wildcard address such as 0.0.0.0 and
+// advertises no other, because other nodes could not dial it.
 func refuseWildcard(s *cmdline.Settings, c flotilla.Config) {
 	_, _, err := net.SplitHostPort(c.Listen)
 	if err == nil && c.Bootstrap && c.Advertise == "" && shell.DialableHost(c.Listen) == "" {
@@ -281,8 +289,9 @@ func readLeaveClosed(s *cmdline.Settings) []string {
 	return names
 }
 
-// flagsDocument returns a function that lists the node's flags for a debug bundle. Only the log
-// level can change while the node runs.
+// flagsDocument returns a function that lists the node's flags for a debug bundle. The log level is
+// the only flag that can change while the node runs, so the function takes its current value
+// from level.
 func flagsDocument(all []cmdline.Setting, level slog.Leveler) func() any {
 	return func() any {
 		flags := map[string]any{}
@@ -290,7 +299,8 @@ func flagsDocument(all []cmdline.Setting, level slog.Leveler) func() any {
 			if x.Name == "log-level" {
 				x.Value = strings.ToLower(level.Level().String())
 			} else if strings.Contains(x.Name, "token") && x.Value != "" {
-				// Someone may have given the token itself in place of its path.
+				// The flag should be the path of a file, but someone may have given the
+				// token itself.
 				x.Value = "[redacted]"
 			}
 			flags[x.Name] = map[string]any{"value": x.Value, "from": x.Origin}
@@ -299,7 +309,8 @@ func flagsDocument(all []cmdline.Setting, level slog.Leveler) func() any {
 	}
 }
 
-// readJoinToken reads what "member token" prints, in either format.
+// readJoinToken returns the join token in file, which holds the output of "flotilla member token",
+// as plain text or as JSON.
 func readJoinToken(file string) (string, error) {
 	token, err := shell.ReadSecret("join token", "--join-token-file", file)
 	if err != nil {

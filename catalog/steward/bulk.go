@@ -27,8 +27,9 @@ import (
 //     commands here, and submit holds back the bulk placements that would conflict with them.
 type precedence struct {
 	mu sync.Mutex
-	// groups has the groups for which an ordinary placement was proposed lately. Bulk placements of
-	// such a group are held back until expire removes it, after the given time.
+	// groups contains the groups for which an ordinary placement was proposed lately. Bulk
+	// placements of such a group are held back as long as it is in the map. The value is the time
+	// after which expire may remove it.
 	groups map[wire.GroupID]time.Time
 	// nodes is the time until which all bulk placements are held back, after a change of a node's
 	// state was proposed. Such a change names a version of the topology, and would be refused again
@@ -36,11 +37,13 @@ type precedence struct {
 	nodes time.Time
 }
 
-// Vet validates a command of group 0 (catalog.VetChange), refuses one that some node could not
-// read, and makes bulk plans yield to it. Call it before a command is queued for group 0's log.
+// Vet checks a command before it is queued for group 0's log. It refuses a command that is
+// malformed, or that needs a higher upgrade level than the cluster has, since an older node could
+// not read that. It also notes in s.precedence the commands that bulk plans must not override.
 func (s *Steward) Vet(command []byte) error {
 	change, err := catalog.ParseChange(command)
 	if err != nil {
+		// VetChange returns the same parse error, with an explanation for the user.
 		return catalog.VetChange(command)
 	}
 	if err := s.validateLevel(change); err != nil {
@@ -48,6 +51,9 @@ func (s *Steward) Vet(command []byte) error {
 	}
 
 	p := &s.precedence
+	// validateName refuses a new keyspace unless all nodes can host keyspaces. validateRaise
+	// refuses to raise the level unless all nodes know the new level. yieldFor is the time for
+	// which bulk placements are held back.
 	switch c := change.(type) {
 	case catalog.CreateGroup:
 		return s.validateName(c.Name)
@@ -83,8 +89,9 @@ func (p *precedence) expire(now time.Time) {
 	})
 }
 
-// Outdated reports whether the placement of group id in v differs from that in a.From, the view on
-// which the bulk plan was made.
+// Outdated reports whether group id has been placed differently since the bulk plan a was made. It
+// compares the current catalog v with a.From, the catalog on which the plan was based. A group's
+// Leader, Voters and Learners are the wanted ones, not its actual members.
 func (a PlaceAll) Outdated(v *catalog.View, id wire.GroupID) bool {
 	was, _ := a.From.FindGroup(id)
 	g, _ := v.FindGroup(id)
@@ -113,9 +120,11 @@ func (s *Steward) placeAll(ctx context.Context, a PlaceAll) error {
 	return nil
 }
 
-// submit queues the placements that override no other command, and returns a function for each that
-// waits for its result. It holds the lock throughout, so a command that has not passed Vet yet
-// enters the log after them.
+// submit queues those placements of a that override no other command. For each of them it returns a
+// function that waits for the result.
+//
+// submit holds p.mu throughout. A conflicting command that arrives meanwhile waits for that lock in
+// Vet, and so enters the log after these placements.
 func (s *Steward) submit(ctx context.Context, a PlaceAll) (waits []func() error) {
 	p := &s.precedence
 	p.mu.Lock()

@@ -14,18 +14,22 @@ import (
 // beginFaults schedules each kind of fault that recurs. An interval of 0 in the plan turns a
 // fault off.
 //
-// A run consists of rounds. In each round, faults are injected at random times until the healing
-// begins (s.heal.begun), in which the cluster must recover. Each fault schedules the next one of
-// its kind.
+// A run consists of rounds. In the first part of a round, faults are injected at random times, and
+// each fault schedules the next one of its kind. The second part is the healing, in which no faults
+// begin and the cluster must recover. s.heal.begun is true during the healing.
 //
 // This file uses these parts of the simulation:
 //
+//   - A host is one simulated node. Its engine is the loop that runs its Raft groups, and h.stepper
+//     makes requests to that engine.
 //   - chance(rng, n) is true n times in a thousand, between draws a duration from a range, and pick
 //     draws one of its arguments.
-//   - s.after schedules a task in simulated time. h.after does so for the current incarnation of
-//     host h, and h.afterInEngine for a task that calls that host's engine.
+//   - s.after schedules a task in simulated time. h.after does so for the current process of host
+//     h, and h.afterInEngine for a task that calls that host's engine.
 //   - Groups have the ids from 0 to s.plan.groups()-1. Group 0 is the catalog, so a data group is
 //     drawn from 1 on. h.watchers[g] is nil if h has no replica of group g.
+//   - A link is the network between two hosts. After a link or a host has changed, s.review and
+//     s.reviewLinks schedule the moment at which the hosts notice the change.
 //   - s.plan.Election is the election timeout.
 //   - s.traceAndHash writes a line of the trace, and adds it to the hash of the run.
 func (s *Sim) beginFaults() {
@@ -81,8 +85,8 @@ func (s *Sim) injectAfter(d, mean time.Duration, inject func()) {
 }
 
 // boostLoad makes the clients busy for three election timeouts, and schedules a few reads in that
-// time. It does so for about every third fault. Without load, the effects of a fault would
-// go unseen.
+// time. It does so for about every third fault. A fault may break a guarantee only briefly, and the
+// checks notice that only if requests are in progress.
 func (s *Sim) boostLoad() {
 	if s.heal.begun || chance(s.rng, 650) {
 		return
@@ -105,8 +109,8 @@ func (s *Sim) probeRead(h *host) {
 			g = led + 1
 		}
 	}
-	// Skip a host that has no replica of g. Also skip one that was given up in a recovery from a
-	// lost quorum, and whose history differs from the survivors' (forked).
+	// Skip a host that has no replica of g. Also skip a host that is forked: a recovery from a lost
+	// quorum has gone on without it, so its history differs from that of the other hosts.
 	if h.watchers[g] == nil || h.forked(g) {
 		return
 	}
@@ -116,9 +120,11 @@ func (s *Sim) probeRead(h *host) {
 	}
 
 	key := s.key()
+	// registers is the checker that records the reads and writes of each key of g.
 	registers := &s.checks.registers[g]
-	// The answer must be at least as new as floor, the latest revision that any client has seen.
-	// current reports false if a recovery discards history meanwhile.
+	// The answer must be at least as new as floor, the latest revision that any client has seen. A
+	// recovery from a lost quorum may discard history while the read is in progress. current then
+	// returns false, and the answer is not checked.
 	floor, current := registers.Floor(key), s.sameHistory(g)
 	s.stats.Reads++
 	s.adminRequest(h, "probe read", func(done func(error)) *multiraft.Call {
@@ -132,7 +138,8 @@ func (s *Sim) probeRead(h *host) {
 	})
 }
 
-// randomHost draws a random host. Half of the time it tries for the leader of a random group.
+// randomHost draws a random host. Half of the time it draws a group instead, and returns that
+// group's leader if there is one.
 func (s *Sim) randomHost() *host {
 	if chance(s.rng, 500) {
 		g := wire.GroupID(s.rng.IntN(int(s.plan.groups())))
@@ -165,7 +172,8 @@ func (s *Sim) pause(h *host) {
 	s.stats.Pauses++
 	s.traceAndHash("node %d is paused for %v", h.id, d)
 	h.pausedTo = s.now + d
-	if chance(s.rng, 700) { // make a read the first thing it sees on resuming
+	// make a read the first request that the process handles when it resumes
+	if chance(s.rng, 700) {
 		h.afterInEngine(d, func() { s.probeRead(h) })
 	}
 	h.after(d, func() {
@@ -185,6 +193,8 @@ func (s *Sim) cut() {
 	hosts := slices.Clone(s.hosts)
 	rest := slices.DeleteFunc(slices.Clone(s.hosts), func(h *host) bool { return h == one })
 	length := between(s.rng, 10*time.Millisecond, s.plan.CutMax)
+	// The last two arguments of sever say which directions are cut: from the first set of hosts to
+	// the second, and back.
 	switch s.rng.IntN(6) {
 	case 0: // one node alone
 		s.sever([]*host{one}, rest, true, true)
@@ -197,7 +207,7 @@ func (s *Sim) cut() {
 		s.sever([]*host{one}, rest, out, !out)
 	case 3: // two sides that are cut from each other, and one node that reaches both
 		s.sever(rest[:len(rest)/2], rest[len(rest)/2:], true, true)
-	case 4: // any links
+	case 4: // random links, each in random directions
 		for _, l := range s.links {
 			if l != nil && chance(s.rng, 400) {
 				s.sever([]*host{l.a}, []*host{l.b}, chance(s.rng, 700), chance(s.rng, 700))
@@ -252,7 +262,9 @@ func (s *Sim) restoreLinks() {
 	}
 }
 
-// injectDiskFault injects a random fault into the disk, the catalog or a machine of h.
+// injectDiskFault injects a random fault into the disk, the catalog or a state machine of h. It
+// skips a host that is down, has a full disk, or has already lost its log or a group to a fault
+// (h.failed).
 func (s *Sim) injectDiskFault(h *host) {
 	if !h.up || h.failed || h.disk.full {
 		return
@@ -278,7 +290,7 @@ func (s *Sim) injectDiskFault(h *host) {
 	case 2: // the log's next commit hangs
 		h.hung = between(s.rng, s.plan.Election/2, 10*s.plan.Election)
 		s.traceAndHash("node %d: the next commit takes %v", h.id, h.hung)
-	case 3: // the catalog's next transaction fails
+	case 3: // the catalog's next transaction reports an error, and is either lost or kept
 		h.catalogOutcome = outcomeLost
 		if chance(s.rng, 500) {
 			h.catalogOutcome = outcomeKept
@@ -310,8 +322,9 @@ func (s *Sim) transfer(h *host) {
 	})
 }
 
-// expect records a request at h that does not come from a client, so that the checker expects an
-// answer to it. Unless the process dies, answered must be called exactly once.
+// expect records a request at h that does not come from a client. The checker s.checks.callers then
+// requires exactly one answer to it, unless the process dies. The caller must call answered when
+// that answer comes.
 func (s *Sim) expect(h *host, what string) (answered func()) {
 	caller := s.checks.callers.Requested(func() string {
 		return fmt.Sprintf("%s on node %d", what, h.id)
@@ -320,8 +333,9 @@ func (s *Sim) expect(h *host, what string) (answered func()) {
 	return func() { s.failIf("callers", s.checks.callers.Answered(caller)) }
 }
 
-// adminRequest makes a request that does not come from a client, with a timeout, and checks that it
-// is answered once.
+// adminRequest makes a request that does not come from a client, and checks that it is answered
+// once. ask starts the request, which must call done with its result. After callTimeout, Leave
+// cancels the request if it is still unanswered.
 func (s *Sim) adminRequest(h *host, what string, ask func(done func(error)) *multiraft.Call) {
 	answered := s.expect(h, what)
 	call := ask(func(err error) {
@@ -340,7 +354,8 @@ func (s *Sim) change(h *host) {
 	}
 	g := wire.GroupID(1 + s.rng.IntN(s.plan.Groups))
 	m := &s.memberships[g]
-	// Sometimes make the change conditional on the membership that is known now.
+	// Sometimes make the change conditional (SetBase). It is then refused unless the group still
+	// has the membership m, which is identified by its log index.
 	set := wire.ChangeSet{SetBase: chance(s.rng, 300), Base: m.Index}
 	if !set.SetBase {
 		set.Base = 0

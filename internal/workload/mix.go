@@ -12,8 +12,9 @@ import (
 // Kind is a kind of request.
 type Kind uint8
 
-// The kinds of requests. A "stored" key is one of the Mix.Keys keys that are written before the
-// load begins. A resource is the keys under one prefix (see Mix.Resources).
+// The kinds of requests. They are sent by a tenant, which is one simulated user of etcd's API. A
+// "stored" key is one of the Mix.Keys keys that are written before the load begins. A resource is
+// the set of keys under one prefix (see Mix.Resources).
 //
 // Reads are linearizable by default. Update, Create and Delete are the transactions of a Kubernetes
 // API server.
@@ -29,16 +30,18 @@ const (
 	List  // reads a resource in pages, all at one revision
 	Count // counts the keys of a resource
 	Grant // grants a lease, which gets no keys and expires
-	// Progress asks a stream of watches for its revision. It is not timed, because a server need
-	// not answer.
+	// Progress sends a progress request on a stream of watches. Its latency is not measured,
+	// because a server need not answer.
 	Progress
 	Status // asks for the status of the member
 	// Compact discards the history of all keys of the tenant, up to the revision that the tenant
 	// had at the previous Compact.
 	Compact
-	// KeepAlive renews the next of Mix.Leases. Until all of them exist, a Grant is sent instead.
+	// KeepAlive renews the tenant's leases in turn, one per request. Until Mix.Leases leases exist,
+	// a Grant is sent instead.
 	KeepAlive
 	Custom // calls Request.Do
+	// kinds is the number of kinds.
 	kinds
 )
 
@@ -50,11 +53,12 @@ var kindNames = [kinds]string{
 // String returns the name in lower case.
 func (k Kind) String() string { return kindNames[k] }
 
-// Request is one line of a Mix. Several lines may have the same kind.
+// Request describes one kind of request in a Mix, and how often it is sent. Several Requests of a
+// mix may have the same Kind.
 type Request struct {
 	Kind Kind
-	// Rate is the number of requests per second and tenant. At full speed, only the proportions of
-	// the rates matter.
+	// Rate is the number of requests that each tenant sends per second. In a load that runs at full
+	// speed, only the proportions of the rates matter.
 	Rate float64
 	// Bytes is the size of the value of a Put, an Update or a Create. Zero means Mix.ValueBytes.
 	Bytes int
@@ -62,20 +66,20 @@ type Request struct {
 	Page int
 	// KeysOnly leaves the values out of a List.
 	KeysOnly bool
-	// TTL is that of the lease of a Grant or a KeepAlive. Zero means 15 s.
+	// TTL is the time to live of the lease of a Grant or a KeepAlive. Zero means 15 s.
 	TTL time.Duration
 	// Span is the number of adjacent keys that a Get reads. More than one needs a mix with a single
 	// resource.
 	Span int
 	// Serializable lets any replica answer a Get.
 	Serializable bool
-	// Do makes a Custom request for the tenant with this index. It must leave the keys of the
-	// mix alone.
+	// Do makes a Custom request for the tenant with the given index. It must not change the keys
+	// that the other requests use.
 	Do func(ctx context.Context, tenant int) error
 }
 
-// Mix is what one tenant holds and sends. A load simulates several tenants, each of which is a user
-// of etcd's API with its own keys, watches and connections. The load is either paced, which means
+// Mix describes the data of one tenant, and the requests that it sends. A load simulates several
+// tenants, each with its own keys, watches and connections. The load is either paced, which means
 // that it sends at the rates of the mix, or runs at full speed.
 type Mix struct {
 	// Connections is how many connections the caller should open for each tenant. Requests and
@@ -87,12 +91,13 @@ type Mix struct {
 	// Watches is the number of watches. Each watches one resource, assigned in turn, and asks for
 	// previous values. The watches of one connection share a stream.
 	Watches int
-	// Keys are stored before the first request, with values of ValueBytes. All values are random,
-	// so they do not compress.
+	// Keys is the number of keys that are stored before the first request, and ValueBytes is the
+	// size of their values. All values are random, so they do not compress.
 	Keys, ValueBytes int
 	// Leases is the number of leases that KeepAlive renews in turn.
 	Leases int
-	// Requests may be empty in a paced load, whose tenants are then idle.
+	// Requests lists the requests to send. It may be empty in a paced load, whose tenants are
+	// then idle.
 	Requests []Request
 }
 
@@ -104,7 +109,7 @@ func (m Mix) Rate() (sum float64) {
 	return sum
 }
 
-// AtRate returns the mix with the same proportions and that many requests per second and tenant.
+// AtRate returns a copy of the mix whose rates are scaled so that their sum is rate.
 func (m Mix) AtRate(rate float64) Mix {
 	factor := rate / m.Rate()
 	m.Requests = slices.Clone(m.Requests)
@@ -122,7 +127,7 @@ func (m Mix) Without(kind Kind) Mix {
 	return m
 }
 
-// Validate reports all that is wrong with the mix.
+// Validate returns an error that lists every mistake in the mix, or nil.
 func (m Mix) Validate() error {
 	var errs []error
 	if min(m.Connections, m.Resources, m.Watches, m.Keys, m.ValueBytes) < 0 {
@@ -163,5 +168,5 @@ func (m Mix) pick(x float64) *Request {
 			return &m.Requests[i]
 		}
 	}
-	return &m.Requests[0] // only by rounding
+	return &m.Requests[0] // reached only through a rounding error
 }

@@ -14,11 +14,23 @@ import (
 	"google.golang.org/grpc"
 )
 
-// anySize lifts gRPC's limit on the size of an answer.
+// This file sends the requests of a tenant, and checks the answers.
+//
+// A tenant is the simulated user of one keyspace, and t.mix describes its load. Its keys are
+// numbered, and t.key(n) is the key with number n. The keys below t.mix.Keys are the stored keys,
+// which exist from the start and are never deleted. A Create adds a key with a higher number, and a
+// Delete removes only such keys. The keys are divided among t.mix.Resources prefixes, like the
+// objects of Kubernetes. A List or a Count reads one prefix, whose range t.bounds returns.
+//
+// The tenant remembers the last acknowledged write of each key: t.acknowledge records it, and
+// t.known returns it. Each answer is checked against that record. t.wrong returns the error for an
+// answer that contradicts it.
+
+// anySize is the call option that removes gRPC's limit on the size of an answer.
 var anySize = []grpc.CallOption{grpc.MaxCallRecvMsgSize(math.MaxInt32)}
 
-// call calls a method of a generated gRPC client, such as pb.KVClient.Put, over the tenant's next
-// connection. stub makes that client from a connection.
+// call calls a method of a generated gRPC client, such as pb.KVClient.Put. The tenant's connections
+// are used in turn. stub makes the client from a connection.
 func call[C, Q, R any](
 	ctx context.Context,
 	t *tenant,
@@ -33,16 +45,8 @@ func call[C, Q, R any](
 }
 
 // send makes one request, and returns the kind that was sent. That can differ from r.Kind: a Delete
-// becomes a Create if there is no key to delete, and a KeepAlive may become a Grant.
-//
-// A tenant is the simulated user of one keyspace, and t.mix describes its load. Its keys are
-// numbered. Those below t.mix.Keys are the stored keys, which exist from the start and are never
-// deleted. Create adds keys with higher numbers, and Delete removes only those. The keys are
-// divided among t.mix.Resources prefixes, like the objects of Kubernetes, and a List or a Count
-// reads one prefix.
-//
-// The tenant remembers the last acknowledged version of each key (t.known), and checks the answers
-// against it. t.wrong reports an answer that contradicts it.
+// becomes a Create if there is no key to delete, and a KeepAlive becomes a Grant until all of the
+// tenant's leases exist.
 func (t *tenant) send(ctx context.Context, r *Request) (_ Kind, err error) {
 	size := cmp.Or(r.Bytes, t.mix.ValueBytes)
 	switch r.Kind {
@@ -95,9 +99,9 @@ func (t *tenant) send(ctx context.Context, r *Request) (_ Kind, err error) {
 	return r.Kind, err
 }
 
-// write changes key n, and records the outcome. It first charges the write to the tenant's
-// allowance for growth (spend). A write that fails may have taken effect all the same, so the key
-// is then marked as uncertain.
+// write changes key n, and records the write once it is acknowledged. It first counts the bytes
+// against the limit on the growth of the tenant's database (spend). A write that fails may have
+// taken effect all the same, so the key is then marked as uncertain.
 func (t *tenant) write(ctx context.Context, kind Kind, n, size int) error {
 	if err := t.spend(1, size); err != nil {
 		return err
@@ -142,7 +146,9 @@ func (t *tenant) change(ctx context.Context, kind Kind, key, value []byte, expec
 	}
 }
 
-// guarded returns the transaction with which Kubernetes updates, creates or deletes an object.
+// guarded returns the transaction with which Kubernetes updates, creates or deletes an object. It
+// writes only if the key was last modified at the revision expected. Otherwise it reads the key,
+// except for a Create.
 func guarded(kind Kind, key, value []byte, expected int64) *pb.TxnRequest {
 	txn := &pb.TxnRequest{
 		Compare: []*pb.Compare{{
@@ -190,6 +196,7 @@ func (t *tenant) get(ctx context.Context, q *Request) error {
 	case q.Serializable:
 		return nil
 	default:
+		// The key must hold the write that was acknowledged before the read, or a later one.
 		return t.checkNotBefore(r.Kvs[0], before)
 	}
 }
@@ -239,7 +246,7 @@ func (t *tenant) compact(ctx context.Context) error {
 	t.mu.Unlock()
 	_, err := call(ctx, t, pb.NewKVClient, pb.KVClient.Compact, &pb.CompactionRequest{Revision: revision})
 	if errors.Is(rpctypes.Error(err), rpctypes.ErrCompacted) {
-		// nothing was written since the previous call, or the server compacts automatically
+		// Nothing was written since the previous call, or the server has compacted automatically.
 		return nil
 	}
 	return err

@@ -9,24 +9,36 @@ import (
 )
 
 var (
+	// The end record is stored in the bbolt bucket bucketEnd, under endRecordKey.
 	bucketEnd    = []byte("e")
 	endRecordKey = []byte("end")
 )
 
-// endRecord says where the blobs (the commits) in a segment's bbolt file end, and from which
-// position the segment's journal has the later ones. A replay uses it to find the journal's blobs,
-// and to notice that the end of the file is lost. Every transaction rewrites it.
+// endRecord says how many of a segment's commits are in its bbolt file, and where the later
+// ones are.
+//
+// The log is divided into segments. A segment has two files: a bbolt file and a journal. Each
+// commit of the log is one value, a blob, with a sequence number. A blob is first appended to the
+// journal, and later copied to the bbolt file in a transaction. Every such transaction also
+// rewrites the end record.
+//
+// When the log is opened, the end record serves two purposes. It shows whether the bbolt file has
+// lost its last blobs, and it gives the position from which the journal must be read.
 type endRecord struct {
-	next   uint64 // sequence after the last blob
+	next uint64 // sequence number after that of the last blob in the bbolt file
+	// cursor is the position in the journal at which the later blobs begin.
 	cursor journal.Cursor
 	// final says that bbolt has all blobs of the segment, so the journal is not needed.
 	final bool
 }
 
 // endRecordScope returns the bytes that the checksum of an end record covers besides its payload.
-// They include the transaction's id, so that a stale page cannot pass for the last one.
+// They include tx, the id of the bbolt transaction that writes the record. So an end record that an
+// earlier transaction has left in the file fails the checksum.
 func endRecordScope(tx uint64) []byte { return binary.BigEndian.AppendUint64([]byte{'e'}, tx) }
 
+// appendEndRecord returns the encoding of e in a new slice. seg is the number of the segment, and
+// tx the id of the bbolt transaction that will store the record.
 func appendEndRecord(seg uint32, tx uint64, e endRecord) []byte {
 	var final uint64
 	if e.final {
@@ -66,11 +78,13 @@ func decodeEndRecord(value []byte, seg *segment, tx uint64) (endRecord, error) {
 	return e, nil
 }
 
-// endRecord reads the end record of seg. m is the segment's marker, the record that gives its
-// format, its first blob (m.base), and the transaction that wrote that blob (m.tx).
+// endRecord reads the end record of seg from s, the segment's bbolt file opened for reading. m is
+// the segment's marker, the record that describes the segment. m.base is the sequence number of the
+// first blob, and m.tx the transaction that wrote that blob.
 func (s *sealed) endRecord(seg *segment, m *marker) (endRecord, error) {
 	// The old format has no end record. It wrote one blob per transaction, so the number of
-	// transactions gives the number of blobs.
+	// transactions gives the number of blobs. For example, if transaction 3 wrote blob 100 and the
+	// last transaction is 5, the blobs are 100 to 102, and next is 103.
 	if m.version == formatWithoutJournal {
 		return endRecord{next: m.base + s.LastTx() - m.tx + 1, final: true}, nil
 	}
@@ -90,5 +104,6 @@ func (s *sealed) endRecord(seg *segment, m *marker) (endRecord, error) {
 	if err != nil {
 		return endRecord{}, corruption(err)
 	}
+	// If the bucket is missing, value is empty, and is reported as corrupt.
 	return decodeEndRecord(value, seg, s.LastTx())
 }

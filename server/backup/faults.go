@@ -48,17 +48,24 @@ func (p *piece) id() pieceID {
 type pieceError struct {
 	error
 	piece pieceID
-	// bad has the unusable sections of the piece, and intact has the others. If the damage was not
-	// narrowed down, bad has the whole piece.
+	// bad lists the unusable sections of the piece, and intact lists the others. Each section is
+	// represented as a piece of its own. If the damage was not narrowed down, bad holds the
+	// whole piece.
 	bad, intact []piece
 }
 
-// Unwrap returns the cause, which is an *ObjectError unless the bucket has not delivered the piece.
+// Unwrap returns the cause. That is an *ObjectError, except for a piece that could not be
+// downloaded.
 func (f *pieceError) Unwrap() error { return f.error }
 
 func isPieceError(err error) bool { return errors.As(err, new(*pieceError)) }
 
 // IsUnsound reports whether an error of a Reader is due to damaged or missing data in the backup.
+// Besides an unusable object, these cases count:
+//   - ErrNoMoment: the backup lacks the keyspace, or the requested point in time.
+//   - ErrDiffers: replaying the backup gives another hash than the keyspace had.
+//   - errChanges: the stored commands cannot be read.
+//
 // Any other error may be transient, or local to this machine.
 func IsUnsound(err error) bool {
 	return errors.As(err, new(*ObjectError)) ||
@@ -87,15 +94,20 @@ func (r *Reader) classify(ctx context.Context, p piece, err error) error {
 	}
 
 	failure.error = fmt.Errorf("read %s: %w", p.object.Key, err)
+	// errUndelivered means that the download has failed. The piece is blamed for that only if the
+	// bucket works otherwise.
 	if errors.Is(err, errUndelivered) && r.bucketResponds(ctx) {
 		return failure
 	}
 	return failure.error
 }
 
-// bucketResponds reports whether the bucket delivers the object that marks the cluster's folder. If
-// it does, the bucket as a whole works. The failure to deliver another object then has to do with
-// that object, as with a bad sector.
+// bucketResponds reports whether the bucket as a whole works. It downloads one byte of r.marker,
+// the object that marks the cluster's folder. The reply that this object is archived also shows
+// that the bucket works.
+//
+// If the bucket works, a failed download of another object is a problem of that object, such as a
+// bad sector.
 func (r *Reader) bucketResponds(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, maxBackoff)
 	defer cancel()
@@ -103,8 +115,9 @@ func (r *Reader) bucketResponds(ctx context.Context) bool {
 	return err == nil || errors.Is(err, storage.ErrArchived)
 }
 
-// confirmDamage fetches a piece that seems damaged again, and finds out which of its sections are
-// damaged. If none is, it returns errGarbled.
+// confirmDamage downloads a piece that seems damaged again, and compares the checksum of each
+// section. It returns failure with the sections sorted into failure.bad and failure.intact. If no
+// section is damaged, it returns errGarbled.
 func (r *Reader) confirmDamage(ctx context.Context, p piece, failure *pieceError) (err error) {
 	// Bypass the local cache of packs, whose copy may be the damaged one.
 	r.spool.forget(p.object.Key)
@@ -124,8 +137,8 @@ func (r *Reader) confirmDamage(ctx context.Context, p piece, failure *pieceError
 	case err != nil:
 		return r.classify(ctx, p, err)
 	case len(bad) == 0 && errors.Is(failure, errHole):
-		// The checksums are right, but the piece lacks commands, which another download would
-		// not change.
+		// The checksums are right, but commands are missing between two sections (errHole). Another
+		// download would not change that.
 		return failure
 	case len(bad) == 0:
 		return fmt.Errorf("read %s: %w", p.object.Key, errGarbled)
@@ -143,8 +156,8 @@ func (r *Reader) confirmDamage(ctx context.Context, p piece, failure *pieceError
 	return failure
 }
 
-// badSections downloads adjacent sections of an object, and returns those with a wrong checksum. It
-// needs no key.
+// badSections downloads adjacent sections of the object with the name key, and returns those with a
+// wrong checksum. The checksums cover the stored bytes, so nothing has to be decrypted.
 func badSections(
 	ctx context.Context,
 	b bucket.Bucket,
@@ -163,7 +176,7 @@ func badSections(
 	return badSectionsIn(body, sections)
 }
 
-// badSectionsIn is badSections for a reader of the stored bytes.
+// badSectionsIn is like badSections, but reads the bytes of the sections from stored.
 func badSectionsIn(stored io.Reader, sections []locatedSection) (bad []locatedSection, _ error) {
 	for _, s := range sections {
 		sum := sha256.New()

@@ -13,21 +13,24 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// extensions mark the files of a directory that Load reads. Others, such as the CAs beside them,
-// are left alone.
+// extensions are the file name extensions that Load reads in a directory. Other files, such as CA
+// certificates, are ignored.
 var extensions = []string{".yaml", ".yml", ".json"}
 
 // loader reads files into one description. A description is the YAML or JSON text in which an
-// operator declares settings and keyspaces for `flotilla apply`. The embedded parser merges the
-// texts. It also collects all mistakes, so that they are reported together.
+// operator declares settings and keyspaces for `flotilla apply`.
+//
+// The loader finds the files and reads their text. It passes each text to the embedded parser
+// (l.read), which merges it into the description. Neither stops at an error. They collect all
+// errors in l.mistakes, and l.result returns the description or those errors together.
 type loader struct {
 	*parser
 	stdin io.Reader
-	// bytes counts the text of all files.
+	// bytes is the total size of the files that were read so far.
 	bytes int
-	// seen has the files and directories that were read, by their realPath.
+	// seen is the set of files and directories that were read. The keys come from realPath.
 	seen map[string]bool
-	// subdirectories are those within the directories that were read.
+	// subdirectories lists the directories that were found inside the given directories.
 	subdirectories []string
 }
 
@@ -44,7 +47,8 @@ func Load(paths []string, stdin io.Reader) (_ File, warnings []string, _ error) 
 		}
 	}
 
-	// Warn of a subdirectory that has a description which no path has led to.
+	// Warn about a subdirectory that contains a description file, unless that file was read through
+	// another path.
 	for _, dir := range l.subdirectories {
 		files, _, _ := list(dir)
 		if slices.ContainsFunc(files, func(path string) bool { return !l.seen[realPath(path)] }) {
@@ -69,7 +73,7 @@ func realPath(path string) string {
 	return path
 }
 
-// isNew reports whether path is met for the first time.
+// isNew marks path as seen, and reports whether this is the first time.
 func (l *loader) isNew(path string) bool {
 	path = realPath(path)
 	seen := l.seen[path]
@@ -77,6 +81,7 @@ func (l *loader) isNew(path string) bool {
 	return !seen
 }
 
+// refusePath records err as a mistake that concerns path.
 func (l *loader) refusePath(path string, err error) {
 	if e, ok := errors.AsType[*fs.PathError](err); ok {
 		path, err = e.Path, e.Err
@@ -127,7 +132,8 @@ func (l *loader) readDirectory(dir string) {
 }
 
 func (l *loader) readFile(path string) {
-	// Read no further file once a limit is exceeded, and read no file twice.
+	// Read no further file once the text is too long, or the parsed description is too large
+	// (overLimit). Also read no file twice.
 	if l.bytes > MaxBytes || l.overLimit() || !l.isNew(path) {
 		return
 	}

@@ -8,17 +8,21 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// firstKey is the smallest key. As the end of a range it stands for no end.
+// firstKey is the smallest key. As the end of a range, it means that the range has no upper bound.
 const firstKey = "\x00"
 
-// Revision returns the source's revision, linearizably. It also works while the source is fenced,
-// that is, while an alarm stops its writes.
+// Revision returns the current revision of the source, with a linearizable read. It also works
+// while the source is fenced, that is, while an alarm stops its writes.
+//
+// The source is the cluster of etcd or flotilla that a keyspace follows, and a member is one of its
+// servers. Each method of Client in this file passes a function to doValue. doValue calls that
+// function with a session, which is one attempt at one member. If the member fails, doValue tries
+// the next member.
 func (c *Client) Revision(ctx context.Context) (int64, error) {
 	return doValue(ctx, c, (*session).revision)
 }
 
-// revision implements Client.Revision. Like the other methods of session, it is one attempt at one
-// member of the source. doValue runs such an attempt, and fails over to the next member if needed.
+// revision is one attempt of Client.Revision.
 func (s *session) revision(ctx context.Context) (int64, error) { return s.readAt(ctx, 0) }
 
 // readAt makes the cheapest linearizable read at a revision, where 0 means the latest. It returns
@@ -66,8 +70,8 @@ func (s *session) compactRevision(ctx context.Context) (int64, error) {
 		err = st.expectWatching()
 	}
 	if e, ok := errors.AsType[*Error](err); ok && e.Compacted > 0 {
-		// Cache the result only for etcd. At flotilla, a restore can put another history behind the
-		// same connection.
+		// Cache the result only for etcd, whose compact revision never falls. At flotilla, a
+		// restore can replace the keyspace's history while the connection stays open.
 		if !s.conn.isFlotilla {
 			s.conn.compacted.Store(e.Compacted)
 		}
@@ -76,10 +80,12 @@ func (s *session) compactRevision(ctx context.Context) (int64, error) {
 	return 0, err
 }
 
-// Range is etcd's Range. The caller bounds the answer and counts its memory.
+// Range sends etcd's Range request to the source. The caller must limit the size of the answer, and
+// account for its memory.
 func (c *Client) Range(ctx context.Context, request *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (*pb.RangeResponse, error) {
 		if len(request.RangeEnd) > 0 {
+			// A read of several keys may have a large answer, so it gets a longer timeout.
 			s = s.within(transferTimeout)
 		}
 		var r pb.RangeResponse
@@ -93,17 +99,17 @@ func (c *Client) Range(ctx context.Context, request *pb.RangeRequest) (*pb.Range
 // Hash is a member's checksum of its history.
 type Hash struct {
 	Hash uint32
-	// Compacted is where that history begins, or 0. Only hashes with equal compaction can be
-	// compared.
+	// Compacted is the revision at which that history begins, or 0. Two hashes can be compared only
+	// if their Compacted is equal.
 	Compacted int64
 	// Member is the URL of the member, and Leader says whether it led its cluster.
 	Member string
 	Leader bool
 }
 
-// HashKV hashes the history up to revision. A member of etcd applies no writes while it hashes. So
-// the leader is asked only if no follower answers, and a hash that fails is not tried again at
-// another member.
+// HashKV asks one member for the hash of its history up to revision. A member of etcd applies no
+// writes while it hashes. To disturb the source little, the leader is asked only if no follower
+// answers, and a failed request is not repeated at another member.
 func (c *Client) HashKV(ctx context.Context, revision int64) (Hash, error) {
 	return doValue(ctx, c.idlestFollower(ctx), func(s *session, ctx context.Context) (Hash, error) {
 		leads, err := s.leads(ctx)
@@ -114,7 +120,7 @@ func (c *Client) HashKV(ctx context.Context, revision int64) (Hash, error) {
 		err = s.within(scanTimeout).call(
 			ctx, pb.Maintenance_HashKV_FullMethodName, &pb.HashKVRequest{Revision: revision}, &r,
 		)
-		// Setting sent keeps Client.do from trying another member. A member that has refused the
+		// Setting sent keeps doValue from trying another member. A member that has refused the
 		// credentials has not begun to hash, so another attempt is harmless then.
 		s.sent = KindOf(err) != Credentials
 		return Hash{
@@ -126,9 +132,12 @@ func (c *Client) HashKV(ctx context.Context, revision int64) (Hash, error) {
 	})
 }
 
-// idlestFollower returns a client that calls only one member of the source (a view), which is a
-// follower. It tries the preferred member last, because that one gets the forwarded writes. If no
-// follower answers, it returns c.
+// idlestFollower returns a client that calls only one follower of the source. If no follower
+// answers, it returns c.
+//
+// c.Members returns a client for each member, called a view. The preferred member is the one to
+// which c sends its requests first, including the writes that are forwarded to the source. It is
+// probably the busiest, so it is tried last.
 func (c *Client) idlestFollower(ctx context.Context) *Client {
 	views := c.Members()
 	next := (int(c.cluster.preferred.Load()) + 1) % len(views)

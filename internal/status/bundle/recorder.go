@@ -15,15 +15,18 @@ import (
 )
 
 const (
-	// maxLevelBytes bounds the lines of each level, so that a flood of elections does not displace
-	// the error that has caused it.
+	// maxLevelBytes is how many bytes of lines a Recorder keeps for each log level. The levels have
+	// separate limits, so that many lines about elections cannot displace the one error that has
+	// caused them.
 	maxLevelBytes = 256 << 10
-	// maxText bounds a message or an attribute, and maxStack a stack trace.
+	// maxText is the length at which a message or an attribute is cut off. maxStack is that length
+	// for a stack trace.
 	maxText, maxStack = 1 << 10, 8 << 10
 )
 
-// textAttributes are the log attributes whose text is kept, after textutil.Redact. Other attributes
-// are kept only if they are numbers or times, so a new log line cannot leak data by default.
+// textAttributes are the names of the log attributes whose text is kept, after textutil.Redact has
+// removed quoted text and secrets from it. Other attributes are kept only if they are numbers or
+// times, so a new log line cannot leak data by default.
 var textAttributes = []string{
 	"addr", "address", "because", "cause", "direction", "error", "file", "flags", "from", "keyspace",
 	"listen", "method", "next", "path", "reason",
@@ -86,14 +89,17 @@ func (r *Recorder) add(l Line) {
 	kept.bytes = kept.bytes + l.bytes
 	for kept.bytes > maxLevelBytes {
 		kept.bytes -= kept.lines[0].bytes
+		// Clear the dropped line, so that its strings can be garbage collected.
 		kept.lines[0], kept.lines = Line{}, kept.lines[1:]
 	}
 }
 
 // recording is the slog.Handler of a Recorder.
 type recording struct {
-	to         *Recorder
-	group      string
+	to *Recorder
+	// group is the prefix for the names of attributes, from WithGroup.
+	group string
+	// attributes holds the attributes from WithAttrs, already formatted.
 	attributes []string
 }
 
@@ -144,7 +150,7 @@ func appendAttributes(list []string, group string, attrs ...slog.Attr) []string 
 	return list
 }
 
-// isNumeric reports whether v is a number, a truth value or a list of ids.
+// isNumeric reports whether v is a number, a bool, or a slice of uint64 such as a list of node ids.
 func isNumeric(v reflect.Value) bool {
 	return v.CanInt() ||
 		v.CanUint() ||

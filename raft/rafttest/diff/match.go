@@ -6,24 +6,27 @@ import (
 	"flotilla/raft/wire"
 )
 
-// compareMessages matches the messages that the two sides of the node p have sent in this step. One
-// side is our core, and the other is the reference, etcd's raft. Both have just been given the same
-// input, stim. p.before and p.now are our core's state before and after the step.
+// compareMessages compares the messages that two implementations of Raft have sent in this step of
+// the simulation. A pair is one node that runs both. Its two sides are our core (sideOurs) and the
+// reference, etcd's raft (sideTheirs). They are numbered 0 and 1, so 1-side is the other side. Both
+// have just been given the same input, stim, and p.out holds their output. p.before and p.now are
+// our core's state before and after the step.
 //
 // The two sides should send the same messages, except for the departures, which are the intended
 // differences. Each has a variable named dep... in departures.go, with the reason why it is safe.
 //
-//  1. A message cancels an equal one of the other side. Without one, it goes to p.unmatched.
+//  1. A message is matched with an equal message of the other side, and both are dropped. If there
+//     is no equal message, it is added to p.unmatched.
 //  2. An unmatched message is dropped if a departure explains it. The explain functions below each
 //     recognise the departures of one message type. They return a departure and whether it applies.
 //  3. A message that is still unmatched fails the run, unless a write to disk is pending. The other
 //     side may be holding its copy until that write is durable.
 func (w *simulation) compareMessages(p *pair, stim *stimulus) {
+	// p.verified is the index up to which the node's log is known to equal the leader's. It rises
+	// when an append or a snapshot from the leader is delivered.
 	if stim.kind == doDeliver && stim.m.typ == wire.MsgAppend {
 		p.verifyAppend(stim.m)
 	}
-	// An append or a snapshot from the leader extends the part of the log that is known to equal
-	// the leader's (p.verified).
 	gotSnapshot := stim.kind == doDeliver && stim.m.typ == wire.MsgSnapshot
 	if gotSnapshot && stim.m.term == p.now.term && p.now.lead == stim.m.from {
 		p.verified = max(p.verified, stim.m.index)
@@ -43,8 +46,8 @@ func (w *simulation) compareMessages(p *pair, stim *stimulus) {
 	}
 }
 
-// matchMessage cancels m, which side has sent, against an equal unmatched message of the other
-// side. If there is none, m becomes unmatched itself.
+// matchMessage looks for an unmatched message of the other side that equals m, which side has sent.
+// If it finds one, it removes that message. Otherwise it adds m to p.unmatched.
 func (w *simulation) matchMessage(p *pair, side int, m *message) {
 	// Remember our highest acknowledgement of appends. The reference may send several where our
 	// core sends only the highest; see explainAppendReply.
@@ -58,6 +61,8 @@ func (w *simulation) matchMessage(p *pair, side int, m *message) {
 			continue
 		}
 		if o.stepNum != w.steps {
+			// The other side sent its copy in an earlier step, while this side waited for a write
+			// to disk.
 			w.countDeparture(depHeldLonger)
 		}
 		*other = slices.Delete(*other, i, i+1)
@@ -79,9 +84,9 @@ func (p *pair) ackedBefore(m *message) wire.Index {
 // allowing for departures. It is true for messages of other types. m was sent by side, and o by the
 // other side.
 //
-// A leader confirms reads with a round of heartbeats, and the two sides number those differently.
-// Each heartbeat has both numbers: round is ours, and position is the reference's, which is 0 if no
-// read waits.
+// A leader confirms reads with a round of heartbeats. Our core numbers the rounds, while the
+// reference numbers the single reads. The simulation records both numbers in each heartbeat: round
+// is our number, and position is the reference's, which is 0 if no read waits.
 func (w *simulation) sameRound(side int, m, o *message) bool {
 	ours, theirs := m, o
 	if side == sideTheirs {
@@ -99,6 +104,7 @@ func (w *simulation) sameRound(side int, m, o *message) bool {
 		w.countDeparture(depReadRefused) // the reference still serves a read that ours refused
 		return true
 	case m.typ == wire.MsgHeartbeatReply && ours.round == theirs.round:
+		// Several reads share one round of ours, so one round corresponds to several positions.
 		w.countDeparture(depRoundsBatched)
 		return true
 	}
@@ -137,6 +143,8 @@ func (w *simulation) explain(p *pair, stim *stimulus, side int, m *unmatchedMess
 	case wire.MsgAppend:
 		return w.explainAppend(p, stim, side, &m.message)
 	case wire.MsgSnapshot:
+		// Either side may send a snapshot when the other does not, provided that the snapshot is
+		// correct.
 		return depSnapshotAlone, w.isValidSnapshot(p, &m.message)
 	case wire.MsgHeartbeat:
 		return explainHeartbeat(p, stim, side, &m.message)
@@ -159,7 +167,8 @@ func (w *simulation) explain(p *pair, stim *stimulus, side int, m *unmatchedMess
 		// The reference still sends a message of an earlier term, which our core drops.
 		return depLatePromise, side == sideTheirs && m.term < p.now.term
 	case wire.MsgTimeoutNow:
-		// During a transfer of leadership, the reference repeats its order to campaign.
+		// During a transfer of leadership, the reference repeats its order to the chosen successor
+		// (transferee) to campaign.
 		return depOrderRepeated, side == sideTheirs && p.before.transferee == m.to
 	case wire.MsgReadIndexReply:
 		return w.explainReadReply(p, side, &m.message)
@@ -193,6 +202,8 @@ func (w *simulation) explainReadReply(p *pair, side int, m *message) (departure,
 		// already.
 		p.endedEarly[m.read] = depReadAtChange
 	case w.batched(p):
+		// Several reads have shared a round, which confirms all of them in our core and only one in
+		// the reference.
 		p.endedEarly[m.read] = depRoundsBatched
 	default:
 		return 0, false
@@ -237,17 +248,19 @@ func (w *simulation) explainAppend(p *pair, stim *stimulus, side int, m *message
 		// both must send these entries.
 		return 0, false
 	case m.index < p.before.match[m.to]+1 || side == sideTheirs:
-		// Either the append begins within what the follower is known to have, or the reference has
-		// sent it. That counts as a repetition. Any other append of ours only begins replicating at
-		// another step or index than the reference does.
+		// The append counts as a repetition in two cases: its first entry is one that the follower
+		// is known to have (match), or the reference has sent it.
 		return depAppendAgain, true
 	}
+	// Our core begins to replicate to this follower at another step or index than the
+	// reference does.
 	return depProbeLater, true
 }
 
-// explainHeartbeat explains a heartbeat that only one side has sent: the last one of a leader of
-// ours that was removed, one from a reference that has yet to notice its lost quorum, or the
-// reference's extra one for a read that ours has put into a shared round.
+// explainHeartbeat explains a heartbeat that only one side has sent. The cases are, in order:
+//   - Our leader has been removed from the voters, and announces its commit index one last time.
+//   - Our leader has stepped down for lack of a quorum, and the reference has yet to do so.
+//   - The reference begins a round for one read, which our core has put into a shared round.
 func explainHeartbeat(p *pair, stim *stimulus, side int, m *message) (departure, bool) {
 	switch {
 	case side == sideOurs && leads(&p.before) && !leads(&p.now) && !p.now.voting().has(p.id):
@@ -283,8 +296,8 @@ func explainHeartbeatReply(p *pair, side int, m *unmatchedMessage) (departure, b
 	return 0, false
 }
 
-// explainAppendReply explains an append reply that only the reference has sent: it is of an old
-// term, or a higher acknowledgement of ours covers it.
+// explainAppendReply explains an append reply that only the reference has sent. Either the reply is
+// of an old term, or our core has acknowledged the same or a higher index to that leader (p.acked).
 func explainAppendReply(p *pair, side int, m *unmatchedMessage) (departure, bool) {
 	switch {
 	case side == sideOurs:

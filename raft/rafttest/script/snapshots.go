@@ -9,27 +9,34 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file has the commands that do a host's work of making, carrying and installing snapshots.
-// commands.go gives the syntax of each. A script moves a snapshot one step at a time, so that it
-// can put other events between the steps:
+// This file has the script commands that make, transfer and install snapshots. In a real node, the
+// code around the Raft core does that work. A script does it one step at a time, so that it can put
+// other events between the steps:
 //   - "snapshot" makes a snapshot at a node, and "compact" shortens the node's log.
 //   - "send" puts a snapshot into Script.transit, the list of those that are on their way.
-//   - "lose" drops it from there. "receive" delivers it, and notes it in Script.arrived if the
-//     receiver wants it.
+//   - "lose" drops a snapshot from that list. "receive" delivers one, and notes it in
+//     Script.arrived if the receiver wants it.
 //   - "begin" starts to install the snapshot that has arrived. "install" starts and finishes.
 //   - "report" tells the sender's core how the transfer went.
+//
+// Each command is a method, such as cmdSend for "send". a.node(i) is the command's word i as a node
+// id, and a.count(i, def) is that word as a number. s.out is the script's output. s.failed(err)
+// prints err there if it is not nil, and reports whether it did.
 
 func (s *Script) cmdSnapshot(a arguments) {
 	_, err := s.cluster.TakeSnapshot(a.node(0))
 	s.failed(err)
 }
 
+// cmdCompact discards the log of a node up to the given index.
 func (s *Script) cmdCompact(a arguments) {
 	n, to := a.node(0), wire.Index(a.count(1, 0))
 	if applied := s.cluster.Model().Replica(n).Applied; to > applied {
 		s.reportError("%s has applied only %d", n, applied)
 		return
 	}
+	// Only entries that a snapshot covers can be discarded. Stored is the index of the node's
+	// newest snapshot.
 	if s.cluster.Stored(n) < to {
 		if _, err := s.cluster.TakeSnapshot(n); s.failed(err) {
 			return
@@ -41,6 +48,7 @@ func (s *Script) cmdCompact(a arguments) {
 	}
 }
 
+// cmdSend sends a snapshot from the first node to the second.
 func (s *Script) cmdSend(a arguments) {
 	t, err := s.cluster.SendSnapshot(a.node(0), a.node(1))
 	if err != nil {
@@ -110,6 +118,8 @@ var reports = map[string]raft.SnapshotReport{
 	"progress": raft.SnapshotProgress, "sent": raft.SnapshotSent, "failed": raft.SnapshotFailed,
 }
 
+// cmdReport tells the first node how its transfer to the second node went. The report is for the
+// sender's current term, unless the argument "term" gives another.
 func (s *Script) cmdReport(a arguments) {
 	r, ok := reports[a.word(2)]
 	if !ok {

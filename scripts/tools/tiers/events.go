@@ -17,8 +17,8 @@ type event struct {
 	Elapsed                       float64
 }
 
-// readEvents calls f for each line. A line that is no event, such as a message of the go command,
-// is output without a package.
+// readEvents reads the output of go test -json, and calls f for each line. A line that is not JSON,
+// such as a message of the go command, is passed as an "output" event with an empty Package.
 func readEvents(in io.Reader, f func(e event, line []byte) error) error {
 	lines := bufio.NewScanner(in)
 	lines.Buffer(nil, 64<<20)
@@ -41,13 +41,15 @@ func readEvents(in io.Reader, f func(e event, line []byte) error) error {
 // It also copies the result event of each test to results, the file from which report later makes
 // its summary.
 func printEvents(in io.Reader, results, out io.Writer) error {
-	// pending holds each package's output, except that of the tests which have passed.
+	// pending holds each package's output, except that of the tests which have passed or were
+	// skipped.
 	pending := map[string][]event{}
 	return readEvents(in, func(e event, line []byte) (err error) {
 		switch {
 		case e.Package == "":
 			fmt.Fprint(out, e.Output)
 		case e.Action == "output":
+			// Leave out the progress lines, such as "=== RUN".
 			if !strings.HasPrefix(e.Output, "=== ") && e.Output != "PASS\n" {
 				pending[e.Package] = append(pending[e.Package], e)
 			}
@@ -60,7 +62,7 @@ func printEvents(in io.Reader, results, out io.Writer) error {
 					return o.Test == e.Test
 				})
 			}
-			// Use a single write, since several steps of the gate append to the file.
+			// Use a single write, since several processes may append to the file.
 			_, err = fmt.Fprintf(results, "%s\n", line)
 		case e.Action != "skip": // a package is skipped if it has no tests
 			// This is the result of a package. After a failure, print all output that is left.
@@ -75,13 +77,17 @@ func printEvents(in io.Reader, results, out io.Writer) error {
 	})
 }
 
-// allTiers has the build tags of all tiers. A tier is the set of tests that one tag selects. The
-// gate, which is the project's full run of checks, runs all tiers except manual.
+// allTiers lists the build tags of all tiers. A tier is the set of tests that one tag selects. The
+// project's full run of checks runs all tiers except manual.
 var allTiers = []string{"integration", "e2e", "programs", "upgrade", "long", "manual"}
 
-// report prints the ten slowest tests and the totals. events are the results that printEvents has
-// copied, and tests are all tests found in the source. If tags are given, every test that they
-// select must have passed, and every test must belong to some tier.
+// report prints the ten slowest tests and the totals, and returns an error if a test has not
+// passed. events holds the results that printEvents has copied. tests lists all tests found in
+// the source.
+//
+// tags names the tiers that were run. If it is not empty, report also makes sure that no test was
+// forgotten: each test of those tiers must have a result, and each test in the source must belong
+// to some tier.
 func report(events io.Reader, tests []test, tags []string, out io.Writer) error {
 	passed := map[string]float64{}
 	failed := map[string]bool{}
@@ -113,8 +119,8 @@ func report(events io.Reader, tests []test, tags []string, out io.Writer) error 
 		if _, ok := passed[name]; ok || failed[name] || len(tags) == 0 {
 			continue
 		}
-		// The test has no result. That is a failure if no tier builds it, or if one of the given
-		// tiers does.
+		// The test has no result. That is a failure if it belongs to no tier at all, or to one of
+		// the tiers that were run.
 		if !t.inTiers(allTiers...) || t.inTiers(tags...) {
 			fmt.Fprintf(out, "%s/%s: %s was skipped, or no step runs it\n", t.dir, t.file, t.name)
 			failed[name] = true

@@ -13,9 +13,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Past carries out ops.ShowPast: it reports which of the given unused names once belonged to a
-// keyspace with data. It asks the backup, and adds what the catalog remembers. parts has the node's
-// services, among them the backup if there is one.
+// Past answers the administrative operation ops.ShowPast. The request lists keyspace names that are
+// not in use. Past reports which of them once belonged to a keyspace with data, and how that data
+// can be restored.
+//
+// There are two sources for the answer. Past first asks the backup (parts.Backup), if the node runs
+// one. It then adds the former keyspaces that the catalog has a record of.
 func Past(
 	ctx context.Context,
 	host *flotilla.Host,
@@ -34,7 +37,8 @@ func Past(
 			return pasts, &wire.Error{Code: wire.CodeBadRequest, Detail: err.Error()}
 		}
 	}
-	if _, err := host.Admin().Settings(ctx); err != nil { // called only to catch up with group 0
+	// called only so that this node's catalog is up to date
+	if _, err := host.Admin().Settings(ctx); err != nil {
 		return pasts, err
 	}
 	if parts.Backup != nil {
@@ -43,20 +47,22 @@ func Past(
 			return pasts, err
 		}
 	} else if parts.Starting {
+		// The node may have a backup that has yet to start. This error makes the client try again.
 		return pasts, ops.ErrStarting
 	}
 
 	view := host.View()
-	// Use the catalog's record for each name of which the backup knows nothing, or nothing certain.
+	// Use the catalog's record for a name that the backup has not listed. Also use it if the
+	// backup's entry is Uncertain, which means that the backup could not be read.
 	recorded := recordedPasts(view)
 	for _, name := range q.Keyspaces {
-		k, found := recorded[name]
-		i := slices.IndexFunc(pasts.Keyspaces, func(k ops.PastKeyspace) bool { return k.Name == name })
+		former, found := recorded[name]
+		i := slices.IndexFunc(pasts.Keyspaces, func(former ops.PastKeyspace) bool { return former.Name == name })
 		switch {
 		case found && i < 0:
-			pasts.Keyspaces = append(pasts.Keyspaces, k)
+			pasts.Keyspaces = append(pasts.Keyspaces, former)
 		case found && pasts.Keyspaces[i].Uncertain:
-			pasts.Keyspaces[i] = k
+			pasts.Keyspaces[i] = former
 		}
 	}
 
@@ -68,15 +74,19 @@ func Past(
 	return pasts, nil
 }
 
-// recordedPasts returns, by name, the former keyspaces that the catalog knows of. There are
-// two kinds:
+// recordedPasts returns, by name, the former keyspaces that the catalog has a record of. In each
+// result, Known tells the operator what is left of the keyspace, and Restore is the command that
+// brings it back. There are two kinds:
 //   - A deleted keyspace of which an older copy still exists. When a restore replaces a keyspace,
-//     it keeps the old group under another name, and FormerName has the original name.
-//   - A keyspace that a restore of the cluster has left out. The catalog then lists its data
-//     (property.Keys) as missing.
+//     it keeps the old group under another name. That group's FormerName is the original name.
+//   - A keyspace that was left out when the whole cluster was restored. View.Missing lists the
+//     properties that such a restore has not brought back, and property.Keys stands for the
+//     keyspace's data.
 func recordedPasts(v *catalog.View) map[string]ops.PastKeyspace {
 	pasts := map[string]ops.PastKeyspace{}
-	for g := range v.Live() { // The ids rise, so the last copy of a name wins.
+	// Live yields the existing groups in the order of their ids. So if a keyspace has several
+	// copies, the one with the highest id is reported.
+	for g := range v.Live() {
 		if _, exists := v.Keyspace(g.FormerName); g.FormerName != "" && !exists {
 			pasts[g.FormerName] = ops.PastKeyspace{
 				Name:    g.FormerName,

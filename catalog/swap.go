@@ -25,9 +25,10 @@ type PrepareSwap struct {
 	Name string `max:"name"`
 }
 
-// Swap gives Name to the successor ID. Old must be the group that has the name, or 0 if the name is
-// free; otherwise the outcome is RefusedVersion. The old keyspace is set aside under OldName, and
-// is deleted at Until. Its access and settings pass to the successor.
+// Swap is the last step in replacing a keyspace. It gives Name to the successor, whose group is ID.
+// Old must be the group that has the name, or 0 if the name is free; otherwise the outcome is
+// RefusedVersion. The old keyspace is set aside under the temporary name OldName, and is deleted at
+// the time Until. Its access and settings pass to the successor.
 type Swap struct {
 	ID, Old wire.GroupID
 	Name    string `max:"name"`
@@ -36,8 +37,8 @@ type Swap struct {
 }
 
 // Discard deletes the keyspace ID if it is set aside under Name. Otherwise the outcome is
-// RefusedVersion. So a Discard that is late, or was based on an old view, cannot delete a successor
-// that has got the real name meanwhile.
+// RefusedVersion, which says that the catalog has changed since the command was decided on. So a
+// Discard that arrives late cannot delete a successor that has got the real name meanwhile.
 type Discard struct {
 	ID   wire.GroupID
 	Name string `max:"name"`
@@ -52,14 +53,18 @@ func (c PrepareSwap) Append(dst []byte) []byte { return appendChange(dst, kindPr
 // Append implements Change.
 func (c Swap) Append(dst []byte) []byte { return appendChange(dst, kindSwap, &c) }
 
-// apply refuses the command unless ID is a keyspace, which is a group with a name, and is
-// set aside.
+// apply carries out the command on s, the catalog's state. It refuses the command unless ID is a
+// keyspace, which is a group with a name, and is set aside. FindGroup returns a zero Group for an
+// unknown id, so an empty name covers that case too.
+//
+// In this file, a Result has the outcome and one number. That is either the id of the group that
+// has caused a refusal, or the version of the catalog's topology.
 func (c PrepareSwap) apply(s *pendingView, _ wire.Term) Result {
 	g, _ := s.FindGroup(c.ID)
 	switch {
 	case g.Name == "":
 		return Result{RefusedUnknown, uint64(c.ID)}
-	case g.Name == c.Name: // a late repetition, after the Swap
+	case g.Name == c.Name: // the command was repeated after the Swap
 		return Result{Unchanged, s.Topology.Version}
 	case g.Until == 0:
 		return Result{RefusedInvalid, uint64(c.ID)}
@@ -67,9 +72,10 @@ func (c PrepareSwap) apply(s *pendingView, _ wire.Term) Result {
 
 	id, found := s.Keyspace(c.Name)
 	old, _ := s.FindGroup(id)
-	// Work out on a copy what the successor would inherit from the old keyspace. Carry copies from
-	// old into successor those properties that survive a restore over an existing keyspace
-	// (OverLive). Wishes, the keyspace's settings, are among them.
+	// Work out, on a copy, what the successor would inherit from the old keyspace. property.Tenant
+	// lists the properties of a keyspace. Its Carry copies from old into successor the properties
+	// that survive a restore over an existing keyspace (OverLive). One of them is the field Wishes,
+	// which holds the keyspace's settings.
 	successor := g
 	property.Tenant.Carry(property.OverLive, &successor, nil, &old)
 	if !found || g.Wishes.Equal(successor.Wishes) {
@@ -80,7 +86,8 @@ func (c PrepareSwap) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// setAside returns g set aside under a temporary name.
+// setAside returns a copy of g that is suspended, has the temporary name, and is to be deleted at
+// the time until.
 func (g Group) setAside(name string, until int64) Group {
 	g.Name = name
 	g.Access = Access{Suspended: true}
@@ -135,8 +142,11 @@ func (c Swap) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// validSwaps checks that only keyspaces are set aside (Until), and that only those have a
-// FormerName.
+// validSwaps checks two invariants of the catalog:
+//   - A group that is set aside (Until is not 0) is a keyspace, and the cluster is Upgraded, which
+//     means that it admits no node of version 0.2 or older.
+//   - FormerName, the name that a keyspace had before a Swap, is set only while the keyspace is set
+//     aside, and is a valid name.
 func validSwaps(s *View) error {
 	for i := range s.Groups {
 		if g := &s.Groups[i]; g.Until != 0 && (g.Name == "" || !s.Upgraded) {
@@ -148,12 +158,13 @@ func validSwaps(s *View) error {
 	return nil
 }
 
-// ReplacedSuffix ends the name under which keyspace id is kept once a restore or a new copy has
-// replaced it. It is exported for flotilla's own packages.
+// ReplacedSuffix returns the suffix of the name under which keyspace id is kept once a restore or a
+// new copy has replaced it. It is exported for flotilla's own packages.
 func ReplacedSuffix(id wire.GroupID) string { return fmt.Sprint("-replaced-", id) }
 
-// IsReplaced reports whether keyspace id, which has this name, was replaced. It goes by the name,
-// because a node's status has no other sign of that. It is exported for flotilla's own packages.
+// IsReplaced reports whether the keyspace with this name and id has been replaced. It looks at the
+// name's suffix, because nothing else in a node's status shows a replacement. It is exported for
+// flotilla's own packages.
 func IsReplaced(name string, id wire.GroupID) bool {
 	return strings.HasSuffix(name, ReplacedSuffix(id))
 }

@@ -7,8 +7,14 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// applyPut carries out etcd's Put. It checks the caller's rights, the quota and the lease, in that
-// order. It works on a draft, which is a private working copy of the keyspace's state.
+// applyPut carries out etcd's Put. It works on a draft, which is a private working copy of the
+// keyspace's state. It makes three checks before it changes anything:
+//   - permitPut checks the caller's rights.
+//   - admit checks that the request's cost, in bytes, fits into the quota.
+//   - checkPut checks that the lease and the key exist, if the request depends on them.
+//
+// A request may set ignoreValue or ignoreLease, in order to keep the key's present value or lease.
+// It may set withPrev, in order to get the replaced key and value in the response.
 func (d *draft) applyPut(message []byte) error {
 	p, err := parsePut(message)
 	if err != nil {
@@ -34,21 +40,23 @@ func (d *draft) checkPut(p *putRequest) error {
 	return nil
 }
 
-// busyBytes is the size of the recent changes in memory from which a keyspace counts as busy.
+// busyBytes is the threshold for a busy keyspace. A keyspace is busy if the changes that it holds
+// in memory, and has not yet written to its file, take at least this many bytes.
 const busyBytes = 512 << 10
 
 // replaced returns the latest version of key, which a put is about to replace. A version describes
 // a change of a key without its value: count is etcd's Version, and position leads to the record
 // that has the value.
 //
-// The lookup reads a leaf of the file's tree. latest keeps that leaf in the cache, which all
-// keyspaces share, and peek does not. If the cache is full, only a busy keyspace may add leaves,
-// because those of many idle keyspaces would push out the trees' branches, which every
-// lookup needs.
+// The lookup may read a leaf of the tree in the keyspace's file. There are two ways to do that.
+// d.latest adds the leaf to the page cache, which all keyspaces share, and d.peek does not. If the
+// cache is full, only a busy keyspace may add leaves. Otherwise the leaves of many idle keyspaces
+// would push out the trees' branches, which every lookup needs.
 func (d *draft) replaced(key []byte) version {
 	if d.data.Recent.Bytes >= busyBytes || d.data.Stored.File.CacheHasSpace() {
 		return d.latest(key)
 	}
+	// latestKey builds the tree's key for the latest version, in the scratch buffer d.key.
 	return readVersion(d.peek(latestKey(d.key[:0], key)))
 }
 
@@ -73,6 +81,7 @@ func (d *draft) put(p *putRequest) error {
 		kv.Lease = old.lease
 	}
 	if p.withPrev && old.exists() {
+		// Read the old key and value, and add them to the response.
 		if err := d.appendPairs(etcdfield.PutResponsePrevKv, []hit{{version: old}}); err != nil {
 			return err
 		}
@@ -82,9 +91,10 @@ func (d *draft) put(p *putRequest) error {
 	}
 
 	d.change(old, kv)
-	// The first check of the quota counts only the request, which lacks a value that is kept by
-	// ignore_value. A command that was wrapped by mvccwire.Exact asks for this second check, with
-	// the record as it is stored. After the error, the caller rolls the change back.
+	// The check of the quota in applyPut counts only the bytes of the request. With ignoreValue,
+	// that misses the old value, which is stored again. If the proposer has wrapped the command
+	// with mvccwire.Exact, d.exact is set, and the quota is checked a second time, now that the
+	// change is counted. After the error, the caller rolls the change back.
 	if d.exact && d.head.freeBytes() < 0 {
 		return mvccwire.ErrNoSpace
 	}

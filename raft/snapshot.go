@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Sentinels of SendSnapshot.
+// The errors that SendSnapshot returns.
 var (
 	// ErrNoSnapshotNeeded says that the follower no longer needs a snapshot, or is not a member.
 	ErrNoSnapshotNeeded = errors.New("follower needs no snapshot")
@@ -51,7 +51,7 @@ type SnapshotNeed struct {
 // SnapshotReport is the state of a transfer, as the host reports it.
 type SnapshotReport uint8
 
-// The reports.
+// The values of SnapshotReport.
 const (
 	// SnapshotProgress says that the receiver holds more of the snapshot than before.
 	SnapshotProgress SnapshotReport = iota + 1
@@ -64,9 +64,11 @@ const (
 	SnapshotFailed
 )
 
-// SendSnapshot says that s is sent to a follower now, and returns the message that goes with the
-// data. Errors, all without effect: ErrNoSnapshotNeeded, ErrSnapshotUnderWay, ErrSnapshotUseless;
-// the *wire.Error of a node that does not lead.
+// SendSnapshot records that the host begins to send s to the follower n. It returns the message
+// that the host must send with the data.
+//
+// It fails with ErrNoSnapshotNeeded, ErrSnapshotUnderWay or ErrSnapshotUseless, or with a
+// *wire.Error if this node does not lead. A call that fails changes nothing.
 func (c *Core) SendSnapshot(n wire.NodeID, s wire.Snapshot) (wire.Message, error) {
 	if c.err != nil || c.role != Leader {
 		return wire.Message{}, fmt.Errorf("send snapshot %d to node %d: %w", s.Index, n, c.notLeader())
@@ -80,11 +82,13 @@ func (c *Core) SendSnapshot(n wire.NodeID, s wire.Snapshot) (wire.Message, error
 	m.From = c.self
 	m.Term = c.term
 	m.Index, m.LogTerm = s.Index, s.Term
-	m.Context = c.lead.follower(n).Life() // how often the node was removed in this term
+	// Life counts how often n was removed from the group in this term. The reply carries the number
+	// back, so the leader can ignore a reply from a replica that has since been replaced.
+	m.Context = c.lead.follower(n).Life()
 	return m, nil
 }
 
-// sendable returns why s cannot be sent to n now, or nil.
+// sendable returns nil if s can be sent to n now, and otherwise an error that says why not.
 func (c *Core) sendable(n wire.NodeID, s *wire.Snapshot) error {
 	f := c.lead.follower(n)
 	switch {
@@ -161,9 +165,9 @@ func (c *Core) isSendingSnapshot(f *progress.Follower) bool {
 	return f.Sending() != 0 && f.Silent() < snapshotTimeout*c.cfg.ElectionTicks
 }
 
-// leaveSnapshot handles the news that a follower which needed a snapshot holds our log up to i. If
-// we still have the entries after i, replication resumes: the snapshot has arrived, or is not
-// needed any more.
+// leaveSnapshot is called when f, which needs a snapshot, reports that it has the leader's log up
+// to index i. If the leader still has the entries after i, normal replication resumes. Either the
+// snapshot has arrived, or it is not needed any more.
 func (c *Core) leaveSnapshot(f *progress.Follower, i wire.Index) {
 	if i+1 >= c.log.first() {
 		f.Restored(i)

@@ -14,13 +14,13 @@ const (
 	ReplyWrite Kind = 64
 	// ReplyValue answers a get: Outcome, Revision, Group, Value.
 	ReplyValue Kind = 65
-	// ReplyPage answers a scan: Items, More.
+	// ReplyPage answers a scan with one page of keys: Items, and More if further keys follow.
 	ReplyPage Kind = 66
-	// ReplyStatus answers with Status.
+	// ReplyStatus answers a request for the status: Status.
 	ReplyStatus Kind = 67
-	// ReplySession answers for an opened or closed session: Outcome, Session.
+	// ReplySession answers a request to open or close a session: Outcome, Session.
 	ReplySession Kind = 68
-	// ReplyRoutes answers with Routes.
+	// ReplyRoutes answers a request for the routes, which give each shard a group: Routes.
 	ReplyRoutes Kind = 69
 	// ReplyError answers any request: Err.
 	ReplyError Kind = 70
@@ -32,10 +32,12 @@ const (
 	// ReplyKeyspace answers an operation on a keyspace: Outcome, Group, Revision, Text, More.
 	// OutcomeNotFound says that no keyspace has the name, and OutcomeConflict that the name is
 	// taken. With OutcomeInvalid, Text says what is wrong with the file that was to be imported.
-	// Otherwise Text has notes for the user, one on each line.
+	// Otherwise Text has notes for the user, one on each line. More asks the client to begin
+	// sending the file; the final reply comes later.
 	ReplyKeyspace Kind = 73
-	// ReplyAccess says who may access a keyspace: Open, Suspended, and Value. Value has the CAs
-	// that the keyspace trusts, encoded as in the request KeyspaceTrust.
+	// ReplyAccess says who may access a keyspace: Open, Suspended, Value. Open says that callers
+	// without a certificate are let in while the keyspace has Auth off. Value has the CAs that the
+	// keyspace trusts, encoded as in the request KeyspaceTrust.
 	ReplyAccess Kind = 74
 	// ReplyCommand answers an administrative command: Outcome, and with OutcomeOK its encoded
 	// result in Value. OutcomeNotFound and OutcomeConflict are about the name of a keyspace, as in
@@ -44,8 +46,9 @@ const (
 	ReplyCommand Kind = 75
 )
 
-// Reply is a server's answer to the request of the same ID. Which fields a kind uses is documented
-// at the kinds.
+// Reply is a server's answer to the request that has the same ID. Kind decides which of the other
+// fields are used, and what they mean. The comment of each kind, from ReplyWrite to ReplyCommand,
+// lists its fields.
 type Reply struct {
 	Kind     Kind
 	ID       uint64
@@ -61,14 +64,16 @@ type Reply struct {
 	Status   *Status
 	Routes   *Routes
 	Text     string
-	// Suspended is encoded only if it is set.
+	// Suspended says that the keyspace is suspended. It is encoded only if it is true, so a
+	// ReplyAccess has either four or five elements.
 	Suspended bool
-	// Err is never nil in a ReplyError. Its Cause is not sent.
+	// Err is never nil in a ReplyError. Err.Cause is not sent.
 	Err *wire.Error
 }
 
-// AppendReply appends the body of a frame with p. It is a msgpack array of the kind, the id and the
-// fields of that kind.
+// AppendReply appends the encoding of p to dst, as the body of a frame. The encoding is a msgpack
+// array of the kind, the id and the fields of that kind. A text that is longer than MaxTextBytes is
+// cut to that length.
 func AppendReply(dst []byte, p *Reply) []byte {
 	// head begins an array of n elements, and appends the first two: the kind and the id. So n is
 	// the number of the kind's fields plus two.
@@ -130,8 +135,8 @@ func appendError(dst []byte, e *wire.Error) []byte {
 	return wire.AppendString(dst, cut(e.Detail))
 }
 
-// DecodeReply overwrites p with the body of a frame, reusing the capacity of p.Items. Byte slices
-// alias body. Errors are *wire.DecodeError.
+// DecodeReply decodes the body of a frame into p. It overwrites all of p, but reuses the capacity
+// of p.Items. The byte slices in p point into body. An error is a *wire.DecodeError.
 func DecodeReply(body []byte, p *Reply) error {
 	var r wire.Reader
 	r.Reset(body)
@@ -152,7 +157,8 @@ func DecodeReply(body []byte, p *Reply) error {
 		p.Revision = Revision(r.Uint())
 		p.Group, p.Value = wire.GroupID(r.Uint()), r.Bytes()
 	case ReplyPage:
-		// The length must be a multiple of three. If it is not, wantLen differs from n.
+		// Kind, id and More are three elements, and so is each item. So n must be a multiple of
+		// three. If it is not, wantLen differs from n, and the reply is refused below.
 		wantLen = n - n%3
 		p.More = r.Bool()
 		for range n/3 - 1 {
@@ -208,6 +214,7 @@ func DecodeReply(body []byte, p *Reply) error {
 	return r.Done()
 }
 
+// readOutcome reads an Outcome. The valid ones are 1 to OutcomeInvalid.
 func readOutcome(r *wire.Reader) Outcome {
 	o := Outcome(r.UintMax(uint64(OutcomeInvalid)))
 	if r.Err() == nil && o == 0 {
@@ -217,8 +224,8 @@ func readOutcome(r *wire.Reader) Outcome {
 }
 
 // readError reads what appendError wrote. A newer node may send a code that this version does not
-// know. The error's class, which says what a caller can do about it, then chooses a known code in
-// its place.
+// know. Each error therefore also carries its class, which says what a caller can do about it. An
+// unknown code is replaced by a known code of the same class.
 func readError(r *wire.Reader) *wire.Error {
 	class := Class(r.UintMax(math.MaxUint8))
 	e := &wire.Error{Code: wire.Code(r.UintMax(math.MaxUint8))}
@@ -231,7 +238,7 @@ func readError(r *wire.Reader) *wire.Error {
 	return e
 }
 
-// codeOfClass has the code that stands for an unknown code of a class.
+// codeOfClass maps a class to the code that replaces unknown codes of that class.
 var codeOfClass = map[Class]wire.Code{
 	ClassUsage:          wire.CodeBadRequest,
 	ClassPrecondition:   wire.CodeBadRequest,

@@ -28,13 +28,15 @@ const (
 // give the second process the folder and the seed that the first has chosen.
 const dirVariable, seedVariable = "FLOTILLA_CHAOS_DIR", "FLOTILLA_CHAOS_SEED"
 
+// planLegend is printed above the schedule if the user asks only for the plan.
 const planLegend = `Each line is a step, with its earliest start. The faults of a step overlap, and each says when it begins within the step.
 The numbers in brackets are ranks, not node ids: the run ranks the nodes again for each step.
 "held until reported" means that the fault lasts until status and health report it.
 `
 
 func main() {
-	// An inherited variable would make the run use, and delete, a folder that is not its own.
+	// The first process clears the two variables. If it inherited dirVariable from its caller, the
+	// run would use, and delete, a folder that is not its own.
 	if !network.Restarted() {
 		_, _ = os.Unsetenv(dirVariable), os.Unsetenv(seedVariable)
 	}
@@ -63,6 +65,16 @@ func main() {
 }
 
 // work builds the programs, enters the namespaces and executes the run. It returns the exit code.
+//
+// The run needs Linux namespaces of its own, in which it can inject network faults. To enter them,
+// this program starts itself again, so work runs in two processes:
+//  1. The first process finds dirVariable empty. It calls prepare, which builds the programs and
+//     sets the variable. It then stays in network.Isolate until the second process ends.
+//  2. The second process finds the variable set, and skips the build. network.Isolate returns
+//     there, and the run begins.
+//
+// If the namespaces cannot be made, network.Isolate returns in the first process, and its result
+// says why.
 func work(o options) (code int, err error) {
 	// The build comes first, because no module can be downloaded inside the namespaces.
 	if os.Getenv(dirVariable) == "" {
@@ -71,12 +83,12 @@ func work(o options) (code int, err error) {
 		}
 	}
 
-	// If it can, this replaces the process with a new one, which comes here again without building.
 	isolation := network.Isolate()
 
+	// The first signal ends the run after its current step, and the second abandons it.
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-	signal.Ignore(syscall.SIGPIPE) // Ctrl-C also ends a tee that reads the output
+	signal.Ignore(syscall.SIGPIPE) // Ctrl-C may kill a tee that reads our output; keep running
 	ctx, abandon := context.WithCancel(context.Background())
 	defer abandon()
 
@@ -91,7 +103,8 @@ func work(o options) (code int, err error) {
 	return r.execute(ctx, isolation)
 }
 
-// prepare makes the run's folder and builds the programs into it.
+// prepare makes the run's folder, builds the programs into it, and sets dirVariable and
+// seedVariable. code is the exit code to use if err is not nil.
 func prepare(o options) (code int, err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -116,6 +129,5 @@ func prepare(o options) (code int, err error) {
 		}
 		return code, errors.Join(err, os.RemoveAll(dir))
 	}
-	// The caller uses the code only if there is an error.
 	return exitBroken, errors.Join(os.Setenv(dirVariable, dir), os.Setenv(seedVariable, strconv.FormatUint(o.Seed, 10)))
 }

@@ -6,30 +6,34 @@ import "maps"
 // answer to a progress request.
 const NoID = -1
 
-// The reasons for a refusal. Clients compare them with etcd's.
+// The reasons for refusing a watch. They are etcd's texts, because clients compare them. etcd
+// reports a negative start revision as compacted.
 const (
 	reasonNegative  = "etcdserver: mvcc: required revision has been compacted"
 	reasonEmpty     = "mvcc: watcher range is empty"
 	reasonDuplicate = "mvcc: duplicate watch ID provided on the WatchStream"
 )
 
-// Position is the current revision of a keyspace and its compact revision, as well as the caller
-// knows them. It may be ahead of the hub or lag.
+// Position is the current revision and the compact revision of a keyspace, as far as the caller
+// knows them. Revision may be higher or lower than the last revision that the Hub has published.
 type Position struct{ Revision, Compacted int64 }
 
-// Stream holds the watches of one client's stream, and the responses that wait to be sent. All
-// streams of a keyspace share a Hub, which hands out the new events. The hub's revision is the last
-// that it has published.
+// Stream holds the watches of one client's stream, and a queue of the responses that wait to be
+// sent. All streams of a keyspace share a Hub, which hands out the new events. The hub's revision
+// is the last revision that it has published.
 //
-// Each watch has a next revision, which is the lowest that it still needs. A watch is in one of two
-// indexes:
+// Each watch has a next revision, which is the lowest that it still needs. An index is a set of
+// watches that can be searched by key. A watch is in one of two indexes:
 //
-//   - A live watch has all events up to the hub's revision, and Hub.Publish feeds it.
+//   - A live watch has all events up to the hub's revision. It is in hub.live, and Hub.Publish
+//     queues new events for it.
 //   - A watch that is behind needs older events, because it began in the past or its stream's queue
-//     was full. The caller reads the history from the revision that Behind names, and passes it to
-//     CatchUp as a Batch. A batch has all events of the revisions From to Through.
+//     was full. It is in Stream.behind. The caller reads the history from the revision that Behind
+//     names, and passes it to CatchUp as a Batch. A batch has all events of the revisions From to
+//     Through.
 //
-// The caller empties the queue with Take, and sends the responses.
+// watch.moveTo moves a watch to an index, and moveTo(nil) takes it out of both. The caller empties
+// the queue with Take, and sends the responses.
 type Stream struct {
 	queue
 	hub     *Hub
@@ -40,13 +44,13 @@ type Stream struct {
 	// weight and memory are the sums that Weight and Memory return.
 	weight          int
 	memory          int64
-	pendingProgress int   // progress requests without an answer
+	pendingProgress int   // the number of progress requests without an answer
 	wanted          int64 // the lowest revision with which those requests may be answered
-	waits           bool  // the stream is in hub.waiting
+	waits           bool  // the stream waits for the hub's next revision, in hub.waiting
 }
 
-// Open begins a stream. Once maxBytes wait in its queue, it takes no further revision from Publish.
-// The hub calls wake when Take may have something new. wake must not call the hub.
+// Open returns a new stream. While its queue holds maxBytes or more, Publish adds no further
+// revision to it. The hub calls wake when Take may have something new. wake must not call the hub.
 func (h *Hub) Open(maxBytes int, wake func()) *Stream {
 	return &Stream{
 		hub:     h,
@@ -55,14 +59,14 @@ func (h *Hub) Open(maxBytes int, wake func()) *Stream {
 	}
 }
 
-// Meter makes the stream report the memory of its queue to reserve. The bytes stay reserved until
-// the next Take. reserve must not call the hub. It is called in two ways:
+// Meter sets the function through which the stream reserves memory for its queue. The bytes stay
+// reserved until the next Take. reserve must not call the hub. It is called in two ways:
 //
 //   - With exist false, the stream asks before it queues a revision. If reserve returns false, the
 //     queue counts as full.
 //   - With exist true, the bytes are queued already, so reserve must count them and return true.
-//     Such bytes are the first revision of a CatchUp and the events given to Stream.Pass, for which
-//     the caller must have had memory.
+//     That happens for the first revision of a CatchUp, and for the events given to Stream.Pass.
+//     The caller has read those events, so it must have had the memory for them.
 func (s *Stream) Meter(reserve func(bytes int, exist bool) (counted bool)) { s.reserve = reserve }
 
 // Close ends all watches without a response.
@@ -75,10 +79,11 @@ func (s *Stream) Close() {
 	s.stopWaiting()
 }
 
-// Weight is the sum of Request.Weight over the watches that the client has not canceled.
+// Weight returns how much the stream counts towards the limit on watches. It is the sum of
+// Request.Weight over the watches that the client has not canceled.
 func (s *Stream) Weight() int { return s.weight }
 
-// Memory is the sum of Request.Memory over the same watches.
+// Memory returns the bytes that those watches take, which is the sum of their Request.Memory.
 func (s *Stream) Memory() int64 { return s.memory }
 
 // Create begins a watch or refuses it, and queues the answer.
@@ -89,6 +94,7 @@ func (s *Stream) Create(r Request, now Position) {
 		s.Refuse(reasonNegative, now)
 		return
 	case !end.above([]byte(key)):
+		// The range is empty, because its end is not above its first key.
 		s.Refuse(reasonEmpty, now)
 		return
 	case r.ID == 0:
@@ -130,8 +136,8 @@ func (s *Stream) Create(r Request, now Position) {
 		w.cancelCompacted(now.Compacted)
 	case w.next <= s.hub.revision || w.next == now.Compacted:
 		// The watch needs history. A watch that starts exactly at the compact revision is also
-		// treated as behind. Its first events must lack their previous records, and only replay
-		// leaves those out.
+		// treated as behind. Its first events must be sent without the previous values of their
+		// keys, which are compacted, and only replay leaves those out.
 		w.moveTo(&s.behind)
 	default:
 		w.moveTo(&s.hub.live)
@@ -155,8 +161,8 @@ func (s *Stream) Cancel(id int64, now Position) {
 		w.moveTo(nil)
 		delete(s.watches, id)
 
-		// A map keeps the memory of deleted entries, which nothing accounts for, so rebuild it when
-		// it has shrunk much.
+		// A map keeps the memory of deleted entries, and no limit counts that memory. So rebuild
+		// the map when it has shrunk to an eighth of its peak.
 		if len(s.watches) < s.peak/8 {
 			s.watches, s.peak = maps.Collect(maps.All(s.watches)), len(s.watches)
 		}
@@ -166,10 +172,11 @@ func (s *Stream) Cancel(id int64, now Position) {
 	}
 }
 
+// current returns the latest revision that either the caller or the hub knows of.
 func (s *Stream) current(now Position) int64 { return max(now.Revision, s.hub.revision) }
 
-// Take empties the queue. The responses must be sent in order. They may be read while the hub is
-// in use.
+// Take empties the queue and returns its responses, which must be sent in order. The caller may
+// read them while another goroutine uses the hub.
 func (s *Stream) Take() []Response {
 	s.answerProgress()
 	return s.take()
@@ -185,15 +192,15 @@ func (s *Stream) Behind() (from int64, behind bool) {
 	return from, behind
 }
 
-// CatchUp queues events of b for the watches that are behind: whole revisions, until it has added
-// the stream's maxBytes. A watch that reaches the hub becomes live. One that needs a compacted
-// revision is canceled.
+// CatchUp queues the events of b for the watches that are behind. It queues whole revisions, and
+// stops once it has added the stream's maxBytes. A watch that reaches the hub's revision becomes
+// live. A watch that needs a compacted revision is canceled.
 func (s *Stream) CatchUp(b Batch) { s.catchUp(b, nil) }
 
 // catchUp is CatchUp for the watches of l, or for all that are behind if l is nil. A Leap is a plan
 // to read only the key ranges of some watches, so b may lack the events of the other watches.
 func (s *Stream) catchUp(b Batch, l *Leap) {
-	// The batch lacks the events' previous records, which some watch needs. Ignore it.
+	// The batch lacks the previous values of the keys, and some watch needs them. Ignore the batch.
 	if b.NoPrev && s.hub.WantsPrev() {
 		return
 	}
@@ -228,9 +235,10 @@ func (s *Stream) catchUp(b Batch, l *Leap) {
 
 	s.reserveExisting()
 
-	// Advance the watches that were served: those of l whose next revision lay in the queued part
-	// of b. Such a watch's last response, if it is still open for events, now reaches to that
-	// part's end. A watch that has caught up with the hub becomes live.
+	// Advance the watches that were served. Those are the watches of l whose next revision lies
+	// between b.From and through, the last revision that was queued. If such a watch has a queued
+	// response that can still take events, that response now covers all revisions up to through. A
+	// watch that has caught up with the hub becomes live.
 	for _, w := range s.behind.all() {
 		if w.next < b.From || w.next > through || !l.has(w) {
 			continue
@@ -254,6 +262,7 @@ func (s *Stream) replay(e *Event, b Batch, l *Leap) {
 	for _, w := range s.hub.matches {
 		switch {
 		case w.next < b.From || !w.wants(e) || !l.has(w):
+			// The event is not for this watch.
 		case e.Revision <= b.Compacted && !w.wasLive:
 			// Leave out Prev, the key's record before the event. It is compacted, and the response
 			// must not depend on whether a replica happens to have it still.

@@ -9,18 +9,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// While all is well, the nodes tick at the same instants. Their heartbeats then arrive together,
-// which saves them most wake-ups (package ticks). But election timeouts are drawn in whole ticks.
-// One time in ten, two followers would draw the same one, campaign at the same instant and split
-// the vote. So a node that expects an election moves its ticks to a random phase, which means that
-// it shifts them by a random fraction of a tick.
+// A tick is Raft's unit of time, and lasts one heartbeat interval. One goroutine produces the ticks
+// for all groups of a node.
+//
+// Normally all nodes tick at the same instants (package ticks). Their heartbeats then arrive
+// together, so a node wakes up once for all of them. That is bad for elections, because an election
+// timeout is a random whole number of ticks. One time in ten, two followers would draw the same
+// number, campaign at the same instant and split the vote. So a node that expects an election
+// shifts its ticks by a random fraction of a tick for a while. That shift is called the
+// random phase.
 
 // randomPhaseElections is how long the node keeps the random phase after the last sign of an
-// election, in election timeouts. Three are enough, because even a replica that is unfit to lead,
-// and therefore waits longer than the others, campaigns within three.
+// election, in election timeouts. Three are enough, because every replica campaigns within three
+// timeouts. That includes one that waits longer than the others because it is unfit to lead.
 const randomPhaseElections = 3
 
-// runTicker is the one ticker of the engine.
+// runTicker produces the engine's ticks until the engine closes.
 func (e *Engine) runTicker() {
 	ticker := ticks.NewTicker(e.cfg.Heartbeat)
 	defer ticker.Stop()
@@ -30,7 +34,8 @@ func (e *Engine) runTicker() {
 		case <-e.done:
 			return
 		case <-e.electing:
-			// Shift the ticks by a random fraction of a heartbeat, for the given number of ticks.
+			// expectElection was called. Shift the ticks by a random fraction of a tick, and keep
+			// that shift for randomPhaseElections election timeouts.
 			ticker.Jitter(randomPhaseElections*e.cfg.electionTicks(), phases.Float64())
 		case <-ticker.C:
 			// Schedule the next tick.
@@ -40,21 +45,23 @@ func (e *Engine) runTicker() {
 			fresh := make(chan struct{})
 			current := e.nextTick.Swap(&fresh)
 			close(*current)
+			// Look for state machines that are stuck, and judge whether the log's disk is slow.
 			e.watchMachines()
 			e.watchSlowness()
 		}
 	}
 }
 
-// tick sends the beacons, passes a tick to every worker, and has the log writer retry if the disk
-// was full.
+// tick passes a tick to every worker. It also sends the beacons, which tell each peer that this
+// node is alive, and has the log writer retry if the disk was full.
 func (e *Engine) tick() {
 	e.ticks.Add(1)
+	// foreground records in which of the recent ticks there was work for clients.
 	e.foreground.tick()
 	e.beacons.tick()
 	// Wake the worker of group 0 last, because Go first runs the goroutine that was woken last. The
-	// heartbeats of group 0 then usually reach QUIC in time to go into the same datagrams as the
-	// beacons, the messages that this node has just sent to each peer.
+	// heartbeats of group 0 then usually reach QUIC in time to share their datagrams with the
+	// beacons.
 	last := e.workerOf(wire.MetadataGroup)
 	for _, w := range e.workers {
 		if w != last {

@@ -29,7 +29,13 @@ func bothHTTPVersions() *http.Protocols {
 	return &protocols
 }
 
-// newHTTP returns the server for the JSON gateway, the health checks and the metrics.
+// newHTTP returns the server for the JSON gateway, the health checks and the metrics. The gateway
+// offers each gRPC method of etcd's API (s.methods) under one or more URL paths.
+//
+// A request passes through these handlers:
+//  1. limitUnread bounds the memory that a client ties up by not reading its replies.
+//  2. filterRequests refuses the requests that must not be served.
+//  3. route serves a gRPC call, and passes any other request to mux.
 func (s *Server) newHTTP() *http.Server {
 	mux := http.NewServeMux()
 	for _, m := range s.methods {
@@ -65,7 +71,7 @@ func (s *Server) newHTTP() *http.Server {
 			Storage string `json:"storage"`
 		}{serverVersion, clusterVersion, clusterVersion})
 	})
-	// A gRPC call can arrive at this server too, and bypasses the paths above.
+	// A gRPC call can arrive at this HTTP server too. It is served directly, without mux.
 	route := func(w http.ResponseWriter, r *http.Request) {
 		if isGRPC(r) {
 			s.serveGRPCOverHTTP(w, r)
@@ -85,7 +91,8 @@ func (s *Server) newHTTP() *http.Server {
 	}
 }
 
-// filterRequests refuses the requests of web pages, and all requests once Close has begun.
+// filterRequests refuses requests that a web page has sent, and all requests once Close has begun.
+// It passes the others to next, under s.guard, which turns a panic into an error.
 func (s *Server) filterRequests(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
@@ -117,7 +124,8 @@ func (s *Server) filterRequests(next http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// refuseRequest answers r with a gRPC status, in gRPC or JSON as r has asked.
+// refuseRequest answers r with the gRPC status err. The answer is in gRPC if r is a gRPC call, and
+// in JSON otherwise.
 func refuseRequest(w http.ResponseWriter, r *http.Request, err error) {
 	if !isGRPC(r) {
 		writeStatus(w, err)
@@ -129,12 +137,13 @@ func refuseRequest(w http.ResponseWriter, r *http.Request, err error) {
 }
 
 // fromWebPage reports whether a web page sent r. Such a request is refused, because any page could
-// otherwise reach keys through its visitor's browser.
+// otherwise read and write keys through its visitor's browser.
 //
-// Only POST reaches keys, and browsers send an Origin with every POST. They also send
-// Sec-Fetch-Site, which is "none" only if the user has entered the address. Even a page of the same
-// origin is refused. No page is served here, so that page must come from a host name that was
-// pointed at this address afterwards (DNS rebinding).
+// Two headers give a browser's request away. Origin is sent with every POST, and only a POST can
+// read or write keys. Sec-Fetch-Site is "none" only if the user has entered the address.
+//
+// Even a page of the same origin is refused. This server serves no pages. So such a page was loaded
+// from another server, whose host name was then pointed at this address (DNS rebinding).
 func fromWebPage(r *http.Request) bool {
 	site := r.Header.Get("Sec-Fetch-Site")
 	return r.Header.Get("Origin") != "" || site != "" && site != "none"

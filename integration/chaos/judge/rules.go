@@ -8,20 +8,26 @@ import (
 	"flotilla/internal/testutil/history"
 )
 
-// Lease describes a lease that nobody revoked.
+// Lease describes a lease that has expired without being revoked.
+//
+// This file has the simple judges of a chaos run. A judge checks one guarantee against what the
+// clients have observed. Each judge here is a method of Board, which collects the results, and
+// takes the observation as its argument. It calls Count to record how much it has checked, and
+// Reject to record a violation. The first argument of both, such as Leases or Locks, is the
+// judge's name.
 type Lease struct {
 	ID  int64
 	TTL time.Duration
-	// Renewed is when the last grant or renewal that succeeded was sent. Gone is when an answer
-	// said that the lease had ended.
+	// Renewed is when the client sent the last grant or renewal that succeeded. Gone is when the
+	// client learned that the lease had ended.
 	Renewed, Gone time.Time
-	// ClockRate is the highest rate at which any node's monotonic clock ran in between, at least 1.
-	// It is infinite after a jump.
+	// ClockRate is the highest rate at which any node's monotonic clock ran between Renewed and
+	// Gone. It is at least 1, the rate of a correct clock. It is infinite if a clock has jumped.
 	ClockRate float64
 }
 
-// Lease judges that l lived for its TTL. Nodes count that on their own clocks, so a fast clock may
-// shorten it in proportion.
+// Lease checks that l lived for at least its TTL. Nodes measure the TTL on their own clocks, so a
+// fast clock may shorten it. With a ClockRate of 2, a lease of 10 s must live for 5 s.
 func (b *Board) Lease(l Lease) {
 	b.Count(Leases, 1)
 	if lived := l.Gone.Sub(l.Renewed); float64(lived) < float64(l.TTL)/l.ClockRate {
@@ -30,18 +36,22 @@ func (b *Board) Lease(l Lease) {
 	}
 }
 
-// LockedWrite is one transaction by a client that had acquired a lock, and whose key in the lock's
-// queue still existed. That key is the holder's claim, and the revision that created it is the
-// holder's token.
+// LockedWrite describes a transaction that a client made while it held a lock.
+//
+// Each client that wants the lock creates a key, which is called its claim. The revision that
+// created the claim is the client's token. The claims form a queue, and the one with the lowest
+// token holds the lock. The transaction succeeded only if the client's claim still existed.
 type LockedWrite struct {
+	// Revision is the revision of the transaction, and Token is the token of its client.
 	Revision int64
 	Token    int64
-	Queue    []int64 // the tokens of all queued keys that the transaction saw
+	Queue    []int64 // the tokens of all claims that the transaction saw
 	Fence    int64   // the token of the holder that made the previous such transaction, or 0
 }
 
-// LockedWrite judges that no other client held the lock at the time of the write. It uses no clock:
-// a client may believe that it holds a lock that it has lost, but then its key is gone.
+// LockedWrite checks that no other client held the lock at the time of the write. It compares
+// tokens and uses no clock. A client may wrongly believe that it still holds the lock, but then its
+// claim is gone, and its transaction fails.
 func (b *Board) LockedWrite(w LockedWrite) {
 	b.Count(Locks, 1)
 	switch {
@@ -62,7 +72,7 @@ type Hash struct {
 	Compacted int64
 }
 
-// Hashes judges that all nodes gave the same hash of a keyspace at one revision.
+// Hashes checks that all nodes gave the same hash of a keyspace at one revision.
 func (b *Board) Hashes(keyspace string, revision int64, byNode map[int]Hash) {
 	b.Count(Hashes, len(byNode))
 	// Compact leaves one element only if all hashes are equal.
@@ -71,9 +81,11 @@ func (b *Board) Hashes(keyspace string, revision int64, byNode map[int]Hash) {
 	}
 }
 
-// LoadStats is how much a load did.
+// LoadStats counts the requests of a run. The load of a run consists of several workloads, each of
+// which makes one kind of request.
 type LoadStats struct {
-	// Outcomes counts the requests of each workload that was to run, by Outcome.
+	// Outcomes has an entry for each workload that was meant to run. The entry counts the
+	// workload's requests, and is indexed by history.OK, history.Refused and history.Unknown.
 	Outcomes map[string][3]int
 	// Due is the number of requests that each workload would have made if nothing had failed,
 	// roughly.
@@ -82,9 +94,9 @@ type LoadStats struct {
 	Judges []Name
 }
 
-// LoadStats judges that the load did enough for the other results to mean something. A fifth of all
-// requests must have succeeded, and in each workload more than a tenth of those that were due. Each
-// judge must have had something to check.
+// LoadStats checks that the load did enough for the other results to mean something. A fifth of all
+// requests must have succeeded. In each workload, the successful requests must be more than a tenth
+// of stats.Due. Each judge in stats.Judges must have had something to check.
 func (b *Board) LoadStats(stats LoadStats) {
 	ok, all := 0, 0
 	for _, workload := range slices.Sorted(maps.Keys(stats.Outcomes)) {

@@ -23,12 +23,20 @@ var (
 	diskMiB     = flag.Int("disk-mib", 1638, "disk: MiB of values that are put")
 	fillValue   = flag.Int("fill-value", 8192, "disk, large: bytes of a value")
 	fillClients = flag.Int("fill-clients", 64, "disk, large: clients that put")
-	// The default is longer than the 30 s after which etcd removes old logs, so that the removal is
-	// included.
+	// etcd removes old logs after 30 s. The default of quietFor is longer, so that the disk space
+	// is measured after that removal.
 	quietFor = flag.Duration("still", 35*time.Second, "disk, large: time without writes to the disk after which the nodes count as done")
 )
 
-// disk fills each system with new keys, and counts what a node writes and keeps for that.
+// disk is the scenario that compares how flotilla and etcd, the two systems, use the disk. For each
+// system it starts a new cluster, puts new keys, and waits until the nodes have stopped writing. It
+// then prints three amounts for each node:
+//   - "put" is the size of the keys and values that the clients have sent.
+//   - "written" is what the node has given the disk to write, as the kernel counts it.
+//   - "kept" is the disk space that the node's files take.
+//
+// For example, if 100 MiB were put and a node has written 250 MiB, it has written 2.5 bytes per
+// byte put.
 func disk(ctx context.Context) error {
 	fmt.Println("| each node | puts/s | MiB put | MiB written | written per byte put | MiB on disk: at most | in the end | kept per byte put |")
 	fmt.Println("|---|---|---|---|---|---|---|---|")
@@ -48,7 +56,8 @@ func disk(ctx context.Context) error {
 // size, and at least the 2 GiB that both systems have by default.
 func ampleQuota(mib int) int64 { return max(2<<30, 4*int64(mib)<<20) }
 
-// fillDisk puts -disk-mib of values into c, and prints and records its row of the table.
+// fillDisk puts as many MiB of values into c as the flag -disk-mib says. It prints the result as a
+// row of the table, and records it for the JSON report.
 func fillDisk(ctx context.Context, c *cluster) error {
 	keys, err := c.prepareFill(ctx, *diskMiB)
 	if err != nil {
@@ -98,8 +107,9 @@ func fillDisk(ctx context.Context, c *cluster) error {
 		})
 }
 
-// prepareFill sets a quota that suffices for mib of values, and connects the clients. It returns
-// the number of keys that hold that much.
+// prepareFill gives flotilla a quota that suffices for mib MiB of values; etcd gets its quota as a
+// flag at the start. prepareFill also connects the clients. It returns the number of keys whose
+// values add up to mib MiB.
 func (c *cluster) prepareFill(ctx context.Context, mib int) (keys int, err error) {
 	if c.Server == rig.Flotilla {
 		_, err := c.Admin(ctx, "keyspace", "quota", rig.Default, fmt.Sprint(ampleQuota(mib)>>20, "MiB"))
@@ -110,8 +120,8 @@ func (c *cluster) prepareFill(ctx context.Context, mib int) (keys int, err error
 	return max(1, mib<<20 / *fillValue), c.connectLoad(ctx)
 }
 
-// putKeys puts the keys from first to before end, one in each request, and returns the puts
-// per second.
+// putKeys puts the keys with the numbers first to end-1, one in each request. It returns the number
+// of puts per second.
 func (c *cluster) putKeys(ctx context.Context, first, end int) (perSecond float64, err error) {
 	value, began := randomValue(*fillValue), time.Now()
 	// taken counts the keys that the clients have claimed.
@@ -134,7 +144,7 @@ func (c *cluster) putKeys(ctx context.Context, first, end int) (perSecond float6
 	return float64(end-first) / time.Since(began).Seconds(), err
 }
 
-// wantKeys returns an error unless there are exactly that many keys below loadPrefix.
+// wantKeys returns an error unless exactly the given number of keys begin with loadPrefix.
 func wantKeys(ctx context.Context, kv clientv3.KV, keys int) error {
 	ctx, cancel := context.WithTimeout(ctx, rig.Timeout)
 	defer cancel()
@@ -145,8 +155,8 @@ func wantKeys(ctx context.Context, kv clientv3.KV, keys int) error {
 	return err
 }
 
-// awaitDiskIdle waits until the nodes have written next to nothing for the time -still. It returns
-// how long they kept writing before that.
+// awaitDiskIdle waits until the nodes have written less than 1 MiB for the duration of the flag
+// -still (quietFor). It returns how long they kept writing before that.
 func (c *cluster) awaitDiskIdle(ctx context.Context) (busy time.Duration, err error) {
 	const negligibleMiB, maxWait = 1, 10 * rig.Timeout
 	before, err := c.usage()
@@ -193,7 +203,8 @@ func folderMiB(path string) (mib float64, err error) {
 	return mib, err
 }
 
-// peakDuring runs work, and returns the highest value that gauge showed meanwhile and at the end.
+// peakDuring runs work, and calls gauge at each interval and once more when work has ended. It
+// returns the highest value that gauge has returned.
 func peakDuring(interval time.Duration, gauge func() (float64, error), work func() error) (peak float64, err error) {
 	done := make(chan error, 1)
 	go func() { done <- work() }()

@@ -18,11 +18,12 @@ var (
 	lossDelay   = flag.Duration("delay", 0, "loss: delay of the packets between nodes, in each direction")
 )
 
-// isolation is set by isolate.
+// isolation says whether this process runs in namespaces of its own. isolate sets it.
 var isolation network.Isolation
 
-// isolate starts this program again in namespaces that end with it, and returns in that new
-// process. Modules cannot be downloaded inside the namespaces, so the servers are built first.
+// isolate starts this program again in Linux namespaces of its own, where it can inject network
+// faults. It returns in that new process. Modules cannot be downloaded inside the namespaces, so it
+// first builds flotilla and etcd (system.Path).
 func isolate() error {
 	for _, system := range systems {
 		path, err := system.Path()
@@ -38,14 +39,17 @@ func isolate() error {
 	return isolation.Err()
 }
 
-// nodeIDs and allLinks are those of the network that withNetwork makes.
+// nodeIDs are the nodes of the network that withNetwork makes. allLinks are the links between every
+// two of them, in both directions.
 var (
 	nodeIDs  = []int{1, 2, 3}
 	allLinks = network.Between(nodeIDs, nodeIDs)
 )
 
-// withNetwork runs f with a network namespace for each node, between which it can inject faults.
+// withNetwork makes a network namespace for each node, and calls f. f gets the network, in which it
+// can inject faults, and a rig.Place for each node, which starts the node in its namespace.
 func withNetwork(f func(*network.Network, []rig.Place) error) (err error) {
+	// 1 is the seed that decides which packets a fault hits.
 	n, err := network.New(isolation, 1)
 	if err != nil {
 		return err
@@ -67,9 +71,9 @@ func withNetwork(f func(*network.Network, []rig.Place) error) (err error) {
 	return f(n, places)
 }
 
-// loss runs the scenario named "table", which compares the systems under several loads, on a
-// network that loses and delays packets between the nodes. The clients' packets are not affected.
-// Without -only it measures two loads of puts.
+// loss is the scenario that compares flotilla and etcd on a network that loses and delays packets
+// between the nodes. The clients' packets are not affected. It measures the same loads as the
+// scenario "table". Without the flag -only, it measures only put-1 and put-100.
 func loss(ctx context.Context) error {
 	return withNetwork(func(n *network.Network, places []rig.Place) error {
 		fault := network.Fault{Loss: *lossPercent / 100, Delay: *lossDelay}
@@ -83,6 +87,8 @@ func loss(ctx context.Context) error {
 		counts := n.Counts()
 		fmt.Printf("\nof %d packets between nodes, %.2f %% were lost, and %d delayed by %v\n",
 			counts.Seen, 100*float64(counts.Dropped)/float64(counts.Seen), counts.Delayed, fault.Delay)
+		// The figures mean nothing unless the requested loss and delay have really hit some
+		// packets.
 		if counts.Seen == 0 || fault.Loss > 0 && counts.Dropped == 0 || fault.Delay > 0 && counts.Delayed == 0 {
 			return errors.New("the fault met no packet")
 		}
@@ -90,6 +96,7 @@ func loss(ctx context.Context) error {
 	})
 }
 
+// inWords describes fault for the report, as in "5 % loss and 2 ms delay between nodes".
 func inWords(fault network.Fault) string {
 	words := fmt.Sprintf("%.3g %% loss", 100*fault.Loss)
 	if fault.Delay > 0 {

@@ -14,18 +14,29 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
+// smallKeys returns the number of keys in smallData.
 func smallKeys() int { return sized(10_000) }
 
+// smallData is the data that most of the loads in this file read.
 var smallData = dataset{
 	fill: func(ctx context.Context, c *cluster) error {
 		return fill(ctx, c.pool[0], smallKeys(), *valueBytes)
 	},
 }
 
-// readLoads returns the loads of reads. Those with small answers come first and together, so that
-// they share their clusters.
+// readLoads returns the loads that measure reads. A load is one row of the table that compares
+// flotilla with etcd. Its data is written into a new cluster. Then its prepare function, a
+// preparer, runs once and returns a round. The round is a function that is called several times,
+// and measures its requests through a meter.
+//
+// The flag -scale changes the numbers in this file. scaled(n) multiplies a number of requests by
+// it. sized(n) does the same for an amount of data, but never returns more than n.
+//
+// Consecutive loads with the same data share their clusters, so the loads with small answers are
+// listed together. ranges(100, 15_000, 1) means that 100 clients make 15,000 reads of 1 key each.
 func readLoads() []tableLoad {
-	// These are two copies of one dataset. Loads share clusters only if they have the same pointer.
+	// small is for the loads with small answers, and long for those that go through all keys. The
+	// data is the same, but the pointers differ, so the second set of loads gets new clusters.
 	small, long := new(smallData), new(smallData)
 	return []tableLoad{
 		{
@@ -85,7 +96,7 @@ func readLoads() []tableLoad {
 	}
 }
 
-// list reads and checks n keys that fill has written.
+// list reads the n keys from number first on, and checks that they are as fill has written them.
 func list(ctx context.Context, kv clientv3.KV, first, n int, opts ...clientv3.OpOption) error {
 	if n > 1 {
 		opts = append([]clientv3.OpOption{clientv3.WithRange(key(first + n))}, opts...)
@@ -97,8 +108,9 @@ func list(ctx context.Context, kv clientv3.KV, first, n int, opts ...clientv3.Op
 	return checkPairs(r.Kvs, first, n, *valueBytes)
 }
 
-// checkPairs returns nil if kvs are exactly the n keys from first on, each with the value of the
-// given size that fill wrote.
+// checkPairs returns nil if kvs are exactly the n keys from number first on, with the values that
+// fill has written. Such a value has the given size, and begins with a stamp, which is the end of
+// its key.
 func checkPairs(kvs []*mvccpb.KeyValue, first, n, size int) error {
 	if len(kvs) != n {
 		return fmt.Errorf("%d keys from %s in place of %d", len(kvs), key(first), n)
@@ -114,7 +126,8 @@ func checkPairs(kvs []*mvccpb.KeyValue, first, n, size int) error {
 	return nil
 }
 
-// loneGets returns a load in which one client gets random keys at the member with the role r.
+// loneGets returns a load in which one client gets random keys from the member that has the role r,
+// which is leader or follower.
 func loneGets(r role) preparer {
 	return unprepared(func(ctx context.Context, m *meter) error {
 		return m.at(ctx, r, func(client *clientv3.Client) error {
@@ -125,7 +138,8 @@ func loneGets(r role) preparer {
 	})
 }
 
-// ranges returns a load of n reads, each of span keys from a random start.
+// ranges returns a load in which the clients together make n reads. Each read covers span keys, and
+// begins at a random key.
 func ranges(clients, n, span int, opts ...clientv3.OpOption) preparer {
 	return unprepared(func(ctx context.Context, m *meter) error {
 		span := sized(span)
@@ -158,6 +172,7 @@ func checkCount(r *clientv3.GetResponse) error {
 
 func checkKeysOnly(r *clientv3.GetResponse) error { return checkPairs(r.Kvs, 0, smallKeys(), 0) }
 
+// checkSorted checks that r has the last 100 keys, in descending order.
 func checkSorted(r *clientv3.GetResponse) error {
 	n := min(100, smallKeys())
 	slices.Reverse(r.Kvs)

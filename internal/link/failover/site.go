@@ -30,9 +30,9 @@ var (
 )
 
 const (
-	// settleTimeout is how long a planned failover waits for the standby to catch up with the
-	// source's catalog. That takes the standby three seconds, plus the time for any new copy. The
-	// failover asks every settleInterval.
+	// settleTimeout is how long a planned failover waits for the standby to copy the latest changes
+	// to the source's keyspaces and their settings. That takes the standby three seconds, plus the
+	// time to copy any new keyspace. The failover checks every settleInterval.
 	settleTimeout  = 15 * time.Second
 	settleInterval = time.Second
 	// findTimeout bounds Find. It allows for settleTimeout, for a last read of a source that hangs,
@@ -49,16 +49,19 @@ type Cluster interface {
 
 // Choice says which site Find looks for.
 type Choice struct {
-	// Following has URLs of the source, for links that were made by hand. If it is empty, the site
-	// is the one whose standby the cluster is declared to be.
+	// Following has URLs of the source cluster. It is for keyspaces that an operator has told to
+	// follow one by one. If it is empty, the source is the cluster of which this cluster is
+	// declared to be the standby.
 	Following []string
 	// SourceLost keeps Find from waiting for the source.
 	SourceLost bool
 }
 
 // Site is a source cluster, and the keyspaces of this cluster that follow it or have switched from
-// it. A failover switches them all, so that they take the writes in place of their originals at the
-// source. It is "planned" if the source is still running.
+// it. A keyspace follows by copying the writes of its original at the source. Its link holds the
+// source's URLs and the state of the copying. To switch is to stop following, and to take the
+// clients' writes in place of the original. A failover switches all keyspaces of a site. It is
+// "planned" if the source is still running.
 //
 // There are two ways to say which keyspaces belong to a site. If the cluster is declared to be the
 // source's standby, the declaration has the source's addresses and says which names it covers. The
@@ -71,8 +74,9 @@ type Choice struct {
 //   - Skipped: it is left out on purpose.
 //   - Absent: it should be switched, but has no usable copy. It counts as pending, and fails.
 type Site struct {
+	// Source has the URLs of the source cluster.
 	Source []string
-	// Tenants has the keyspace with the greatest lag first.
+	// Tenants is sorted by how far each keyspace lags behind its original, the greatest lag first.
 	Tenants []*Tenant
 	// Notes are sentences for the operator about the whole site.
 	Notes []string
@@ -85,7 +89,9 @@ type Site struct {
 	declared bool
 }
 
-// Tenant is a keyspace of a site. Switchover and Err are the result of the last command for it.
+// Tenant is a keyspace of a site. Switchover and Err are the result of the last command that the
+// failover has sent for it. Switchover says whether the keyspace has Switched, and lists the checks
+// that were made for the switch.
 type Tenant struct {
 	Name string
 	ops.Switchover
@@ -93,7 +99,8 @@ type Tenant struct {
 	// Skipped says why a failover leaves the keyspace out, or is empty.
 	Skipped string
 
-	// absent says that there is no copy to switch. A failed check says why.
+	// absent says that there is no copy to switch. Switchover then has one failed check, which
+	// gives the reason.
 	absent bool
 	lagMS  int64
 }
@@ -104,8 +111,8 @@ func (t *Tenant) Pending() bool { return !t.Switched && t.Skipped == "" }
 // Failed reports whether the last command for t has ended with an error or a failed check.
 func (t *Tenant) Failed() bool { return t.Err != nil || t.Failure() != nil }
 
-// Find lists the keyspaces of a site. A keyspace that follows another source is never pending. Find
-// bounds its own time.
+// Find returns the site that choice describes, with its keyspaces. A keyspace that follows another
+// source is either left out or skipped. Find gives up after findTimeout.
 func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, findTimeout, protocol.NoAnswer(findTimeout))
 	defer cancel()
@@ -144,23 +151,29 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 		case k.Link != nil && shareAMember(k.Link.Source, s.Source):
 			t := tenantOf(k)
 			// The keyspace follows the source, but the plan does not list it as a copy. original is
-			// the keyspace that its URLs name. If that is another name, this keyspace is an
-			// additional follower, and must not take the original's place. If the URLs name no
-			// keyspace, skip it only if the plan lists any copies, and so has evidently been able
-			// to compare the clusters.
+			// the name of the source's keyspace, taken from the path of the link's URLs. In a
+			// declared failover there are two reasons to skip the keyspace:
+			//   - original is another name. This keyspace is then an additional follower, and must
+			//     not take the original's place.
+			//   - The URLs name no keyspace, and the plan lists other copies. That shows that the
+			//     plan could compare the two clusters, and has not found this keyspace to be
+			//     a copy.
 			_, original := source.CutKeyspace(k.Link.Source)
 			if s.declared && !t.Switched && original != k.Name && (original != "" || len(copies) > 0) {
 				t.Skipped = "it does not follow the source's keyspace of its own name"
 			}
 			s.Tenants = append(s.Tenants, t)
 		case k.Link != nil && k.Link.State != linkwire.Switched.String() && plan.Declared.Covers(k.Name):
+			// The declaration covers the name, but the keyspace follows another source.
 			s.Tenants = append(s.Tenants, &Tenant{
 				Name:    k.Name,
 				Skipped: "it follows other addresses than those of the declaration",
 			})
 		case k.Measured:
-			// A replica has answered, and the keyspace does not follow this site.
+			// Measured says that a replica has reported. So the keyspace is known not to follow
+			// this site, and is left out.
 		case plan.Declared.Covers(k.Name):
+			// No replica has reported, here and in the next case, so the link is unknown.
 			s.Tenants = append(s.Tenants, absentTenant(k.Name, "none of its replicas answers: see `flotilla status`"))
 		case !s.declared:
 			s.Notes = append(s.Notes, fmt.Sprintf(
@@ -283,8 +296,8 @@ func tenantOf(k protocol.KeyspaceStatus) *Tenant {
 	return t
 }
 
-// shareAMember reports whether two lists of URLs have a host and port in common. A path only names
-// the keyspace there.
+// shareAMember reports whether two lists of URLs have a host and port in common, and so lead to the
+// same cluster. It ignores the URLs' paths, which name a keyspace.
 func shareAMember(a, b []string) bool {
 	return slices.ContainsFunc(a, func(x string) bool {
 		return slices.ContainsFunc(b, func(y string) bool { return hostOf(x) == hostOf(y) })
@@ -305,7 +318,7 @@ func (s *Site) Filter(met func(*Tenant) bool) []*Tenant {
 
 // each calls do for the tenants, up to limit at a time, and stores each error in its Tenant. It
 // does not call do for an absent tenant. Once ctx has ended, the remaining tenants get its cause as
-// their error. done is passed to Progress.
+// their error. done is the word that names this step for Progress.
 func (s *Site) each(
 	ctx context.Context,
 	done string,

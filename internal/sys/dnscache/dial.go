@@ -11,16 +11,20 @@ import (
 )
 
 // listenTimeout is how long Listen waits for a look-up before it uses a remembered address. A
-// socket stays where it is bound, so the wait is long enough for the second name server to answer.
+// listener cannot move to a better address later, so Listen is patient. The second name server is
+// asked after nextServerAfter, and gets as much time again to answer.
 const listenTimeout = 2 * nextServerAfter
 
-// errCachedAddress stands for any failure at an address that the name servers have not given. Such
-// an address may belong to another host by now, whose refusal must not be mistaken for that of the
-// name's owner.
+// errCachedAddress replaces the error of a dial to an address that is only remembered, and is not
+// in the name servers' last answer. Such an address may belong to another host by now. A refusal by
+// that host must not be mistaken for a refusal by the peer that the name stands for.
 var errCachedAddress = &net.OpError{Op: "dial", Err: errors.New("no connection at the last known address")}
 
-// Dial connects to HOST:PORT from a socket that is bound to local, by racing its addresses as Race
-// does. It looks the name up each time, but does not depend on a quick answer:
+// Dial connects to addr, which is HOST:PORT, from a socket that is bound to local. It calls dial
+// for several addresses of the host in overlapping attempts (Race), and returns the first
+// connection that is made. Any later connection is passed to discard.
+//
+// Dial looks the name up each time, but does not depend on a quick answer:
 //  1. It starts the look-up, and waits for it no longer than Cache.Patience.
 //  2. It dials the addresses that cache has: those that the name servers gave last, and then others
 //     that it remembers for the name.
@@ -42,14 +46,14 @@ func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 	lookup := cache.startLookUp(local, addr)
 	lookup.wait(ctx, cache.Patience)
 	addrs, fromDNS := cache.candidates(addr)
-	// hasMoved reports whether the name servers have since given an address that is not in addrs.
+	// hasMoved reports whether the name servers' latest answer has an address that is not in addrs.
 	hasMoved := func() bool {
-		now, n := cache.candidates(addr)
-		return slices.ContainsFunc(now[:n], func(a *net.UDPAddr) bool {
+		latest, latestFromDNS := cache.candidates(addr)
+		return slices.ContainsFunc(latest[:latestFromDNS], func(a *net.UDPAddr) bool {
 			return !contains(addrs, a)
 		})
 	}
-	// Dial those addresses, but stop as soon as the look-up brings a new one.
+	// Dial addrs, but stop as soon as the look-up brings a new address.
 	early, cancel := context.WithCancel(ctx)
 	var watching sync.WaitGroup
 	watching.Go(func() {
@@ -60,8 +64,8 @@ func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 	c, err = raceKnown(early, addrs, fromDNS, dial, discard)
 	cancel()
 	watching.Wait()
-	// Return a connection. Also return an error that came from the peer itself, such as a refusal,
-	// unless the name has moved and another host may answer.
+	// Return if the dial has succeeded. Also return if the peer itself has answered with an error,
+	// such as a refusal, unless the name has moved and another host may accept.
 	if err == nil || answered(err) && !hasMoved() {
 		return c, err
 	}
@@ -81,7 +85,8 @@ func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 	return c, fmt.Errorf("look up %s: %w", addr, cmp.Or(ctx.Err(), context.DeadlineExceeded))
 }
 
-// raceKnown is Race for the result of Cache.candidates, which may be empty.
+// raceKnown calls Race for addrs, which may be empty. The first fromDNS addresses are from the name
+// servers. A failure at any other address is reported as errCachedAddress.
 func raceKnown[C any](ctx context.Context, addrs []*net.UDPAddr, fromDNS int,
 	dial func(context.Context, *net.UDPAddr) (C, error), discard func(C),
 ) (none C, _ error) {
@@ -97,8 +102,9 @@ func raceKnown[C any](ctx context.Context, addrs []*net.UDPAddr, fromDNS int,
 	}, discard)
 }
 
-// Listen calls listen, such as net.Listen, with the first address of HOST:PORT. If the name servers
-// give none in time, it tries the address at which the last call listened.
+// Listen resolves addr, which is HOST:PORT, and passes the first address to listen, which is a
+// function such as net.Listen. If the name servers give no address in time, it tries the address at
+// which the last call of Listen succeeded.
 func Listen[L any](
 	ctx context.Context,
 	cache *Cache,
@@ -108,10 +114,10 @@ func Listen[L any](
 	if !IsName(addr) {
 		return listen(network, addr)
 	}
-	q := cache.startLookUp(nil, addr)
+	lookup := cache.startLookUp(nil, addr)
 	// If the look-up is slow or has failed, try the address that Cache.Reached has recorded for the
 	// name at the end of an earlier call. If that fails too, go on waiting for the look-up.
-	if !q.wait(ctx, listenTimeout) || q.err != nil {
+	if !lookup.wait(ctx, listenTimeout) || lookup.err != nil {
 		if last := cache.Entries(addr); len(last) > 0 && last[0].Reached != "" {
 			l, err = listen(network, last[0].Reached)
 			if err == nil {
@@ -119,16 +125,16 @@ func Listen[L any](
 			}
 		}
 	}
-	if !q.wait(ctx, lookUpTimeout) {
+	if !lookup.wait(ctx, lookUpTimeout) {
 		return l, fmt.Errorf("look up %s: %w", addr, cmp.Or(ctx.Err(), context.DeadlineExceeded))
 	}
 
 	addrs, fromDNS := cache.candidates(addr)
-	if q.err != nil || fromDNS == 0 {
+	if lookup.err != nil || fromDNS == 0 {
 		return l, &net.OpError{
 			Op:  "listen",
 			Net: network,
-			Err: cmp.Or(q.err, errors.New("the name has no address")),
+			Err: cmp.Or(lookup.err, errors.New("the name has no address")),
 		}
 	}
 

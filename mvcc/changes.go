@@ -13,8 +13,8 @@ type Event struct {
 	Revision int64
 	Deleted  bool
 	KV       []byte // an mvccpb.KeyValue; for a deletion, key and revision
-	// Prev is the pair as it was at the revision before. It is nil if the key did not exist, if
-	// that revision is compacted, or if the reader did not ask for it.
+	// Prev is the encoded key and value as they were at the previous revision. It is nil if the key
+	// did not exist then, if that revision is compacted, or if the reader did not ask for it.
 	Prev []byte
 }
 
@@ -29,26 +29,30 @@ const eventOverhead = 128
 // compaction makes the history before the compact revision (Compacted) unreadable to clients. The
 // sweep then removes the obsolete records from the file, in the background and a little later.
 //
-// There are three ways to read the history. Machine.Changes obeys the compact revision.
-// Machine.Tail also reads what the sweep has not removed yet. Machine.Slice is Tail in
-// bounded pieces.
+// There are three ways to read the history. Machine.Changes returns nothing from before the compact
+// revision. Machine.Tail also reads what the sweep has not removed yet. Machine.Slice is like Tail,
+// but can split a large revision into pieces of bounded size.
+//
+// All three go through readHistory and fill a Slice, which embeds Changes. They read from a draft,
+// which is one goroutine's consistent view of the keyspace. d.Revision is its current revision, and
+// d.Compacted its compact revision.
 type Changes struct {
-	Events    []Event // whole revisions, in order
+	Events    []Event // the events of whole revisions, in order
 	Through   int64   // no event up to this revision is missing; at most Revision
-	Revision  int64   // of the keyspace
-	Compacted int64   // if not 0, the history begins only here, and there are no Events
+	Revision  int64   // the keyspace's current revision
+	Compacted int64   // if not 0, the compact revision: the read began before it, and has no Events
 }
 
-// Changes returns the events at revision from and later. It stops after the revision with which the
-// events reach maxBytes, however large that revision is. If from is in the future, it does not open
-// the file.
+// Changes returns the events at revision from and later. It returns only whole revisions, and stops
+// after the one with which the events reach maxBytes, however large that revision is. withPrev asks
+// for Event.Prev. If from is in the future, Changes does not open the keyspace's file.
 func (m *Machine) Changes(from int64, maxBytes int, withPrev bool) (Changes, error) {
 	return m.wholeRevisions(from, maxBytes, withPrev, func(d *draft) int64 { return d.Compacted })
 }
 
-// Tail is Changes for a reader that follows the writes closely. Such a reader must not fail because
-// a compaction comes right after a write. So Tail also returns compacted history that this replica
-// still has. A replica keeps that for at least two seconds.
+// Tail is like Changes, but is meant for a reader that follows the writes closely. Such a reader
+// must not fail because a compaction comes right after a write. So Tail also returns compacted
+// history that this replica still has. A replica keeps compacted history for at least two seconds.
 func (m *Machine) Tail(from int64, maxBytes int, withPrev bool) (Changes, error) {
 	return m.wholeRevisions(from, maxBytes, withPrev, (*draft).oldestWatchable)
 }
@@ -57,30 +61,33 @@ func (m *Machine) Tail(from int64, maxBytes int, withPrev bool) (Changes, error)
 // to which the sweep removes history from the file, and it lags behind the compact revision.
 func (d *draft) oldestWatchable() int64 { return d.sweep.goal }
 
-// eachChange yields the records from a position through a revision, for a reader whose history
-// begins at the revision oldest. If revisions are missing in between, it stops there, and notes
-// that in s.
+// eachChange calls yield for each record from the position from through the revision through, until
+// yield returns false. oldest is the first revision that the reader may see. If revisions are
+// missing in between, eachChange stops before the gap, and sets s.Through and s.Compacted
+// accordingly.
 func (d *draft) eachChange(s *Slice, from position, oldest, through int64, yield func(record) bool) {
-	// A recovery or a promotion raises the revision by a large step, and compacts at the new
-	// revision. The slice s must end before such a jump, and the skipped revisions must be reported
-	// as compacted. A watcher may have seen events with those revisions at the lost replicas, or at
-	// the source, and must not go on as if it had missed nothing.
+	// A recovery from the loss of replicas, or the promotion of a copy whose source is lost, makes
+	// the revision jump by a large step, and compacts at the new revision. The slice s must end
+	// before such a jump, and the skipped revisions must be reported as compacted. A watcher may
+	// have seen events with those revisions at the lost replicas, or at the source, and must not go
+	// on as if it had missed nothing.
 	//
 	// gapless is the revision up to which none is missing. It starts at the last revision that the
-	// reader has seen any part of. wanted says that yield has not asked to stop.
+	// reader has seen any part of: from.revision if the read begins in the middle of it, and
+	// otherwise the one before. keepGoing is false once yield has asked to stop.
 	gapless := max(from.revision-boolToInt(from.sub == 0), oldest, 1)
-	wanted := true
+	keepGoing := true
 	d.eachRecord(from, through, func(r record) bool {
 		// Stop at a jump: revisions are missing before r, below the compact revision.
 		if r.revision > gapless+1 && gapless+1 < d.Compacted {
 			return false
 		}
-		gapless, wanted = max(gapless, r.revision), yield(r)
-		return wanted
+		gapless, keepGoing = max(gapless, r.revision), yield(r)
+		return keepGoing
 	})
 	// If a jump has ended the scan, end the slice before it. If the reader stands right at the
 	// jump, tell it that the history is compacted.
-	if wanted && gapless < through && gapless+1 < d.Compacted {
+	if keepGoing && gapless < through && gapless+1 < d.Compacted {
 		s.Through = gapless
 		if gapless < from.revision {
 			s.Compacted = d.Compacted
@@ -88,8 +95,8 @@ func (d *draft) eachChange(s *Slice, from position, oldest, through int64, yield
 	}
 }
 
-// wholeRevisions implements Changes and Tail, which differ only in the oldest revision that
-// they return.
+// wholeRevisions implements Changes and Tail. They differ only in the function oldest, which
+// returns the first revision that may be read.
 func (m *Machine) wholeRevisions(from int64, maxBytes int, withPrev bool, oldest func(*draft) int64) (Changes, error) {
 	s, err := m.readHistory(from, oldest, func(d *draft, s *Slice, from, oldest int64) {
 		d.eachChange(s, position{from, 0}, oldest, d.Revision, func(r record) bool {
@@ -113,23 +120,24 @@ func (m *Machine) wholeRevisions(from int64, maxBytes int, withPrev bool, oldest
 
 // SliceQuery asks for a part of the history of a bounded size.
 type SliceQuery struct {
-	// The slice begins in revision From, after the first Skip changes. Skip is 0 or the Rest of the
-	// slice before.
+	// The slice begins in revision From, after the first Skip changes of that revision. Skip is 0,
+	// or the Rest of the previous slice.
 	From, Skip int64
 	// MaxBytes bounds the memory of the events.
 	MaxBytes int
-	// Wants says whether a change belongs in the slice, and whether with its previous pair. It must
-	// not keep key.
+	// Wants reports whether a change belongs in the slice (event), and whether its Event.Prev is to
+	// be set (prev). It must not keep key.
 	Wants func(key []byte, deleted bool) (event, prev bool)
-	// If Ranges is set, the slice may skip the changes of all other keys, and spends no time on
-	// them (leap.go). If finding the changes of the ranges would take too long, the answer is an
-	// ordinary slice of a few KiB at most. Slice.Leapt is set in the first case.
+	// Ranges, if set, are the only keys that the reader is interested in. Machine.Slice then tries
+	// to find their changes through the index, and to leap over those of all other keys (leap.go).
+	// If that succeeds, it sets Slice.Leapt. If it would take too long, the result is an ordinary
+	// slice of a few KiB at most.
 	Ranges []KeyRange
 }
 
-// Slice is either whole revisions or a part of one revision. It is a part if the query's Skip or
-// its own Rest is not 0. All replicas number the changes of a revision alike, so another replica
-// can go on where one has stopped.
+// Slice is the answer to a SliceQuery. It holds either whole revisions or a part of one revision.
+// It holds a part if the query's Skip or the slice's Rest is not 0. All replicas number the changes
+// of a revision alike, so another replica can go on where one has stopped.
 type Slice struct {
 	Changes
 	// If Rest is not 0, the slice ends within a revision. Rest is the number of that revision's
@@ -147,8 +155,9 @@ type Slice struct {
 // are wanted.
 const scanFactor = 2
 
-// Slice is Tail within strict bounds of memory and time, because one revision can delete millions
-// of keys or gigabytes of values. It is what watches read their events with.
+// Slice is like Tail, but keeps strict bounds on memory and time. It may split a revision, because
+// one revision can delete millions of keys or gigabytes of values. Watches read their events
+// with it.
 func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 	return m.readHistory(q.From, (*draft).oldestWatchable, func(d *draft, s *Slice, from, oldest int64) {
 		// A slice that continues a split revision ends with that revision.
@@ -195,6 +204,7 @@ func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 			case bytesLeft >= 0:
 				s.Events = append(s.Events, e.cloneEvent())
 			case first:
+				// Not even the first event fits. Tell the reader how much it must allow.
 				s.Through, s.Need = from-1, size
 			default:
 				s.cutBefore(r.position, from)
@@ -244,8 +254,8 @@ func (m *Machine) readHistory(
 			return nil
 		}
 
-		// Once makes the reads bypass the cache. A long history would push the keys of all
-		// keyspaces out of it.
+		// Setting Once makes the reads bypass the cache, which all keyspaces share. A long history
+		// would push their keys out of it.
 		d.data.Once = true
 		fill(d, &s, from, oldest(d))
 		return nil

@@ -3,19 +3,24 @@ package mvcc
 // A machine gathers changes in memory, and writes them to its file in a flush. This file decides
 // how large a flush should be.
 //
-// The file holds a tree, and is only appended to. The new values of a flush lie next to each other,
-// but their keys may be scattered over the index. The flush then writes a new copy of a leaf for
-// each key, and the old copy becomes garbage. Garbage costs a second time, when the file is
-// rewritten to get rid of it. The more changes a flush has, the more of them share a leaf and its
-// branches. So a machine whose flushes leave much garbage gathers more changes before it flushes.
-// docs/internals/adr/0042 has the figures.
+// The keyspace's file holds a tree, and is only appended to. The new values of a flush lie next to
+// each other, but their keys may be scattered over the index, the part of the tree that is sorted
+// by key. The flush then writes a new copy of a leaf for each key, and the old copy becomes
+// garbage. Garbage costs a second time, when the file is rewritten to get rid of it. The more
+// changes a flush has, the more of them share a leaf and its branches. So a machine whose flushes
+// leave much garbage gathers more changes before it flushes.
+//
+// Options.FlushBytes is the smallest planned size, and Machine.flushTarget holds the current plan.
+// Suppose that FlushBytes is 4 MiB. After a flush that has left 5 MiB of garbage, the next one is
+// planned at 10 MiB (garbageFactor), and none is planned at more than 24 MiB (maxFlushFactor).
+// docs/internals/adr/0042 has the measurements.
 
 const (
-	// maxFlushFactor is how many times Options.FlushBytes a machine gathers at most. It bounds the
-	// log that is applied again after a crash.
+	// maxFlushFactor is the largest planned size of a flush, as a multiple of Options.FlushBytes.
+	// It bounds how much of the log must be applied again after a crash.
 	maxFlushFactor = 6
-	// minKeyBytes is the least that a changed key counts towards that bound, since a small change
-	// takes as long to apply again as a larger one.
+	// minKeyBytes is the least number of bytes that one changed key counts for against that largest
+	// size, since a small change takes as long to apply again as a larger one.
 	minKeyBytes = 192
 	// garbageFactor is how many times larger than its garbage a flush should be.
 	garbageFactor = 2
@@ -24,8 +29,9 @@ const (
 	smallFlushPart = 8
 )
 
-// flushBytes returns how many bytes of changes the machine gathers before it flushes. A disk that
-// is nearly full gets small flushes, which still fit.
+// flushBytes returns the planned size of a flush: how many bytes of changes the machine gathers
+// before it flushes. If the disk is nearly full, it returns the smallest size, so that the flush
+// still fits.
 func (m *Machine) flushBytes() int64 {
 	if m.store.lowSpace.Load() {
 		return m.store.options.FlushBytes
@@ -33,9 +39,10 @@ func (m *Machine) flushBytes() int64 {
 	return max(m.flushTarget.Load(), m.store.options.FlushBytes)
 }
 
-// readyToFlush reports whether the changes are enough for a flush. They must have at least
-// Options.FlushBytes. Then they are enough if they reach the planned size, or if they are so many
-// that applying them again after a crash would take too long.
+// readyToFlush reports whether the changes that are only in memory (dirty) are enough for a flush.
+// They must amount to at least Options.FlushBytes. Beyond that, they must either reach the planned
+// size, or concern so many keys that applying them again after a crash would take too long.
+// data.Recent holds the changes that no flush has begun to write.
 func (m *Machine) readyToFlush() bool {
 	v, minBytes := m.view.Load(), m.store.options.FlushBytes
 	return v.dirty() >= minBytes &&

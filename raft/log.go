@@ -10,14 +10,21 @@ import (
 )
 
 // raftLog is a group's whole log: the part on disk, read through a LogReader, and a tail in memory.
-// Its indexes are ordered:
+// It does no writing itself. A new entry goes through these steps:
+//
+//  1. append puts it into the tail.
+//  2. unsaved returns it, to be written to disk, and issue records that the write has begun. Each
+//     write is a batch, named by a Token. Tokens rise, and batches become durable in that order.
+//  3. persisted records that the batch is on disk.
+//  4. release drops the entry from the tail. From then on it is read from the disk.
+//
+// So the log's indexes are ordered:
 //
 //	tailOffset <= durable <= submitted <= last
 //
 // Entries after tailOffset are in memory. Entries up to durable are on disk. Entries up to
-// submitted are on disk or being written. Each write is a batch, named by a Token; tokens rise, and
-// batches become durable in that order. As an exception, durable is 0 until the move to an
-// installed snapshot is on disk.
+// submitted are on disk or being written. As an exception, when a snapshot has replaced the log
+// (reset), durable is 0 until that replacement is on disk.
 //
 // No element of the tail's array is written twice, so messages and updates share slices of it
 // without copying. After a truncation, or to reclaim space, the tail moves to a new array.
@@ -31,14 +38,15 @@ type raftLog struct {
 	tailOffset     wire.Index
 	tailOffsetTerm wire.Term
 	bytes          int // sum of sizes in tail
-	// bytes of entries that release has dropped, but that tail's array still holds
+	// releasedBytes is the size of the entries that release has dropped, but that tail's array
+	// still keeps alive.
 	releasedBytes int
-	arraySize     int // entries that the last array was made for
+	arraySize     int // the spare capacity, in entries, that grow has chosen last
 
-	// snapshotIndex is the index of the last snapshot that replaced the log since New. The reader's
-	// entries up to it are obsolete.
+	// snapshotIndex is the index of the last snapshot that has replaced the log since it was
+	// opened, or 0. Entries up to it that reader still has are obsolete.
 	snapshotIndex wire.Index
-	resetPending  bool // reset has replaced the log by a snapshot, and no batch writes that yet
+	resetPending  bool // reset was called, and no batch has been issued since
 
 	durable   wire.Index
 	submitted wire.Index
@@ -52,6 +60,7 @@ type logBatch struct {
 	last  wire.Index
 }
 
+// openLog returns a log that consists of the entries on disk, with an empty tail.
 func openLog(r LogReader) (raftLog, error) {
 	first, last := r.Bounds()
 	if first == 0 || last+1 < first {
@@ -118,8 +127,9 @@ func (l *raftLog) upToDate(i wire.Index, t wire.Term) bool {
 }
 
 // lastNotAfter returns the highest index in [lo, hi] whose entry's term is at most t, and that
-// entry's term; lo if there is none. Terms never fall along a log, so it halves the range at each
-// step: a follower far off costs a few reads, not one per entry.
+// entry's term. If there is no such index, it returns lo and its term. Terms never fall along a
+// log, so it uses a binary search. That takes only a few reads, even if a follower's log differs
+// from the leader's in many entries.
 func (l *raftLog) lastNotAfter(lo, hi wire.Index, t wire.Term) (wire.Index, wire.Term, error) {
 	var failed error
 	// n is the number of entries after lo whose term is at most t.
@@ -231,7 +241,8 @@ func (l *raftLog) truncate(i wire.Index) error {
 		for j := keep - l.tailOffset; j < wire.Index(len(l.tail)); j++ {
 			l.bytes -= l.tail[j].Size()
 		}
-		// A full slice expression, so that the next append moves to a new array.
+		// Limit the capacity too, so that the next append moves to a new array instead of
+		// overwriting the removed entries, which may be shared.
 		n := keep - l.tailOffset
 		l.tail = l.tail[:n:n]
 	}
@@ -245,7 +256,7 @@ func (l *raftLog) truncate(i wire.Index) error {
 }
 
 // reset empties the log for an installed snapshot, which ends with the entry of term t at i. The
-// batches in flight write to the old log, so their end makes nothing durable.
+// batches in flight still write entries of the old log, so their completion must not raise durable.
 func (l *raftLog) reset(i wire.Index, t wire.Term) {
 	assert.That(i > l.snapshotIndex, "I18: the log goes back to an earlier snapshot")
 	l.tail, l.bytes, l.releasedBytes = nil, 0, 0
@@ -259,7 +270,7 @@ func (l *raftLog) reset(i wire.Index, t wire.Term) {
 	}
 }
 
-// unsaved returns the entries that no batch holds.
+// unsaved returns the entries that have not been submitted for writing yet.
 func (l *raftLog) unsaved() []wire.Entry {
 	part := l.tail[l.submitted-l.tailOffset:]
 	return part[:len(part):len(part)]
@@ -272,7 +283,7 @@ func (l *raftLog) issue(t Token) {
 	l.batches = append(l.batches, logBatch{token: t, last: l.submitted})
 }
 
-// persisted says that every batch up to and including t is durable.
+// persisted records that every batch up to and including t is durable.
 func (l *raftLog) persisted(t Token) {
 	n := 0
 	for n < len(l.batches) && l.batches[n].token <= t {

@@ -21,19 +21,20 @@ import (
 // A runner of version 0.4 refuses a record with more fields than it knows. So the optional fields
 // are set only from upgrade level 5 (level.Version05) on.
 type leaderState struct {
-	// Restored is set if the source seems to have been restored from a backup. It describes how the
-	// source's history has contradicted the copy. It is stored because later writes and compactions
-	// at the source can erase the evidence.
+	// Restored is not empty if the source seems to have been restored from a backup. The text
+	// describes how the source's history has contradicted the copy. It is stored because later
+	// writes and compactions at the source can erase the evidence. The tag makes the encoder cut it
+	// to maxReasonBytes.
 	Restored string `cut:"note"`
-	// Discard is the group of a copy that has diverged from its source, if an administrator has
-	// asked to replace it by a new copy. Otherwise it is 0.
+	// Discard is the copy's own group if the copy has diverged from its source and an administrator
+	// has asked to replace it by a new copy. Otherwise it is 0.
 	Discard flotilla.GroupID
-	// Flotilla says that the source is a keyspace, and not etcd.
+	// Flotilla is true if the source is a keyspace of a flotilla cluster, and false if it is etcd.
 	Flotilla bool
 	// Coverage says how many of the source's voting members the link's URLs lead to.
 	Coverage coverage `record:",optional"`
-	// Tenant is the tenant id of a flotilla source, if it has reported one. That id stays the same
-	// when the source is restored.
+	// Tenant is the id by which a flotilla source identifies its keyspace, or 0 if it has reported
+	// none. That id stays the same when the source is restored.
 	Tenant uint64 `record:",optional"`
 	// Deleted says that the source's cluster has deleted the source keyspace. It is set only if
 	// this cluster is declared as the standby of that whole cluster.
@@ -42,8 +43,8 @@ type leaderState struct {
 
 var leaderStateCodec = record.Codec{Limits: record.Limits{"note": maxReasonBytes}}
 
-// leaderStateOf decodes the leaderState in l. One that cannot be decoded may have said that the
-// source was restored, so the result then says so too.
+// leaderStateOf decodes the leaderState in l. If that fails, the unreadable record might have had
+// Restored set. To be safe, the result then has Restored set.
 func leaderStateOf(l linkwire.Link) (state leaderState) {
 	if len(l.Options) > 0 && leaderStateCodec.Unmarshal(l.Options, &state) != nil {
 		return leaderState{Restored: "what earlier leaders knew of the source cannot be read"}
@@ -51,7 +52,9 @@ func leaderStateOf(l linkwire.Link) (state leaderState) {
 	return state
 }
 
-// firstState returns the encoded leaderState with which a link begins.
+// firstState returns the encoded leaderState with which a new link begins. s holds the link's
+// settings, and info is what the source has said about itself. Coverage and Tenant stay zero below
+// upgrade level 5.
 func (m *Manager) firstState(ctx context.Context, s linkwire.Source, info source.Info) []byte {
 	return leaderStateCodec.Marshal(&leaderState{
 		Flotilla: info.Flotilla,
@@ -60,7 +63,9 @@ func (m *Manager) firstState(ctx context.Context, s linkwire.Source, info source
 	})
 }
 
-// configure lets edit change the link's settings and its leaderState, and commits the result.
+// configure lets edit change the link's settings (its Source) and its leaderState, and commits the
+// result to the keyspace's log. The lock r.configuring keeps concurrent calls from overwriting each
+// other's changes.
 func (r *runner) configure(ctx context.Context, edit func(*linkwire.Source, *leaderState)) error {
 	if err := r.configuring.Acquire(ctx, 1); err != nil {
 		return err
@@ -77,16 +82,18 @@ func (r *runner) configure(ctx context.Context, edit func(*linkwire.Source, *lea
 	return err
 }
 
-// SourceDeleted reports whether l follows a keyspace that Manager.SetSourceDeleted has recorded as
-// deleted.
+// SourceDeleted reports whether the copy still follows its source, although
+// Manager.SetSourceDeleted has recorded that the source was deleted.
 func SourceDeleted(l linkwire.Link) bool { return l.Follows() && leaderStateOf(l).Deleted }
 
 type deletedRequest struct{ Deleted bool }
 
+// deletedService is the call by which SetSourceDeleted, on any node, reaches the runner at the
+// keyspace's leader. serveDeleted handles it.
 var deletedService = newLeaderService[deletedRequest, peerrpc.None]("link.deleted")
 
 // SetSourceDeleted stores in the link of keyspace id whether its source was deleted. The cluster
-// must be at level 5.
+// must be at upgrade level 5 or higher.
 func (m *Manager) SetSourceDeleted(ctx context.Context, id flotilla.GroupID, deleted bool) error {
 	_, err := deletedService.call(ctx, m, id, deletedRequest{deleted})
 	return err
@@ -98,8 +105,8 @@ func (r *runner) serveDeleted(ctx context.Context, q deletedRequest) (peerrpc.No
 	})
 }
 
-// recordRestored stores why the source counts as restored. An empty reason clears that mark. A
-// stored reason is not replaced by a later one.
+// recordRestored sets leaderState.Restored to reason, unless a reason is stored already. If reason
+// is empty, it clears the field.
 func (r *runner) recordRestored(ctx context.Context, reason string) error {
 	isMarked, wantMarked := leaderStateOf(r.link()).Restored != "", reason != ""
 	if isMarked == wantMarked {

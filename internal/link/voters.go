@@ -19,38 +19,41 @@ import (
 	"flotilla/server/survey"
 )
 
-// Only a keyspace's leader works on its link to the source, in a runner. But any voter may become
-// the leader, so each must be able to use the source. In a survey, the leader asks each of the
-// voters to try a read at each of the link's URLs (survey.go). This file runs the routine surveys
-// and acts on their results.
+// A link keeps a keyspace equal to a source, which is an etcd cluster or another keyspace. Only the
+// keyspace's leader does that work, in a runner. But any voter may become the leader, so each must
+// be able to use the source. In a survey, the leader asks each of the keyspace's voters to try a
+// read at each of the link's URLs (survey.go). This file runs the routine surveys and acts on their
+// results.
 //
-// A survey's result has a view from each voter that has replied, and lists the others as silent. A
-// view ranks the voter's access to the source, from worst to best:
+// Below, a "voter" always belongs to the keyspace, and a "member" to the source. A survey's result
+// has a view from each voter that has replied, and lists the others as silent. A view ranks the
+// voter's access to the source, from worst to best:
 //
 //   - noAccess: the voter can use no member of the source.
 //   - answered: a member replies, but says that the source is suspended or is another cluster.
 //   - served: a member has served the read.
 //
-// A voter is cut off if another voter has better access. The coverage says how many of the source's
-// voting members the link's URLs lead to. Such a member is called named.
+// A voter is cut off if another voter has better access. A member is named if one of the link's
+// URLs leads to it. The coverage says how many of the source's voting members are named.
 //
 // These are the kinds of warning that a survey can give.
 var (
-	// VoterCutOff means that a voter could not do the link's work if it led.
+	// VoterCutOff means that a voter could not do the link's work if it became the leader.
 	VoterCutOff = Kind(findings.LinkVoters.Code)
-	// MembersMissed means that the URLs and the source's members do not match.
+	// MembersMissed means that no URL leads to some member, or that some URL leads to no member.
 	MembersMissed = Kind(findings.SourceMembers.Code)
 )
 
-// warning is a Problem that a survey has found. The field subject identifies it from one survey to
-// the next, and the field after is how long it must last before status shows it.
+// warning is a Problem that a survey has found. The field subject identifies the warning from one
+// survey to the next. The field after is how long the warning must last before the link's status
+// shows it.
 type warning struct {
 	Problem
 	subject string
 	after   time.Duration
 }
 
-// surveyLog is what a runner keeps of its surveys.
+// surveyLog holds what a runner remembers from one survey to the next.
 type surveyLog struct {
 	mu sync.Mutex
 	// members is the source's last list of its members, and troubled is whether the link had a
@@ -58,18 +61,20 @@ type surveyLog struct {
 	members  []source.Member
 	troubled bool
 	changed  time.Time
-	// answered has the ids of the members that have served a voter.
+	// answered is the set of the ids of the members that have served a read to any voter. It is
+	// unrelated to the level of access that has the same name.
 	answered map[uint64]bool
 	// cutOff has the voters with worse access than another voter, as of the last survey in which
 	// any voter had access.
 	cutOff []flotilla.NodeID
-	// since says when each subject of a warning was first found.
+	// since maps the subject of each current warning to the time at which it was first found.
 	since map[string]time.Time
 	// lasting has the warnings that have lasted long enough to be shown.
 	lasting []Problem
 }
 
-// watchVoters surveys the voters for as long as the runner lasts.
+// watchVoters surveys the voters periodically until ctx ends. surveyRate spaces out the surveys of
+// all runners on this node.
 func (r *runner) watchVoters(ctx context.Context) {
 	for r.m.surveyRate.Wait(ctx) == nil {
 		r.review(ctx, routineQuestion)
@@ -81,9 +86,10 @@ func (r *runner) watchVoters(ctx context.Context) {
 // of the source's members, and updates the warnings in the status.
 func (r *runner) review(ctx context.Context, q source.Question) (surveyResult, []warning) {
 	members := r.listMembers(ctx)
-	// A voter may reply with an answer that it remembers, within the ages that q allows. Allow none
-	// from before the source's members or the link's health last changed. Old answers would make
-	// some voters look better than others.
+	// A voter may reply with the outcome of an earlier read, if that is no older than ServedWithin
+	// for a success or FailedWithin for a failure. Allow no outcome from before the source's
+	// members or the link's health last changed, since it would make some voters look better
+	// than others.
 	steady := r.surveys.steadyFor(members, r.problemSet.any())
 	q.ServedWithin = min(q.ServedWithin, steady)
 	q.FailedWithin = min(q.FailedWithin, steady)
@@ -95,9 +101,10 @@ func (r *runner) review(ctx context.Context, q source.Question) (surveyResult, [
 	r.limitLeaders(s)
 	warnings := s.voterWarnings()
 	if l := r.link(); l.Follows() {
-		// c is the coverage, and unnamed has the members that no URL leads to. after merges in the
-		// coverage that is stored in the link, because a member stays named while it is down. If no
-		// member is named even then, fall back on what is known from earlier.
+		// The keyspace still follows its source, so check the coverage c too. unnamed lists the
+		// members that no URL leads to. A member stays named while it is down, so c.after raises
+		// the count to that of the coverage stored in the link. If no member is named even then,
+		// fall back on what is known from earlier.
 		c, unnamed := r.surveys.count(members, s)
 		c = c.after(leaderStateOf(l).Coverage)
 		if c.Named > 0 {
@@ -111,8 +118,9 @@ func (r *runner) review(ctx context.Context, q source.Question) (surveyResult, [
 	return s, warnings
 }
 
-// listMembers returns the source's voting members. It returns nil without asking if the link does
-// not follow, or has a problem with connecting. So it never costs more than one call.
+// listMembers asks the source for its voting members. It returns nil without asking if the keyspace
+// does not follow the source, or if the runner currently has a problem with connecting to it. So it
+// never costs more than one call.
 func (r *runner) listMembers(ctx context.Context) []source.Member {
 	if !r.link().Follows() || r.problemSet.all()[connecting].Kind != "" {
 		return nil
@@ -150,10 +158,10 @@ func (l *surveyLog) count(members []source.Member, s surveyResult) (coverage, []
 	return coverageOf(members, s.endpoints, s.answered(l.answered))
 }
 
-// limitLeaders keeps the balancer from moving the leadership to a voter that cannot use the source,
-// because that voter would only hand the leadership back. While no voter has access, a survey
-// cannot tell good voters from bad ones. So during an outage of the source, the voters that were
-// cut off before it stay excluded.
+// limitLeaders tells the group which voters may be given the leadership. That keeps the balancer of
+// leaderships from choosing a voter that cannot use the source, and so would only hand the
+// leadership back. While no voter has access, a survey cannot tell good voters from bad ones. So
+// during an outage of the source, the voters that were cut off before it stay excluded.
 func (r *runner) limitLeaders(s surveyResult) {
 	best, self := s.best(), r.m.host.NodeID()
 	r.surveys.mu.Lock()
@@ -172,24 +180,30 @@ func (r *runner) limitLeaders(s surveyResult) {
 		case v.access() < best:
 			r.surveys.cutOff = append(r.surveys.cutOff, v.node)
 		case v.Credentials != "" && anyHasCredentials, slices.Contains(r.surveys.cutOff, v.node):
-			// The voter lacks credentials that another has, or was cut off before the outage.
+			// The voter is not allowed: it lacks credentials that another has, or was cut off
+			// before the outage.
 		case r.mayLead(v.node):
+			// The voter has the best access, and its node is neither being drained nor losing its
+			// replica.
 			allowed = append(allowed, v.node)
 		}
 	}
-	// Below this upgrade level, silence says nothing against a voter.
+	// A voter that has not replied is normally excluded. But the cluster may still have nodes of
+	// version 0.4 until its upgrade level is that of version 0.5.
 	if r.m.host.View().Level() < level.Version05 { // nodes of version 0.4 never answer
 		allowed = append(allowed, s.silent...)
 	}
 
 	r.group.LimitLeaders(allowed)
-	// This leader is cut off itself, and another voter could lead, so have watchAccess hand over.
+	// If this leader is cut off and another voter could lead, wake the goroutine that hands over
+	// the leadership (watchAccess).
 	if slices.Contains(r.surveys.cutOff, self) && best > noAccess && len(allowed) > 1 {
 		r.suspectAccess()
 	}
 }
 
-// voterWarnings names the voters that lack the credentials, or have worse access than another.
+// voterWarnings returns a warning for each voter that lacks the credentials, or has worse access
+// than another.
 func (s surveyResult) voterWarnings() (list []warning) {
 	best := s.best()
 	for _, v := range s.views {
@@ -218,8 +232,9 @@ func (s surveyResult) failureOf(v voterView) string {
 	return "it has asked no member"
 }
 
-// memberWarnings names the members that no URL leads to, and the URLs that serve no voter although
-// the source works.
+// memberWarnings returns warnings about the members that no URL leads to, and about the URLs that
+// serve no voter although the source works. The former are reported only if c is not complete, that
+// is, if neither all members nor enoughMembers of them are named.
 func (s surveyResult) memberWarnings(c coverage, unnamed []source.Member) (list []warning) {
 	if !c.complete() {
 		clauses := []string{c.String()}
@@ -230,8 +245,9 @@ func (s surveyResult) memberWarnings(c coverage, unnamed []source.Member) (list 
 	}
 
 	for i, url := range s.endpoints {
-		// Skip a URL at which some voter's read has succeeded, that is, has the kind "". Skip all
-		// URLs if the source serves no voter, because it is then down as a whole.
+		// An answer of the kind "" is a successful read, and find returns the node that has got
+		// one, or 0. Skip a URL that has such an answer. Skip all URLs if the source serves no
+		// voter, because it is then down as a whole.
 		if _, node := s.find(i, ""); node != 0 || s.best() < served {
 			continue
 		}
@@ -241,7 +257,8 @@ func (s surveyResult) memberWarnings(c coverage, unnamed []source.Member) (list 
 			url,
 			surveyInterval,
 		}
-		// Wait longer before the warning if the URL is not needed, or has worked before. Its member
+		// Wait longer before the warning if the other URLs lead to enough members, or if this one
+		// has worked before (Member is the member that has last served a read there). Its member
 		// may only be restarting.
 		if c.complete() || slices.ContainsFunc(answers, func(a source.Answer) bool { return a.Member != 0 }) {
 			w.after = deadAfter
@@ -251,8 +268,8 @@ func (s surveyResult) memberWarnings(c coverage, unnamed []source.Member) (list 
 	return list
 }
 
-// record takes the warnings of a survey. It keeps those that have lasted long enough, joined into
-// one Problem for each kind.
+// record notes the warnings of a survey. It stores those that have lasted long enough in l.lasting,
+// joined into one Problem for each kind.
 func (l *surveyLog) record(warnings []warning) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -277,8 +294,8 @@ func (l *surveyLog) lastingWarnings() (list []Problem) {
 	return list
 }
 
-// sentences returns the warnings for an operator who waits for them, and names the voters that have
-// not answered.
+// sentences returns the texts of all warnings, however short a time they have lasted, for an
+// operator who has asked for the survey. A last sentence names the voters that have not replied.
 func (s surveyResult) sentences(warnings []warning) (list []string) {
 	for _, w := range warnings {
 		list = append(list, w.Detail)
@@ -306,12 +323,13 @@ func (r *runner) checkVoters(ctx context.Context) Check {
 	return passed("every voter reaches the source, and every URL leads to a member")
 }
 
-// surveyService has a leader survey its voters for an operator.
+// surveyService is the call by which any node asks a keyspace's leader to survey its voters, on
+// behalf of an operator. serveSurvey handles it.
 var surveyService = newLeaderService[peerrpc.None, surveyReply]("link.survey")
 
 type surveyReply struct {
-	// Served says that the source serves the leader. Otherwise, Successor says that it serves a
-	// voter which can take over.
+	// Served is true if the source serves the leader. Successor is true if it does not, but serves
+	// another voter that can take over the leadership now.
 	Served, Successor bool
 	Warnings          []string
 }
@@ -330,8 +348,9 @@ func (r *runner) serveSurvey(ctx context.Context, _ peerrpc.None) (reply surveyR
 	return reply, ctx.Err()
 }
 
-// surveyNotes returns the warnings about a link that has just been made or changed. If the leader
-// cannot be asked, status has them later.
+// surveyNotes asks the keyspace's leader for a survey of a link that has just been made or changed,
+// and returns the warnings. It ignores a failure, because the link's status will show the same
+// warnings after a routine survey.
 func (m *Manager) surveyNotes(ctx context.Context, id flotilla.GroupID) []string {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()

@@ -8,15 +8,24 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// The keys in etcd's bucket "auth".
+// This file converts etcd's access control, called Auth, between etcd's database and a keyspace's
+// state. The methods of database read etcd's file for an import, and those of builder write one for
+// an export.
+//
+// etcd keeps Auth in three tables, which it calls buckets: one for users, one for roles, and the
+// bucket "auth". The latter says whether Auth is enabled, and has the Auth revision, which counts
+// the changes to users and roles. A keyspace keeps those two values in the head of its state, the
+// part that comes before all users, leases and keys.
+//
+// These are the keys in the bucket "auth".
 const (
 	enabledKey      = "authEnabled"
 	authRevisionKey = "authRevision"
 )
 
-// readAuthHead reads from etcd's database whether Auth is on, and its Auth revision, into the head
-// of the keyspace's state. If Auth is off and there are no users or roles, it leaves the head's
-// Auth zero, as for a keyspace that has never had any.
+// readAuthHead sets d.head.Auth from the bucket "auth". If Auth is off and there are no users or
+// roles, it leaves d.head.Auth zero, as in a keyspace that has never used Auth. Otherwise the Auth
+// revision is at least 1.
 func (d *database) readAuthHead() error {
 	auth, entries := state.Auth{Revision: 1}, 0
 	count := func(_, _ []byte) error {
@@ -47,6 +56,8 @@ func (d *database) readAuthHead() error {
 //
 // It runs before keys and leases are copied, so d.size counts only users and roles so far.
 func (d *database) copyAuth(w *state.Writer) error {
+	// admit adds the size of one user or role to d.size. It returns an error if that user or role
+	// is too large (fits is false), or if all of them together are.
 	admit := func(kind, name string, size, maxSize int64, fits bool) error {
 		d.size += size
 		if !fits {
@@ -84,17 +95,18 @@ func (d *database) copyAuth(w *state.Writer) error {
 	})
 }
 
-// user, role and authHead are the opposite direction: they write a keyspace's users, roles and
-// state of Auth into a database of etcd.
+// user writes one of the keyspace's users into etcd's database.
 func (b *builder) user(u state.User) error {
 	u.Since = 0 // etcd has no such field
 	return b.put(userBucket, []byte(u.Name), u.Append(nil))
 }
 
+// role writes one of the keyspace's roles into etcd's database.
 func (b *builder) role(r state.Role) error {
 	return b.put(roleBucket, []byte(r.Name), r.Append(nil))
 }
 
+// authHead writes the bucket "auth" of etcd's database.
 func (b *builder) authHead(a state.Auth) error {
 	// The Auth revision is 0 if the keyspace has never used Auth.
 	if a.Revision == 0 {

@@ -5,19 +5,27 @@ import (
 	"encoding/binary"
 )
 
-// lockRequestField is the protobuf field number of a ClaimMark.
-//
 // A command is one byte for the operation, followed by an etcd request in protobuf. flotilla adds
-// fields of its own to that message, with numbers that etcd does not use. Those at the start are
-// called marks: the caller (callerField) and the ClaimMark. The leader's time (timeField) goes at
-// the end.
+// fields of its own to that message, with numbers that etcd does not use. In order, a command
+// consists of these parts, of which only the first and the fourth are always present:
 //
-// Version 0.2 skips these fields. A client can write one too, and a node of 0.2 would pass that on.
-// So a mark must not change what a command does while such a node may be a member.
+//  1. the operation
+//  2. the identity of the caller (callerField)
+//  3. a ClaimMark (lockRequestField)
+//  4. the fields of etcd's request
+//  5. the leader's time (timeField)
+//
+// The second and third parts are called marks. A node of version 0.2 knows none of the added
+// fields. It skips them when it applies a command, and it does not remove them from a client's
+// request, so a client could forge them. Hence a mark must not change what a command does while
+// such a node may be a member.
+//
+// lockRequestField is the protobuf field number of a ClaimMark.
 const lockRequestField = 1000
 
-// ClaimMark tags a transaction with the lock or election request that it belongs to. It does not
-// change what the transaction does.
+// ClaimMark tags a transaction with the Lock or Campaign request on whose behalf a node proposes
+// it. It does not change what the transaction does. It is encoded as the 8 bytes of Request,
+// followed by Key.
 type ClaimMark struct {
 	// Request identifies the request. The node that serves the request draws it at random.
 	Request uint64
@@ -26,11 +34,12 @@ type ClaimMark struct {
 	Key []byte
 }
 
-// lockRequestTag begins a message that has a ClaimMark.
+// lockRequestTag is the protobuf tag of a ClaimMark: its field number, and its wire type in the
+// lowest three bits.
 var lockRequestTag = binary.AppendUvarint(nil, lockRequestField<<3|typeBytes)
 
-// Append appends m to b as a field. The mark must be the first field of a TxnRequest. Only the
-// caller, which RequestAs adds, may come before it.
+// Append appends m to b as a protobuf field. It must become the first field of a TxnRequest. Only
+// the field with the caller's identity, which RequestAs adds, may come before it.
 func (m ClaimMark) Append(b []byte) []byte {
 	return AppendBytes(b, lockRequestField, append(binary.BigEndian.AppendUint64(nil, m.Request), m.Key...))
 }
@@ -56,10 +65,12 @@ func ReadClaimMark(command []byte) (_ ClaimMark, found bool) {
 	return ClaimMark{Request: binary.BigEndian.Uint64(f.Bytes), Key: f.Bytes[8:]}, true
 }
 
-// timeTag begins the field that AppendTime adds. Fields skips all fields of a fixed size, such as
-// this one, so the time cannot affect what a command does.
+// timeTag is the protobuf tag of the field that AppendTime adds. The parser of commands (Fields)
+// skips all fields of a fixed size, such as this one, so the time cannot affect what a
+// command does.
 var timeTag = binary.AppendUvarint(nil, timeField<<3|typeFixed64)
 
+// timeField is the protobuf field number of the leader's time.
 const timeField = 1002
 
 // AppendTime appends the time at which a leader proposes a command, in Unix milliseconds. The

@@ -9,22 +9,25 @@ import (
 	"flotilla/raft/wire"
 )
 
-// request is one proposal, query, membership change, leader transfer, barrier or wait for an index,
-// from its start to its outcome. The Engine blocks on it in the method wait. The Stepper, which
-// runs an engine in simulations, drives it with callbacks instead (stepper.go).
+// request is one call to the engine, from its start to its outcome: a proposal, a query, a
+// membership change, a leader transfer, a barrier (which commits an empty entry), or a wait until
+// an index is applied.
+//
+// begin starts a request. It then either waits on this node ("here") for the group's worker, the
+// goroutine that runs the Raft core, or has to be forwarded to the leader's node:
 //
 //	begin --> waits here (local) -- reply or cancel -> done (out)
 //	  |            | answered "not the leader"           ^
 //	  |            v                                     |
 //	  +-----> goes to the leader (forwardTo) -- reply ---+
 //
-// "Here" is this node. The fields local and forwardTo say which state the request is in, and it is
-// done when neither is set. The group's worker, the goroutine that runs its Raft core, takes the
-// requests that wait here.
+// The fields local and forwardTo say which state the request is in, and it is done when neither is
+// set. If the other node refuses a proposal because the leadership has moved, the proposal starts
+// again at the new leader (redirected). A request that begin refuses, or that has nothing to wait
+// for, is done when begin returns.
 //
-// If the other node refuses a proposal because the leadership has moved, the proposal starts again
-// at the new leader (redirected). A request that is refused, or has nothing to wait for, is done
-// when begin returns.
+// The Engine takes a request through these states in the method wait, which blocks. The Stepper,
+// which runs an engine in simulations, uses callbacks instead (stepper.go).
 type request struct {
 	group    wire.GroupID
 	op       operation
@@ -35,27 +38,27 @@ type request struct {
 	applied  wire.Index      // for a peer's opQueryStale: the applied index before the query
 	fromPeer bool            // another node forwarded it
 	onlyHere bool            // it must not be forwarded
-	// callback receives the local answer for a Call or a forwardedProposal. It is nil if wait
-	// is used.
+	// callback, if not nil, receives the worker's answer for a request on which no goroutine waits:
+	// a Stepper's Call, or a proposal from another node (forwardedProposal).
 	callback func(outcome)
 
 	g         *group
 	local     *caller     // not nil while the request waits here
-	proposal  *proposal   // holds local for opPropose, opChange and opBarrier
-	read      *read       // holds local for opQuery, opQueryStale and opWait
+	proposal  *proposal   // contains *local, for opPropose, opChange and opBarrier
+	read      *read       // contains *local, for opQuery, opQueryStale and opWait
 	forwardTo wire.NodeID // the node to forward it to, else NoNode
 	redirects int         // how often it was redirected
 	out       outcome     // valid when neither local nor forwardTo is set
 }
 
-// do runs r to its end.
+// do starts r, and waits for its outcome.
 func (e *Engine) do(ctx context.Context, r *request) (Result, error) {
 	r.begin(e, context.Cause(ctx))
 	return r.wait(ctx)
 }
 
-// begin starts r and does not wait for the group. If the caller's context has ended already,
-// expired is its cause.
+// begin starts r and does not wait for the group. expired is nil, unless the caller's context has
+// ended already, in which case it is the context's cause.
 func (r *request) begin(e *Engine, expired error) {
 	if r.g == nil {
 		r.g, r.out.err = e.group(r.group)
@@ -63,9 +66,9 @@ func (r *request) begin(e *Engine, expired error) {
 			return
 		}
 	}
-	// Each begin function queues the request here and returns nil, or returns why it cannot.
-	// r.fail(nil) does nothing. g.view is the state of the Raft core as the worker has last
-	// published it.
+	// beginWait, beginTransfer, beginRead and beginProposal each queue the request here and return
+	// nil, or return why they cannot. r.fail(nil) does nothing. g.view is the state of the Raft
+	// core as the worker has last published it.
 	switch leader := r.g.view.Load().leader; {
 	case r.op == opWait:
 		r.fail(r.beginWait())
@@ -91,8 +94,8 @@ func (r *request) mayForward() bool {
 	return !r.fromPeer && !r.onlyHere && (r.op == opPropose || r.op == opChange || r.op == opTransfer)
 }
 
-// fail makes err the outcome and counts it in Stats, unless it is nil. The failure of an opWait is
-// not counted.
+// fail makes err the outcome of r, and counts it in Stats unless r is an opWait. It does nothing if
+// err is nil.
 func (r *request) fail(err error) {
 	if err == nil {
 		return
@@ -103,8 +106,8 @@ func (r *request) fail(err error) {
 	}
 }
 
-// handleResponse takes the local answer. Afterwards r is done, or goes to the leader that the
-// answer names.
+// handleResponse processes the answer of this node's worker. If the answer is "not the leader" and
+// names a leader to which r may be forwarded, it sets r.forwardTo. Otherwise r is done.
 func (r *request) handleResponse(out outcome) {
 	e := r.g.e
 	r.local, r.out = nil, out
@@ -126,8 +129,9 @@ func (r *request) handleResponse(out outcome) {
 		if out.err == nil && r.op != opWait {
 			e.stats.reads.Add(1)
 		}
-		// Placement moves groups by their work, and only a linearizable read counts as work. A
-		// stale read concerns no other replica, and leaves the group asleep.
+		// Placement balances the nodes by the work that their groups count. Only a linearizable
+		// read (opQuery) counts as work, since a stale read involves no other replica and does not
+		// wake a sleeping group.
 		if out.err == nil && r.op == opQuery {
 			r.g.countWork(1, len(out.result.Value))
 		}
@@ -135,7 +139,8 @@ func (r *request) handleResponse(out outcome) {
 	}
 }
 
-// handleCancel ends r after its caller gave up. err is what caller.cancel returned.
+// handleCancel ends r with the error err, after its caller has stopped waiting for the worker. err
+// comes from caller.cancel, which knows whether the worker had already accepted the request.
 func (r *request) handleCancel(err *wire.Error) {
 	// A missing leader is the likely reason why the read timed out, so report that.
 	if r.read != nil && r.g.view.Load().leader == wire.NoNode {
@@ -159,8 +164,8 @@ func (r *request) wait(ctx context.Context) (Result, error) {
 			return r.out.result, r.out.err
 		}
 
-		// The context tenure ends some time after the target has been replaced as the leader. That
-		// ends the forwarded call too, so that it does not wait for a dead node.
+		// The context tenure ends some time after the node r.forwardTo has been replaced as the
+		// leader. That ends the forwarded call too, so that it does not wait for a dead node.
 		tenure := r.g.tenureContext(r.forwardTo)
 		result, err := r.g.e.forward(ctx, tenure, r.forwardTo, r.forwardRequest())
 		if r.op == opPropose && wire.CodeOf(err) == wire.CodeStopped {
@@ -181,6 +186,8 @@ func (r *request) redirected(err error) bool {
 		return false
 	}
 	mayWorkElsewhere := refusal.Retryable() || refusal.Code == wire.CodeUnknownGroup
+	// After an ambiguous error the proposal may have been committed, and a retry could apply
+	// it twice.
 	if refusal.Ambiguous() || !mayWorkElsewhere {
 		return false
 	}
@@ -207,8 +214,8 @@ func (r *request) redirected(err error) bool {
 	return true
 }
 
-// awaitSuccessor waits, for an election timeout at most, until a leader that is stopping has
-// handed over.
+// awaitSuccessor is called when the node leader has refused a proposal because it is stopping. It
+// waits until that node is not the known leader any more, but at most for an election timeout.
 func (g *group) awaitSuccessor(ctx context.Context, leader wire.NodeID) {
 	for n := 0; n < g.e.cfg.electionTicks() && g.view.Load().leader == leader && !g.e.closing.Load(); n++ {
 		select {

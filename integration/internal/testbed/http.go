@@ -12,7 +12,8 @@ import (
 	"strings"
 )
 
-// ErrRefused is wrapped by the error of a request that got an answer, but not 200.
+// ErrRefused is wrapped by the error that Request returns if the node answers with a status other
+// than 200.
 var ErrRefused = errors.New("refused")
 
 // Get fetches a path from the node's HTTP port.
@@ -48,7 +49,8 @@ func (n *Node) Request(ctx context.Context, method, path, body string) ([]byte, 
 	return answer, err
 }
 
-// dial connects from the node's own place, because the port may be on that place's loopback.
+// dial connects to addr from within the network in which the node runs (its Place), such as a
+// network namespace. The HTTP port may listen only on that network's loopback address.
 func (n *Node) dial(ctx context.Context, network, addr string) (conn net.Conn, err error) {
 	err = n.config.Place.Do(func() (err error) {
 		conn, err = new(net.Dialer).DialContext(ctx, network, addr)
@@ -57,8 +59,9 @@ func (n *Node) dial(ctx context.Context, network, addr string) (conn net.Conn, e
 	return conn, err
 }
 
-// Metric returns the sum of those samples of a metric that have all the labels, such as
-// `reason="full"`. No sample is an error.
+// Metric fetches the node's metrics, and returns the sum of the samples that have the given name
+// and all of the given labels. A label is written as in `reason="full"`. Metric returns an error if
+// no sample matches.
 func (n *Node) Metric(ctx context.Context, name string, labels ...string) (sum float64, err error) {
 	body, err := n.Get(ctx, "/metrics")
 	if err != nil {

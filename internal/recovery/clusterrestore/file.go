@@ -15,9 +15,15 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// archiveFile is an archive file as a source of a restore. The file is read twice. The first pass,
-// in openFile, checks it and lists its groups. The second pass reads the states that the plan
-// has chosen.
+// archiveFile reads an archive, a file with the saved state of a cluster's groups, for a restore of
+// that cluster.
+//
+// A restore can combine several sources: archives, data directories and backups in a bucket. Each
+// source first describes what it has, as a saved.Cluster. The restore then makes a plan that
+// chooses one source for each group, and reads only the chosen states.
+//
+// So the file is read twice. The first pass, in openFile, checks it and lists its groups. The
+// second pass, in open, reads the states that the plan has chosen.
 type archiveFile struct {
 	file *os.File
 	// second is the reader of the second pass, or nil until that pass begins. It only moves
@@ -25,7 +31,8 @@ type archiveFile struct {
 	second *archive.Reader
 }
 
-// openFile checks the archive at path, and describes what it offers for each group.
+// openFile checks the archive at path, and returns a description of what it holds for each group.
+// The file stays open until the result's Close is called.
 func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -50,6 +57,8 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 		Close:   func() { _ = f.Close() },
 	}
 	for _, h := range summary.Groups {
+		// Lacks tells the operator which writes may be missing. The archive's "own source" is
+		// whatever the archive was made from.
 		g := &saved.Group{
 			Position: saved.Position{Index: h.Index, Term: h.Term, Committed: h.Index}, From: path,
 			Lacks: "writes after " + m.Saved.Format(time.RFC3339) + ", and what its own source lacked then",
@@ -66,8 +75,9 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 	c.Partial = strings.HasSuffix(m.Program, saved.PartialSuffix)
 	if c.Partial {
 		c.Notes = append(c.Notes, path+" was saved with --partial, and lacks the groups that had no leader")
-		// Until is set for a keyspace that has only a temporary name, during or after a restore in
-		// place. Those are skipped.
+		// Live yields the groups in the archive's catalog. Until is not 0 for a keyspace that has
+		// only a temporary name, because it is replacing another one or has been replaced. Such
+		// keyspaces are skipped.
 		for g := range c.Catalog.Live() {
 			if g.Until == 0 {
 				// A restore can combine several sources, and takes its catalog from a partial
@@ -80,7 +90,8 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 	return c, nil
 }
 
-// open advances the second reader to the group that want describes, and returns its state.
+// open advances the reader of the second pass to the group that want describes, and returns its
+// state. want is the group's header as the first pass has read it.
 func (a *archiveFile) open(ctx context.Context, want snapshotstream.Header) (_ saved.State, err error) {
 	if a.second == nil {
 		a.second, err = archive.NewReader(a.fromStart(ctx))

@@ -15,19 +15,27 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Ownership records, for one node, the groups whose Durable machine holds state that flotilla has
-// written, and so may erase. It is a directory with one small file for each such group. The
-// directory also holds copies of states whose origin is uncertain. Calls for different groups may
-// overlap.
+// Ownership is a node's record of the groups whose state it may erase.
+//
+// A Durable state machine keeps its state in files of its own. Those files may hold data that did
+// not come from this node's Raft log, such as that of an earlier program, and such data must not be
+// destroyed. So a node records that it owns a group's state before it first writes that state
+// (Acquire), and erases only state that it owns (Has). If it cannot tell where a machine's state
+// has come from, it stores a copy (Copy) before it takes ownership.
+//
+// The record is a directory with one small file for each owned group, named after the group's id.
+// The copies lie in the same directory. Calls for different groups may be concurrent.
 type Ownership struct{ dir string }
 
-// OwnershipIn returns the record in a data directory. Nothing is created before it is needed.
+// OwnershipIn returns the Ownership of the node with that data directory. Its own directory is
+// created only when it is first written to.
 func OwnershipIn(dataDir string) Ownership { return Ownership{filepath.Join(dataDir, "machines")} }
 
 func (o Ownership) path(id wire.GroupID) string {
 	return filepath.Join(o.dir, strconv.FormatUint(uint64(id), 10))
 }
 
+// create durably makes the directory, unless it exists.
 func (o Ownership) create() error {
 	if err := fileutil.Mkdir(o.dir); errors.Is(err, fs.ErrExist) {
 		return nil
@@ -55,7 +63,7 @@ func (o Ownership) Acquire(id wire.GroupID, initial int64) error {
 	return fileutil.WriteAtomic(o.path(id), strconv.AppendInt(nil, initial, 10))
 }
 
-// UnknownSize is the size of an initial state that was not measured.
+// UnknownSize is passed to Acquire if the size of the initial state is not known.
 const UnknownSize = -1
 
 // Initial returns the size that Acquire was given.
@@ -77,8 +85,9 @@ func (o Ownership) Release(id wire.GroupID) error {
 	return fileutil.SyncDir(o.dir)
 }
 
-// Copy durably stores a copy of a state whose origin is uncertain. The file is named after its
-// content, so no copy replaces a different one, and all empty machines of a kind share one file.
+// Copy durably stores a copy of a group's state, and returns the copy's path and size. The file is
+// named after a hash of its content. So a copy never replaces a different one, and all machines
+// with the same state, typically the empty one, share one file.
 func (o Ownership) Copy(id wire.GroupID, state io.WriterTo) (path string, size int64, err error) {
 	if err := o.create(); err != nil {
 		return "", 0, err
@@ -98,7 +107,9 @@ func (o Ownership) Copy(id wire.GroupID, state io.WriterTo) (path string, size i
 	}
 
 	path = filepath.Join(o.dir, fmt.Sprintf("found-%x", hash.Sum(nil)[:16]))
-	// An idle group is copied at every start, so do not sync the same copy again.
+	// The state of a group that has never applied a command is copied again at every start. If the
+	// same copy exists and ownership was recorded after it, it is durable already, and needs no
+	// further sync.
 	if _, err := os.Stat(path); err == nil && o.Has(id) {
 		return path, size, nil
 	}
@@ -108,6 +119,7 @@ func (o Ownership) Copy(id wire.GroupID, state io.WriterTo) (path string, size i
 	if err := os.Rename(f.Name(), path); err != nil {
 		return "", 0, err
 	}
-	// Another call may have made the directory, and not synced its parent yet.
+	// Sync the parent directory too. A concurrent call may have just made o.dir, and not synced the
+	// parent yet.
 	return path, size, errors.Join(fileutil.SyncDir(o.dir), fileutil.SyncDir(filepath.Dir(o.dir)))
 }

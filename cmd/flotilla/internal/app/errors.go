@@ -14,7 +14,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// printError writes e for people, or as one JSON object for scripts.
+// printError writes the error with which a command has failed to w. Normally it writes the message
+// and a hint at what to do next, as text. If asJSON is set, it writes one JSON object for scripts.
+// In that object, "class" is the name of the process's exit code, and "code" is the name of the
+// specific error, or the class again if the error has no name.
 func printError(e *exit.Error, w io.Writer, asJSON bool) {
 	if asJSON {
 		_ = shell.PrintJSON(w, struct {
@@ -31,25 +34,26 @@ func printError(e *exit.Error, w io.Writer, asJSON bool) {
 	}
 }
 
-// errorsAsJSON reports whether err is printed as JSON. Errors follow the format of results; for
-// serve and dev they follow the format of the log.
+// errorsAsJSON reports whether err, the failure of the command line v, is to be printed as JSON.
+// For most commands that is so if --output selects JSON. The commands serve and dev print a log
+// instead of results, so for them --log-format decides.
 func errorsAsJSON(v cmdline.Invocation, err error, sh *shell.Shell) bool {
-	// setting looks up a flag's value. Prefer the resolved settings, if the command got far enough
-	// to have them.
+	// setting looks up a flag's value. RawValue knows only the command line and the environment. A
+	// RunError means that the command has begun to run, and carries its complete settings.
 	setting := v.RawValue
 	if run := (*cmdline.RunError)(nil); errors.As(err, &run) {
-		setting = run.Settings.Text // the configuration file counts too
+		setting = run.Settings.Text // includes the configuration file
 	}
-	if v.HasFlag("log-level") && !v.HasFlag("output") { // serve and dev
+	if v.HasFlag("log-level") && !v.HasFlag("output") { // only serve and dev have such flags
 		return v.HasFlag("log-format") && setting("log-format") == "json"
 	}
 	return shell.OutputMode(setting("output"), sh) == "json"
 }
 
-// refusalPrefix matches the "group N: code: " that package wire puts before the reason for a
-// refusal. The prefix is redundant, because the exit code and the JSON form say the same. It must
-// be found in the text, because released nodes send it inside their messages, including messages
-// that quote other refusals.
+// refusalPrefix matches the "group N: code: " that package wire puts before the reason why a
+// request was refused. The prefix is redundant, because the exit code and the JSON form say the
+// same. It can only be removed by searching the error's text, because released nodes send it as a
+// part of their messages, even in the middle of a message that quotes another refusal.
 var refusalPrefix = regexp.MustCompile(
 	`group \d+: (?:` + fmt.Sprintf("%v|%v|%v", wire.CodeConflict, wire.CodeBadRequest, wire.CodeUnsafe) + `): `,
 )
@@ -59,11 +63,11 @@ var refusalPrefix = regexp.MustCompile(
 var prefixedCommands = regexp.MustCompile(`^(serve|dev|status|health|bench|(kv|group|snapshot|offline) .*|` +
 	`member (list|add|drain|remove|replace-address|token)|keyspace (create|list|delete|import|export|quota))$`)
 
-// withoutRefusalPrefix returns e without refusalPrefix, unless it comes from one of
-// prefixedCommands. err is the original error from which e was made, and tells which command
-// has failed.
-func withoutRefusalPrefix(e *exit.Error, err error) *exit.Error {
-	run, ok := errors.AsType[*cmdline.RunError](err)
+// withoutRefusalPrefix returns e with refusalPrefix removed from its message. It returns e
+// unchanged if the failed command is unknown or matches prefixedCommands. cause is the original
+// error from which e was made, and tells which command has failed.
+func withoutRefusalPrefix(e *exit.Error, cause error) *exit.Error {
+	run, ok := errors.AsType[*cmdline.RunError](cause)
 	if !ok || prefixedCommands.MatchString(run.Settings.Command) {
 		return e
 	}

@@ -11,12 +11,17 @@ import (
 	"flotilla/internal/status/diagnose"
 )
 
-// manyConnects is the number of new connections from which a client is reported as reconnecting.
-// Such a client has used many source ports, and the table shows only a recent one.
+// This file formats three sections of the output of "keyspace show": the busiest clients, the slow
+// requests, and the certificates that expire soon. Their data is a diagnose.Report, which combines
+// what the nodes have recorded about one keyspace.
+//
+// manyConnects is how many new connections a client must have made before the table mentions their
+// number. Such a client has used many source ports, and the table shows only a recent one.
 const manyConnects = 10
 
-// withDetails formats t with details[i], if it is not empty, on an indented line under row i. The
-// details may have long keys, which as a column would make the table too wide.
+// withDetails formats t, and adds details[i] on an indented line under row i, unless it is empty.
+// The details are not a column because they may contain long keys, which would make the table
+// too wide.
 func withDetails(t *shell.Table, details []string) string {
 	lines := strings.Split(t.String(), "\n")
 	for i, text := range details {
@@ -48,6 +53,7 @@ func clientSection(r *diagnose.Report) string {
 		)
 		topRead := ""
 		if len(c.Reads) > 0 {
+			// Reads lists key ranges, the most expensive first.
 			read := c.Reads[0]
 			topRead = fmt.Sprintf("reads most: %s (requests: %d, keys: %d, from port %d)",
 				read.Range, read.Times, read.Keys, read.Port)
@@ -73,6 +79,7 @@ func clientSection(r *diagnose.Report) string {
 	return text
 }
 
+// userText returns the name of a client's user, as the tables show it.
 func userText(i diagnose.Identity) string {
 	if i.User == "" {
 		return "(no user)"
@@ -92,6 +99,8 @@ func shortSerial(serial string) string {
 
 // slowSection returns the part of "keyspace show" that lists the slow requests.
 func slowSection(r *diagnose.Report) string {
+	// ThresholdUS is the duration, in microseconds, above which a request counts as slow. It is 0
+	// if no node has reported a threshold.
 	if len(r.Slow) == 0 && r.ThresholdUS == 0 {
 		return ""
 	} else if len(r.Slow) == 0 {
@@ -115,6 +124,7 @@ func slowSection(r *diagnose.Report) string {
 		if s.Keys > 1 {
 			text += fmt.Sprintf("; %d keys, %s", s.Keys, progress.Size(s.SentBytes))
 		}
+		// Similar counts the other slow requests of this client and method in the same minute.
 		if s.Similar > 0 {
 			text += fmt.Sprintf("; %d more like it", s.Similar)
 		}
@@ -127,6 +137,8 @@ func slowSection(r *diagnose.Report) string {
 	return withDetails(t, details)
 }
 
+// expiringSection returns the part of "keyspace show" that lists the clients' certificates that
+// expire soon. A certificate is Overdue in the last quarter of its lifetime.
 func expiringSection(r *diagnose.Report) string {
 	if len(r.Certificates) == 0 {
 		return ""

@@ -21,8 +21,16 @@ import (
 	"flotilla/internal/util/phrase"
 )
 
+// The command "flotilla dev" runs a whole cluster in one process (devCluster). This file has what
+// it shows and does once the cluster is up. It first prints a welcome with commands to try. Then
+// eventLoop runs until a signal comes. On a terminal, it keeps a summary of the nodes below the
+// welcome, and redraws that every second.
+//
+// The ordinary output (d.sh.Out) may escape control characters. Text with the terminal's control
+// sequences is therefore written to escape.Bypass(d.sh.Out).
+//
 // callName returns the command that starts this program in another terminal. That is arg0, unless
-// it is a temporary binary of go run.
+// it is a temporary binary of "go run".
 func callName(arg0 string) string {
 	if strings.Contains(filepath.ToSlash(arg0), "/go-build") {
 		return "go run ./cmd/flotilla"
@@ -31,13 +39,14 @@ func callName(arg0 string) string {
 }
 
 // welcome prints commands to try. Client commands normally find a dev cluster through a file that
-// dev writes. notFoundReason says why they will not find this one, or is empty. If they will not,
-// or if the environment names a cluster, the printed commands include the flags that reach
-// this one.
+// "flotilla dev" writes. notFoundReason says why they will not find this cluster, or is empty. If
+// they will not, or if environment variables may lead them to another cluster, the printed commands
+// include the flags that reach this one.
 func (d *devCluster) welcome(notFoundReason string) {
 	call := callName(os.Args[0])
 	flags := " --endpoints " + strings.Join(d.endpoints(), ",") + " --tls-dir " + escape.Word(d.tlsDir)
 	etcdFlags := " --etcd-endpoints http://" + strings.Join(d.etcdEndpoints(loopbackHost), ",http://")
+	// heading is the line above the commands. It stays empty for now if they need no flags.
 	heading := notFoundReason
 	for _, flag := range []string{"endpoints", "etcd-endpoints", "tls-dir", "config"} {
 		if name := cmdline.EnvName(flag); heading == "" && os.Getenv(name) != "" {
@@ -49,8 +58,8 @@ func (d *devCluster) welcome(notFoundReason string) {
 		"as an etcd:       etcdctl --endpoints " +
 			strings.Join(d.etcdEndpoints(cmp.Or(d.etcd.host, loopbackHost)), ",") + " put greeting hello",
 	}
-	// d.etcd.host is set by --etcd-unsafe-host, which is for a container. No browser reaches the
-	// container's loopback address.
+	// d.etcd.host is set by --etcd-unsafe-host, which is used when the cluster runs in a container.
+	// A browser outside cannot reach the container's loopback address, so no URL is printed then.
 	if d.etcd.host == "" {
 		more = append(more, "in the browser:   http://"+d.nodes[0].HTTPAddr+"/")
 	}
@@ -97,8 +106,9 @@ func (d *devCluster) welcome(notFoundReason string) {
 		call+" "+strings.Join(commands, "\n    "+call+" "), strings.Join(more, "\n  "))
 }
 
-// withoutBufferWarnings drops the warnings of small UDP buffers. On loopback they change little,
-// and they would be the first lines that a new user sees.
+// withoutBufferWarnings is a log handler that drops the warnings that the UDP buffers are small.
+// Small buffers matter little on loopback, and the warnings would be the first lines that a new
+// user sees.
 type withoutBufferWarnings struct{ slog.Handler }
 
 func (h withoutBufferWarnings) Handle(ctx context.Context, r slog.Record) error {
@@ -108,8 +118,9 @@ func (h withoutBufferWarnings) Handle(ctx context.Context, r slog.Record) error 
 	return h.Handler.Handle(ctx, r)
 }
 
-// isBufferWarning reports whether r is the node's warning of small UDP buffers, or quic-go's. The
-// latter is only a line of text, with a link to this page of its wiki.
+// isBufferWarning reports whether r is a warning about small UDP buffers, from the node or from
+// quic-go. The one from quic-go is only a line of text, and is recognized by the name of the wiki
+// page that it links to.
 func isBufferWarning(r slog.Record) bool {
 	const quicGoPage = "UDP-Buffer-Sizes"
 	return r.Message == nodelog.SmallBufferMessage || strings.Contains(r.Message, quicGoPage)
@@ -119,8 +130,9 @@ func (h withoutBufferWarnings) WithAttrs(attrs []slog.Attr) slog.Handler {
 	return withoutBufferWarnings{h.Handler.WithAttrs(attrs)}
 }
 
-// eventLoop carries out dev kill and dev restart until a signal comes. On a terminal it shows how
-// the cluster is doing, redrawn in place.
+// eventLoop carries out the commands "dev kill" and "dev restart", which arrive as d.control.tasks,
+// and renews the certificates daily. On a terminal it also redraws the summary. It returns when a
+// signal comes, when a node fails, or when all nodes have been removed from the cluster.
 func (d *devCluster) eventLoop(signals <-chan os.Signal) error {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
@@ -149,8 +161,8 @@ func (d *devCluster) eventLoop(signals <-chan os.Signal) error {
 	}
 }
 
-// checkNodes retires the nodes that were removed from the cluster. It returns any other failure of
-// a node, which ends dev.
+// checkNodes closes the nodes that were removed from the cluster. If a node has stopped for any
+// other reason, it returns that error, which ends the program.
 func (d *devCluster) checkNodes() error {
 	for _, n := range slices.Clone(d.nodes) {
 		err := n.Host.Err()
@@ -180,8 +192,9 @@ func (d *devCluster) announce(format string, args ...any) {
 	fmt.Fprintf(d.sh.Out, format+"\n", args...)
 }
 
-// liveScreen redraws the summary in place. lines is the height of the last drawing. applied and at
-// are the last sample of applied commands, from which the rate is computed.
+// liveScreen holds the state for redrawing the summary in place. The field lines is the height of
+// the last drawing. The field applied is the number of commands that had been applied at the time
+// at, when the last summary was made. The next summary computes its rate from them.
 type liveScreen struct {
 	lines   int
 	applied uint64
@@ -198,7 +211,8 @@ func (s *liveScreen) draw(w io.Writer, text string) {
 	s.lines = strings.Count(text, "\n")
 }
 
-// summary is one line for each node and one for the cluster.
+// summary returns the text of the summary: one line for each node and one for the cluster. It
+// updates s.applied and s.at.
 func (d *devCluster) summary(s *liveScreen) string {
 	lines := make([]string, d.size) // in the order of ids, whatever the order of restarts
 	for _, id := range d.killed {

@@ -10,38 +10,43 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A link, by which a keyspace follows another one (its source), must notice if the source's name
-// and address come to mean a different keyspace. Neither the group id nor the cluster id can tell
-// it that: a restore gives a keyspace another group, and a restored cluster has another id. So each
-// keyspace has a tenant id, which stays the same through both kinds of restore (ADR 0040).
+// A keyspace can follow another keyspace, its source, which it finds by name and address. The
+// follower must notice if that name and address come to mean a different keyspace. Neither the
+// group id nor the cluster id can tell it that: a restore gives a keyspace another group, and a
+// restored cluster has another id. So each keyspace has a tenant id, which stays the same through
+// both kinds of restore (ADR 0040).
+//
+// The id is stored in Group.Tenant. Only keyspaces have one, and a group is a keyspace if its Name
+// is not empty. The id may be stored only once the cluster has reached upgrade level 5
+// (level.Version05), which means that all nodes understand the formats of version 0.5.
 
-// EtcdClusterID returns the cluster id that etcd's clients see for the keyspace that is group id of
-// a cluster.
+// EtcdClusterID returns the cluster id that a keyspace reports to etcd's clients. The keyspace is
+// identified by its cluster and by the id of its group.
 func EtcdClusterID(cluster wire.ClusterID, id wire.GroupID) uint64 {
 	return hashedID(binary.BigEndian.AppendUint64(cluster[:], uint64(id)))
 }
 
-// hashedID derives an id from b. It never returns 0.
+// hashedID derives an id from b. It sets the lowest bit, so that the result is never 0.
 func hashedID(b []byte) uint64 {
 	sum := sha256.Sum256(b)
 	return binary.BigEndian.Uint64(sum[:]) | 1
 }
 
-// TenantID returns the tenant id of a keyspace of the given cluster. A keyspace that was created
-// below upgrade level 5 has none stored. Its EtcdClusterID serves as the tenant id then, because
-// that is what the links of version 0.4 have recorded.
+// TenantID returns the tenant id of the keyspace g, which belongs to the given cluster. A keyspace
+// that was created below upgrade level 5 has no stored id. TenantID then returns its EtcdClusterID,
+// because followers that run version 0.4 have recorded that id for their source.
 func (g *Group) TenantID(cluster wire.ClusterID) uint64 {
 	return cmp.Or(g.Tenant, EtcdClusterID(cluster, g.ID))
 }
 
-// TenantOf is Group.TenantID for the keyspace id of this node's cluster.
+// TenantOf returns the tenant id of the keyspace whose group is id, in this node's cluster.
 func (s *View) TenantOf(id wire.GroupID) uint64 {
 	g, _ := s.FindGroup(id)
 	return g.TenantID(s.Identity.ClusterID)
 }
 
-// newTenant returns the Group.Tenant of a group that is being made. That is 0 for a group that is
-// no keyspace, and below upgrade level 5.
+// newTenant returns the value of Group.Tenant for the new group g. It returns 0 if g is not a
+// keyspace, or if the cluster is below upgrade level 5.
 //
 // The ids of cluster and group would not make the result unique: a cluster that is bootstrapped
 // again with the same flags has the same id, and gives out the same group ids. So the result
@@ -57,7 +62,9 @@ func (s *View) newTenant(g *Group) uint64 {
 	return hashedID(b)
 }
 
-// SetTenant sets the tenant id of the keyspace whose group is ID. Tenant must not be 0.
+// SetTenant is the catalog command that sets the tenant id of the keyspace whose group is ID.
+// Tenant must not be 0. The Value of its Result is the version of the topology, or ID after a
+// refusal.
 type SetTenant struct {
 	ID     wire.GroupID
 	Tenant uint64
@@ -81,6 +88,7 @@ func (c SetTenant) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
+// validTenants returns an error if a group has a tenant id that it is not allowed to have.
 func validTenants(s *View) error {
 	for i := range s.Groups {
 		if g := &s.Groups[i]; g.Tenant != 0 && (g.Name == "" || s.Level() < level.Version05) {

@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	// pairFraming bounds the tag and length before a pair in a response, and responseTail the
-	// fields that follow the pairs. Both count towards the limit of a command's response, and so
-	// decide whether the command is refused. They must never change, or replicas of different
-	// versions would decide differently.
+	// pairFraming is an upper bound for the protobuf tag and length before a pair (a key with its
+	// value) in a response. responseTail is an upper bound for the fields that follow the pairs.
+	// Both count towards the limit of a command's response, and so decide whether the command is
+	// refused. They must never change, or replicas of different versions would decide differently.
 	pairFraming  = 5
 	responseTail = 32
 	// A query's buffer grows by copying until the response has maxRegrown bytes. Beyond that, the
@@ -23,25 +23,29 @@ const (
 	// maxLeaf is about the size of the largest leaf of the tree in the keyspace's file. Copying a
 	// pair needs its leaf in memory.
 	maxLeaf = 2 << 20
-	// minGaps is how many gaps appendManyPairs fills at a time if there is no memory for more.
+	// minGaps is the number of gaps (see gap) that appendManyPairs may track without reserving
+	// memory for them.
 	minGaps = 4096
 	// minSortedPairs is the number of pairs from which reading them in the order of the file saves
 	// more than sorting them costs.
 	minSortedPairs = 64
 )
 
-// responseBuilder is the part of a draft that builds responses. A draft is the working copy of the
-// keyspace's state on which a command or a query runs. Most of a large response consists of pairs.
-// A pair is a key with its value, stored in the protobuf encoding that a response needs. A hit is a
-// key that a request has matched, and gives the size of its pair and the position of the record
-// that holds the pair.
+// responseBuilder is embedded in a draft, and holds the response that the draft is building. The
+// file uses these words:
+//   - A draft is the working copy of the keyspace's state on which a command or a query runs. Its
+//     meter grants or denies the memory that it wants to allocate (see draft.reserve).
+//   - A pair is a key with its value, stored in the protobuf encoding that a response needs. Most
+//     of a large response consists of pairs.
+//   - A hit is a key that a request has matched. It gives the size of the key's pair, and the
+//     position of the record in the keyspace's file that holds the pair.
 //
-// The length of a response decides whether a command is refused, so it must be known on every
-// replica, however little memory that has. Its content is optional. So an operation first measures
-// what it would append, and calls reserveResponse, which asks the draft's meter for the memory. If
-// there is none, the operation leaves its pairs out and only their length is counted. A command
-// then takes effect without a response. A query runs a second time, with a buffer of the length
-// that the first run has found.
+// A command is refused if its response is too long. So every replica must compute that length, even
+// one that has no memory for the response itself. An operation therefore first measures what it
+// would append, and calls reserveResponse, which asks the meter for the memory. If the meter denies
+// it, the operation leaves its pairs out and only their length is counted. A command then takes
+// effect without a response. A query runs a second time, with a buffer of the length that the first
+// run has found.
 type responseBuilder struct {
 	// out is the current response. It lies at the start of a buffer, and later responses use the
 	// rest of that buffer.
@@ -53,17 +57,20 @@ type responseBuilder struct {
 // length returns the length of the current response, had nothing been left out.
 func (d *draft) length() int { return len(d.out) + d.skipped }
 
+// beginResponse starts a response of at most limit bytes. It leaves room for the head, which
+// endResponse fills in.
 func (d *draft) beginResponse(limit int) {
 	d.out = append(d.out, make([]byte, mvccwire.AnswerHead)...)
 	d.outLimit = limit
 	d.skipped = 0
 }
 
-// endResponse returns the current response. If err is a mvccwire.Refusal, it returns a response
-// with only that refusal instead. It leaves the rest of the buffer to the next response.
+// endResponse returns the current response. If err is a mvccwire.Refusal, the one-byte code of a
+// refused request, it returns a response with only that code instead. It leaves the rest of the
+// buffer to the next response.
 //
-// Every response begins with a head (AnswerHead) of one byte for the refusal, 0 for none, and eight
-// bytes for the revision.
+// Every response begins with a head of AnswerHead bytes: one for the refusal, which is 0 if there
+// is none, and eight for the revision.
 func (d *draft) endResponse(err error) []byte {
 	response := slices.Clip(d.out)
 	if refusal, refused := err.(mvccwire.Refusal); refused {
@@ -86,16 +93,18 @@ type encodedSize struct {
 }
 
 // fieldBytes returns the encoded length of a protobuf field with size bytes of content: one byte
-// for a field number below 16, the varint of the length, and the content.
+// for a field number below 16, the length as a varint of 7 bits per byte, and the content. For a
+// size of 200, that is 1 + 2 + 200.
 func fieldBytes(size int64) int64 { return 1 + int64(bits.Len64(uint64(size)|1)+6)/7 + size }
 
-// addPair adds a stored pair of that size. addField adds an item of any other list, which counts
-// with exactly its encoded length.
+// addPair adds a stored pair of the given size.
 func (e *encodedSize) addPair(size int64) {
 	e.bytes += fieldBytes(size)
 	e.counted += size + pairFraming
 }
 
+// addField adds an item of a list that has no stored pairs. Such a list counts towards the limit
+// with exactly its encoded length.
 func (e *encodedSize) addField(size int) {
 	e.bytes += fieldBytes(int64(size))
 	e.counted = e.bytes
@@ -104,6 +113,7 @@ func (e *encodedSize) addField(size int) {
 // noPairs is the size of an empty list of stored pairs.
 var noPairs = encodedSize{counted: responseTail}
 
+// checkLimit returns an error if items of the size e would take the response over its limit.
 func (d *draft) checkLimit(e encodedSize) error {
 	if e.counted > 0 && e.counted > int64(d.outLimit-d.length()) {
 		return mvccwire.ErrAnswerTooLarge
@@ -124,11 +134,12 @@ func (d *draft) reserveResponse(e encodedSize) (build bool, err error) {
 		return true, nil
 	case d.isQuery && len(d.out) > maxRegrown: // measure the rest, and run the query again
 	case d.grow(max(needed+needed/128, min(2*len(d.out), d.outLimit))):
-		// The buffer was doubled, up to the limit, or grown to the needed size if that is more. In
-		// the latter case it has a little (1/128) to spare, because a transaction puts a few bytes
-		// around the response of each operation.
+		// The new size is twice the present length, up to the limit, or the needed size if that is
+		// more. The needed size gets 1/128 to spare, because a transaction puts a few bytes around
+		// the response of each operation.
 		return true, nil
 	}
+	// This is reached from the two empty cases above, and if the buffer could not grow.
 	d.skipped += int(e.bytes)
 	return false, nil
 }
@@ -143,7 +154,8 @@ func (d *draft) grow(size int) bool {
 	return true
 }
 
-// appendList appends items as a repeated field. It walks over them twice.
+// appendList appends items as a repeated field. It iterates over them twice, to measure and
+// to copy.
 func (d *draft) appendList(field int, items func(yield func([]byte) bool)) error {
 	var e encodedSize
 	for item := range items {
@@ -158,8 +170,8 @@ func (d *draft) appendList(field int, items func(yield func([]byte) bool)) error
 	return err
 }
 
-// appendPairs appends the stored pairs of hits as a repeated field. If they are too large, it
-// reads none.
+// appendPairs appends the stored pairs of hits as a repeated field. If they exceed the limit, or
+// there is no memory for them, it reads none of them from the file.
 func (d *draft) appendPairs(field int, hits []hit) error {
 	e := noPairs
 	for i := range hits {
@@ -169,6 +181,7 @@ func (d *draft) appendPairs(field int, hits []hit) error {
 	build, err := d.reserveResponse(e)
 	switch {
 	case !build:
+		// The pairs are left out.
 	case e.counted > chunkBytes/2:
 		// The pairs take more than half a megabyte, and would push everything else out of the cache
 		// of the file. peekRecord reads them without adding them to the cache.
@@ -199,7 +212,8 @@ const gapBytes = 24
 // leaves a gap for each pair, and then fills the gaps in the order of the file, with read. If there
 // is memory to record all gaps, it reads no part of the file twice.
 func (d *draft) appendManyPairs(field, count int, hits func(yield func(hit) bool), read func(position) record) {
-	// Find how many gaps there is memory to record. From here on, count is that number.
+	// Find how many gaps there is memory to track, by trying ever smaller numbers. From here on,
+	// count is that number.
 	for count > minGaps && !d.reserve(int64(count)*gapBytes+maxLeaf) {
 		count /= 4
 	}
@@ -208,6 +222,7 @@ func (d *draft) appendManyPairs(field, count int, hits func(yield func(hit) bool
 		slices.SortFunc(gaps, func(a, b gap) int {
 			return cmp.Or(cmp.Compare(a.revision, b.revision), cmp.Compare(a.sub, b.sub))
 		})
+		// d.data.Err is set once a read of the file has failed.
 		for i := 0; i < len(gaps) && d.data.Err == nil; i++ {
 			copy(d.out[gaps[i].at:], read(gaps[i].position).pair)
 		}

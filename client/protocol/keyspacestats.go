@@ -10,19 +10,25 @@ import (
 // AlarmNoSpace is the alarm of a keyspace that has reached its quota.
 const AlarmNoSpace = "NOSPACE"
 
-// KeyspaceStatus has the statistics of one keyspace: those of one node in a report, those of the
-// cluster in a survey.
+// KeyspaceStatus has the statistics of one keyspace. It appears in two kinds of Status. In a
+// report, which one node makes, it has what that node knows. In a survey, which merges the reports
+// of all reachable nodes, it describes the whole cluster.
+//
+// Some fields are sent only to clients that speak a certain version of the protocol, such as
+// VersionAccess, or a later one.
 type KeyspaceStatus struct {
 	Name  string       `json:"name"`
 	Group wire.GroupID `json:"group"`
-	// State is that of its group, or says why it refuses clients. In a report it is "",
-	// GroupFenced, GroupAlarmed or GroupDisksFull.
+	// State is the state of the keyspace's group, or else the reason why the keyspace refuses
+	// clients. A report has only such a reason (GroupFenced, GroupAlarmed or GroupDisksFull),
+	// or "".
 	State string `json:"state"`
 	// Watches counts the open watches of clients.
 	Watches int64 `json:"watches"`
-	// Measured says that a replica has reported. Otherwise the fields below are zero.
+	// Measured says that a replica has supplied the sizes and counts below. Otherwise they
+	// are zero.
 	Measured bool `json:"measured"`
-	// SizeBytes is what QuotaBytes bounds: keys, history and leases.
+	// SizeBytes is the size of the keys, the history and the leases. QuotaBytes is its limit.
 	SizeBytes  int64 `json:"size_bytes"`
 	QuotaBytes int64 `json:"quota_bytes"`
 	Keys       int64 `json:"keys"`
@@ -30,9 +36,10 @@ type KeyspaceStatus struct {
 	// WritesPerSecond is the mean number of new revisions over the last ten seconds, to one
 	// decimal.
 	WritesPerSecond float64 `json:"writes_per_second"`
-	// Leases and the three fields after it need VersionAccess.
+	// Leases counts the leases. Leases, Usage, Backup and History are sent from VersionAccess on.
 	Leases int64 `json:"leases"`
-	// Usage does not depend on Measured, because a node without a replica serves clients too.
+	// Usage describes the clients' load. It may be set even if Measured is false, because a node
+	// without a replica serves clients too.
 	Usage KeyspaceUsage `json:"usage,omitzero"`
 	// Backup comes from the node that leads the keyspace. It is nil if no backup is configured.
 	Backup *KeyspaceBackup `json:"backup,omitzero"`
@@ -40,12 +47,13 @@ type KeyspaceStatus struct {
 	History *KeyspaceHistory `json:"history,omitzero"`
 	// Alarm is AlarmNoSpace or "".
 	Alarm string `json:"alarm"`
-	// Open says that callers without a certificate are admitted while Auth is off. Authorities
-	// counts the CAs that the keyspace trusts. Only the answer to KeyspaceList has these two, from
-	// VersionAccess on.
+	// Open says that callers without a certificate are admitted while etcd's authentication is off.
+	// Authorities counts the CAs that the keyspace trusts. Both are set only in the answer to
+	// KeyspaceList, from VersionAccess on.
 	Open        bool  `json:"open,omitzero"`
 	Authorities int64 `json:"authorities,omitzero"`
-	// Link is nil unless the keyspace has a source. It needs VersionCommands.
+	// Link describes how the keyspace follows a source, and is nil if it has no source. It is sent
+	// from VersionCommands on.
 	Link *KeyspaceLink `json:"link,omitzero"`
 }
 
@@ -61,18 +69,19 @@ type KeyspaceTotals struct {
 	Alarms          int64   `json:"alarms"`
 }
 
-// appendKeyspaceStats appends the totals and up to limit keyspaces of s, and then as many usage
-// records as keep dst within end bytes. It is written by hand, because the layout has
-// optional parts:
+// appendKeyspaceStats appends the totals of s, and a row for each of its first limit keyspaces.
+// Then it appends usage records, which carry a keyspace's fields from Leases on, as long as dst
+// stays within end bytes. The encoding is written by hand, because it is an array of 6, 7 or
+// 8 fields:
 //
-//	count, size, writes, watches, alarms,  the totals
-//	hasAccess,                             only in an array of 7 or 8 fields
-//	rows,                                  11 columns each, or 13 if hasAccess is true
-//	usage                                  only in an array of 8 fields
+//	count, size, writes, watches, alarms  the totals
+//	     hasAccess                             only in an array of 7 or 8 fields
+//	     rows                                  11 columns each, or 13 if hasAccess is true
+//	     usage records                         only in an array of 8 fields
 func appendKeyspaceStats(dst []byte, s *Status, limit, end int) []byte {
 	t := &s.KeyspaceTotals
 	fields, columns := 6, 11
-	// The field hasAccess signals that the rows have two more columns.
+	// hasAccess signals that the rows have two more columns, Open and Authorities.
 	if slices.ContainsFunc(s.Keyspaces, KeyspaceStatus.HasAccess) {
 		fields, columns = 7, 13
 	}
@@ -91,6 +100,7 @@ func appendKeyspaceStats(dst []byte, s *Status, limit, end int) []byte {
 		t.Alarms,
 	)
 	if fields >= 7 {
+		// This is the field hasAccess.
 		dst = wire.AppendBool(dst, columns > 11)
 	}
 
@@ -125,7 +135,7 @@ func readKeyspaceStats(r *wire.Reader, s *Status) {
 		Watches:         count(),
 		Alarms:          count(),
 	}
-	// The statistics are sent only if there is a keyspace.
+	// The statistics are sent only if there is a keyspace, and never have fewer than 6 fields.
 	if s.KeyspaceTotals.Count == 0 || fields < 6 {
 		r.Fail("keyspaces", wire.ErrInvalid)
 	}
@@ -157,9 +167,10 @@ func readKeyspaceStats(r *wire.Reader, s *Status) {
 	}
 }
 
-// tenths converts a rate to the integer that is sent.
+// tenths converts a rate to the number of tenths, which is what is sent: 2.5 becomes 25.
 func tenths(rate float64) int64 { return int64(min(math.Round(10*rate), math.MaxUint32)) }
 
+// appendCounts appends each count as an unsigned integer. A negative count is sent as 0.
 func appendCounts(dst []byte, counts ...int64) []byte {
 	for _, n := range counts {
 		dst = wire.AppendUint(dst, uint64(max(n, 0)))

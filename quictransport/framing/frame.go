@@ -15,8 +15,16 @@ import (
 // except I/O errors and failures recorded in a wire.Reader.
 var ErrBadFrame = errors.New("bad frame")
 
-// A frame is a length, followed by a MessagePack array. Its head has a fixed layout, so that a
-// frame can be filled first and stamped with the sender's epochs only when it is written:
+// A frame is the unit in which one node sends to another. It has up to three parts:
+//   - The stamp, which is two epochs. An epoch counts the leaderships of group 0. The sender gives
+//     the highest one that it has observed, and the one that it has applied. The receiver's epoch
+//     fence refuses a frame whose stamp is out of date.
+//   - The elements, which are Raft messages, or forwarded requests and their replies.
+//   - Optionally a Notice, which is a message between the two nodes that belongs to no group.
+//
+// A frame is encoded as a length, followed by a MessagePack array of these parts. Its head has a
+// fixed layout, so that a frame can be filled first and stamped only when it is written. Each of
+// the last three items begins with one byte for its MessagePack type:
 //
 //	offset  content
 //	 0      u32 length of the rest
@@ -25,7 +33,8 @@ var ErrBadFrame = errors.New("bad frame")
 //	14      uint64: the applied epoch
 //	23      array32: the number of elements
 //
-// The elements (Raft messages, or items of the forward lane) follow, and after them the notice.
+// The elements follow, and after them the notice. The code writes these offsets relative to the end
+// of the length: LengthBytes+10 is offset 14.
 const (
 	// LengthBytes is the size of a frame's length prefix.
 	LengthBytes = byteio.FrameHeaderBytes

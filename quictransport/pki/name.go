@@ -44,12 +44,12 @@ type Name struct {
 	Node wire.NodeID
 }
 
-// NodeName is the name of one node.
+// NodeName returns the name of the node id in a cluster.
 func NodeName(cluster string, id wire.NodeID) Name {
 	return Name{Cluster: cluster, Role: RoleNode, Node: id}
 }
 
-// ClientName is the name of every client of a cluster.
+// ClientName returns the name that all clients of a cluster share.
 func ClientName(cluster string) Name { return Name{Cluster: cluster, Role: RoleClient} }
 
 // String returns the name's URI.
@@ -79,18 +79,18 @@ func (n Name) Validate() error {
 	return nil
 }
 
-// ValidateCluster says whether name may be a cluster's: 1 to 63 of a-z, 0-9, '-' and '.', beginning
-// and ending with a letter or digit. Upper case is refused because host parts of URIs do not tell
-// it apart.
+// ValidateCluster returns an error unless name is a legal cluster name. That is 1 to 63 characters
+// of a-z, 0-9, '-' and '.', with a letter or digit at both ends, and no two dots in a row. Upper
+// case is refused because the name becomes the host of a URI, where case is ignored.
 func ValidateCluster(name string) error {
 	if name == "" || len(name) > maxClusterName {
 		return fmt.Errorf("cluster name %q: must have 1 to %d characters", name, maxClusterName)
 	}
 	for i := range len(name) {
 		c := name[i]
-		word := c >= 'a' && c <= 'z' || c >= '0' && c <= '9'
-		inner := i > 0 && i < len(name)-1 && (c == '-' || c == '.' && name[i-1] != '.')
-		if !word && !inner {
+		alphanumeric := c >= 'a' && c <= 'z' || c >= '0' && c <= '9'
+		innerSeparator := i > 0 && i < len(name)-1 && (c == '-' || c == '.' && name[i-1] != '.')
+		if !alphanumeric && !innerSeparator {
 			return fmt.Errorf("cluster name %q: only a-z, 0-9 and inner '-' and '.' are allowed", name)
 		}
 	}
@@ -128,9 +128,11 @@ func parseURI(u *url.URL) (Name, error) {
 	return n, nil
 }
 
-// NameOf returns the flotilla name in cert. It fails unless there is exactly one. It also fails for
-// a restricted certificate, which has less than AllRights. Otherwise a caller that does not check
-// Rights would let its holder do everything. RightsOf reads such a certificate.
+// NameOf returns the flotilla name in cert. It fails unless there is exactly one.
+//
+// It also fails for a restricted certificate, whose URI grants less than AllRights. Otherwise a
+// caller that looks only at the name would let the holder do everything. Use RightsOf to read such
+// a certificate.
 func NameOf(cert *x509.Certificate) (Name, error) {
 	u, err := uriOf(cert)
 	if err != nil {

@@ -7,22 +7,32 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Transport carries messages to other nodes. The engine calls it; implementations are safe for
-// concurrent use and Send never blocks.
+// This file declares what a program must supply to the engine, which runs the Raft groups of one
+// node: a Transport, a LogStore, a SnapshotStore and a Courier for the node, and a StateMachine for
+// each group. The comments use these words:
+//   - A core is the Raft algorithm of one replica. The engine's workers step the cores in a loop,
+//     and a turn is one pass through that loop.
+//   - A lane is one of several queues to a peer. Appends have their own, so that votes and
+//     heartbeats do not wait behind them.
+//   - A quarantined replica has been taken out of service, while the other groups go on.
+//
+// Transport carries messages to other nodes. Implementations must be safe for concurrent use, and
+// Send must never block.
 type Transport interface {
-	// Send queues one turn's messages for one peer on one lane. It reads msgs before it returns and
-	// keeps nothing of the slice. Errors are *wire.Error: CodeUnreachable without a connection,
-	// CodeOverloaded when the lane is full; then none of msgs is sent, and the engine tells
-	// the cores.
+	// Send queues one turn's messages for one peer on one lane. It must not use msgs after it
+	// returns. An error is a *wire.Error, with CodeUnreachable if there is no connection, or
+	// CodeOverloaded if the lane is full. After an error none of msgs is sent, and the engine
+	// reports that to the cores.
 	Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error
-	// Forward carries one request to the peer's HandleForward and returns its reply. Errors are
-	// *wire.Error; CodeUnknownOutcome once the request may have left, CodeUnreachable before.
+	// Forward delivers one request to Engine.HandleForward on the peer, and returns the reply. An
+	// error is a *wire.Error. Its code is CodeUnknownOutcome if the request may have been sent, and
+	// CodeUnreachable if it was not.
 	Forward(ctx context.Context, to wire.NodeID, request []byte) ([]byte, error)
 }
 
-// LogStore is the durable log of all groups of a node. Commit is called by one goroutine; the
-// readers by any number of others at the same time. What Commit was given is visible to readers
-// when it returns nil.
+// LogStore is the durable log of all groups of a node. One goroutine calls Commit, while any number
+// of others call the methods that read. Once Commit has returned nil, those methods must see its
+// updates.
 type LogStore interface {
 	// Commit makes a batch durable, atomically and in one disk commit. A group may have several
 	// updates in it. wire.ErrNoSpace means that nothing was attempted, and the engine retries the
@@ -65,12 +75,16 @@ type StateMachine interface {
 // ConcurrentQuerier is a state machine that answers reads while it applies commands.
 type ConcurrentQuerier interface {
 	StateMachine
-	// QueryConcurrent is called instead of Query, by several goroutines at once and beside every
-	// method except Restore and Close. It must see all of each Apply that has returned. Of an Apply
-	// in progress it may see only whole commands, in order. That also holds if Apply fails or
-	// panics midway. The engine discards answers once it knows of the failure, but a deferred
-	// Unlock in Apply lets a query in before that. So publish a command's changes only when they
-	// are complete. The answer must not change after the call. A Stepper calls Query.
+	// QueryConcurrent is called instead of Query. Several goroutines may call it at the same time,
+	// and concurrently with every method except Restore and Close. The answer must not change after
+	// the call.
+	//
+	// A query must see all changes of each Apply that has returned. Of an Apply in progress it may
+	// see only whole commands, in order. That also holds if Apply fails or panics midway. The
+	// engine discards answers once it knows of the failure, but a deferred Unlock in Apply lets a
+	// query in before that. So publish a command's changes only when they are complete.
+	//
+	// An engine that a simulator drives with a Stepper calls Query instead.
 	QueryConcurrent(request []byte) ([]byte, error)
 }
 
@@ -83,14 +97,16 @@ type Snapshotter interface {
 	// disk, all of it must be durable when Freeze returns.
 	Freeze() (Frozen, error)
 	// Restore replaces the machine's state with the one read from state, which includes all entries
-	// up to at. It must read until io.EOF: after any other read error, the bytes read so far cannot
-	// be trusted. If it fails, it must leave the machine unchanged. An error of its own other than
-	// wire.ErrNoSpace quarantines the replica, and so does nil before the end of state.
+	// up to the index at. It must read until io.EOF: after any other read error, the bytes read so
+	// far cannot be trusted. If it fails, it must leave the machine unchanged.
+	//
+	// The replica is quarantined if Restore returns nil without having read to the end. It is also
+	// quarantined by an error that does not come from reading state, except wire.ErrNoSpace.
 	Restore(at wire.Index, state io.Reader) error
 }
 
-// Frozen is a state that does not change. Its methods are called from one goroutine, but not the
-// machine's.
+// Frozen is a view of a machine's state that does not change. Its methods are called from one
+// goroutine, which is not the one that calls the machine.
 type Frozen interface {
 	// WriteTo writes the state. Equal states must give equal bytes on all replicas, so that one
 	// node can resume another's transfer.
@@ -105,12 +121,12 @@ type SnapshotStore interface {
 	// Newest returns the newest snapshot of group g and how many bytes its state has; it does not
 	// wait for the disk.
 	Newest(g wire.GroupID) (s wire.Snapshot, bytes int64, ok bool)
-	// Save makes a snapshot of what write writes and returns nil when it is durable, or when there
-	// is one as new already.
+	// Save stores the snapshot s of group g, whose content the function write produces. It returns
+	// nil once the snapshot is durable, or if the store already has one that is at least as new.
 	Save(g wire.GroupID, s wire.Snapshot, write func(io.Writer) error) error
-	// Load passes the state of g's snapshot at i to read, which reads until io.EOF. It returns
-	// read's error, or snapshotstream.ErrCorrupt if the snapshot is damaged. Newest does not return
-	// a damaged snapshot again.
+	// Load passes the state of g's snapshot at index i to read, which reads until io.EOF. It
+	// returns read's error, or snapshotstream.ErrCorrupt if the snapshot is damaged. Newest does
+	// not return a damaged snapshot again.
 	Load(g wire.GroupID, i wire.Index, read func(io.Reader) error) error
 	// Drop removes all snapshots of group g. Reads in progress can finish.
 	Drop(g wire.GroupID) error
@@ -118,10 +134,11 @@ type SnapshotStore interface {
 
 // Courier carries snapshots to other nodes.
 type Courier interface {
-	// Send starts to transfer a snapshot of m.Group to m.To and returns immediately. It sends the
-	// snapshot at m.Index, or resumes another stored one with an index of minIndex or more if the
-	// receiver has a part of that. The receiving courier passes m to Engine.OfferSnapshot before it
-	// accepts data, and calls Engine.InstallSnapshot when it has all.
+	// Send starts to transfer a snapshot of m.Group to m.To and returns immediately. It normally
+	// sends the snapshot at m.Index. If the receiver already has a part of another stored snapshot,
+	// with an index of minIndex or more, it resumes that transfer instead. The receiving courier
+	// passes m to Engine.OfferSnapshot before it accepts data, and calls Engine.InstallSnapshot
+	// when it has the whole snapshot.
 	//
 	// moved is called now and then as the transfer progresses. done is called once, at the latest
 	// soon after ctx ends; nil means that the receiver holds the snapshot durably. Both may be
@@ -129,7 +146,7 @@ type Courier interface {
 	Send(ctx context.Context, m wire.Message, minIndex wire.Index, moved func(), done func(error))
 }
 
-// GroupConfig makes a group known to the engine.
+// GroupConfig describes a group to Engine.AddGroup.
 type GroupConfig struct {
 	ID wire.GroupID
 	// Machine is owned by the engine from AddGroup on.
@@ -139,9 +156,11 @@ type GroupConfig struct {
 	Fault error
 	// Applied is the index the machine's state already includes: 0 for one that lives in memory.
 	Applied wire.Index
-	// Restored is the last record that Config.NoteRestore has stored for the group, if any.
+	// Restored is the record of the machine's last Restore, as Config.NoteRestore has stored it. It
+	// is zero if there is none.
 	Restored RestoreNote
-	// Since is raft.Config.Since: 0 for a member from the group's beginning.
+	// Since is the log index of the change that made this node a member, or 0 if it has been one
+	// from the group's beginning. See raft.Config.Since.
 	Since wire.Index
 	// Campaign has the replica stand for election immediately, unless the group has a leader. Set
 	// it on one replica of a group.
@@ -150,22 +169,25 @@ type GroupConfig struct {
 	// An error refuses the command with CodeBadRequest. Once in the log, a command that the machine
 	// cannot read would take the group down on every node.
 	Vet func(command []byte) error
-	// QuickVet promises that Vet never blocks. With Config.NoGoexit, a small forwarded command then
-	// needs no goroutine.
+	// QuickVet promises that Vet never blocks. If Config.NoGoexit is set too, the engine handles a
+	// small forwarded command without starting a goroutine for it.
 	QuickVet bool
-	// Stamped has the group's commands pass Config.Stamp.
+	// Stamped says that each command of the group is passed to Config.Stamp, which may append a few
+	// bytes to it, just before it is proposed.
 	Stamped bool
 	// Referable says that snapshots may refer to the machine's file instead of copying it, as those
-	// of keyspaces do. The caller must then fetch a peer's snapshot after ErrNoState.
+	// of keyspaces do. Such a replica can fail with ErrNoState, which means that no local state is
+	// left to apply its log to. The program must then fetch a snapshot from a peer.
 	Referable bool
-	// MaxCommand bounds one command, in bytes. Default MaxCommandBytes, LargestCommand at most.
+	// MaxCommand is the size limit of one command, in bytes. It defaults to MaxCommandBytes, and
+	// may be at most LargestCommand.
 	MaxCommand int
 
-	// salt is added to the replica's seed. After RestartGroup, it keeps answers to the reads of the
-	// earlier replica from confirming new ones.
+	// salt is added to the seed of the replica's random numbers. RestartGroup changes it, so that a
+	// late answer to a read of the earlier replica cannot confirm a read of the new one.
 	salt uint64
-	// pace and commit are set by RestartGroup: Restart.Pace, and a way to write the log of a
-	// started engine.
+	// pace and commit are set only by RestartGroup. pace is Restart.Pace, which slows down the
+	// reading of a snapshot. commit writes an update to the log while the engine is running.
 	pace   func(bytes int) error
 	commit func(wire.LogUpdate) error
 }

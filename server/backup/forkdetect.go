@@ -19,8 +19,18 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// historyService exchanges what two nodes know about the backup's folder: whether it was listed,
-// which groups are unverified, and whether it holds another history.
+// This file detects forks. The backup of a cluster is a folder in a bucket, and the Shipper of each
+// node uploads ("ships") the commands of its groups there. If all disks of the cluster are reverted
+// to an earlier state, the folder has commands that the cluster has lost. That is a fork. The rules
+// against it are at forkDetector. The file uses these words:
+//   - A life is one history of the cluster, and has a folder of its own.
+//   - A piece is a stored part of one group's history. An extent says which part that is.
+//   - A pack is an uploaded object with pieces of several keyspaces. Sorting later moves those
+//     pieces into a folder for each keyspace.
+//   - A group's position is the log index up to which the nodes remember having shipped it.
+//   - A target is the opened bucket with the backup's settings. Its field cluster is the life's id.
+//
+// historyService is the call with which two nodes exchange their historyState.
 var historyService = peerrpc.NewService(
 	"backup.history", peerrpc.Record[historyState](&codec), peerrpc.Record[historyState](&codec),
 )
@@ -32,35 +42,36 @@ const maxClockJump = 10 * time.Second
 // historyState is what a node knows about the backup's folder (see forkDetector). It is the request
 // and the reply of historyService.
 type historyState struct {
-	// Series is the catalog.Backup.Series to which this applies. A new series begins when the data
-	// uploaded so far stops counting, as after a change of the backup's location.
+	// Series is the catalog.Backup.Series to which the other fields apply. A new series begins when
+	// the data uploaded so far stops counting, as after a change of the backup's location.
 	Series uint64
-	// Followed has each series that the node has used since it started, and the last one from
-	// before its start.
-	Followed   []uint64
-	Listed     bool
+	// Followed lists each series that the node has used since it started, and the last one from
+	// before its start. chooseFolder recognizes the cluster's own life by them.
+	Followed []uint64
+	// Listed says that the node has the result of a listing of the folder.
+	Listed bool
+	// Unverified has the last piece (in the field Last) of each group that is still unverified.
 	Unverified []unverifiedPiece
-	Fork       string `cut:"text"`
+	// Fork describes the evidence of a fork. It is empty if no fork is known.
+	Fork string `cut:"text"`
 }
 
-// forkDetector protects the backup from a cluster whose disks were all reverted to an earlier
-// state. The backup's folder then holds a later history that the cluster has lost (a fork), and
-// shipping (uploading) into it would mix the two. Nothing on the disks looks wrong, so the folder
-// is the only evidence. The rules are:
+// forkDetector protects the backup after a fork. Shipping into the folder would then mix two
+// histories. Nothing on the reverted disks looks wrong, so the folder is the only evidence. The
+// rules are:
 //  1. A node ships, sorts and deletes nothing until it has listed the folder, or has received the
 //     result of a listing from a running peer.
-//  2. A group is unverified if its last piece (stored part of its history) in the folder is beyond
-//     its position, the index up to which the nodes remember shipping it. The group waits until its
-//     log proves to have those commands too.
+//  2. A group is unverified if its last piece in the folder is beyond its position. The group is
+//     not shipped until its log proves to have the commands of that piece too.
 //  3. A piece is foreign if the local catalog cannot have produced it. Its group is unverified
 //     until group 0 confirms that catalog.
 //  4. Once a node has found a fork, it ships nothing more to that folder. It leaves a marker object
-//     there, because the logs show the fork only for a while. The cluster then begins a new life,
-//     which is a history with a folder of its own.
+//     there, because the logs show the fork only for a while. The cluster then begins a new life.
 type forkDetector struct {
 	mu sync.Mutex
+	// of is the location of the folder that the fields below describe.
 	of backupLocation
-	// startedAt is when the node began to follow that location, or last saw the clock jump.
+	// startedAt is when the node began to use that location, or last saw the clock jump.
 	// clockCheckedAt is when it last checked for a jump.
 	startedAt, clockCheckedAt time.Time
 	// listed is when the node got the result of a listing, or zero before that.
@@ -70,8 +81,9 @@ type forkDetector struct {
 	fork string
 }
 
-// lockForkDetector locks and returns the fork detector, with the present settings. It resets the
-// detector if the folder has changed or the clock has jumped. The caller must unlock it.
+// lockForkDetector locks the fork detector and returns it, together with the backup's present
+// settings. It resets the detector if the folder has changed or the clock has jumped. The caller
+// must unlock it.
 func (s *Shipper) lockForkDetector() (*forkDetector, catalog.Backup) {
 	detector := &s.forkDetector
 	detector.mu.Lock()
@@ -81,7 +93,9 @@ func (s *Shipper) lockForkDetector() (*forkDetector, catalog.Backup) {
 		detector.fork = ""
 		detector.clockCheckedAt = time.Time{}
 	}
-	// Round(0) strips the monotonic reading, so the first difference is that of the wall clock.
+	// Start over on the first call for a folder, and after a jump of the clock. The jump is the
+	// elapsed wall time minus the elapsed monotonic time. Round(0) strips the monotonic reading, so
+	// the first difference is that of the wall clock.
 	checkedAt := detector.clockCheckedAt
 	if checkedAt.IsZero() || now.Round(0).Sub(checkedAt)-now.Sub(checkedAt) > maxClockJump {
 		detector.startedAt = now
@@ -102,7 +116,8 @@ func (s *Shipper) mergeHistoryState(state historyState) historyState {
 		if state.Listed && detector.listed.IsZero() {
 			detector.listed = time.Now()
 			for _, pending := range state.Unverified {
-				// A group may appear under two names. A foreign piece takes precedence.
+				// The listing may have two last pieces for one group id, under different names. If
+				// one of them is foreign, keep that one.
 				was, twice := detector.unverified[pending.Last.Group]
 				if !twice || !isForeign(s.host.View(), was.Last) {
 					detector.unverified[pending.Last.Group] = pending
@@ -140,10 +155,12 @@ func (s *Shipper) exchangeHistory(ctx context.Context, state historyState) histo
 	return s.mergeHistoryState(state)
 }
 
-// ownsFolder reports whether this node may write to the folder: it has been listed, and no fork is
-// known. For a while after the listing, one unverified replica blocks all groups, because a fork in
-// one group is a fork in all. A group whose majority is unreachable cannot be verified, so it
-// blocks no other group.
+// ownsFolder reports whether this node may write to the folder: it has been listed, and no fork
+// is known.
+//
+// For the time followerCheckAfter after the listing, one unverified group also blocks all others,
+// because a fork in one group is a fork in all. This applies only to a group that this node can
+// verify: it has a working replica here, and a majority of its voters is reachable.
 func (s *Shipper) ownsFolder() bool {
 	reached := s.host.Reached()
 	detector, _ := s.lockForkDetector()
@@ -161,6 +178,7 @@ func (s *Shipper) ownsFolder() bool {
 	return !detector.listed.IsZero() && detector.fork == ""
 }
 
+// hasMajority reports whether a majority of the voters ids is among the reached nodes.
 func hasMajority(ids, reached []flotilla.NodeID) bool {
 	return voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
 		return voters.Facts{Down: !slices.Contains(reached, id)}
@@ -176,7 +194,7 @@ func (s *Shipper) isUnverified(g flotilla.GroupID) bool {
 
 // checkHistory does the remaining work that ownsFolder waits for: it lists the folder, and verifies
 // the unverified groups. If it finds a fork, it has the cluster begin another life, provided that
-// the upgrade level allows that.
+// the cluster's upgrade level allows that.
 func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 	// Merging an empty state only reads what this node knows.
 	known := s.mergeHistoryState(historyState{})
@@ -193,17 +211,19 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 			}
 			known = s.mergeHistoryState(state)
 		}
+		// Also read from the bucket when each keyspace's backup was last found complete.
 		s.loadWatermarks(ctx, t)
 	}
 
 	if known.Fork == "" {
+		// verifyPieces returns a description of a fork, or "" if it finds none.
 		if s.verifyPieces(ctx, t, known.Unverified) == "" {
 			return nil
 		}
-		// verifyPieces has found a sign of a fork. Check again with fresh positions, because a peer
-		// may have shipped the piece after this node last asked for them. If the leader's clock was
-		// ahead, the log's commands are dated later than such a piece, as those of another history
-		// would be.
+		// The sign of a fork may be false. A peer may have shipped the piece after this node last
+		// fetched the positions. If the leader's clock was ahead, the commands in the log are dated
+		// later than that piece, and so look like those of another history. So fetch the positions
+		// and check again.
 		s.fetchAllPositions(ctx, t)
 		known.Fork = s.verifyPieces(ctx, t, known.Unverified)
 		if known.Fork == "" {
@@ -227,12 +247,14 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 	case !s.mayBeginLife() || !s.catalogHasLeader():
 		return err
 	case !s.leads(wire.MetadataGroup):
-		return nil // The leader begins the life, or reports why it cannot.
+		return nil // The leader of group 0 begins the life, or reports why it cannot.
 	}
 
 	next := newLifeID()
-	// Only a recovered cluster links the new life to the old one. A recovery must take nothing from
-	// a life that was left only because of a revert.
+	// nextLifeID gives an id that marks the new life as the successor of the old one, so that a
+	// recovery may take data from the old one. Use it only if the cluster has been recovered from
+	// the loss of group 0's majority. A life that was left only because of a revert must not
+	// supply data.
 	if s.host.View().Recovery().Index != 0 {
 		next = nextLifeID(t.cluster)
 	}
@@ -249,7 +271,9 @@ func (s *Shipper) leads(g flotilla.GroupID) bool {
 }
 
 // listHistory lists the folder, and returns the last piece of each group as unverified. If the
-// folder marks a group as deleted and the catalog does not, it returns that marker instead.
+// folder marks a group as deleted (with a piece of kindEnded) and the catalog does not, it returns
+// that marker as the group's last piece. It sets Fork in the result if the listing alone proves
+// a fork.
 func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, error) {
 	ctx, cancel := s.whileFollowed(ctx, t.settings)
 	defer cancel()
@@ -257,6 +281,7 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 	startedAt := detector.startedAt.UnixMilli()
 	detector.mu.Unlock()
 	state := historyState{Series: t.settings.Series, Listed: true}
+	// Stop if the cluster was recovered without this node.
 	if err := t.checkNotShutOut(ctx, s.host.View()); err != nil {
 		return state, err
 	}
@@ -267,6 +292,8 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 		return state, err
 	}
 
+	// The inventory is a stored list of objects, which a Reader can use in place of a listing.
+	// mayComplete says that all nodes keep it up to date, so that it may be declared complete.
 	r, mayComplete := readerOf(t.bucket, t.cluster), mayCompleteInventory(s.host.View())
 	visit := func(history *keyspaceHistory) error {
 		last := slices.MaxFunc(history.pieces, func(a, b piece) int {
@@ -282,14 +309,15 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 		return nil
 	}
 	err := r.eachGroup(ctx, newestState, visit)
-	// The inventory, which can replace a listing, has only the objects that the newest states need.
-	// Without the older ones, a history may seem mixed although it is not, so list them all.
+	// The inventory has only the objects that are needed to restore the newest states. Without the
+	// older objects, a history may seem mixed although it is not, so list them all.
 	if err == nil && state.Fork != "" && r.tookInventory {
 		state.Fork, state.Unverified = "", nil
 		err = r.eachGroup(ctx, wholeHistory, visit)
 	}
 
-	// An empty folder gets its inventory immediately. If that fails, the first audit stores one.
+	// An empty folder gets its inventory immediately. If that fails, the first audit of the backup
+	// stores one.
 	if err == nil && mayComplete && len(state.Unverified) == 0 && !r.tookInventory {
 		ctx, cancel := context.WithTimeout(ctx, shipInterval)
 		defer cancel()
@@ -298,18 +326,20 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 	return state, err
 }
 
-// isForeign reports whether a piece contradicts the catalog: no earlier state of this catalog can
-// have produced it. That is so if the catalog does not have the group as deleted, and one of
-// these holds:
+// isForeign reports whether the piece with the extent e contradicts the catalog: no earlier state
+// of this catalog can have produced it. That is so if the catalog does not have the group as
+// deleted, and one of these holds:
 //   - The catalog does not know the group.
 //   - The piece marks the group as deleted.
-//   - The names differ, and neither is the temporary name that a restore gives.
+//   - The names differ, and neither is the temporary name that a restore gives. In the catalog, a
+//     keyspace with such a name has a time of deletion, Until.
 func isForeign(view *catalog.View, e extent) bool {
 	g, found := view.FindGroup(e.Group)
 	temporary := g.Until != 0 || strings.Contains(e.Name, "-restoring-")
 	return !isDeleted(view, e.Group) && (!found || e.Kind == kindEnded || g.Name != e.Name && !temporary)
 }
 
+// subject names the group or keyspace of e, for messages.
 func (e extent) subject() string {
 	if e.Name == "" {
 		return fmt.Sprint("group ", e.Group)
@@ -317,8 +347,9 @@ func (e extent) subject() string {
 	return "keyspace " + e.Name
 }
 
-// readerOf returns a Reader of a life for use on a node, which has no private key. As long as the
-// life's marker can be downloaded, a pack that cannot be downloaded does not fail a listing.
+// readerOf returns a Reader of a life for use on a node, which has no private key to decrypt with.
+// The Reader's marker is the object that announces the life in the bucket. As long as that object
+// can be downloaded, a pack that cannot be downloaded does not fail a listing.
 func readerOf(b bucket.Bucket, life wire.ClusterID) *Reader {
 	return &Reader{
 		bucket:  retryingBucket{b},
@@ -327,8 +358,9 @@ func readerOf(b bucket.Bucket, life wire.ClusterID) *Reader {
 	}
 }
 
-// eachGroup visits what the folder has of each group, in packs or sorted, as a restore would
-// find it.
+// eachGroup calls visit with the pieces of each group, first for the keyspaces and then for the
+// other groups. Like a restore, it finds both the sorted pieces and those in packs. need says
+// whether it looks for the whole history or only for the pieces of the newest state.
 func (r *Reader) eachGroup(ctx context.Context, need scope, visit func(*keyspaceHistory) error) error {
 	if err := r.eachKeyspace(ctx, "", need, visit); err != nil {
 		return err

@@ -6,20 +6,22 @@ import (
 	"time"
 )
 
-// Creating, renaming or removing a file changes the names in a directory. Such a change shows
+// Creating, renaming or removing a file changes the names in a directory. Such a change is visible
 // immediately, but a power cut may undo it until the directory is synced. This file keeps the list
-// of those pending changes. In it, a node is a file or a directory.
+// of those pending changes for the simulated disk. The type node is a file or a directory of that
+// disk, and not a node of the cluster.
 //
 // A change also becomes durable automatically once it is maxChangeAge old, or once maxChanges later
-// ones are pending. A real file system commits sooner. Without a limit, a directory that nobody
-// syncs would hold all its deleted files in memory.
+// ones are pending. A real file system makes changes durable even sooner. Without these limits, a
+// directory that nobody syncs would hold all its deleted files in memory.
 const (
 	maxChangeAge = time.Minute
 	maxChanges   = 256
 )
 
-// binding changes which node one name in a directory refers to, from before to after. A nil node
-// means that the name does not exist.
+// binding records that one name in the directory dir referred to the node before, and now refers to
+// the node after. A nil node means that the name does not exist. A rename has two bindings, one for
+// each name.
 type binding struct {
 	dir           *node
 	name          string
@@ -35,7 +37,7 @@ func (b binding) set(n *node) {
 	}
 }
 
-// overlaps reports whether two bindings are about one name or one node.
+// overlaps reports whether two bindings concern the same name, or the same file or directory.
 func (b binding) overlaps(other binding) bool {
 	shared := func(n *node) bool { return n != nil && (n == other.before || n == other.after) }
 	return b.dir == other.dir && b.name == other.name || shared(b.before) || shared(b.after)
@@ -64,6 +66,8 @@ func (c change) needs(earlier change) bool {
 // already show them.
 type changes []change
 
+// add records the new change c. It drops the changes that exceed maxChanges or maxChangeAge from
+// the list, which makes them durable.
 func (cs *changes) add(c change) {
 	*cs = append(*cs, c)
 	for len(*cs) > maxChanges || c.at.Sub((*cs)[0].at) > maxChangeAge {
@@ -88,8 +92,8 @@ func (cs *changes) sync(dir *node) {
 	*cs = left
 }
 
-// powerCut keeps each change with the given chance, provided that all the changes it needs were
-// kept. It undoes the others, newest first.
+// powerCut keeps each change with the probability chance, provided that all the changes it needs
+// were kept. It undoes the others, newest first, and counts them in lost.
 func (cs *changes) powerCut(rng *rand.Rand, chance float64, lost *losses) {
 	var undone changes
 	for _, c := range *cs {
@@ -97,6 +101,7 @@ func (cs *changes) powerCut(rng *rand.Rand, chance float64, lost *losses) {
 		if forget {
 			undone = append(undone, c)
 		}
+		// The first argument says that the change was not synced, which holds for all in the list.
 		lost.names.count(true, forget)
 	}
 	for _, c := range slices.Backward(undone) {

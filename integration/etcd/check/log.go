@@ -1,7 +1,8 @@
 // Package check verifies what the clients of one keyspace saw.
 //
-// One watch of all keys gives the Log. It must be consistent in itself, and lead to the final
-// state. Then the calls of all clients and the messages of all other watches must agree with it.
+// A test records the Log with one watch of all keys. The Log is checked first: it must be
+// consistent in itself, and lead to the keyspace's final state. It then serves as the truth with
+// which the calls of all clients and the messages of all other watches must agree.
 package check
 
 import (
@@ -51,7 +52,8 @@ func (l Log) CheckComplete(final *pb.RangeResponse) error {
 	return nil
 }
 
-// follows reports whether e is a valid next event for a key whose pair was prev, or nil if absent.
+// follows reports whether e is a valid next event for its key. prev is the key's value and
+// revisions before the event, or nil if the key did not exist.
 func follows(e *mvccpb.Event, prev *mvccpb.KeyValue) bool {
 	switch {
 	case !proto.Equal(e.PrevKv, prev):
@@ -64,7 +66,8 @@ func follows(e *mvccpb.Event, prev *mvccpb.KeyValue) bool {
 	return e.Kv.Version == prev.Version+1 && e.Kv.CreateRevision == prev.CreateRevision
 }
 
-// Watch is what one watch received on one stream.
+// Watch is what one watch received on one stream. It asked for the keys with Prefix, from the
+// revision Start on.
 type Watch struct {
 	Prefix   string
 	Start    int64
@@ -84,8 +87,8 @@ func (l Log) Watch(w Watch) error {
 
 	var through int64 // the revision up to which the client may assume that it has all events
 	for _, m := range w.Messages {
-		// Only a compaction of revisions that the watch still needs may cancel it. Any other
-		// cancellation has a CompactRevision of 0.
+		// A watch may be canceled only because revisions that it still needs were compacted. A
+		// cancellation for any other reason has a CompactRevision of 0, and so fails this test too.
 		if m.Canceled && m.CompactRevision <= max(w.Start, through) {
 			return fmt.Errorf("canceled without need after revision %d: %v", through, m)
 		}
@@ -100,8 +103,9 @@ func (l Log) Watch(w Watch) error {
 			due, through = due[1:], e.Kv.ModRevision
 		}
 		if len(m.Events) == 0 {
-			// A message without events is a progress notification. A client resumes from its
-			// revision, so if that fell, the client would get events twice.
+			// A message without events is a progress notification. A client that reconnects resumes
+			// after its revision. If that revision were lower than an earlier one, the client would
+			// get events twice.
 			if m.Header.Revision < max(through, w.Start-1) {
 				return fmt.Errorf("progress falls from revision %d to %d", max(through, w.Start-1), m.Header.Revision)
 			}

@@ -20,20 +20,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Keyspaces is what package server/keyspaces does for a node. That package asserts it at
-// compile time.
+// Keyspaces lists all the methods that a node calls on Config.EtcdFiles. Package server/keyspaces
+// asserts at compile time that it implements them. The first three parts are called by the steward,
+// which creates and removes the node's replicas as the catalog demands.
 type Keyspaces interface {
 	steward.EtcdFiles
 	steward.Restorer
-	// Retired is a part of its own. Without it, the steward lets no keyspace expire that a restore
-	// has replaced.
+	// Retired reports whether a restore has ended the writes of a keyspace. The steward asks this
+	// before it deletes a keyspace that the restore has replaced. The method is a part of its own.
+	// If it is missing, the steward never deletes such a keyspace.
 	Retired(context.Context, wire.GroupID) bool
 	Storage
 	Guarded
 }
 
-// Storage is what the node calls itself; the rest of Keyspaces is for its steward. Any goroutine
-// may call the methods.
+// Storage combines the parts that the node calls directly, and not through its steward. Any
+// goroutine may call the methods.
 type Storage interface {
 	Files
 	Admission
@@ -45,8 +47,8 @@ type Storage interface {
 	Deletion
 }
 
-// Files is the store of the keyspaces' files. It is public as flotilla.KeyspaceFiles, which
-// describes the methods.
+// Files is the store of the keyspaces' files. Identify tells it to which cluster they belong, and
+// Scrub reads them all to find damage. flotilla.KeyspaceFiles is the same interface, with details.
 type Files interface {
 	Identify(cluster wire.ClusterID)
 	Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error)
@@ -54,29 +56,32 @@ type Files interface {
 
 // Admission keeps keyspaces from filling the disks.
 type Admission interface {
-	// AdmitKeyspace fails if too few nodes have disk space for another keyspace. It may ask them.
+	// AdmitKeyspace fails if too few nodes have disk space for another keyspace. It may send
+	// requests to the other nodes to find that out.
 	AdmitKeyspace(ctx context.Context) error
 	// AdmitReplica fails unless this node can store a snapshot of size bytes, and the file that is
 	// built from it.
 	AdmitReplica(size int64) error
-	// ShortOfRoom reports low disk space. It returns the sizes of the keyspaces here if their
-	// growth may soon be refused, and otherwise nil.
+	// ShortOfRoom returns nil while this node has enough disk space. If space is so low that growth
+	// may soon be refused, it returns the size of each local keyspace.
 	ShortOfRoom() (sizes map[wire.GroupID]int64)
 }
 
 // IncomingAdmission keeps out the snapshots and entries that a disk has no space for.
 type IncomingAdmission interface {
-	// AdmitSnapshot is like AdmitReplica, but takes into account the space that the keyspace
-	// already holds, and the snapshots that were admitted before.
+	// AdmitSnapshot is like AdmitReplica for the snapshot of keyspace g at the log index at. It
+	// also takes into account the space that the keyspace already holds, and the snapshots that
+	// were admitted before.
 	AdmitSnapshot(g wire.GroupID, at wire.Index, size int64) error
 	// AdmitEntry fails if the logs of a keyspace's voters have no space for a command.
 	AdmitEntry(ctx context.Context, g wire.GroupID) error
-	// Advance adds an entry without effect to the log of a keyspace. Its newest snapshot can then
-	// be replaced by a reference to the keyspace's file.
+	// Advance adds an entry without effect to the log of a keyspace, to free disk space. A received
+	// snapshot is a full copy of the state. It can be replaced by a reference to the keyspace's
+	// file only after the replica has applied a later entry.
 	Advance(ctx context.Context, g wire.GroupID) error
 }
 
-// admissionOnly is the IncomingAdmission of files that have only an Admission.
+// admissionOnly implements IncomingAdmission for a value that has only the methods of Admission.
 type admissionOnly struct{ Admission }
 
 func (a admissionOnly) AdmitSnapshot(_ wire.GroupID, _ wire.Index, size int64) error {
@@ -87,7 +92,7 @@ func (admissionOnly) Advance(context.Context, wire.GroupID) error {
 	return errors.ErrUnsupported
 }
 
-// PeerDisks knows the disks of the other nodes.
+// PeerDisks reports on the disk space of the other nodes.
 type PeerDisks interface {
 	// FullNodes returns the nodes that had no space for a new replica when they were last asked,
 	// sorted. It does not block.
@@ -101,13 +106,15 @@ type DiskGauge interface {
 	Room() (freeBytes int64, sizes map[wire.GroupID]int64, err error)
 }
 
-// Backup keeps the log entries that the continuous backup has yet to read.
+// Backup tells the node which log entries to keep, because the continuous backup has yet to
+// read them.
 type Backup interface {
-	// LogNeededAfter is multiraft.Config.NeededAfter.
+	// LogNeededAfter returns the index after which the backup has yet to read a group's log. needed
+	// is false if the backup needs none of that log. It must not block.
 	LogNeededAfter(wire.GroupID) (after wire.Index, needed bool)
 }
 
-// Deletion lets the continuous backup ship the rest of a keyspace before it is deleted.
+// Deletion lets the continuous backup upload the last changes of a keyspace before it is deleted.
 type Deletion interface {
 	// BeforeDelete is called before a group is closed for its deletion. An error refuses the
 	// deletion.
@@ -120,8 +127,9 @@ type Repair interface {
 	Mender() repairapi.FileRepairer
 }
 
-// Resolve returns the parts of Storage that files has, and defaults for the others. files may be
-// nil. The defaults admit everything and keep nothing, and the default DiskGauge asks freeBytes.
+// Resolve returns a complete Storage. Each part comes from files, the value of Config.EtcdFiles, if
+// that implements the part, and is a default otherwise. files may be nil. The defaults refuse
+// nothing and keep no log entries. The default DiskGauge reports the result of freeBytes.
 func Resolve(files steward.EtcdFiles, freeBytes func() (int64, error)) Storage {
 	d := defaults{freeBytes}
 	admission := part[Admission](files, d)
@@ -179,7 +187,7 @@ type Guarded interface {
 	Guard() *guard.Guard
 }
 
-// GuardOf returns the guard of files. If that has none, it returns a new one that writes to log.
+// GuardOf returns the guard of files. If files has none, it returns a new guard that writes to log.
 func GuardOf(files steward.EtcdFiles, log *slog.Logger) *guard.Guard {
 	if own, ok := files.(Guarded); ok {
 		return own.Guard()

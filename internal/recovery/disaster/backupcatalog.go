@@ -17,8 +17,9 @@ import (
 )
 
 // When group 0 has lost its majority, it is recovered from the replicas that are left, the
-// survivors. Their catalog may lack the last changes, while the backup has a catalog with those
-// changes. This file compares the two, which the code calls live and later:
+// survivors. The lost nodes are called gone. The survivors' catalog may lack the last changes,
+// while the backup has a catalog with those changes. This file compares the two. The code calls the
+// cluster's catalog live, and the backup's later.
 //   - A change that keeps clients out, such as a revocation, is repeated before any keyspace serves
 //     again (Restrict).
 //   - All other changes are only reported. We delete nothing and admit nobody on the basis of a
@@ -28,6 +29,9 @@ import (
 // has lost: later catalogs, and keyspaces. Each of them is in a life, which is one history of the
 // cluster in the backup. The cluster warns of such a life until Finish settles it, by recording
 // that its changes were restored or reported.
+//
+// Bucket is the type through which a recovery reads the backup. Its method call runs one request to
+// the cluster under a timeout.
 
 // lostChange is a change that the backup's catalog has and the cluster's lacks. repeat makes the
 // change again. It is nil unless the change keeps clients out.
@@ -36,7 +40,9 @@ type lostChange struct {
 	repeat func(context.Context) error
 }
 
-// review asks a node what recoveries of group 0 have lost, or would lose.
+// review asks a node what the backup has that recoveries of group 0 have lost, or would lose. The
+// node must list the bucket for that. review asks again for as long as the node's count of listed
+// objects, Listed, keeps growing.
 func (b *Bucket) review(ctx context.Context) (review ops.BackupReview, err error) {
 	err = whileListing(ctx, b.options.Timeout, func() (uint64, error) {
 		err := b.call(ctx, func(ctx context.Context) (err error) {
@@ -72,7 +78,8 @@ func (b *Bucket) findLostChanges(ctx context.Context) (changes []lostChange, _ e
 		}
 	}
 	if err != nil && b.options.WithoutBackup {
-		// If the node could not read the backup, Finish does not ask for another review.
+		// If the node could not read the backup, another review would fail too. Clear unsettled, so
+		// that Finish does not ask for one.
 		b.unsettled = b.unsettled && review.Error == ""
 		return append(changes, lostChange{
 			what: fmt.Sprintf("any revocation, suspension or withdrawal of trust that only the backup has (%v)", err),
@@ -84,6 +91,7 @@ func (b *Bucket) findLostChanges(ctx context.Context) (changes []lostChange, _ e
 	return changes, nil
 }
 
+// savedCatalog returns the newest catalog that the backup has in the given life.
 func (b *Bucket) savedCatalog(ctx context.Context, life string) (*catalog.View, error) {
 	r, err := b.reader(ctx, life)
 	if err != nil {
@@ -93,8 +101,8 @@ func (b *Bucket) savedCatalog(ctx context.Context, life string) (*catalog.View, 
 }
 
 // catalogWait is how long liveCatalog keeps asking while the survivors refuse because group 0 has
-// no leader. The wait is short, because a lone survivor that runs version 0.5 refuses until group 0
-// is recovered.
+// no leader. The wait is short, because it may be in vain: a lone survivor that runs version 0.5
+// refuses until group 0 is recovered.
 const catalogWait = 3 * time.Second
 
 // liveCatalog returns the newest catalog that a reachable node has.
@@ -120,8 +128,9 @@ func (b *Bucket) lostRevocations(live, later *catalog.View) (changes []lostChang
 		}
 		what := "the revocation " + c.Revocation.String()
 		changes = append(changes, lostChange{what, func(ctx context.Context) error {
-			// RepeatRevocation warns only about nodes that are too old for it. Nodes that can
-			// review a backup are newer than that, so the warnings are dropped.
+			// The first result of RepeatRevocation has warnings about nodes that are too old for
+			// the revocation. Nodes that can review a backup are never that old, so the warnings
+			// are dropped.
 			_, err := keyspacerestore.RepeatRevocation(ctx, b.cluster, c.Revocation)
 			return err
 		}})
@@ -129,7 +138,9 @@ func (b *Bucket) lostRevocations(live, later *catalog.View) (changes []lostChang
 	return changes
 }
 
-// lostGroupChanges returns the differences in settings, access, groups and routes.
+// lostGroupChanges returns the differences between the two catalogs in settings (the field Wishes),
+// access, groups and routes. Group 0 holds the settings of the whole cluster. A group with an empty
+// Name is not a keyspace.
 func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChange) {
 	report := func(format string, args ...any) {
 		changes = append(changes, lostChange{what: fmt.Sprintf(format, args...)})
@@ -166,12 +177,14 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 				report("a change of the settings of keyspace %s", g.Name)
 			}
 		case sameID.Deleted || later.Swept(g.ID):
-			// The later catalog has a tombstone for the group, or has already removed (swept) that
-			// tombstone.
+			// The later catalog lists the group as deleted, or has already dropped (swept) that
+			// record of the deletion.
 			report("the deletion of keyspace %s", g.Name)
 		}
 	}
 
+	// Report the new groups that are not keyspaces. The review lists the new keyspaces. Here and
+	// above, the method Live yields the groups that are not deleted.
 	for g := range later.Live() {
 		if _, known := live.FindGroup(g.ID); !known && g.Name == "" && !live.Swept(g.ID) {
 			report("the creation of group %d, which is not a keyspace", g.ID)
@@ -216,7 +229,8 @@ func describeChange(c certauth.AccessChange) string {
 	return widening
 }
 
-// repeatRestriction makes c, which restricts the access to the keyspace name.
+// repeatRestriction applies the change c, which restricts the access to the keyspace name, to the
+// cluster.
 func (b *Bucket) repeatRestriction(ctx context.Context, name string, c certauth.AccessChange) error {
 	switch c.Subject {
 	case certauth.Suspension:
@@ -228,7 +242,7 @@ func (b *Bucket) repeatRestriction(ctx context.Context, name string, c certauth.
 	return b.cluster.DistrustAuthorities(ctx, name, c.CA.Fingerprint())
 }
 
-// note tells the operator what the recovery does about c.
+// note returns the line that tells the operator what the recovery does about c.
 func (c lostChange) note() string {
 	if c.repeat == nil {
 		return "lost with the gone nodes, and not repeated: " + c.what
@@ -249,7 +263,9 @@ func (b *Bucket) planRestrictions(ctx context.Context) (BackupPlan, error) {
 	return plan, err
 }
 
-// Restrict implements Backup.
+// Restrict implements Backup. It repeats the lost changes that keep clients out, and returns a note
+// for each lost change. If one cannot be repeated, it goes on with the others and returns
+// the error.
 func (b *Bucket) Restrict(ctx context.Context) (notes []string, _ error) {
 	changes, failures := b.findLostChanges(ctx)
 	for _, c := range changes {
@@ -287,7 +303,8 @@ func (b *Bucket) Finish(ctx context.Context) (notes []string, _ error) {
 				how,
 			))
 		case !k.Only:
-			// The cluster has a keyspace of this name, so the backup's is not the only one.
+			// Only would mean that the cluster has no keyspace of this name. Here it has one, and
+			// the backup has a later keyspace that had replaced it.
 			notes = append(notes, fmt.Sprintf(
 				"keyspace %s goes on as the survivors have it, but the gone nodes had replaced it: %s; %s takes that",
 				k.Name,

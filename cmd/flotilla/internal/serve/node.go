@@ -21,7 +21,12 @@ import (
 	"flotilla/server"
 )
 
-// startNode reads the files and binds the ports that o names, and starts a node with them.
+// startNode starts a node as the command line options o describe it:
+//  1. It reads the etcd port's certificate and the HTTP token from their files.
+//  2. It opens the TCP ports for HTTP and for etcd's clients. Their host names are resolved by a
+//     peeraddr.Keeper, which remembers addresses in the data directory, so that the node can start
+//     while the name servers are down.
+//  3. It passes all of this to node.Start.
 func startNode(ctx context.Context, o options, log *slog.Logger) (_ *node.Node, err error) {
 	cfg := node.Config{
 		Host:       o.node,
@@ -49,6 +54,9 @@ func startNode(ctx context.Context, o options, log *slog.Logger) (_ *node.Node, 
 		return nil, err
 	}
 
+	// Two settings protect the HTTP port. ClientCerts demands a client certificate if HTTPS is
+	// reachable from other machines. LocalNames applies to plain HTTP without a token. It accepts
+	// only an IP address or localhost as the Host header, which stops DNS rebinding.
 	cfg.Server = server.Config{
 		Token:       token,
 		Debug:       o.http.debug,
@@ -77,6 +85,8 @@ func startNode(ctx context.Context, o options, log *slog.Logger) (_ *node.Node, 
 		cfg.Host.EtcdAddr = o.etcd.url(cfg.EtcdListener.Addr().String(), o.node)
 	}
 
+	// release names the Helm release in whose pod this process runs. It is empty outside such
+	// a pod.
 	release := shell.ChartRelease()
 	if release == "" {
 		return node.Start(names.WithAddresses(ctx), cfg)
@@ -84,9 +94,13 @@ func startNode(ctx context.Context, o options, log *slog.Logger) (_ *node.Node, 
 	return startInPod(names.WithAddresses(ctx), cfg, release)
 }
 
-// self describes the node to the peeraddr.Keeper that opens its TCP ports. Unguarded is the address
-// of a port without authentication. Only the etcd port can be one and still have a host name: for
-// the HTTP port, refuseExposedHTTP treats any name but localhost as a public address.
+// self describes the node to the peeraddr.Keeper that opens its TCP ports. Own lists this node's
+// addresses, and Nodes those of the cluster's nodes.
+//
+// Unguarded is the address of a port without authentication, which must listen only on the address
+// that its host name resolves to. Only the etcd port needs this. An HTTP port without
+// authentication cannot have a host name other than localhost, because refuseExposedHTTP
+// refuses that.
 func (o options) self(log *slog.Logger) peeraddr.Self {
 	c := &o.node
 	self := peeraddr.Self{
@@ -100,22 +114,27 @@ func (o options) self(log *slog.Logger) peeraddr.Self {
 	return self
 }
 
-// readyLine is the first line on stdout that scripts wait for.
+// readyLine returns the first line that the node prints on stdout. Scripts wait for this line to
+// learn that the node is ready.
 func readyLine(n *node.Node) string {
 	return fmt.Sprintf("ready node=%d cluster=%s epoch=%d listen=%s http=%s",
 		n.Host.NodeID(), n.Host.View().Identity.ClusterName, n.Host.Epoch(), n.Host.Addr(), n.HTTPAddr)
 }
 
+// failedCloseTimeout is how long stopNode waits for a failed node beyond the drain timeout.
 const failedCloseTimeout = 10 * time.Second
 
-// stopNode closes the node within the drain timeout. A second signal ends the wait immediately.
+// stopNode closes the node, and gives its work in progress the time drain to finish. The first
+// signal has usually asked for this stop. A second one, read from signals, ends the wait
+// immediately, unless it is SIGHUP.
 //
-// If the node has failed, the same cause may hang Close. stopNode then gives up after a further
-// failedCloseTimeout, so that the supervisor can start a new process.
+// If the node has failed, the cause of the failure may also hang Close. stopNode then gives up
+// after a further failedCloseTimeout, so that the supervisor can start a new process.
 func stopNode(n *node.Node, drain time.Duration, signals <-chan os.Signal, log *slog.Logger) error {
 	ctx, cancel := context.WithTimeout(context.Background(), drain)
 	defer cancel()
 	done := make(chan error, 1)
+	// For a healthy node, overdue stays nil and so never fires.
 	var overdue <-chan time.Time
 	if n.Host.Err() != nil {
 		overdue = time.After(drain + failedCloseTimeout)

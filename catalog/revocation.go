@@ -13,43 +13,52 @@ import (
 
 // The kinds of a Revocation.
 const (
-	// RevokedSerial is the certificate of the cluster whose serial is Name, in hexadecimal without
-	// leading zeros.
+	// RevokedSerial revokes one certificate that the cluster has issued. Revocation.Name is its
+	// serial number, in hexadecimal without leading zeros.
 	RevokedSerial = "serial"
-	// RevokedForeign is a certificate of another CA. Name is the SHA-256 of its signed part, in
-	// hexadecimal. Its serial would not do, because many CAs count from 1.
+	// RevokedForeign revokes one certificate of another CA. Revocation.Name is the SHA-256 of its
+	// signed part, in hexadecimal. The serial number would not be unique, because many CAs count
+	// from 1.
 	RevokedForeign = "foreign"
-	// RevokedKeyspace stands for all certificates that the cluster has issued for the keyspace
-	// Name, up to and including the time Revocation.At.
+	// RevokedKeyspace revokes all certificates that the cluster has issued for the keyspace
+	// Revocation.Name, up to and including the time Revocation.At.
 	RevokedKeyspace = "keyspace"
 )
 
-// Revocation says that the nodes refuse a certificate, or those of one keyspace (ADR 0025). Kind
-// and Name identify it.
+// Revocation is a record in the catalog that makes all nodes refuse one certificate, or all
+// certificates of one keyspace (ADR 0025). Kind and Name together identify it.
 //
-// All revocations are stored in the Access of group 0, in one of two places. The list
-// Access.Revoked has at most MaxRevocations entries. From upgrade level 5 on, revocations of the
-// kind RevokedKeyspace go to Access.RevokedNames instead, which is a packed table.
+// Every group in the catalog has an Access, which normally says who may use its keyspace. Group 0
+// is no keyspace, and its Access stores the revocations of the whole cluster instead.
+//
+// How they are stored depends on the cluster's upgrade level, which says what formats all nodes
+// understand:
+//   - Below level 3 (View.Upgraded is false), there can be no revocations.
+//   - From level 3 on, they are in the list Access.Revoked, which has at most MaxRevocations
+//     entries.
+//   - From level 5 on, those of the kind RevokedKeyspace are in Access.RevokedNames instead. That
+//     is a compactly encoded table, which can hold many more.
 type Revocation struct {
 	Kind string `max:"kind"`
 	Name string `max:"revoked"`
 	// At is when the revocation was created. Until is when its certificates expire, after which it
 	// is not needed. Both are Unix seconds.
 	At, Until uint64 `max:"number"`
-	// Node is the node whose certificate it is, if that is known.
+	// Node is the node to which the certificate belongs, if that is known.
 	Node wire.NodeID
 	// Note is free text that says whose certificate it is. It may be empty.
 	Note string `max:"note"`
-	// Origin is 0 unless a standby cluster has copied the revocation from the cluster that it
-	// follows. Origin then identifies the history (View.Life) of the cluster that made the
-	// revocation.
+	// Origin is 0 for a revocation that was made in this cluster. A standby cluster also copies the
+	// revocations of the cluster that it follows. In such a copy, Origin identifies the cluster
+	// that made the revocation, by its View.Life.
 	Origin uint64 `record:",optional"`
 }
 
 // String returns KIND:NAME.
 func (r Revocation) String() string { return r.Kind + ":" + r.Name }
 
-// Validate returns an error unless Kind and Name can stand for a certificate.
+// Validate returns an error if Note is too long, Kind is unknown, or Name does not have the form
+// that Kind requires.
 func (r Revocation) Validate() error {
 	hex := r.Name != "" && len(r.Name) <= maxRevoked && strings.Trim(r.Name, "0123456789abcdef") == ""
 	switch {
@@ -70,9 +79,9 @@ func (r Revocation) Compare(o Revocation) int {
 	return cmp.Or(strings.Compare(r.Kind, o.Kind), strings.Compare(r.Name, o.Name))
 }
 
-// Revocations returns all revocations, sorted by kind and name. The slice must not be changed. It
-// unpacks Access.RevokedNames, which grows with past tenants, so FindRevocation is the better way
-// to look one up.
+// Revocations returns all revocations, sorted by kind and name. The slice must not be changed.
+// Revocations decodes all of Access.RevokedNames, which may be large. Use FindRevocation to look up
+// a single one.
 func (s *View) Revocations() []Revocation {
 	a := s.ClusterAccess()
 	all := slices.AppendSeq(slices.Clip(a.Revoked), a.RevokedNames.All())
@@ -101,7 +110,8 @@ func (s *View) ClusterAccess() Access { return s.accessOf(wire.MetadataGroup) }
 func (s *View) IsSuspended(id wire.GroupID) bool { return s.accessOf(id).Suspended }
 
 // HadTenant reports whether a keyspace of this name was deleted, and its certificates have not been
-// revoked since. It knows only of deletions from upgrade level 3 on, and only of the latest ones.
+// revoked since. The catalog remembers only the last maxFormerNames such deletions, and none from
+// below upgrade level 3.
 func (s *View) HadTenant(name string) bool {
 	return slices.Contains(s.accessOf(wire.MetadataGroup).Former, name)
 }
@@ -143,6 +153,7 @@ func (c Unrevoke) Append(dst []byte) []byte { return appendChange(dst, kindUnrev
 // Append implements Change.
 func (c SetSuspended) Append(dst []byte) []byte { return appendChange(dst, kindSetSuspended, &c) }
 
+// apply carries out the command on s, the catalog that is being changed.
 func (c Revoke) apply(s *pendingView, _ wire.Term) Result {
 	r := c.Revocation
 	cluster := s.accessOf(wire.MetadataGroup)
@@ -157,8 +168,9 @@ func (c Revoke) apply(s *pendingView, _ wire.Term) Result {
 	case found:
 		cluster.Revoked[i] = cluster.Revoked[i].repeatedBy(r)
 	case r.Kind == RevokedKeyspace && s.Level() >= level.Version05:
-		// From level 5 on, the revocations of keyspaces have a table of their own, with a limit
-		// in bytes.
+		// From level 5 on, the revocations of keyspaces have a table of their own. Its size is
+		// limited in bytes. Deleting tenants may fill only maxRevokedNamesBytes of it, but an
+		// explicit revocation may also use the reserve, which is kept for emergencies.
 		if old, found := cluster.RevokedNames.find(r.Name); found {
 			r = old.repeatedBy(r)
 		} else if cluster.RevokedNames.Bytes() >= maxRevokedNamesBytes+revokedNamesReserve {
@@ -199,6 +211,7 @@ func expired(until, now uint64) bool { return until+revocationMargin < now }
 // moves the revocations of keyspaces from Revoked to RevokedNames. It is exported for flotilla's
 // own packages.
 func (a Access) Packed() Access {
+	// Pack the revocations of keyspaces, and leave only the other kinds in the list.
 	a.RevokedNames = packNames(without(a.Revoked, func(r Revocation) bool {
 		return r.Kind != RevokedKeyspace
 	}))
@@ -234,7 +247,7 @@ func (s *pendingView) rememberTenant(name string) {
 	s.putClusterAccess(a)
 }
 
-// putClusterAccess replaces the Access of group 0.
+// putClusterAccess replaces the Access of group 0. It refuses to do so below upgrade level 3.
 func (s *pendingView) putClusterAccess(a Access) Result {
 	g, found := s.FindGroup(wire.MetadataGroup)
 	switch {
@@ -258,7 +271,8 @@ func without[T any](list []T, drop func(T) bool) []T {
 	return list
 }
 
-// validClusterAccess checks the Access of group 0.
+// validClusterAccess checks a, the Access of group 0. It must not have the fields that only make
+// sense for a keyspace, nor anything that the cluster's upgrade level does not allow.
 func validClusterAccess(s *View, a Access) error {
 	switch {
 	case !s.Upgraded || a.Open || a.Suspended || len(a.Authorities) > 0:

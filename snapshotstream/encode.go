@@ -9,9 +9,9 @@ import (
 	"flotilla/internal/util/assert"
 )
 
-// chunker cuts the body of a snapshot into chunks and writes them, holding one at a time. Each
-// chunk is written as a record: a prefix of ChunkLead bytes with its offset, length and checksum,
-// and then its data. sum is the SHA-256 of the whole body, without the prefixes.
+// chunker cuts the body of a snapshot into chunks and writes them to w. It buffers one chunk at a
+// time. Each chunk is written as a record: a prefix of ChunkLead bytes with its offset, length and
+// checksum, and then its data. sum is the SHA-256 of the whole body, without the prefixes.
 type chunker struct {
 	w      io.Writer
 	record []byte // the current record: space for the prefix, and the data gathered so far
@@ -38,7 +38,8 @@ func (c *chunker) Write(p []byte) (int, error) {
 	written := 0
 	for len(p) > 0 && c.err == nil {
 		n := min(len(p), c.full-len(c.record))
-		if len(c.record)+n > cap(c.record) { // the buffer starts small, for the sake of tiny states
+		// the buffer starts small, since many snapshots are tiny
+		if len(c.record)+n > cap(c.record) {
 			c.record = append(make([]byte, 0, c.full), c.record...)
 		}
 		c.record = append(c.record, p[:n]...)
@@ -82,7 +83,8 @@ type Encoder struct {
 	closed bool
 }
 
-// NewEncoder writes h and returns an Encoder for the body. Errors: ErrHeader, or the writer's.
+// NewEncoder writes h and returns an Encoder for the body. It returns ErrHeader if h is invalid, or
+// the error of w.
 func NewEncoder(w io.Writer, h Header) (*Encoder, error) {
 	if err := h.Validate(); err != nil {
 		return nil, err
@@ -127,8 +129,9 @@ func (e *Encoder) Close() error {
 	return e.body.err
 }
 
-// HeaderOf reads body and returns the header of a snapshot of s with that body, for use with
-// NewEncoder. Store.Create needs no such first pass, because it writes the header last.
+// HeaderOf reads body to its end, and returns the header for a snapshot with that body, for use
+// with NewEncoder. s names the group and the position in its log. The caller must then read the
+// body a second time to encode it. Store.Create avoids that, because it writes the header last.
 func HeaderOf(s State, body io.Reader, chunkSize uint32) (Header, error) {
 	sum := sha256.New()
 	n, err := io.Copy(sum, body)

@@ -8,16 +8,24 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Agenda is the work queue of the groups that Decide examines, so that a stable group costs
-// nothing. In each pass the steward calls Follow to enqueue what has changed, Take to get the next
-// groups, and Keep to defer the unfinished ones until the next Tick. Group 0 is examined in every
-// pass and never queued. An Agenda is not safe for concurrent use.
+// Agenda is the steward's work queue of groups.
+//
+// The steward brings this node's replicas in line with the catalog. In each pass of its loop it
+// calls Decide, which examines some groups and returns the tasks that they need. Examining all
+// groups every time would be too expensive, so the Agenda holds only those that may need attention.
+// A pass uses it as follows:
+//  1. Follow enqueues the groups that have changed.
+//  2. Take dequeues the groups that Decide is to examine.
+//  3. Keep notes those that Decide has left unfinished. The next Tick enqueues them again.
+//
+// Group 0 is examined in every pass and never queued. An Agenda is not safe for concurrent use.
 type Agenda struct {
 	queued   []wire.GroupID // oldest first
 	isQueued map[wire.GroupID]bool
 	deferred map[wire.GroupID]bool // enqueued at the next Tick
 
-	view  *catalog.View // the catalog at the last Follow
+	view *catalog.View // the catalog at the last Follow
+	// alive lists the nodes that were reachable at the last Follow.
 	alive []wire.NodeID
 }
 
@@ -30,7 +38,8 @@ func NewAgenda() *Agenda {
 	}
 }
 
-// Touch enqueues a group. Call it when its task has finished.
+// Touch enqueues a group, unless it is queued already. Call it when a task for the group has
+// finished.
 func (a *Agenda) Touch(id wire.GroupID) {
 	if id != wire.MetadataGroup && !a.isQueued[id] {
 		a.queued = append(a.queued, id)
@@ -38,9 +47,10 @@ func (a *Agenda) Touch(id wire.GroupID) {
 	}
 }
 
-// Follow enqueues the groups that have changed in the catalog since the last call, and the groups
-// in replicas, whose local replicas have changed. If a node has changed, connected or disconnected,
-// it enqueues all groups.
+// Follow enqueues the groups that differ between the catalog v and that of the last call. It also
+// enqueues the groups listed in replicas, which are those whose replica on this node has changed.
+// If any node's record has changed, or a node has connected or disconnected according to alive,
+// Follow enqueues all groups.
 func (a *Agenda) Follow(v *catalog.View, alive func(wire.NodeID) bool, replicas []wire.GroupID) {
 	for _, id := range replicas {
 		a.Touch(id)
@@ -52,7 +62,8 @@ func (a *Agenda) Follow(v *catalog.View, alive func(wire.NodeID) bool, replicas 
 		}
 	}
 
-	// Compared with an empty view, every group counts as changed.
+	// If the nodes have changed, compare v with an empty catalog, so that every group counts as
+	// changed.
 	was := a.view
 	if !slices.Equal(up, a.alive) || !slices.Equal(v.Topology.Nodes, was.Topology.Nodes) {
 		was = &catalog.View{}
@@ -64,7 +75,8 @@ func (a *Agenda) Follow(v *catalog.View, alive func(wire.NodeID) bool, replicas 
 	a.view, a.alive = v, up
 }
 
-// Take dequeues up to n groups and returns them with group 0, by id, for Observation.Groups.
+// Take dequeues up to n groups. It returns their ids and that of group 0, sorted, as
+// Observation.Groups requires.
 func (a *Agenda) Take(n int) []wire.GroupID {
 	n = min(n, len(a.queued))
 	ids := append([]wire.GroupID{wire.MetadataGroup}, a.queued[:n]...)
@@ -77,7 +89,8 @@ func (a *Agenda) Take(n int) []wire.GroupID {
 	return ids
 }
 
-// Keep defers the groups that d leaves unfinished to the next Tick.
+// Keep defers to the next Tick the groups that the decision d leaves unfinished: those that have a
+// task, and those that may need one after some time (d.Waiting).
 func (a *Agenda) Keep(d *Decision) {
 	for i := range d.Tasks {
 		a.deferred[d.Tasks[i].Key.Group] = true

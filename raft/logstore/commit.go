@@ -13,19 +13,24 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Commit makes batch durable atomically, and then visible. That takes one write and one fdatasync,
-// or two syncs for a large batch. Commit keeps the batch's slices, so entry data and member lists
-// must not change afterwards.
+// Commit makes batch durable atomically, and then visible to readers. That takes one write and one
+// fdatasync, or two syncs for a large batch. Commit keeps the batch's slices, so entry data and
+// member lists must not change afterwards.
 //
 // The log is a sequence of segments, of which only the newest, the active one, is written. A
-// segment is a bbolt file with a journal. The batch is encoded as one value, a blob, and appended
-// to the journal. A flush later moves the blobs from the journal to bbolt, in the background. Once
-// the blob is durable, it is applied to the index in memory, which tells readers where each entry
-// is. A rotation ends the active segment and begins a new one.
+// segment is a bbolt file with a journal. A commit takes these steps:
+//  1. It checks that the batch is valid, and that the disk has space for it.
+//  2. It encodes the batch as one value, a blob, and appends that to the journal. Blobs are
+//     numbered consecutively.
+//  3. It applies the blob to the index (s.mu.groups), which is in memory and tells readers where
+//     each entry is.
+//
+// Later, in the background, a flush moves the blobs from the journal to bbolt. When the active
+// segment is full, a rotation ends it and begins a new one.
 //
 // After wire.ErrNoSpace or an *UpdateError, nothing was written and the store remains usable. After
-// wire.ErrFenced, the outcome is unknown and every later Commit fails; reads still work. A closed
-// store returns ErrClosed.
+// wire.ErrFenced, it is unknown whether the batch is on disk, and every later Commit fails; reads
+// still work. A closed store returns ErrClosed.
 func (s *Store) Commit(batch []wire.LogUpdate) error {
 	assert.That(s.committing.CompareAndSwap(false, true), "two commits at once: one goroutine owns Commit")
 	defer s.committing.Store(false)
@@ -55,8 +60,9 @@ func (s *Store) Commit(batch []wire.LogUpdate) error {
 	}
 
 	// Tell the operator when refusals for lack of space begin, and when they end. Some updates may
-	// use the disk's reserve (see spaceNeeded), so their success proves nothing. The shortage is
-	// over only when a batch of entries that must leave the whole reserve free has been written.
+	// use the space that is held in reserve (see spaceNeeded), so their success does not show that
+	// the shortage is over. Only a batch with ordinary entries, which must leave the whole reserve
+	// free, shows that.
 	w := &s.writer
 	switch {
 	case !w.lowSpace && errors.Is(err, wire.ErrNoSpace):
@@ -69,9 +75,9 @@ func (s *Store) Commit(batch []wire.LogUpdate) error {
 	return err
 }
 
-// Fenced returns nil while the store takes commits. Once a failed write has halted it, Fenced
-// returns an error with wire.ErrFenced and the reason. In this package's exported names, "fenced"
-// means halted; it has nothing to do with the epoch fence.
+// Fenced returns nil while the store accepts commits. Once a failed write has halted the store,
+// Fenced returns an error that wraps wire.ErrFenced and the cause. In this package's exported
+// names, "fenced" means halted; it has nothing to do with the epoch fence.
 func (s *Store) Fenced() error {
 	if p := s.halted.Load(); p != nil {
 		return *p
@@ -99,10 +105,13 @@ func (s *Store) check(batch []wire.LogUpdate) error {
 
 	for i := range batch {
 		u := &batch[i]
-		// A shape is the group's bounds and hard state. w.shapes has it as earlier updates of this
-		// batch have left it. For a group's first update it comes from the index.
+		// A Shape is what is needed to validate an update: the group's first and last index, and
+		// its hard state. For the group's first update in this batch, the shape comes from the
+		// index. For later ones it comes from w.shapes, which includes the effect of the earlier
+		// updates.
 		shape, known := w.shapes[u.Group]
 		if g := s.mu.groups[u.Group]; !known && g != nil {
+			// g.err is set if the group's log is damaged, which quarantines the group.
 			if g.err != nil && !u.Drop {
 				return &UpdateError{Group: u.Group, What: "group is quarantined; only a drop is taken"}
 			}
@@ -134,7 +143,7 @@ func (s *Store) spaceNeeded(batch []wire.LogUpdate) (size, reserve int64) {
 		size += int64(sizeOf(u.Entries))
 		switch {
 		case len(u.Entries) == 0:
-			// A quarter is enough.
+			// The quarter with which reserve began applies.
 		case u.Group == wire.MetadataGroup:
 			reserve = max(reserve, fullReserve/8*3)
 		case u.Closing, !slices.ContainsFunc(u.Entries, hasData):
@@ -146,8 +155,8 @@ func (s *Store) spaceNeeded(batch []wire.LogUpdate) (size, reserve int64) {
 	return size, reserve
 }
 
-// checkSpace fails with wire.ErrNoSpace unless need bytes are free. It returns the figures in
-// either case. A negative ReserveBytes turns the check off.
+// checkSpace fails with wire.ErrNoSpace unless need bytes are free. It returns the free and the
+// needed bytes in either case. A negative ReserveBytes turns the check off.
 func (s *Store) checkSpace(need int64) (SpaceLow, error) {
 	if s.opts.ReserveBytes < 0 {
 		return SpaceLow{}, nil
@@ -159,18 +168,21 @@ func (s *Store) checkSpace(need int64) (SpaceLow, error) {
 	return SpaceLow{FreeBytes: free, NeedBytes: need}, err
 }
 
-// checkFlush deals with a failure of the last flush to bbolt, before a commit with size bytes of
-// entries. If bbolt has failed permanently, it halts the store. bbolt may also have merely lacked
-// space, as under a quota that checkSpace cannot see. checkFlush then retries the flush, and
-// refuses entries until that succeeds. The journal cannot be emptied meanwhile, so its remaining
-// space is kept for commits without entries, such as votes and compactions.
+// checkFlush returns an error if a failure of the last flush to bbolt forbids a commit with size
+// bytes of entries. There are two kinds of failure:
+//   - bbolt has failed permanently. checkFlush then halts the store.
+//   - bbolt has only lacked space, for example under a quota that checkSpace cannot see. checkFlush
+//     then retries the flush, and refuses entries until it succeeds. The journal cannot be emptied
+//     meanwhile, so its remaining space is kept for commits without entries, such as votes and
+//     compactions.
 func (s *Store) checkFlush(size int64) (err error) {
 	if s.writer.segment == nil {
 		return nil
 	}
 	a := s.writer.segment.source.active
-	// b.err is the outcome of the last flush. Flush again if it lacked space and this commit has
-	// entries. Also call flush after a permanent failure (broken), when it just returns that error.
+	// b.err is the error of the last flush. If that flush lacked space and this commit has entries,
+	// flush again. After a permanent failure (broken), flush writes nothing and just returns the
+	// earlier error.
 	if b := a.backlog(); b.broken() || b.err != nil && size > 0 {
 		err = a.flush(txExtras{})
 	}
@@ -180,9 +192,12 @@ func (s *Store) checkFlush(size int64) (err error) {
 	return err
 }
 
-// commit writes a checked batch as one blob, and applies it to the index. It also does the upkeep
-// that is due. It rotates to a new segment. It "drains" the oldest segment, by copying the entries
-// that are still needed out of it (drain.go). And it removes segments that have no such entry left.
+// commit writes a validated batch as one blob, and applies it to the index. It also does whichever
+// of these chores are due:
+//   - It rotates to a new segment.
+//   - It drains the oldest segment, which means that it copies the entries that are still needed
+//     into the blob (drain.go).
+//   - It removes the segments in which no entry is needed any more.
 func (s *Store) commit(batch []wire.LogUpdate) error {
 	w := &s.writer
 	// next is the new segment if a rotation is due, and otherwise nil.
@@ -238,7 +253,8 @@ func (s *Store) halt(cause error) error {
 	return err
 }
 
-// write makes the writer's records durable as the next blob of seg.
+// write encodes the records in s.writer.recs as a blob with the number s.writer.next, and makes it
+// durable in seg. Any failure to write, other than a lack of space, halts the store.
 func (s *Store) write(seg *segment) (err error) {
 	w, a := &s.writer, seg.source.active
 	w.buf = appendBlob(w.buf[:0], seg.num, w.next, w.recs)
@@ -247,8 +263,9 @@ func (s *Store) write(seg *segment) (err error) {
 		return &UpdateError{What: fmt.Sprintf("batch of more than %d bytes", maxBlobBytes)}
 	}
 	if seg == w.segment {
-		// The last argument tells append to avoid bbolt. It is set while an early rotation is
-		// requested, because the reason for that request may be damage in bbolt's tree.
+		// The last argument tells append to avoid bbolt. It is true while a rotation is requested
+		// before the segment is full, because the reason for that request may be damage in
+		// bbolt's tree.
 		err = a.append(w.next, w.buf, s.housekeeper.rotateEarly)
 	} else {
 		// The first blob of a new segment is written together with the state of all groups.
@@ -260,8 +277,9 @@ func (s *Store) write(seg *segment) (err error) {
 	return err
 }
 
-// flushIfDue starts a flush to bbolt in the background, once the blobs that wait for it fill
-// 1/flushesPerJournal of the journal.
+// flushIfDue starts a flush to bbolt in the background, once the blobs that are only in the journal
+// fill 1/flushesPerJournal of it. It starts none if the last flush has failed, or if one is already
+// queued or running.
 func (s *Store) flushIfDue() {
 	src := s.writer.segment.source
 	active := src.active
@@ -277,12 +295,13 @@ func (s *Store) flushIfDue() {
 	s.housekeeper.work.Go(func() {
 		defer src.release()
 		defer active.queued.Store(false)
-		_ = active.flush(txExtras{}) // checkFlush finds the error
+		_ = active.flush(txExtras{}) // the error is kept, and checkFlush sees it at the next commit
 	})
 }
 
-// writeState writes the state records with which seg begins: the state of every group before the
-// segment's first blob, and the marker that lists the groups.
+// writeState writes the records with which seg begins. There is one for each group, with the
+// group's state before the segment's first blob. The marker, which is written last, lists the
+// groups and has the number of that blob (base).
 func (s *Store) writeState(tx *bolt.Tx, seg *segment) error {
 	bucket := tx.Bucket(bucketState)
 	// The bucket is written only once, so its pages can be filled completely.
@@ -335,7 +354,8 @@ func (s *Store) apply(seg *segment) {
 	w.next++
 }
 
-// applyRecord makes one record part of the index. The caller holds mu.
+// applyRecord applies one record of the blob to the index. It also updates w.counts, which tracks
+// how much of each segment is still needed. The caller holds s.mu.
 func (s *Store) applyRecord(rec *record, seg *segment) {
 	w := &s.writer
 	u := &rec.update

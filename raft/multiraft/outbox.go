@@ -7,18 +7,23 @@ import (
 	"flotilla/raft/wire"
 )
 
-// outbox collects the messages of all groups during one turn of a worker, so that the turn makes
-// one Send for each peer and lane. A peer has two lanes: one for small control messages, and one
-// for appends. Some messages linger: they stay behind for a moment, in case a later one makes them
-// unnecessary (see lingerTime). Only its worker uses an outbox.
+// outbox collects the outgoing Raft messages of one worker, so that they are sent in batches.
+//
+// A worker is a goroutine that runs the Raft cores of many groups, and a turn is one pass through
+// its loop. During a turn the worker adds the messages of all its groups. It then calls flush,
+// which makes one Transport.Send for each peer and lane. A peer has two lanes: one for small
+// control messages, and one for appends.
+//
+// Some messages linger: flush leaves them in the outbox for a moment, in case a later message makes
+// them unnecessary (see lingerTime). Only its worker uses an outbox.
 type outbox struct {
 	peers   map[wire.NodeID]*peerBuffer
 	touched []*peerBuffer // the peers with messages, in the order of their first one
 	clock   lingerClock
 }
 
-// peerBuffer holds what goes to one peer. It is kept once made, which is cheap because a cluster
-// has at most 64 nodes.
+// peerBuffer holds the messages for one peer. It is never freed, which costs little because a
+// cluster has at most 64 nodes.
 type peerBuffer struct {
 	id    wire.NodeID
 	lanes [wire.LaneAppend + 1][]wire.Message
@@ -31,9 +36,9 @@ type peerBuffer struct {
 // add queues m until flush.
 func (o *outbox) add(m wire.Message) { o.put(&m, false) }
 
-// put queues m. A leader confirms linearizable reads with a round of heartbeats, and redundant says
-// that m is such a heartbeat, which the round can do without. A redundant heartbeat, or an empty
-// append, may wait beyond the next flush: see lingerTime.
+// put queues m, or lets it linger. redundant says that m is a heartbeat whose answer is probably
+// not needed: a leader confirms linearizable reads with a round of heartbeats, and the faster
+// followers already make a majority. Only redundant heartbeats and empty appends may linger.
 func (o *outbox) put(m *wire.Message, redundant bool) {
 	b := o.peers[m.To]
 	if b == nil {
@@ -57,8 +62,8 @@ func (o *outbox) queue(b *peerBuffer, m *wire.Message) {
 	b.lanes[lane] = append(b.lanes[lane], *m)
 }
 
-// flush sends the control messages for all peers, then the appends. An unreachable peer counts as
-// one failure.
+// flush sends the control messages for all peers, and then the appends. Each unreachable peer adds
+// one to the statistic sendFailures, even if both of its lanes have failed.
 func (o *outbox) flush(w *worker) {
 	o.endLingering(w)
 	for _, lane := range [...]wire.Lane{wire.LaneControl, wire.LaneAppend} {
@@ -98,19 +103,22 @@ func (o *outbox) send(w *worker, b *peerBuffer, lane wire.Lane) {
 }
 
 // After a commit, a leader sends each follower an empty append with the new commit index. In a busy
-// group these are a third of all messages, although the next append says the same. So a busy worker
-// lets empty appends linger in its outbox, and drops one if a later append for that follower comes
-// in time.
+// group these are a third of all messages, although the next append carries the commit index too.
+// So a busy worker lets empty appends linger in its outbox, and drops one if a later append for the
+// same follower comes in time.
 //
-// The same goes for redundant heartbeats. A round of heartbeats that confirms reads needs only a
-// majority, so those to the slower followers are redundant (raft.Core.Spare).
+// Redundant heartbeats linger in the same way. A round of heartbeats that confirms reads needs
+// answers from only a majority, so the heartbeats to the slower followers are redundant.
+// raft.Core.Spare identifies them.
 //
-// To the cores, all this looks like a network that delays or loses a message.
+// This is safe, because to Raft it looks like a network that delays or loses a message.
 const (
 	// lingerTime is the longest that a message lingers. So a follower may learn of a commit that
-	// much later. A read may also wait that much longer, if the quicker followers fail to answer.
+	// much later. A read may also take that much longer, if the faster followers fail to answer and
+	// the redundant heartbeats are needed after all.
 	lingerTime = time.Millisecond
-	// promptPerTick is how many empty appends a worker sends in a tick before it counts as busy.
+	// promptPerTick is how many empty appends a worker sends without delay in each tick
+	// (Config.Heartbeat, 100 ms by default). Further ones in that tick linger.
 	promptPerTick = 8
 )
 
@@ -120,22 +128,24 @@ type lingering struct {
 	at   map[wire.GroupID]int // the position of each group's message in msgs
 }
 
-// lingerClock decides when messages linger. With the zero value none does, as in an engine without
-// goroutines.
+// lingerClock measures how busy a worker is, decides which messages linger, and times their wait.
+// Until start is called, no message lingers. An engine that runs without goroutines never
+// calls start.
 type lingerClock struct {
-	timer *time.Timer // sets due
+	timer *time.Timer // makes the worker set due when lingerTime has passed
 	// armed says that the timer runs. due says that it has fired, so the next flush sends what
 	// lingers.
 	armed, due     bool
 	tick           int64 // Engine.ticks when the two counts were last reset
 	seen           int   // empty appends in this tick
 	redundantCount int   // redundant heartbeats in this tick
-	// reading says that the worker is busy with reads: in the last tick, there was more than one
-	// redundant heartbeat per lingerTime.
+	// reading says that the worker is busy with reads, so that redundant heartbeats linger. It is
+	// set if the last tick had more than one of them per lingerTime: more than 100, by default.
 	reading bool
 }
 
-// start allows lingering in w's outbox.
+// start turns lingering on for w's outbox. The timer fires in another goroutine, so it passes the
+// change of armed and due to the worker as a task.
 func (c *lingerClock) start(w *worker) {
 	expire := func(*worker) { c.armed, c.due = false, true }
 	c.armed = true
@@ -171,10 +181,10 @@ func (l *lingering) add(m *wire.Message) {
 	l.msgs = append(l.msgs, *m)
 }
 
-// releaseLingering is called before the message next is queued. If a message of the same group
-// lingers for this peer, it ends that wait. The lingering message is dropped if next supersedes it.
-// Otherwise it is queued before next, because a read or a hand-over may need the commit index that
-// it carries.
+// releaseLingering is called before a new message, next, is queued. If a message of the same group
+// lingers for this peer, releaseLingering takes it out. That message is dropped if next supersedes
+// it. Otherwise it is queued before next, because a read or a leadership transfer may need the
+// commit index that it carries.
 func (o *outbox) releaseLingering(b *peerBuffer, next *wire.Message) {
 	at, lingers := b.lingering.at[next.Group]
 	if !lingers {
@@ -188,22 +198,24 @@ func (o *outbox) releaseLingering(b *peerBuffer, next *wire.Message) {
 	delete(b.lingering.at, next.Group)
 }
 
-// supersedes reports whether next says all that m says. The answer to a later heartbeat confirms
-// the earlier read rounds too.
+// supersedes reports whether the message next makes the earlier message m unnecessary. A later
+// heartbeat of the same term does, because its answer confirms the earlier rounds of reads too.
 func supersedes(next, m *wire.Message) bool {
 	if next.IsCommitNotice() && !m.IsCommitNotice() {
 		// A commit notice is an empty append that gets no answer. It cannot replace m, which asks
 		// for one.
 		return false
 	}
-	// An append supersedes m only if it continues from the same index, with the same context.
+	// Both must have the same type and term. Two appends must also have the same Index, after which
+	// their entries follow, and the same Context.
 	return next.Type == m.Type &&
 		next.Term == m.Term &&
 		(m.Type == wire.MsgHeartbeat || next.Index == m.Index && next.Context == m.Context)
 }
 
-// endLingering queues all lingering messages if their time is up or the engine is closing. A halted
-// worker drops them instead. At each new tick, it also restarts the counts of the lingerClock.
+// endLingering queues all lingering messages if their time is up or the engine is closing. If the
+// node's log has failed permanently (w.halted), it drops them instead. At each new tick, it also
+// resets the counts of the lingerClock.
 func (o *outbox) endLingering(w *worker) {
 	c := &o.clock
 	if now := w.e.ticks.Load(); now != c.tick {

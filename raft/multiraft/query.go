@@ -10,11 +10,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// serveReads answers the parked reads whose index the machine has applied.
+// serveReads answers the reads of g whose index the state machine has applied.
 //
-// A read must not be answered before the state machine has applied a certain log index. Once that
-// index is known, the read is parked: it waits in g.apply.parked, which is sorted by index. The
-// applier, which runs the machine, then answers it in one of two ways:
+// A read must not be answered before the machine has applied a certain log index. Once that index
+// is known, the read is parked: it waits in g.apply.parked, which is sorted by index. The applier,
+// the goroutine that runs the machine, then answers it in one of two ways:
 //
 //   - For an ordinary machine, the applier itself calls Query, between two calls of Apply (serve).
 //   - For a ConcurrentQuerier, the applier only tells the caller that the index is applied. The
@@ -24,8 +24,9 @@ import (
 // fail with it.
 func (a *applier) serveReads(g *group) {
 	if n := g.apply.reached(wire.Index(g.applied.Load())); n > 0 {
-		// Tell the worker how many callers are being answered. It may wait a moment for their next
-		// requests, to batch them.
+		// Tell g's worker, the goroutine that runs Raft for it, how many callers are being
+		// answered. The worker may wait a moment for their next requests, to handle them in
+		// one batch.
 		g.w.inbox.callers.Expect(n)
 		a.serve(g, n)
 	}
@@ -34,10 +35,12 @@ func (a *applier) serveReads(g *group) {
 	}
 }
 
-// serve answers and removes the first n parked reads. Every call of the machine goes through
-// callMachine, which catches panics and notices a call that is stuck. That costs more than a
-// typical query, so the reads share one callMachine. A query that fails ends this shared call, and
-// serve begins another for the remaining reads.
+// serve answers and removes the first n parked reads.
+//
+// Every call of the machine goes through callMachine, which catches panics and notices a call that
+// is stuck. callMachine costs more than a typical query, so one callMachine covers a loop over all
+// the reads. If a query fails or panics, that loop ends. serve then gives the error to that read,
+// and begins another callMachine for the remaining ones.
 func (a *applier) serve(g *group, n int) {
 	served := 0
 	// inQuery is set while the machine's Query runs. The assertion below uses it to check that an
@@ -65,7 +68,7 @@ func (a *applier) serve(g *group, n int) {
 					return err
 				}
 				inQuery = false
-				a.call.age.Store(0) // age counts the ticks without progress
+				a.call.age.Store(0) // report progress, so that the loop does not look stuck
 				r.finish(bytes.Clone(value), nil)
 			}
 		}
@@ -82,8 +85,9 @@ func (a *applier) serve(g *group, n int) {
 	}
 }
 
-// queryError returns what the caller of a query gets for err. A panic is not retryable: every
-// replica would panic alike.
+// queryError returns the error for the caller of a query that has failed with err. A panic of the
+// machine arrives as a *guard.Abort. It becomes CodeInternal, which clients do not retry, because
+// the query would panic on every replica.
 func (g *group) queryError(method string, err error) error {
 	if abort, ok := err.(*guard.Abort); ok {
 		return g.requestAborted(wire.CodeInternal, method, abort)
@@ -91,12 +95,13 @@ func (g *group) queryError(method string, err error) error {
 	return err
 }
 
-// ContextQuerier is a ConcurrentQuerier whose queries may wait, or build large answers.
+// ContextQuerier is a ConcurrentQuerier whose queries receive a context, and whose answers are not
+// copied. It suits machines whose queries may block, or build large answers.
 type ContextQuerier interface {
 	ConcurrentQuerier
-	// QueryContext is called instead of QueryConcurrent, under the same rules. ctx is the caller's,
-	// or that of a forwarded request. The answer is not copied, so the machine must keep no part
-	// of it.
+	// QueryContext is called instead of QueryConcurrent, under the same rules. ctx is the context
+	// of the local caller, or of the request that another node has forwarded. The answer is not
+	// copied, so the machine must keep no part of it.
 	QueryContext(ctx context.Context, request []byte) ([]byte, error)
 }
 
@@ -110,9 +115,10 @@ func callConcurrentQuery(ctx context.Context, m StateMachine, request []byte) ([
 	return bytes.Clone(answer), err
 }
 
-// queryConcurrently has a ConcurrentQuerier answer r, whose index is applied. The query runs in a
-// goroutine of its own, concurrently with the applier, so that neither waits for the other. It
-// returns the answer or the failure in out. If ctx ends first, it returns cancelErr instead.
+// queryConcurrently runs the query r on g's machine, which is a ConcurrentQuerier and has applied
+// r's index. The query runs in a goroutine of its own, so that it and the applier do not wait for
+// each other. The memory that r needs (r.cost) is reserved meanwhile. queryConcurrently returns the
+// answer or the failure in out. If ctx ends first, it returns cancelErr instead.
 func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, cancelErr *wire.Error) {
 	if err := g.reserveBytes(r.cost); err != nil {
 		return outcome{err: err}, nil
@@ -121,7 +127,7 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, ca
 
 	select {
 	case g.readers <- struct{}{}:
-		// g.readers is a semaphore that bounds the concurrent queries.
+		// The query has taken a slot of g.readers, the semaphore that limits concurrent queries.
 	case <-ctx.Done():
 		return outcome{}, r.cancel(g.id, context.Cause(ctx))
 	case <-g.e.done:
@@ -130,12 +136,14 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, ca
 
 	started := g.e.appliers.spawn(func() {
 		defer func() { <-g.readers }()
-		if fault := g.fault.Load(); fault != nil { // the machine may be closed
+		// after a fault, the machine may already be closed
+		if fault := g.fault.Load(); fault != nil {
 			r.respond(outcome{err: fault})
 			return
 		}
 
 		var value []byte
+		// callInline runs the first function, and passes its error or its panic to the second.
 		g.e.callInline(new(machineCall), g.id, "QueryConcurrent", func() (err error) {
 			value, err = callConcurrentQuery(ctx, g.machine, r.request)
 			return err
@@ -156,8 +164,8 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, ca
 	return r.wait(ctx, g.id)
 }
 
-// excludeReaders waits for the concurrent queries in progress. No other one begins before release
-// is called. Owner: the applier.
+// excludeReaders waits until no concurrent query is running, by taking all slots of the semaphore
+// g.readers. No query begins until release is called. Only the applier may call excludeReaders.
 func (g *group) excludeReaders() (release func()) {
 	for range cap(g.readers) {
 		g.readers <- struct{}{}

@@ -3,51 +3,71 @@ package wire
 import "strconv"
 
 // MessageType is the kind of a Message between replicas of one group.
+//
+// The types are those of Raft, and "thesis" refers to Ongaro's dissertation on it. They all share
+// the fields of Message, so a field's meaning depends on the type. A pair such as (Index, LogTerm)
+// identifies a log entry by its index and its term. Some types also carry flags in fields that they
+// do not need otherwise. The methods of Message that the comments below mention, such as Refused,
+// read those flags.
 type MessageType uint8
 
-// Message types. Which fields a type uses is stated beside it; unused ones are zero.
+// The message types. The comment on each type describes its main fields.
+//
+// In addition, requests for votes and their refusals carry the sender's commit index as the entry
+// (Commit, HintTerm). In appends and their replies, Context is the follower's incarnation in the
+// group: how often the leader has removed it from the group in this term.
 const (
-	// MsgPreVote asks whether a vote would be given (thesis section 9.6). Term is the term the
-	// sender would campaign in; Index and LogTerm are its last entry's.
+	// MsgPreVote asks whether the receiver would vote for the sender (thesis section 9.6). Term is
+	// the term in which the sender would campaign, and (Index, LogTerm) is the sender's last entry.
 	MsgPreVote MessageType = 1
-	// MsgPreVoteReply answers a MsgPreVote. Term is the requested term if granted, and the sender's
-	// own term if Refused.
+	// MsgPreVoteReply answers a MsgPreVote. If the pre-vote is granted, Term is the requested term.
+	// If it is Refused, Term is the sender's own term.
 	MsgPreVoteReply MessageType = 2
-	// MsgVote asks for a vote in Term; Index and LogTerm name the candidate's last entry. Context
-	// is 1 in a leadership transfer: the receiver may then vote although it has recently heard from
-	// a leader.
+	// MsgVote asks for a vote in Term. (Index, LogTerm) is the candidate's last entry. Context is 1
+	// in a leadership transfer, which allows the receiver to vote although it has recently heard
+	// from a leader.
 	MsgVote MessageType = 3
-	// MsgVoteReply answers a MsgVote; held back until the vote is on disk.
+	// MsgVoteReply answers a MsgVote. It is sent only after the vote is on disk.
 	MsgVoteReply MessageType = 4
-	// MsgAppend carries Entries that follow (Index, LogTerm), and Commit. See also IsCommitNotice
-	// and SnapshotUrgent.
+	// MsgAppend carries the Entries that follow the entry (Index, LogTerm), and the leader's commit
+	// index in Commit. See also IsCommitNotice and SnapshotUrgent.
 	MsgAppend MessageType = 5
 	// MsgAppendReply acknowledges that the sender's durable log matches the leader's up to Index;
-	// see also AcceptsCommitNotices. If Refused, Index is the refused previous index, and Hint and
-	// HintTerm say where to look next.
+	// see also AcceptsCommitNotices. If the append is Refused, Index repeats the Index of that
+	// append. (Hint, HintTerm) is then the sender's last entry that may still match the
+	// leader's log.
 	MsgAppendReply MessageType = 6
-	// MsgHeartbeat asserts leadership; Commit is bounded by what the receiver is known to hold;
-	// Context is the number of the latest read round, 0 for none. See also SnapshotUrgent.
+	// MsgHeartbeat tells a follower that the sender still leads. Commit is the commit index, but at
+	// most the index up to which the receiver's log is known to match. The leader confirms
+	// linearizable reads with numbered rounds of heartbeats, and Context is the number of the
+	// latest round, or 0 for none. See also SnapshotUrgent.
 	MsgHeartbeat MessageType = 7
-	// MsgHeartbeatReply answers with the same Context. Hint is 1 if it answers no heartbeat and is
-	// meant to wake the leader. See also DeclinesLeadership.
+	// MsgHeartbeatReply answers a MsgHeartbeat, and repeats its Context. A follower also sends one
+	// unasked, with Hint set to 1, to wake a sleeping leader. See also DeclinesLeadership.
 	MsgHeartbeatReply MessageType = 8
-	// MsgReadIndex asks the leader for a read index on behalf of From; Context is From's own
-	// number. See also SenderCounts.
+	// MsgReadIndex asks the leader for a read index, which is the index that the sender must have
+	// applied before it answers a linearizable read. Context is a number by which the sender
+	// recognizes the reply. See also SenderCounts.
 	MsgReadIndex MessageType = 9
-	// MsgReadIndexReply answers with Index and the same Context, unless it is Refused.
+	// MsgReadIndexReply answers a MsgReadIndex, and repeats its Context. Index is the read index,
+	// unless the request is Refused.
 	MsgReadIndexReply MessageType = 10
 	// MsgTimeoutNow orders the receiver to campaign immediately (thesis section 3.10).
 	MsgTimeoutNow MessageType = 11
-	// MsgGroupRefused says that the sender does not serve Group: Context is the RefuseCode. It
-	// never reaches a core.
+	// MsgGroupRefused says that the sending node does not accept messages for Group. Context is the
+	// reason, a RefuseCode. The receiving node handles this message itself, and never passes it to
+	// the group's raft.Core.
 	MsgGroupRefused MessageType = 12
 	// MsgSnapshot says that the leader is sending a snapshot whose last entry is (Index, LogTerm).
 	// The data travels on a stream of its own. See also Relayed.
 	MsgSnapshot MessageType = 13
-	// MsgSleep says that the leader falls asleep: it has nothing beyond Commit, and knows that the
-	// receiver has it. Context names the sender's process (Beacon.Boot), and Hint counts its
-	// wake-ups so far (Beacon.Alarms). See also ReceiverDeclined.
+	// MsgSleep says that the leader of an idle group stops sending heartbeats. Its log ends at
+	// Commit, and it knows that the receiver has all of that log.
+	//
+	// While the group sleeps, the receiver watches the leader's node through the Beacon that each
+	// node sends regularly. Context and Hint are the values to compare with those beacons. Context
+	// identifies the sender's process (Beacon.Boot), and Hint is the number of wake-ups that this
+	// process has sent to the receiver (Beacon.Alarms). See also ReceiverDeclined.
 	MsgSleep MessageType = 14
 
 	maxMessageType = MsgSleep
@@ -56,8 +76,9 @@ const (
 // Valid reports whether t is a known type.
 func (t MessageType) Valid() bool { return t >= MsgPreVote && t <= maxMessageType }
 
-// Message is what one replica says to another of the same group. A value; Entries are immutable.
-// The meaning of Reject depends on Type, so use the methods that name it, such as Refused.
+// Message is a message from one replica to another of the same group. It may be copied, but the
+// copies share Entries, which must not be changed. The comments of the message types describe the
+// fields. The meaning of Reject depends on Type, so read it through methods such as Refused.
 type Message struct {
 	Type     MessageType
 	Reject   bool
@@ -79,11 +100,11 @@ type RefuseCode uint8
 
 // The reasons for refusing one group's message.
 const (
-	// RefuseUnknownGroup says that no replica of the group lives here.
+	// RefuseUnknownGroup says that the refusing node has no replica of the group.
 	RefuseUnknownGroup RefuseCode = 1
-	// RefuseQuarantined says that the group's replica here is quarantined.
+	// RefuseQuarantined says that the refusing node's replica has been taken out of service.
 	RefuseQuarantined RefuseCode = 2
-	// RefuseRemoved says that the sender is no longer a member of the group.
+	// RefuseRemoved says that the node whose message is refused is no longer a member of the group.
 	RefuseRemoved RefuseCode = 3
 )
 
@@ -100,10 +121,11 @@ func (c RefuseCode) String() string {
 	return "reason " + strconv.FormatUint(uint64(c), 10)
 }
 
-// Lane is one of the priorities between two nodes.
+// Lane is one of the separate queues in which messages travel between two nodes.
 type Lane uint8
 
-// The lanes of raft traffic. Forward and snapshot streams have their own calls.
+// The lanes for Raft messages. Forwarded requests and snapshots use no lane, but streams of
+// their own.
 const (
 	// LaneControl carries votes, heartbeats, acknowledgements, read indexes and refusals.
 	LaneControl Lane = 1
@@ -129,9 +151,10 @@ const (
 	PeerUp PeerEvent = 1
 	// PeerDown says that the last connection to the peer is gone.
 	PeerDown PeerEvent = 2
-	// PeerGoodbye says that the peer is closing down on purpose: its leaderships are vacant now.
+	// PeerGoodbye says that the peer is shutting down on purpose, so the groups that it led need
+	// new leaders.
 	PeerGoodbye PeerEvent = 3
 	// PeerDied says that the peer's process seems to have died: its port is closed, or another
-	// process has taken its place. It can be wrong. PeerDown follows.
+	// process has taken its place. The report may be mistaken. A PeerDown always follows it.
 	PeerDied PeerEvent = 4
 )

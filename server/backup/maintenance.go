@@ -26,40 +26,46 @@ import (
 )
 
 const (
-	// sortInterval is how often the sections of packs are sorted into the folders of their
-	// keyspaces (see runMaintenance for these words). It is a trade-off: a restore reads the index
-	// of every pack, and sorting costs a request for each keyspace that has changed.
-	// retentionInterval is how often the retention is applied, which lists the whole bucket. Both
-	// intervals are shortened to a quarter of the retention period if that is less.
+	// The backup lies in a bucket. Nodes upload packs, which are objects with the recent data of
+	// many keyspaces. One node later sorts that data into a folder for each keyspace, and applies
+	// the retention, which deletes what is too old. runMaintenance has the details.
+	//
+	// sortInterval is how often packs are sorted. If it is long, a restore is slow, because it
+	// reads the index of every unsorted pack. If it is short, sorting makes many requests: one for
+	// each keyspace that has changed. retentionInterval is how often the retention is applied,
+	// which lists the whole bucket. Both intervals are shortened to a quarter of the retention
+	// period if that is less.
 	sortInterval      = 30 * time.Minute
 	retentionInterval = 6 * time.Hour
-	// One batch of packs is held in a temporary file. The file is limited to maxSpoolBytes, to an
-	// eighth of the free space, and to maxSpoolSections.
+	// Packs are sorted in batches, and each batch is downloaded into a temporary file, the spool.
+	// The spool is limited to maxSpoolBytes, to an eighth of the free disk space, and to
+	// maxSpoolSections sections. A section is one keyspace's part of a pack.
 	maxSpoolBytes    = 4 << 30
 	maxSpoolSections = 1 << 19
 	// singlePacks is how many packs sortOrFreeSpace sorts one at a time, at most. Each such pack
 	// costs a request for every keyspace in it.
 	singlePacks = 64
-	// maxUndelivered is how many packs a batch may skip because the bucket does not deliver them.
-	// More failures mean that the bucket is down.
+	// maxUndelivered is how many packs a batch may skip because they cannot be downloaded. With
+	// more failures, the bucket is assumed to be down.
 	maxUndelivered = 8
-	// putsAtOnce bounds the uploads of one batch.
+	// putsAtOnce is the number of uploads that a batch runs concurrently.
 	putsAtOnce = 4
 	// maintenanceTimeout bounds one batch, and one run of the retention.
 	maintenanceTimeout = time.Hour
 	// A task that has failed is repeated after minRetryDelay, and the delay doubles with each
-	// failure. While the bucket throttles requests, the delay grows only to maxThrottledDelay. A
-	// throttled run is cheap, since it gives up at its first call. And the warning about the failed
-	// task ends only with a successful run, which should come soon after the throttling ends.
+	// failure. While the bucket throttles requests, the delay grows only to maxThrottledDelay. That
+	// limit is low because the operator's warning about the task ends only with a successful run.
+	// The frequent retries cost little, since a throttled run gives up at its first request.
 	minRetryDelay     = 3 * shipInterval
 	maxThrottledDelay = time.Minute
 )
 
-// periodicTask is work that is repeated at an interval, but only if something has changed.
+// periodicTask is the schedule of work that is repeated at an interval, but only if something has
+// changed. The caller keeps a counter of changes, and passes its value to due and finish.
 type periodicTask struct {
 	last time.Time
-	// changeCount is the value that a counter of changes had at the last run. done says that the
-	// last run has succeeded.
+	// changeCount is the value that the counter had at the last run. done says that the last run
+	// has succeeded.
 	changeCount uint64
 	done        bool
 	// retryDelay is 0 unless the last run has failed.
@@ -86,34 +92,42 @@ func (c *periodicTask) finish(changeCount uint64, err error) {
 
 // runMaintenance keeps the backup in order while this node is the coordinator, the one node that
 // maintains the cluster's whole folder in the bucket. It has three tasks:
-//   - Sorting. Every few seconds, each node uploads a pack: one object with new sections of all the
-//     keyspaces that it leads. A section is a base (a keyspace's whole state) or a run of changes.
-//     Sorting copies the sections into a folder for each keyspace, and deletes the packs.
-//   - The retention deletes the objects that no moment in the retention period needs.
+//   - Sorting. Every few seconds, each node ships (uploads) a pack: one object with new sections of
+//     all the keyspaces that it leads. A section is a base (a keyspace's whole state) or a run of
+//     changes. Its extent says which group and which log indexes it covers. Sorting copies the
+//     sections into a folder for each keyspace, and deletes the packs.
+//   - The retention deletes the objects that are not needed to restore any moment in the
+//     retention period.
 //   - The audit compares the folder with what the nodes have shipped.
 //
-// Each task is repeated at an interval, but only if something was shipped since its last run. A new
+// Each task works on a target, which is the backup's settings together with the opened bucket. A
+// task is repeated at an interval, but only if something was shipped since its last run. A new
 // coordinator runs each task once in any case, because it does not know what its predecessor has
 // left undone.
 func (s *Shipper) runMaintenance() {
 	var sorting, retention periodicTask
 	overdueChecked := time.Now()
 	var audits auditSchedule
-	// expiry is when the retention has more to delete even if nothing is shipped, or zero.
+	// expiry is the time at which an object becomes too old, so that the retention must run even if
+	// nothing is shipped. It is zero if there is no such time.
 	var expiry time.Time
 	var settings catalog.Backup
 	for syncutil.Sleep(s.ctx, shipInterval) == nil {
+		// Watch for jumps of the wall clock, by which the retention judges the age of objects.
 		s.observeClock()
 		view := s.host.View()
+		// Any node sorts in place of a coordinator that has failed to do so for too long.
 		if time.Since(overdueChecked) >= sortInterval {
 			overdueChecked = time.Now()
 			s.sortIfOverdue(view.Backup())
 		}
 		if b := view.Backup(); !s.isCoordinator() || b.IsZero() || !b.Equal(settings) {
-			// This node has no maintenance to do, or the settings have changed. Reset the schedule,
-			// and forget the results. The first run of each task is due after a sixth of
-			// sortInterval. With a whole interval, frequent changes of the coordinator would put it
-			// off forever.
+			// This node is not the coordinator, there is no backup, or the settings have changed.
+			// Reset the schedule, and forget the errors and findings of earlier runs.
+			//
+			// The tasks are backdated so that their first run is due in a sixth of sortInterval,
+			// which is five minutes. If they waited a whole interval, frequent changes of the
+			// coordinator could postpone them forever.
 			early := time.Now().Add(-sortInterval * 5 / 6)
 			sorting = periodicTask{last: early}
 			retention = periodicTask{last: time.Now().Add(sortInterval/6 - retentionInterval)}
@@ -129,13 +143,14 @@ func (s *Shipper) runMaintenance() {
 			continue
 		}
 
-		// Wait until the folder is known to hold this cluster's history, and not a fork of it.
+		// Wait until the folder is known to hold this cluster's own history. It might hold a fork,
+		// which is a history that has diverged from this cluster's.
 		if !s.ownsFolder() {
 			continue
 		}
-		// After a recovery, keep track of the data that it has left in an earlier folder. Also
-		// compare the present folder with the recovered catalog, before any task changes
-		// the folder.
+		// After a recovery from a lost quorum, the backup may have continued in a new folder. Keep
+		// track of the data that is left behind in the earlier one. Also, before any task changes
+		// the present folder, reconcile it: check that it agrees with the recovered catalog.
 		s.watchLeftBehind(view)
 		if !s.isReconciled(view) {
 			s.runWork(workAuditing, settings, func(ctx context.Context, t *target) error {
@@ -148,8 +163,8 @@ func (s *Shipper) runMaintenance() {
 		shipments := s.shipments.Load()
 		if sorting.due(min(sortInterval, quarter), shipments) {
 			sort := s.sortPacks
-			// Only a retry tries to free space, since one failure does not show that space is
-			// lacking.
+			// A first attempt just sorts. Only a retry also tries to free space, in case a lack of
+			// space has caused the failure.
 			if sorting.retryDelay != 0 {
 				sort = s.sortOrFreeSpace
 			}
@@ -176,7 +191,9 @@ func (s *Shipper) runTask(settings catalog.Backup, do func(context.Context, *tar
 	return s.runWork(workMaintenance, settings, do)
 }
 
-// runWork opens the bucket, calls do, and records the outcome under the name work.
+// runWork opens the bucket and calls do. The context of do ends if the backup's settings change.
+// Its error, or a panic, is recorded under the name work for the node's status, unless the node is
+// closing or the settings have changed meanwhile.
 func (s *Shipper) runWork(work string, settings catalog.Backup, do func(context.Context, *target) error) error {
 	t, err := s.open(settings)
 	if err == nil {
@@ -229,7 +246,9 @@ func (s *Shipper) sortPacks(ctx context.Context, t *target) error {
 		return err
 	}
 
-	// An inventory that is not merged only takes longer to read, and the next audit replaces it.
+	// Each batch has added a part to the inventory, the stored list of the folder's objects. Merge
+	// those parts into one. A failure does little harm: the inventory only takes longer to read,
+	// and the next audit replaces it.
 	if err := t.mergeInventory(ctx); err != nil && ctx.Err() == nil {
 		s.log.Warn("the inventory of the backup cannot be merged", "error", err)
 	}
@@ -249,7 +268,9 @@ func listPacks(ctx context.Context, b bucket.Bucket, c wire.ClusterID) (packs []
 }
 
 // batch is a set of packs that are sorted together. They are downloaded into the temporary file
-// spool, and the offsets of their sections refer to that file.
+// spool, and the offsets of their sections refer to that file. size is the bytes of the packs in
+// the spool, and limit is the most that size may be. count is the number of their sections.
+// toDelete has the keys of the packs to delete at the end.
 type batch struct {
 	limit    int64
 	log      func(string, ...any)
@@ -258,8 +279,8 @@ type batch struct {
 	count    int
 	sections map[flotilla.GroupID][]locatedSection
 	toDelete []string
-	// damaged are the sections that fail their checksums. Each gets an object of its own, so that
-	// it displaces no intact copy and a restore can name it.
+	// damaged are the sections that fail their checksums. Each is uploaded as an object of its own,
+	// so that it cannot replace an intact copy, and a restore can report which data is damaged.
 	damaged []locatedSection
 
 	// stored are the objects that the batch has made. mu guards it.
@@ -334,8 +355,8 @@ func (b *batch) hasRoomFor(o bucket.Object) bool {
 	return b.size == 0 || b.size+o.Size <= b.limit && b.count < maxSpoolSections
 }
 
-// addPack downloads a pack into the batch. An unreadable pack stays in the bucket for the retention
-// period, so that a restore can name it.
+// addPack downloads a pack into the batch. A pack that cannot be decoded is skipped. It stays in
+// the bucket for the retention period, so that a restore can report it as damaged.
 func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 	sections, bad, err := b.copy(ctx, t, o)
 	if len(bad) > 0 || errors.Is(err, ErrDamaged) { // The damage may have happened in transit.
@@ -386,8 +407,8 @@ func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 	return nil
 }
 
-// copy downloads a pack to the end of the file. It returns its sections, and those of them that
-// have a wrong checksum.
+// copy downloads a pack to the end of the spool. It returns all sections of the pack, and in bad
+// those that have a wrong checksum.
 func (b *batch) copy(ctx context.Context, t *target, o bucket.Object) (sections, bad []locatedSection, err error) {
 	if err := copyObject(ctx, io.NewOffsetWriter(b.spool, b.size), retryingBucket{t.bucket}, o); err != nil {
 		return nil, nil, err
@@ -417,17 +438,21 @@ func runsOf(sections []locatedSection) (runs [][]locatedSection) {
 		}
 		switch e := s.Extent; {
 		case e.Kind != kindChanges || last.Kind != kindChanges || e.Name != last.Name || e.From > last.To:
+			// Begin a new run, unless both sections are changes under the same name and there is no
+			// gap between them.
 			runs = append(runs, []locatedSection{s})
 		case e.To > last.To:
+			// s continues the run. A section that ends no later than the run matches neither case,
+			// and is dropped.
 			runs[len(runs)-1] = append(runs[len(runs)-1], s)
 		}
 	}
 	return runs
 }
 
-// compareExtents orders by name and kind, and then by position in the log. Of two extents that
-// begin at the same index, the shorter comes first: it was shipped first, and has the more
-// accurate times.
+// compareExtents orders extents by name and kind, and then by position in the log. Of two extents
+// that begin at the same index, the shorter comes first. It was shipped earlier, so its times are
+// closer to when its commands were made.
 func compareExtents(a, b extent) int {
 	return cmp.Or(
 		cmp.Compare(a.Name, b.Name),
@@ -448,6 +473,8 @@ func extentOf(sections []locatedSection) extent {
 	return e
 }
 
+// put copies the sections of run from the spool into one new object in their keyspace's folder. It
+// verifies the upload, because the packs are deleted afterwards.
 func (b *batch) put(ctx context.Context, t *target, run []locatedSection) error {
 	e := run[0].Extent
 	if e.Kind != kindBase && e.Kind != kindChanges || catalog.CheckKeyspaceName(e.Name) != nil {
@@ -458,6 +485,7 @@ func (b *batch) put(ctx context.Context, t *target, run []locatedSection) error 
 	key := extentOf(run).key(t.cluster)
 	var written byteio.CountingWriter
 	err := putObject(ctx, verifyingBucket{retryingBucket{t.bucket}}, key, t.writer(), func(w *objectWriter) error {
+		// Insert the counter between w and its output, to learn the object's size.
 		written.To, w.out = w.out, &written
 		for _, s := range run {
 			if err := w.addEncoded(s.section, io.NewSectionReader(b.spool, s.offset, s.Length)); err != nil {

@@ -12,9 +12,9 @@ import (
 const (
 	// writeBytes is how many bytes of new nodes a builder gathers before it writes them.
 	writeBytes = 256 << 10
-	// maxPending is the size in bytes of a level's pending entries (see builder) above which a node
-	// is made of them. Half a node is then left over for the next node. So an insertion into a full
-	// node does not split off a tiny one.
+	// maxPending is how many bytes of entries a builder collects for one level of the tree before
+	// it makes a node of them. It is one and a half nodes, so that half a node is left over for the
+	// next node. An insertion into a full node therefore does not split off a tiny one.
 	maxPending = nodeBytes * 3 / 2
 
 	// A leaf that a merge rewrites for at most fewChanges changes may be split into leaves of
@@ -29,9 +29,13 @@ const (
 
 var builders = sync.Pool{New: func() any { return &builder{out: make([]byte, 0, writeBytes+4*nodeBytes)} }}
 
-// Merge applies changes to the tree, and returns the new version. It appends new nodes to the file
-// in place of those that the changes alter, so v stays readable. The keys of changes must rise, and
-// a nil value deletes its key. Nothing is durable before Commit.
+// Merge applies changes to v, and returns the new version of the tree. The changes must be sorted
+// by key, without duplicates. A nil value deletes its key.
+//
+// The tree is a copy-on-write B+tree in a file that is only appended to. A Version is the tree at
+// one moment, and is identified by its root. Merge overwrites nothing. It appends a new copy of
+// each leaf that has a change, and of each branch above such a leaf. All other nodes are shared
+// with v, which stays readable. Nothing is durable before Commit.
 func (v Version) Merge(changes []Entry) (Version, error) {
 	if len(changes) == 0 {
 		return v, nil
@@ -42,8 +46,8 @@ func (v Version) Merge(changes []Entry) (Version, error) {
 	return b.result(v)
 }
 
-// Append is Merge for entries whose keys are above all of v. It is done with each entry before it
-// asks for the next, so they need not be gathered first.
+// Append is like Merge, for entries whose keys are greater than all keys in v. It copies each entry
+// before it asks for the next, so the caller need not hold them all in memory.
 func (v Version) Append(entries iter.Seq2[[]byte, []byte]) (Version, error) {
 	b, begun := v.newBuilder(), false
 	defer b.release()
@@ -51,9 +55,10 @@ func (v Version) Append(entries iter.Seq2[[]byte, []byte]) (Version, error) {
 		if begun {
 			b.add(0, Entry{key, value})
 		} else {
-			// Merging the first entry leaves the right edge of the tree pending, so the others can
-			// simply be added. That merge may have chosen small leaves, and the entries that follow
-			// should fill whole ones.
+			// Merging the first entry opens the rightmost node of each level, and the builder keeps
+			// their entries in memory. So the later entries can simply be added after them. That
+			// merge may have lowered the leaf size (see leafBytes), so restore it: the entries that
+			// follow should fill whole leaves.
 			b.mergeRoot(v.root, []Entry{{key, value}})
 			b.leaf = nodeBytes
 		}
@@ -75,6 +80,8 @@ func (v Version) newBuilder() *builder {
 	return b
 }
 
+// mergeRoot adds the whole tree at root, with changes applied to it. The zero ref is the root of an
+// empty tree.
 func (b *builder) mergeRoot(root ref, changes []Entry) {
 	if root == (ref{}) {
 		b.addAll(changes)
@@ -83,7 +90,8 @@ func (b *builder) mergeRoot(root ref, changes []Entry) {
 	}
 }
 
-// result writes the rest, and returns the version that follows v.
+// result writes the nodes that are still in memory, and returns the new version. After an error it
+// returns v, the version with which the merge began.
 func (b *builder) result(v Version) (Version, error) {
 	root := b.finish()
 	b.write()
@@ -112,7 +120,7 @@ func (b *builder) result(v Version) (Version, error) {
 type builder struct {
 	file   *File
 	levels []*level
-	height int    // the number of levels that have had an entry
+	height int    // the number of levels to which an entry has been added
 	out    []byte // nodes that are not written yet
 	at     int64  // the offset in the file at which out goes
 	leaf   int    // the size at which leaves are currently cut
@@ -124,9 +132,9 @@ type builder struct {
 
 // level is a builder's work on one level of the tree.
 type level struct {
-	pending run // the entries that are in no node yet
-	// old is the buffer for reading the nodes that are replaced, which mostly follow each other in
-	// the file.
+	pending run // the entries that are in no node yet, already encoded
+	// old is the read-ahead buffer for the old nodes of this level. They mostly follow each other
+	// in the file, so one read fetches several.
 	old    window
 	cached bool // whether the node that was replaced last was in the cache
 }
@@ -138,7 +146,8 @@ func (b *builder) level(n int) *level {
 	return b.levels[n]
 }
 
-// release leaves the buffers to the next Merge, unless large entries have made them grow.
+// release returns b to the pool of builders, so that the next Merge reuses its buffers. If large
+// entries have made the buffers grow, b is left to the garbage collector instead.
 func (b *builder) release() {
 	size := cap(b.out)
 	for _, l := range b.levels {
@@ -152,8 +161,8 @@ func (b *builder) release() {
 	}
 }
 
-// merge adds the subtree at r, with changes applied to it. It reuses the children that have no
-// changes.
+// merge adds the old subtree at r to the new version, with changes applied to it. Children without
+// changes are not rewritten. buffer is the read-ahead buffer through which the node at r is read.
 func (b *builder) merge(r ref, buffer *window, changes []Entry) {
 	if b.err != nil {
 		return
@@ -180,8 +189,9 @@ func (b *builder) merge(r ref, buffer *window, changes []Entry) {
 			changed, _ = n.searchFrom(i, changes[0].Key)
 		}
 		if changed > i {
-			// The children before changed stay as they are. The pending entries of the lower levels
-			// come before them, so those must become nodes first.
+			// The children before changed stay as they are, and only their refs are copied. The
+			// pending entries of the lower levels have smaller keys than those children. So they
+			// must become nodes first, to keep the refs in key order.
 			for level := range n.level() {
 				b.emit(level, b.levels[level].pending.count())
 			}
@@ -200,7 +210,8 @@ func (b *builder) merge(r ref, buffer *window, changes []Entry) {
 	}
 }
 
-// Below returns how many of the sorted entries are below key. It is quickest if they are few.
+// Below returns how many of the sorted entries have a key less than key. It is fastest when the
+// result is small.
 func Below(entries []Entry, key []byte) int {
 	// Gallop: double end until it passes key, and then search the last half.
 	end := 1
@@ -228,15 +239,20 @@ func (b *builder) mergeLeaf(n node, changes []Entry) {
 	b.keep(n, i, n.count())
 }
 
-// leafBytes returns the size of the leaves that replace n. A leaf that is rewritten for only a few
-// changes is mostly copied unchanged, and probably will be again, so it is cut into small leaves.
-// That is done only in a large file, and only for keys whose writes the pool calls scattered. Small
-// leaves are joined again by a merge that has many changes for them, and when the file is copied.
+// leafBytes returns the size of the leaves that replace the leaf n, which gets this number of
+// changes.
+//
+// Rewriting a whole leaf for a few changes mostly copies unchanged entries, and the next merge will
+// probably do the same. So such a leaf is cut into small leaves. That is done only in a large file,
+// and only if Pool.Scattered says that the writes to these keys are spread widely. Small leaves are
+// joined again by a merge that has many changes for them, and when the file is copied.
 func (b *builder) leafBytes(n node, changes int) int {
 	p := b.file.pool
 	if changes > fewChanges || b.live <= p.LargeFile || p.Scattered == nil || !p.Scattered(n.key(0)) {
 		return nodeBytes
 	}
+	// len(n)/n.count() is the average size of an entry. With entries of 100 bytes, for example, a
+	// small leaf has 800 bytes.
 	return min(max(smallLeafBytes, minLeafEntries*len(n)/n.count()), nodeBytes)
 }
 
@@ -246,7 +262,7 @@ func (b *builder) addAll(changes []Entry) {
 	}
 }
 
-// keep adds the entries of an old node from i up to end.
+// keep adds the entries i to end-1 of the old node n to the new version, unchanged.
 func (b *builder) keep(n node, i, end int) {
 	if i < end {
 		b.levels[n.level()].pending.addFrom(n, i, end)
@@ -254,9 +270,10 @@ func (b *builder) keep(n node, i, end int) {
 	}
 }
 
+// add adds e to the pending entries of a level.
 func (b *builder) add(level int, e Entry) {
 	switch pending := &b.level(level).pending; {
-	case e.Value == nil: // a deletion
+	case e.Value == nil: // a deleted key is simply left out
 	case level == 0 && len(e.Key)+len(e.Value) > maxPending:
 		// A large entry gets a leaf to itself, so that it is copied only once.
 		b.emit(0, pending.count())
@@ -269,9 +286,9 @@ func (b *builder) add(level int, e Entry) {
 	}
 }
 
-// cut is called after an addition, and makes nodes while too much is pending. A branch gets at
-// least two entries however long their keys are, so that each level has fewer nodes than the
-// one below.
+// cut makes nodes of a level's pending entries until few enough are left. It is called after each
+// addition. A branch gets at least two entries however long their keys are, so that each level has
+// fewer nodes than the one below.
 func (b *builder) cut(level int) {
 	b.height = max(b.height, level+1)
 	pending := &b.levels[level].pending
@@ -301,12 +318,14 @@ func (b *builder) emit(level, n int) {
 	}
 }
 
-// addToParent adds the node at b.out[start:] to the level above it.
+// addToParent finishes the node that was just encoded at b.out[start:], and adds its first key and
+// its ref to the level above.
 func (b *builder) addToParent(start int) {
 	n := node(b.out[start:])
 	r := ref{offset: b.at + int64(start), size: uint32(len(n)), sum: checksum(n)}
 	b.live += int64(r.size)
 	b.cacheIfHot(r, n)
+	// Tell the owner of the file that the merge is making progress.
 	if b.file.Advanced != nil {
 		b.file.Advanced()
 	}
@@ -343,7 +362,8 @@ func (b *builder) write() {
 	b.at, b.out = b.at+int64(len(b.out)), b.out[:0]
 }
 
-// finish emits all that is pending and returns the root.
+// finish makes nodes of all pending entries, from the leaves upwards. It returns the root, or the
+// zero ref if the tree is empty.
 func (b *builder) finish() ref {
 	for level := 0; level < b.height; level++ {
 		pending := &b.levels[level].pending
@@ -356,7 +376,7 @@ func (b *builder) finish() ref {
 	return ref{}
 }
 
-// Batch gathers copies of entries for Merge, in memory that Reset keeps.
+// Batch collects copies of entries for Merge. After Reset it reuses its memory.
 type Batch struct {
 	Entries []Entry
 	// chunks hold the keys and values. chunks[:used] are in use, and Add appends to the last of
@@ -370,7 +390,7 @@ type Batch struct {
 // one of its own.
 const batchChunk = 256 << 10
 
-// Add appends an entry, whose key must be above the last.
+// Add appends a copy of an entry. Its key must be greater than that of the previous entry.
 func (b *Batch) Add(key, value []byte) {
 	need := len(key) + len(value)
 	if b.used == 0 || need > cap(b.chunks[b.used-1])-len(b.chunks[b.used-1]) {
@@ -394,14 +414,15 @@ func (b *Batch) nextChunk(need int) {
 	b.used++
 }
 
-// entryOverhead is the memory of an Entry, in a list that grows.
+// entryOverhead is the memory that one element of Batch.Entries takes, including the slice's spare
+// capacity.
 const entryOverhead = 64
 
-// Bytes returns about the memory that the entries take.
+// Bytes returns the approximate memory that the entries take.
 func (b *Batch) Bytes() int64 { return int64(b.bytes + entryOverhead*len(b.Entries)) }
 
-// Reset empties the batch. It lets go of chunks that were made for one large entry, which would
-// add up.
+// Reset empties the batch. It frees the oversized chunks that were made for single large entries,
+// because they would otherwise accumulate.
 func (b *Batch) Reset() {
 	clear(b.Entries)
 	b.Entries, b.used, b.bytes = b.Entries[:0], 0, 0

@@ -25,11 +25,14 @@ import (
 	"golang.org/x/term"
 )
 
-// Main runs the command line of this process, and returns its exit code. version is what the
-// program reports as its own.
+// Main runs the command line of this process, and returns its exit code. version is the release
+// number that the program reports.
+//
+// All commands do their input and output through one shell.Shell. Its writers escape every control
+// character except newline and tab, so that text from a cluster cannot control the terminal.
 func Main(version string) int {
-	// A command's stderr is for its own error, so discard what libraries log. A node redirects
-	// those lines to its own log.
+	// Libraries write to the standard logger, which would clutter a command's stderr. Discard those
+	// lines. A command that runs a node later redirects them to the node's log.
 	log.SetOutput(io.Discard)
 	return run(os.Args, &shell.Shell{
 		In:          os.Stdin,
@@ -44,30 +47,35 @@ func Main(version string) int {
 
 func isTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
 
-// run executes one command line and returns the exit code.
+// run executes one command line, prints its error if it fails, and returns the exit code.
 func run(args []string, sh *shell.Shell) int {
 	defer sh.Flush()
 	call, err := cmdline.Run(context.Background(), newApp(sh), args)
 	if err == nil {
 		return exit.OK
 	}
+	// Classify chooses the exit code, and a hint on what to do next. A refusal by a node begins
+	// with "group N: code: ", which most commands leave out.
 	e := withoutRefusalPrefix(exit.Classify(err), err)
 	printError(e, sh.Err, errorsAsJSON(call, err, sh))
 	return e.Code
 }
 
-// manFrame is the manual page without its commands.
+// manFrame is the template of the manual page. The descriptions of the commands are generated and
+// inserted into it.
 //
 //go:embed man.roff
 var manFrame string
 
+// newApp returns the tree of all commands, with the examples and the grouping that the help shows.
 func newApp(sh *shell.Shell) *cli.App {
 	app := &cli.App{
 		Name:   "flotilla",
 		Usage:  "A consensus service: many Raft groups over QUIC, each an etcd if you like.",
 		Writer: sh.Out, ErrWriter: sh.Err,
 		HideVersion: true, HideHelpCommand: true,
-		ExitErrHandler: func(*cli.Context, error) {}, // run prints and returns the code
+		// leave errors to run; the default handler would exit
+		ExitErrHandler: func(*cli.Context, error) {},
 		Commands: []*cli.Command{
 			serve.Command(sh), serve.DevCommand(sh),
 			data.EtcdCommand(sh), keyspace.Command(sh), cluster.ApplyCommand(sh), data.KVCommand(sh),

@@ -5,59 +5,66 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Status is a copy of what a core knows, for dashboards, tests and decisions that are not urgent.
+// Status is a copy of the state of a Core, which is one replica's Raft logic. It is meant for
+// dashboards, tests and decisions that are not urgent.
+//
+// Self is the replica's own node, and "here" means on that node. A core has no clock, so times are
+// counted in ticks.
 type Status struct {
 	Group wire.GroupID
 	Self  wire.NodeID
 	Role  Role
-	// Term and Vote are the present ones; they may still be on their way to the disk.
+	// Term is the current term, and Vote is the node that this replica has voted for in it. They
+	// may not be on disk yet.
 	Term wire.Term
 	Vote wire.NodeID
 	// Leader is NoNode when unknown.
 	Leader wire.NodeID
-	// Commit is the highest index known to be committed, Handed the highest handed out in
-	// Ready.Committed, Applied the highest that came back through Applied.
+	// Commit is the highest index that is known to be committed. Handed is the highest index that
+	// the core has given to its caller to apply (Ready.Committed). Applied is the highest index
+	// that the caller has reported as applied (Core.Applied).
 	Commit  wire.Index
 	Handed  wire.Index
 	Applied wire.Index
-	// Last is the last index of the log, Durable the highest whose entry is on disk here.
+	// Last is the last index of the log. Durable is the highest index whose entry is on disk here.
 	Last    wire.Index
 	Durable wire.Index
-	// Membership is the one in effect here.
+	// Membership is the membership that is in effect here.
 	Membership wire.Membership
-	// Transferee is the node that leadership is being handed to, NoNode when none.
+	// Transferee is the node to which the leadership is being transferred, or NoNode.
 	Transferee wire.NodeID
-	// Asleep is set while time does not pass.
+	// Asleep is set while the replica sleeps because its group is idle. Its timers then
+	// stand still.
 	Asleep bool
-	// WaitingReads counts reads without an answer.
+	// WaitingReads is the number of linearizable reads that have not been answered yet.
 	WaitingReads int
-	// Followers is what a leader knows of every other member, by rising node id; nil for
-	// other roles.
+	// Followers describes every other member, sorted by node id. It is nil unless Role is Leader.
 	Followers []FollowerStatus
-	// Err is why the core has stopped, nil while it works (see Core.Err).
+	// Err is the error that has stopped the core, or nil (see Core.Err).
 	Err error
 }
 
-// FollowerStatus is what a leader knows of one other member.
+// FollowerStatus describes another member of the group, as the leader sees it.
 type FollowerStatus struct {
 	Node    wire.NodeID
 	Learner bool
 	State   progress.State
-	// Match is the highest index known to be durable there and equal to ours, Next the next one
-	// to send.
+	// Match is the highest index up to which the member's log is known to be on disk and equal to
+	// the leader's. Next is the index of the next entry to send.
 	Match wire.Index
 	Next  wire.Index
-	// Snapshot is the index of the snapshot that is in progress to it, 0 for none.
+	// Snapshot is the index of the snapshot that is being sent to the member, or 0.
 	Snapshot wire.Index
-	// InflightMessages and InflightBytes are sent and not acknowledged.
+	// InflightMessages and InflightBytes count the messages with entries that were sent to the
+	// member and are not acknowledged yet.
 	InflightMessages int
 	InflightBytes    int
-	// QuietTicks is how long ago it was heard, in ticks.
+	// QuietTicks is the number of ticks since the leader last heard from the member.
 	QuietTicks int
-	// Life is the node's incarnation in the group: how often the node was removed from the group in
-	// this term.
+	// Life counts how often the node was removed from the group in this term. It lets the leader
+	// ignore replies from an earlier replica on that node.
 	Life uint64
-	// Unfit says that it declined the leadership when it was last heard (see SetUnfit).
+	// Unfit says that the member declined to become leader in its latest reply (see SetUnfit).
 	Unfit bool
 }
 

@@ -34,9 +34,9 @@ func (c *Core) LeaderDied(peer wire.NodeID) { c.expedite(peer) }
 // expedite begins an expedited election if the lost peer is the leader, and reports whether it has
 // restarted the election timer.
 //
-// A replica whose own timeout came first is campaigning already, and has forgotten who led. It
-// takes part in the expedited election after the loss of any voter, because it may be the only one
-// that can win.
+// If this replica's own timeout has already expired, it is campaigning, and has forgotten who led.
+// It then joins the expedited election after the loss of any voter, because it may be the only
+// replica that can win.
 func (c *Core) expedite(peer wire.NodeID) (restarted bool) {
 	switch {
 	case c.err != nil, c.role == Leader, c.rescue != nil, peer == wire.NoNode:
@@ -47,11 +47,12 @@ func (c *Core) expedite(peer wire.NodeID) (restarted bool) {
 		c.becomeFollower(c.term, wire.NoNode)
 		restarted = true
 	case c.role == Follower, !c.membership.IsVoter(peer):
-		// peer was not the leader: this follower does not follow it, or it has no vote.
+		// peer was not the leader. Either this replica is a follower that does not follow peer, or
+		// peer is no voter.
 		return false
 	}
-	// A replica that may not lead, or that avoids the leadership (unfit), only forgets its leader,
-	// so that it grants votes.
+	// A replica that may not lead, or that avoids the leadership (unfit), does not campaign. Having
+	// forgotten its leader, it will grant votes to the others.
 	if !c.electable() || c.unfit {
 		return restarted
 	}
@@ -74,9 +75,9 @@ func (c *Core) tickExpedited() {
 		return
 	}
 	c.expediteTicks--
-	// There is nothing to repeat for a follower, which has given way to another candidate. Nor is
-	// there for a candidate whose own vote is not on disk yet (ownVoteToken), which has sent no
-	// requests.
+	// A follower has given way to another candidate, so it has nothing to repeat. A non-zero
+	// ownVoteToken means that the candidate's own vote is not on disk yet, so it has sent no
+	// requests that it could repeat.
 	if c.role == Follower || c.votes.ownVoteToken != 0 {
 		return
 	}
@@ -92,9 +93,9 @@ func (c *Core) tickExpedited() {
 }
 
 // voteIsSplit reports whether this candidate's election has probably ended in a tie. That is so if
-// a voter has refused it, and at most one voter has not answered, which is presumably the lost
-// leader. No rival has a majority either: with that many refusals, this candidate would already
-// have given up.
+// some voter has refused its vote, and at most one voter, presumably the lost leader, has not
+// answered. No rival can have a majority, because this candidate would then have had enough
+// refusals to give up.
 func (c *Core) voteIsSplit() bool {
 	if c.role != Candidate || c.rescue != nil {
 		return false
@@ -103,7 +104,8 @@ func (c *Core) voteIsSplit() bool {
 	var answers [quorum.Lost + 1]int
 	voters := c.membership.AllVoters()
 	for i := range voters {
-		// The verdict among a single voter is that voter's answer.
+		// The tally has no lookup for one voter. So ask for the result of an election in which only
+		// this voter counts.
 		answer := c.votes.tally.Verdict(voters[i:i+1], nil)
 		answers[answer]++
 	}
@@ -123,9 +125,12 @@ func (c *Core) resendVoteRequest(n wire.NodeID) {
 	c.sendAfter(m, 0)
 }
 
-// outranks decides between this replica and the sender of the pre-vote m, if both ask for the same
-// term and this replica's election is expedited. It reports whether this replica goes first, in
-// which case m gets no reply. If the sender goes first, this replica becomes a follower.
+// outranks decides which of two pre-candidates goes first: this replica, or the sender of the
+// pre-vote request m. It applies only if this replica's election is expedited and both ask for the
+// same term, and otherwise returns false.
+//
+// It returns true if this replica goes first, in which case m gets no reply. If the sender goes
+// first, this replica becomes a follower.
 func (c *Core) outranks(m *wire.Message) (first bool) {
 	if c.expediteTicks == 0 || c.role != PreCandidate || m.Term != c.term+1 || !c.membership.IsVoter(m.From) {
 		return false
@@ -147,8 +152,9 @@ func (c *Core) outranks(m *wire.Message) (first bool) {
 	return false
 }
 
-// tieBreaker is the pseudo-random rank of node n in this group and term. It spreads the groups of a
-// dead node over the others.
+// tieBreaker returns the pseudo-random rank of node n in this group and term. The rank differs from
+// group to group, so the leaderships of a dead node are spread over the other nodes. The
+// multiplier, 2^64 divided by the golden ratio, gives neighboring group ids distant seeds.
 func (c *Core) tieBreaker(n wire.NodeID) uint64 {
 	return rand.NewPCG(uint64(c.group)*0x9e3779b97f4a7c15+uint64(c.term), uint64(n)).Uint64()
 }

@@ -6,12 +6,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// transfer is a hand-over of the leadership to another voter (thesis section 3.10). The zero value
-// means that none is under way.
+// transfer is a hand-over of the leadership to another voter, the transferee (thesis section 3.10).
+// The zero value means that no transfer is under way.
 //
-// The leader stops taking proposals, and waits until the voter has its whole log. It then sends
-// MsgTimeoutNow, which makes the voter campaign immediately. ticks counts the time since the
-// transfer began.
+// The leader stops taking proposals, and waits until the transferee has the leader's whole log. It
+// then sends MsgTimeoutNow, which makes the transferee campaign immediately. The field to is the
+// transferee, and ticks counts the time since the transfer began.
+//
+// A replica is "unfit" if its host has asked it to avoid the leadership (SetUnfit). Such a replica
+// normally declines a transfer.
 type transfer struct {
 	to    wire.NodeID
 	ticks int
@@ -19,13 +22,13 @@ type transfer struct {
 	timeoutNowSent bool
 }
 
-// TransferTo hands leadership to a voter, which is told to campaign as soon as it holds the whole
-// log. Meanwhile proposals are refused with CodeNoLeader. The transfer is given up after an
-// election timeout, or if the voter declines or becomes unreachable. A transfer to the leader
+// TransferTo hands the leadership to the voter to, which is told to campaign as soon as it holds
+// the whole log. Meanwhile proposals are refused with CodeNoLeader. The transfer is given up after
+// an election timeout, or if the voter declines or becomes unreachable. A transfer to the leader
 // itself succeeds immediately.
 //
-// Refusals are those of Propose, CodeBadRequest if to is not a voter, and CodeUnreachable if it
-// needs a snapshot or was not heard within an election timeout.
+// TransferTo fails whenever Propose would. It also fails with CodeBadRequest if to is not a voter,
+// and with CodeUnreachable if to needs a snapshot or was not heard from within an election timeout.
 func (c *Core) TransferTo(to wire.NodeID) error {
 	if c.err == nil && c.role == Leader && to == c.self {
 		return nil
@@ -46,18 +49,20 @@ func (c *Core) TransferTo(to wire.NodeID) error {
 	}
 
 	c.lead.transfer = transfer{to: to}
-	// Have the next Ready send the voter the entries that it lacks.
+	// dirty makes the next Ready send the followers the entries that they lack.
 	c.lead.dirty = true
 	c.continueTransfer(f)
 	return nil
 }
 
-// continueTransfer tells the transferee to campaign as soon as it holds the whole log.
+// continueTransfer tells f to campaign, if f is the transferee, holds the whole log, and has not
+// been told yet.
 func (c *Core) continueTransfer(f *progress.Follower) {
 	t := &c.lead.transfer
 	if t.to != f.Node() || t.timeoutNowSent || f.Match() < c.log.last() {
 		return
 	}
+	// I13 is one of the invariants that the package comment lists.
 	assert.That(f.Kind() == voter, "I13: leadership handed to who does not vote")
 	t.timeoutNowSent = true
 	timeoutNow := newMessage(t.to, wire.MsgTimeoutNow)
@@ -69,9 +74,9 @@ func (c *Core) continueTransfer(f *progress.Follower) {
 	c.send(timeoutNow)
 }
 
-// HandingOver reports whether the leadership is changing hands by plan, as far as this replica
-// knows: it is the leader and has begun a transfer, or it takes part in the election that was
-// ordered. Each of the two lasts an election timeout at most.
+// HandingOver reports whether this replica knows of a leadership transfer that is under way. That
+// is so if it is the leader and has begun a transfer, or if it takes part in the election that a
+// transfer has started. Each of these two phases lasts at most an election timeout.
 func (c *Core) HandingOver() bool { return c.lead.transfer.to != wire.NoNode || c.transferElection }
 
 // AbortTransfer gives up a leadership transfer, and proposals are accepted again. A voter already
@@ -85,7 +90,7 @@ func (c *Core) abortTransferTo(n wire.NodeID) {
 	}
 }
 
-// tickTransfer gives up after an election timeout.
+// tickTransfer counts one tick, and gives up the transfer once it has lasted an election timeout.
 func (c *Core) tickTransfer() {
 	t := &c.lead.transfer
 	if t.to == wire.NoNode {
@@ -97,9 +102,9 @@ func (c *Core) tickTransfer() {
 	}
 }
 
-// handleTimeoutNow obeys the leader's order to campaign. A node declines if it may not campaign. It
-// also declines if it is unfit to lead, unless the leader has said that it is unfit too. The
-// refusal is a heartbeat reply with a flag.
+// handleTimeoutNow obeys the leader's order to campaign. A node declines if it may not campaign
+// (electable). It also declines if it is unfit to lead, unless the message says that the leader is
+// unfit too. The refusal is sent as a heartbeat reply with a flag.
 func (c *Core) handleTimeoutNow(m wire.Message) error {
 	if m.From != c.leader {
 		return nil

@@ -33,13 +33,15 @@ type Status struct {
 	// clients below VersionKeyspaces cannot read them.
 	Keyspaces      []KeyspaceStatus `json:"keyspaces,omitzero" record:"-"`
 	KeyspaceTotals KeyspaceTotals   `json:"keyspace_totals,omitzero" record:"-"`
-	// Traffic has the last two minutes, oldest second first. A survey has it only at
-	// /v1/status?traffic.
+	// Traffic has one element for each second of the last two minutes, oldest first. It is filled
+	// only in a survey that was requested as /v1/status?traffic.
 	Traffic []Second `json:"traffic,omitzero" record:"-"`
-	// AllTransfers are the transfers between any nodes, each once.
+	// AllTransfers lists the snapshot transfers of the whole cluster. A transfer appears once,
+	// although both of its nodes report it.
 	AllTransfers []NodeTransfer `json:"all_transfers,omitzero" record:"-"`
-	// Transfers are the snapshots that Node is sending or receiving. If nil, the field is not
-	// encoded, as clients below VersionTransfers require.
+	// Transfers lists the snapshots that Node is sending or receiving. If it is nil, it is left out
+	// of the native encoding. It must be nil for clients below VersionTransfers, which cannot
+	// read it.
 	Transfers []TransferStatus `json:"transfers" record:"-"`
 }
 
@@ -49,25 +51,27 @@ type NodeStatus struct {
 	Address string      `json:"address" cut:"text"`
 	State   string      `json:"state" cut:"text"`
 	Version string      `json:"version" cut:"text"`
-	// Replicas counts the groups with a member on this node. Leads counts those it leads, as far as
-	// the answering node knows.
+	// Replicas is the number of groups with a member on this node. Leads is the number of groups
+	// that this node leads, as far as the answering node knows.
 	Replicas int `json:"replicas" max:"hosted"`
 	Leads    int `json:"leads" max:"hosted"`
 	// IDText is ID in decimal, for readers of JSON that round numbers above 2^53.
 	IDText string `json:"id_text,omitzero" record:"-"`
 	// HTTP is the address at which others reach the node's HTTP listener, or "" if they cannot.
 	HTTP string `json:"http,omitzero" record:"-"`
-	// Reached says that some node is connected to it, whatever its State.
+	// Reached says that some other node is connected to this one, whatever its State.
 	Reached bool `json:"reached,omitzero" record:"-"`
-	// Zone is "" for a node without one. It is encoded only if it is set, which needs
-	// VersionAccess.
+	// Zone is the node's zone, or "" if it has none. It is encoded only if it is set, and only
+	// clients from VersionAccess on can read it.
 	Zone string `json:"zone,omitzero" record:"-"`
-	// Report is nil if the node gave none, or is too old to give one.
+	// Report is what the node has said about itself in a survey. It is nil if the node gave no
+	// report, or runs a version that has none.
 	Report *NodeReport `json:"report,omitzero" record:"-"`
 }
 
-// GroupStatus describes one group; Leader is 0 when none is known. If the answering node is a
-// member, Commit and Applied are those of its replica. Otherwise a survey has the highest ones.
+// GroupStatus describes one group. Leader is 0 if no leader is known. If the answering node is a
+// member, Commit and Applied are the indexes of its replica. Otherwise, in a survey, they are the
+// highest that any replica has reported.
 type GroupStatus struct {
 	ID       wire.GroupID  `json:"id"`
 	Leader   wire.NodeID   `json:"leader"`
@@ -78,12 +82,12 @@ type GroupStatus struct {
 	Learners []wire.NodeID `json:"learners" max:"replicas"`
 	// Kind names the state machine, "" for the default one.
 	Kind string `json:"kind" cut:"text"`
-	// WantedVoters and WantedLearners are where placement wants replicas, Preferred the voter that
-	// is to lead, 0 for any.
+	// WantedVoters and WantedLearners are the nodes on which the cluster plans to have the
+	// replicas. Preferred is the voter that should lead, or 0 if any may.
 	WantedVoters   []wire.NodeID `json:"wanted_voters" max:"replicas"`
 	WantedLearners []wire.NodeID `json:"wanted_learners" max:"replicas"`
 	Preferred      wire.NodeID   `json:"preferred"`
-	// Moving says that replicas are on their way to where they are wanted.
+	// Moving says that replicas are being moved to the wanted nodes.
 	Moving bool `json:"moving"`
 	// LeaderText is Leader in decimal, like NodeStatus.IDText.
 	LeaderText string `json:"leader_text,omitzero" record:"-"`
@@ -91,8 +95,8 @@ type GroupStatus struct {
 	Keyspace string `json:"keyspace,omitzero" record:"-"`
 	// State is GroupOK or says what is wrong.
 	State string `json:"state,omitzero" record:"-"`
-	// VotersDue is how many working voters the group should have, and Short how many of them
-	// it lacks.
+	// VotersDue is the number of working voters that the group should have. Short is the number by
+	// which it falls below that.
 	VotersDue int `json:"voters_due,omitzero" record:"-"`
 	Short     int `json:"short,omitzero" record:"-"`
 	// Replicas has the voters, then the learners. The native protocol leaves them out if the status
@@ -126,8 +130,9 @@ func (s *Status) Led() bool {
 	return false
 }
 
-// Normalize makes nil slices empty ones, so that JSON has [] and never null. In a survey it also
-// spells out the ids.
+// Normalize replaces nil slices by empty ones, so that JSON has [] and never null. It also fills
+// the fields that are derived from others: each group's Keyspace and, in a survey, IDText and
+// LeaderText.
 func (s *Status) Normalize() {
 	if s.Verdict != "" {
 		s.Findings, s.AllTransfers = orEmpty(s.Findings), orEmpty(s.AllTransfers)
@@ -203,7 +208,7 @@ func appendStatus(dst []byte, s *Status) []byte {
 		// dst is not advanced, so each round overwrites the previous attempt.
 		encoded := appendSurvey(dst, s, withReplicas)
 		if elements > 8 {
-			// appendKeyspaceStats leaves out the usage records that would go beyond end.
+			// appendKeyspaceStats leaves out the usage records that would go beyond the offset end.
 			end := start + MaxFrameBytes - replyHead
 			if withReplicas {
 				// In the first attempt, let the usage records overfill the frame. The attempt then
@@ -222,7 +227,7 @@ func appendStatus(dst []byte, s *Status) []byte {
 	}
 }
 
-// readStatus reads what appendStatus wrote, which lists the elements.
+// readStatus decodes a status. See appendStatus for the elements and their numbers.
 func readStatus(r *wire.Reader) *Status {
 	elements := r.ArrayLen(9)
 	if elements < 6 {
@@ -247,9 +252,10 @@ func readStatus(r *wire.Reader) *Status {
 // cut truncates s to the length that a reader accepts.
 func cut(s string) string { return s[:min(len(s), MaxTextBytes)] }
 
-// Routes tells a client where to send what.
+// Routes tells a client to which node it should send a request. A key belongs to a shard, the shard
+// to a group, and the group has a leader with an address.
 type Routes struct {
-	// Version rises with each change of shards, nodes and groups: routes with a lower one
+	// Version rises with each change of shards, nodes and groups, so routes with a lower Version
 	// are older.
 	Version uint64
 	// Shards maps each shard to its group.

@@ -17,7 +17,12 @@ import (
 	"flotilla/integration/chaos/schedule"
 )
 
-// record collects what the run has done so far, for the summary and the report's page.
+// record collects what a chaos run has done so far.
+//
+// A run follows a schedule of steps. Each step injects faults into the cluster, and ends when the
+// cluster has healed. Meanwhile judges check the guarantees, one each. At the end, conclude turns
+// the record and the judges' verdicts into a summary, which it prints, and an HTML report. A fact
+// is one named line of both.
 type record struct {
 	mu sync.Mutex
 	// planned is the number of steps in the schedule.
@@ -25,12 +30,13 @@ type record struct {
 	faults  []report.Fault
 	// injected counts the faults that took effect, and missed those that found nothing to act on.
 	injected, missed map[schedule.Kind]int
-	// healings has for each finished step how long the cluster took to heal.
+	// healings has, for each finished step, the time that the cluster took to heal.
 	healings []time.Duration
 	facts    []report.Fact
 }
 
-// colours maps each family of faults to the family whose colour it has in the report.
+// colours maps each family of faults to the report's family, which decides the colour of the fault.
+// The report has fewer families than the schedule, so some share a colour.
 var colours = map[string]report.Family{
 	"process":   report.Process,
 	"crash":     report.Process,
@@ -44,9 +50,9 @@ var colours = map[string]report.Family{
 	"standby":   report.Members,
 }
 
-// add records a fault that has ended. A gap is a time in which a group has acknowledged no write,
-// and the report shows the gaps for each kind of fault. leads says that one of the fault's nodes
-// led a group whose gaps are measured.
+// add records a fault that has ended. start and end are measured from the beginning of the run.
+// leads says that one of the fault's nodes led a group whose gaps are measured. A gap is a time in
+// which a group has acknowledged no write, and the report shows the gaps for each kind of fault.
 func (rec *record) add(fault *activeFault, leads bool, start, end time.Duration) {
 	rec.count(fault.Kind, fault.noEffect)
 	if fault.noEffect {
@@ -101,6 +107,7 @@ func (rec *record) neverInjected(kinds []schedule.Kind) (names []string) {
 	return names
 }
 
+// healed records that a step has ended, and how long the cluster took to heal.
 func (rec *record) healed(after time.Duration) {
 	rec.mu.Lock()
 	defer rec.mu.Unlock()
@@ -141,13 +148,14 @@ func (rec *record) summary() (facts []report.Fact) {
 	return append(facts, rec.facts...)
 }
 
-// printf prints what the run does, and logs it.
+// printf prints a line of progress with the time since the run began, and also logs it.
 func (r *run) printf(format string, args ...any) {
 	fmt.Printf("%7.1fs  %s\n", time.Since(r.began).Seconds(), fmt.Sprintf(format, args...))
 	r.logf(format, args...)
 }
 
-// logf adds a line to the driver's own log, with the time as the nodes log it.
+// logf adds a line to this program's own log, driver.log. The time has the same format as in the
+// nodes' logs.
 func (r *run) logf(format string, args ...any) {
 	log, err := os.OpenFile(filepath.Join(r.cluster.LogDir, "driver.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
@@ -209,6 +217,7 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 	if uninjected := r.record.neverInjected(r.Kinds); len(uninjected) > 0 {
 		r.record.addFact("not met", strings.Join(uninjected, ", "))
 	}
+	// site is set only if the run has a standby cluster.
 	if r.standby.site != nil {
 		r.record.addFact("switches", r.standby.summary())
 	}
@@ -275,7 +284,7 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 
 	// Print the result, and write it to the run's folder.
 	text := summarize(page)
-	// With a bug planted on purpose (--plant), the run succeeds if that bug was found.
+	// With a bug planted on purpose (--plant), the run succeeds only if that bug was found.
 	if r.plant != "" && (code == exitPassed || code == exitFailed) {
 		code, result = r.plantResult(code, page.Judges)
 	}
@@ -303,6 +312,8 @@ const gapLegend = `A gap is a time in which some group acknowledged no write. It
 To measure each fault by itself, use --alone.
 `
 
+// summarize returns the report as text: the gaps by kind of fault, the facts, the faults that were
+// left out, and the judges' verdicts.
 func summarize(page report.Run) string {
 	var b strings.Builder
 	if kinds := page.Kinds(); len(kinds) > 0 {
@@ -336,7 +347,8 @@ func writePage(page report.Run, path string) error {
 	return errors.Join(page.WriteHTML(file), file.Close())
 }
 
-// keepEvidence saves what the nodes say of themselves, kills them and copies their disks.
+// keepEvidence saves each node's status and goroutine stacks next to its log. It then kills the
+// nodes and copies their disks.
 func (r *run) keepEvidence() error {
 	members := r.allNodes()
 	var asking sync.WaitGroup

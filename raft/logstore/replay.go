@@ -38,8 +38,8 @@ type replay struct {
 	groups   map[wire.GroupID]*group
 	counts   spanCounts
 	segments []*segment
-	// next is the sequence of the blob that is expected next; 0 before the first segment. blobs
-	// counts the blobs replayed.
+	// next is the sequence number of the blob that is expected next, or 0 before the first segment.
+	// blobs is the number of blobs replayed.
 	next  uint64
 	blobs uint64
 
@@ -52,8 +52,8 @@ type replay struct {
 	causes   map[wire.GroupID]*CorruptionError
 	anyCause *CorruptionError
 
-	// leftovers lists the files that hold nothing of use. broken is set if the latest file so far
-	// is unreadable.
+	// leftovers lists the files that hold nothing of use. broken is the damage that makes the last
+	// file so far unreadable, or nil if that file is readable.
 	leftovers        []string
 	broken           *CorruptionError
 	newlyQuarantined bool // this replay has quarantined a group
@@ -69,7 +69,8 @@ func newReplay(fs fileSystem, report func(Corrupted)) *replay {
 	}
 }
 
-// replayFile replays one segment. Errors are those of the disk, and *FormatError.
+// replayFile replays the segment with the number num. Damage is not returned as an error. An error
+// is either a failure of the disk or a *FormatError.
 func (r *replay) replayFile(num uint32, path string) error {
 	file, err := openSealed(r.fs, path)
 	if damage, ok := errors.AsType[*CorruptionError](err); ok {
@@ -80,8 +81,9 @@ func (r *replay) replayFile(num uint32, path string) error {
 	if err != nil {
 		return err
 	}
-	// The file was prepared as a next segment, and never got a commit. If one of bbolt's two meta
-	// pages is invalid (LostMeta), that page may have had a commit, so the file is not skipped.
+	// Skip a file that was prepared as the next segment and never got a commit, so that its last
+	// transaction is the one that prepared it. But if one of bbolt's two meta pages is invalid
+	// (LostMeta), that page may have recorded a commit, so the file is not skipped.
 	if file.LastTx() <= preparedTx && !file.LostMeta() {
 		r.leftovers = append(r.leftovers, path)
 		return file.Close()
@@ -108,7 +110,8 @@ func (r *replay) replaySegment(seg *segment, file *sealed) (hasMarker bool, err 
 	return true, r.replayBlobs(seg, file, m)
 }
 
-// replayBlobs replays the blobs of seg: first those in bbolt, then those in the journal.
+// replayBlobs replays the blobs of seg: first those in bbolt, then those in the journal. file is
+// the segment's file, opened for reading only, and m is its marker.
 func (r *replay) replayBlobs(seg *segment, file *sealed, m *marker) error {
 	file.base = m.base
 	// The end record says at which sequence the blobs in bbolt end. If it is unreadable, take all
@@ -170,6 +173,7 @@ func (r *replay) tolerateDamage(err error) error {
 	return err
 }
 
+// handleDamage is tolerateDamage in the form that a boltfile.Walker calls for a damaged page.
 func (r *replay) handleDamage(d *boltfile.Damage) error { return r.tolerateDamage(d) }
 
 // suspectAll reports damage that may concern any group.
@@ -234,9 +238,9 @@ func (r *replay) begin(seg *segment, records stateValues) (*marker, error) {
 
 	if r.next != 0 && r.next != m.base && r.allSuspect == nil {
 		// The blobs do not continue where the previous file ended. Either a crash undid the removal
-		// of an old file, or the previous file lost its end. The state records resolve both, so the
-		// suspicion is not reported. It only keeps align from reporting the groups that differ from
-		// their records.
+		// of an old file, or the previous file lost its end. In both cases this segment's state
+		// records put things right, so nothing is reported. allSuspect is set only so that align
+		// does not report the groups that differ from their records.
 		r.allSuspect = &CorruptionError{
 			File:   seg.path,
 			Key:    blobName(r.next),
@@ -307,8 +311,9 @@ func (r *replay) trusted(id wire.GroupID) bool {
 	return r.allSuspect == nil && r.suspects[id] == nil
 }
 
-// agrees reports whether the replayed group matches its state record. A record of a quarantine
-// always matches, because a scrub may have found damage that this replay did not see.
+// agrees reports whether the replayed group matches its state record. A record with a reason says
+// that the group was quarantined. Such a record always matches, because a scrub may have found
+// damage that this replay did not see.
 func agrees(g *group, rec *groupRecord) bool {
 	if rec.reason != "" {
 		return true
@@ -322,8 +327,8 @@ func agrees(g *group, rec *groupRecord) bool {
 		slices.Equal(g.runs, rec.runs)
 }
 
-// reconcile sets g to rec. It keeps the entries whose index and term are in rec's log too, since
-// those two identify an entry (log matching, thesis section 3.5).
+// reconcile gives g the state in rec. g keeps the places of those entries that have the same index
+// and term in rec's log, since index and term identify an entry (log matching, thesis section 3.5).
 func (g *group) reconcile(rec *groupRecord, counts spanCounts) {
 	s := &rec.state
 	// Forget the places of the entries outside the record's log, and of those whose term differs.
@@ -385,7 +390,7 @@ func (r *replay) blob(seg *segment, end uint64, key, value []byte) error {
 	seg.blobBytes += int64(len(value))
 	faults := readBlob(value, seg.num, seq, func(rec record) { r.record(seg, seq, &rec) })
 	for _, d := range faults {
-		// The blob is of a format that this version does not know.
+		// A fault has a version only if the blob is in a format that this program does not know.
 		if d.version != 0 {
 			return &FormatError{File: seg.path, Detail: fmt.Sprintf("%s; this version reads %d", d.what, blobVersion)}
 		}
@@ -479,7 +484,8 @@ func (r *replay) close() {
 	}
 }
 
-// finish quarantines the suspects and the groups with holes.
+// finish quarantines the groups that are still suspect or have a hole. A quarantined group has err
+// set, and the places of its entries are dropped.
 func (r *replay) finish() {
 	for _, id := range slices.Sorted(maps.Keys(r.groups)) {
 		g := r.groups[id]
@@ -493,7 +499,7 @@ func (r *replay) finish() {
 	}
 }
 
-// whyUntrusted returns why g cannot be trusted, nil when it can.
+// whyUntrusted returns the reason why g must be quarantined, or nil.
 func (r *replay) whyUntrusted(g *group) error {
 	if damage := cmp.Or(r.suspects[g.id], r.allSuspect); damage != nil {
 		return damage

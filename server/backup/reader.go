@@ -24,29 +24,32 @@ import (
 )
 
 const (
-	// fetchesAtOnce bounds the requests of a reader, and maxFetched is the size up to which a piece
-	// is fetched whole and ahead of its use.
+	// fetchesAtOnce is the largest number of requests that a reader makes concurrently. A piece of
+	// up to maxFetched bytes is downloaded whole, ahead of its use, and a larger one is streamed.
 	fetchesAtOnce = 16
 	maxFetched    = 4 << 20
-	// A read starts again up to rereads times if a pack has vanished since it was listed. That
-	// happens when the pack is sorted meanwhile.
+	// A read starts again up to rereads times if an object has vanished since it was listed. That
+	// happens when a node moves the object's content elsewhere meanwhile (see Reader).
 	rereads     = 3
 	rereadDelay = 200 * time.Millisecond
-	// maxIdentityBytes bounds a file of private keys.
+	// maxIdentityBytes is the largest allowed size of a file of private keys.
 	maxIdentityBytes = 1 << 20
 )
 
 // Source says which backup to read.
 type Source struct {
 	bucket.Location
-	// Cluster is the cluster's id in hexadecimal, or its beginning. It may be empty if the bucket
+	// Cluster is the cluster's id in hexadecimal, or a prefix of it. It may be empty if the bucket
 	// has only one cluster.
 	Cluster string
-	// IdentityFiles have the private keys of age that open an encrypted backup.
+	// IdentityFiles names the files with the private keys that decrypt an encrypted backup. The
+	// keys are in the format of the encryption tool age.
 	IdentityFiles []string
-	// TempDir takes the state of one keyspace while it is restored. The default is the system's.
+	// TempDir is the directory that holds the state of one keyspace while it is restored. The
+	// default is the system's temporary directory.
 	TempDir string
-	// Life is the id of a Life, its beginning, or LatestLife. It may be empty if there is only one.
+	// Life selects one history of the cluster, if the bucket has several. It is the id of a Life, a
+	// prefix of that id, or LatestLife. It may be empty if there is only one.
 	Life string
 }
 
@@ -143,15 +146,16 @@ func (r *Reader) Cluster() wire.ClusterID { return r.life.cluster }
 // Life returns the id of the life that is read, in hexadecimal.
 func (r *Reader) Life() string { return r.cluster.String() }
 
-// List returns what can be restored of the keyspace with that name, or of all if it is empty, by
-// name and then by age. It needs no key.
+// List returns the spans of history that can be restored for the keyspace name, or for all
+// keyspaces if name is empty. They are sorted by name and then by age. List needs no private key.
 func (r *Reader) List(ctx context.Context, name string) (spans []Span, err error) {
 	// A watermark records how far a keyspace was once uploaded. An error is tolerated: without
 	// watermarks, List works, but cannot show that the end of a history is lost.
 	watermarks, _, _ := readWatermarks(ctx, r.bucket, r.cluster)
 	err = r.eachKeyspace(ctx, name, wholeHistory, func(history *keyspaceHistory) error {
 		spans = append(spans, history.spans()...)
-		// If the history ends without a gap, compare its end with the watermark.
+		// The newest chain is the newest full copy with the commands that follow it. If it has no
+		// gap, compare its end with the watermark, to see whether later commands were lost.
 		if c, found := history.newestChain(); found && c.afterGap == nil {
 			_, lost := watermarks.completeUntil(c)
 			spans[len(spans)-1].Lost = lost != nil
@@ -164,7 +168,8 @@ func (r *Reader) List(ctx context.Context, name string) (spans []Span, err error
 	return spans, err
 }
 
-// histories returns the whole histories of a name, or of all, by name and then by age.
+// histories returns the whole history of each group that has had the given name, or of all groups
+// if name is empty. They are sorted by name and then by age.
 func (r *Reader) histories(ctx context.Context, name string) ([]*keyspaceHistory, error) {
 	return r.historiesFor(ctx, name, wholeHistory)
 }
@@ -179,8 +184,9 @@ func (r *Reader) historiesFor(ctx context.Context, name string, need scope) (his
 	return histories, err
 }
 
-// eachKeyspace visits the histories of a name, or of all. It reads the packs before the folders, so
-// a section that moves meanwhile is seen twice instead of being missed.
+// eachKeyspace calls visit with the history of each group that has had the given name, or of all
+// groups if name is empty. It reads the packs before the folders, so a section that moves meanwhile
+// is seen twice instead of being missed.
 func (r *Reader) eachKeyspace(ctx context.Context, name string, need scope, visit func(*keyspaceHistory) error) error {
 	packs, err := r.readPacks(ctx)
 	if err != nil {
@@ -226,6 +232,8 @@ func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 	r.packs = map[string][]locatedSection{}
 	r.unreadable = map[string]error{}
 	var mu sync.Mutex
+	// failing is a context that ends when the first read fails. guard.Catch turns a panic into
+	// an error.
 	reading, failing := errgroup.WithContext(ctx)
 	reading.SetLimit(fetchesAtOnce)
 	for _, o := range packs {
@@ -234,6 +242,7 @@ func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 				sections := known[o.Key]
 				if sections == nil {
 					sections, err = r.indexOf(failing, o)
+					// Tell the caller's progress display of one more object.
 					saved.Progress(ctx)(1)
 				}
 				if errors.Is(err, ErrDamaged) { // The damage may have happened in transit.
@@ -262,8 +271,8 @@ func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 	return packs, reading.Wait()
 }
 
-// unreadableSince returns the error of a pack that cannot be read and may have changes after that
-// time, or nil.
+// unreadableSince returns the error of an unreadable pack that was created at or after ms, a time
+// in Unix milliseconds. It returns nil if there is no such pack.
 func (r *Reader) unreadableSince(ms int64) error {
 	for key, err := range r.unreadable {
 		if createdAt, _ := packTime(key); createdAt >= ms {
@@ -277,6 +286,7 @@ func (r *Reader) fetch(ctx context.Context, key string, offset, length int64) ([
 	return fetch(ctx, r.bucket, key, offset, length)
 }
 
+// indexOf downloads the index of an object, and returns the sections that it lists.
 func (r *Reader) indexOf(ctx context.Context, o bucket.Object) ([]locatedSection, error) {
 	return readIndex(r.cluster, o.Size, func(offset, length int64) ([]byte, error) {
 		return r.fetch(ctx, o.Key, offset, length)
@@ -295,6 +305,7 @@ type openedPiece struct {
 func (r *Reader) open(ctx context.Context, p piece) (o openedPiece) {
 	switch {
 	case p.packed != nil:
+		// The piece is one section of a pack, whose index has been read already.
 		o.sections = []locatedSection{*p.packed}
 		if p.size() > maxFetched {
 			return o
@@ -305,8 +316,10 @@ func (r *Reader) open(ctx context.Context, p piece) (o openedPiece) {
 		}
 		return o
 	case p.size() > maxFetched || p.size() == 0:
+		// The piece is a whole object. Fetch only its index.
 		o.sections, o.err = r.indexOf(ctx, p.object)
 	default:
+		// The piece is a small object. Download it, and read its index from memory.
 		o.stored, o.err = r.fetch(ctx, p.object.Key, 0, p.size())
 		if o.err == nil {
 			o.sections, o.err = readIndex(r.cluster, p.size(), func(offset, length int64) ([]byte, error) {
@@ -325,14 +338,16 @@ func (r *Reader) open(ctx context.Context, p piece) (o openedPiece) {
 var errStopReading = errors.New("enough")
 
 // readPieces passes the content of each section of the pieces to use, in order, while it prefetches
-// the next pieces. Checksums are verified afterwards, so whatever use has done is valid only if the
-// result is nil.
+// the next pieces. use also gets the section's extent, which says what part of which group's
+// history the section holds. Checksums are verified afterwards, so whatever use has done is valid
+// only if the result is nil.
 func (r *Reader) readPieces(ctx context.Context, pieces []piece, use func(extent, io.Reader) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var fetching sync.WaitGroup
 	defer fetching.Wait()
 	defer cancel()
 
+	// ahead[i] delivers piece i once it is opened. It is nil until that download has been started.
 	ahead := make([]chan openedPiece, len(pieces))
 	for i, p := range pieces {
 		for next := i; next < min(i+fetchesAtOnce, len(pieces)); next++ {
@@ -395,8 +410,8 @@ func (r *Reader) readPiece(ctx context.Context, p piece, o openedPiece, use func
 	return nil
 }
 
-// reread calls do again while it fails for an object that has gone since it was listed, or was
-// garbled in transit.
+// reread calls do, and repeats it up to rereads times while it fails because an object has vanished
+// since it was listed, or was garbled in transit.
 func reread(ctx context.Context, do func() error) error {
 	for tries := 0; ; tries++ {
 		if err := do(); !isTransient(err) || tries == rereads || syncutil.Sleep(ctx, rereadDelay) != nil {

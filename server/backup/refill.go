@@ -18,26 +18,27 @@ import (
 // has the commands after the keyspace's position. The call fails if the follower lacks them too.
 var takeOverService = peerrpc.NewService("backup.standin", peerrpc.Record[gossip](&codec), peerrpc.Empty)
 
-// audits holds what a node knows from audits.
+// audits holds the results of the backup's audits, as far as this node knows them.
 //
 // To ship is to upload to the backup's bucket. A keyspace's backup consists of bases, which are
 // full copies, and of the commands after them. A piece is one stored part of it. The keyspace's
 // position says up to which log index it is shipped.
 //
 // A bucket may lose or damage objects. So the leader of group 0 audits it (see audit.go), and gives
-// each group an auditResult. A group is complete if nothing is missing. Otherwise the result lists
-// runs of missing commands (Holes), or says that a new base is needed (Baseless). Such a result is
-// also the list of work for the group's leader. That node ships the missing parts again, in refill,
-// and removes them from its copy of the result.
+// each group an auditResult. A group is complete if the bucket has all that its newest state needs.
+// The result lists runs of missing commands (Holes), and says whether a new base is needed
+// (Baseless). Such a result is also the list of work for the group's leader. That node ships the
+// missing parts again, in refill, and removes them from its copy of the result.
 type audits struct {
 	// wanted is set to ask for an audit, and is acted on while this node leads group 0. losses
 	// counts how often an audit has found a group incomplete that was complete before.
 	wanted atomic.Bool
 	losses atomic.Int64
-	// damaged has the pieceID of each piece that was found damaged by the bucket's maintenance,
-	// which sorts pieces into their keyspaces' folders and applies the retention.
+	// damaged is the set of the pieceIDs of damaged pieces. They are found by the bucket's
+	// maintenance, which moves pieces into their keyspaces' folders and removes expired ones.
 	damaged sync.Map
-	// lifecycle is from this node's last audit, or nil.
+	// lifecycle is what this node's last audit has found out about the bucket's lifecycle rules,
+	// or nil.
 	lifecycle atomic.Pointer[lifecycleReport]
 
 	mu      sync.Mutex
@@ -53,9 +54,11 @@ type audits struct {
 	mixed []string
 }
 
+// asksForWork reports whether r lists anything that must be shipped again.
 func (r *auditResult) asksForWork() bool { return r.Baseless || len(r.Holes) > 0 }
 
-// reportDamage asks for an audit, in which the damaged piece counts as missing.
+// reportDamage notes that a piece is damaged. If that is new, it asks for an audit, in which the
+// piece counts as missing.
 func (t *target) reportDamage(id pieceID) {
 	if t.audits == nil {
 		return
@@ -65,7 +68,8 @@ func (t *target) reportDamage(id pieceID) {
 	}
 }
 
-// isDamaged reports whether p was found damaged, or is too short to hold anything but a trailer.
+// isDamaged reports whether p was found damaged, or is too short to hold more than the trailer with
+// which every object ends.
 func (a *audits) isDamaged(p piece) bool {
 	_, found := a.damaged.Load(p.id())
 	return found || p.object.Size <= int64(trailerBytes)
@@ -80,7 +84,7 @@ func (a *audits) setResult(r auditResult) {
 	a.results[r.Group] = r
 }
 
-// record stores a result that comes from an audit.
+// record stores a result that comes from an audit. Unlike setResult, it also updates a.failed.
 func (a *audits) record(r auditResult) {
 	a.setResult(r)
 	a.mu.Lock()
@@ -115,6 +119,7 @@ func (a *audits) of(g flotilla.GroupID) *auditResult {
 // clearWork drops the work for a group. If something is still missing, the next audit asks again.
 func (a *audits) clearWork(g flotilla.GroupID) { a.setResult(auditResult{Group: g}) }
 
+// forget drops the results of the groups for which gone returns true.
 func (a *audits) forget(gone func(flotilla.GroupID) bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -163,8 +168,9 @@ func abbreviateNames(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// refill adds to the pack, the next object that this node uploads, what an audit has found missing
-// of a keyspace. It adds the missing commands if the log still has them, and otherwise a base.
+// refill ships again what an audit has found missing of the keyspace due. It adds the missing
+// commands to p if the log still has them, and otherwise adds a base. p is the pack, the next
+// object that this node uploads.
 func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 	result := s.audits.of(due.group.ID)
 	at, known, _ := s.tracker.position(due.group.ID)
@@ -175,7 +181,7 @@ func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 
 	// A hole is a range of log indexes (From, To] that the bucket lacks. Fill the holes in order,
 	// until this keyspace has used its share of the pack, which is when p.bytesLeft has come down
-	// to floor.
+	// to floor. p.more then says that work is left for the next pack.
 	for floor := max(p.bytesLeft-maxShareBytes, 0); len(result.Holes) > 0; {
 		if p.bytesLeft <= floor {
 			p.more = true
@@ -211,6 +217,8 @@ func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 			e.Revision, result.Holes = h.After, result.Holes[1:]
 		}
 
+		// The piece carries its parent hash, which is the hash of the log entry just before it. The
+		// keyspace's position does not move, because the hole lies before it.
 		content := encodeChanges(&e, commands, nil)
 		if err := p.addSmall(e, s.parentHashAt(e.Group, e.From), content); err != nil {
 			return err
@@ -219,7 +227,8 @@ func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 		p.positions = append(p.positions, at)
 	}
 
-	// No base is needed if one was shipped after the audit.
+	// No base is needed if one was shipped after the audit. result.BaseAt is the time of the newest
+	// base before the audit, and at.BaseAt that of the newest base now.
 	result.Baseless = result.Baseless && at.BaseAt <= result.BaseAt
 	if result.Baseless {
 		// false leaves the position where it is, so the commands after it are still shipped.
@@ -228,9 +237,10 @@ func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 	return nil
 }
 
-// findTakeOver reports whether another replica has the commands after a position, and will ship
-// them. A leader that was just rebuilt from a snapshot lacks those commands. It could start again
-// from a new base, but that would leave a gap in the backup's history.
+// findTakeOver asks the other replicas to ship the commands after the position at, and reports
+// whether one has agreed. It is for a leader that lacks those commands, for example because it was
+// just rebuilt from a snapshot. The leader could start again from a new base, but that would leave
+// a gap in the backup's history.
 func (s *Shipper) findTakeOver(t *target, due dueKeyspace, at position) bool {
 	ctx, cancel := context.WithTimeout(s.ctx, gossipTimeout)
 	defer cancel()
@@ -246,8 +256,9 @@ func (s *Shipper) findTakeOver(t *target, due dueKeyspace, at position) bool {
 	return false
 }
 
-// serveTakeOver answers findTakeOver. g has the leader's position of one keyspace. A position is
-// valid only within its series, so the request is refused unless both nodes ship to the same one.
+// serveTakeOver answers findTakeOver. g carries the leader's position of one keyspace. A position
+// is valid only within its series, which is one run of the backup with one location and one set of
+// keys. So the request is refused unless both nodes are in the same series.
 func (s *Shipper) serveTakeOver(_ context.Context, _ flotilla.NodeID, g gossip) (none peerrpc.None, _ error) {
 	refusal := &flotilla.Error{Code: flotilla.CodeConflict, Detail: "the replica here lacks those commands too"}
 	if g.Series != s.followSeries() || len(g.Positions) != 1 {

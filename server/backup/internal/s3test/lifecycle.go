@@ -20,38 +20,52 @@ import (
 
 const (
 	day = 24 * time.Hour
-	// minTransitionBytes is the size below which S3 moves no object, unless a rule filters by size.
+	// minTransitionBytes is the size below which S3 moves no object to another storage class,
+	// unless a rule filters by size.
 	minTransitionBytes = 128 << 10
 	standard           = "STANDARD"
 	tiering            = "INTELLIGENT_TIERING"
 )
 
-// Lifecycle gives a bucket lifecycle rules, storage classes and versions. It knows the objects that
-// were stored through Serve, so install that before the first:
+// Lifecycle adds S3's lifecycle rules, storage classes and object versions to the test server,
+// which has none of them.
+//
+// In S3, a lifecycle rule deletes an object of a certain age (expiration), or moves it to another
+// storage class (transition). An object in an archival class cannot be read until it is restored. A
+// versioned bucket keeps a deleted or overwritten object as a "noncurrent" version, and records a
+// deletion as a "delete marker".
+//
+// Lifecycle sits in front of the server, which this file calls the healthy handler. It passes
+// requests on, and notes the size, class and age of each object. It knows only the objects that
+// were stored through Serve, so install Serve before storing any:
 //
 //	l := &s3test.Lifecycle{Rules: rules}
 //	server.Fail(l.Serve)
 //
-// Its days pass only when a test says so. Set the fields while no request is under way.
+// Time is counted in days, and advances only when a test calls Pass, which also applies the rules.
+// Set the fields while no request is under way.
 type Lifecycle struct {
 	Rules []lifecycle.Rule
-	// Versioned makes deleting and overwriting leave noncurrent versions. They have no content.
+	// Versioned makes deleting and overwriting leave noncurrent versions. Their content is
+	// not kept.
 	Versioned bool
-	// ArchiveTierDays, unless 0, is after how many days without a read an object of the class
-	// INTELLIGENT_TIERING is archived.
+	// ArchiveTierDays is the number of days without a read after which an object of the class
+	// INTELLIGENT_TIERING is archived. 0 means never.
 	ArchiveTierDays int
-	// HideRules denies the right to read the rules.
+	// HideRules makes requests for the rules fail as denied.
 	HideRules bool
 
 	mu      sync.Mutex
 	healthy http.Handler
 	today   int
-	// versions has those of each key, oldest first. uploads has the multipart uploads by id.
+	// versions has the versions of each key, oldest first. uploads has the unfinished multipart
+	// uploads, by id.
 	versions map[string][]*version
 	uploads  map[string]*upload
 }
 
-// version is a version of an object, or a delete marker. Its times are days.
+// version is a version of an object, or a delete marker. stored, read and outdated are values of
+// Lifecycle.today: the days on which the version was written, was last read, and became noncurrent.
 type version struct {
 	isMarker               bool
 	size                   int64
@@ -74,10 +88,12 @@ var (
 	classOrTime     = regexp.MustCompile(`<(StorageClass|LastModified)>.*?</(StorageClass|LastModified)>`)
 )
 
-// Serve is the Fault of a bucket with this lifecycle.
+// Serve handles a request in the server's place, and has the type Fault. healthy is the server's
+// normal handler.
 func (l *Lifecycle) Serve(w http.ResponseWriter, r *http.Request, healthy http.Handler) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
+		// Cut closes the connection by panicking, so it does not return.
 		Cut(w, r, healthy)
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
@@ -88,6 +104,8 @@ func (l *Lifecycle) Serve(w http.ResponseWriter, r *http.Request, healthy http.H
 	_, _ = w.Write(answer.Body.Bytes()) // The client may have left.
 }
 
+// answer writes the response to r. It serves requests for the rules and refuses reads of archived
+// objects itself, and passes all other requests to healthy.
 func (l *Lifecycle) answer(w *httptest.ResponseRecorder, r *http.Request, body []byte, healthy http.Handler) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -115,7 +133,8 @@ func (l *Lifecycle) answer(w *httptest.ResponseRecorder, r *http.Request, body [
 	}
 }
 
-// follow records what a request has done, and adds the classes to a listing.
+// follow records the effect of a request that has succeeded. If the request is a listing, follow
+// adds the storage classes to the response instead.
 func (l *Lifecycle) follow(w *httptest.ResponseRecorder, r *http.Request, key string, body []byte) {
 	query := r.URL.Query()
 	id := query.Get("uploadId")
@@ -124,10 +143,13 @@ func (l *Lifecycle) follow(w *httptest.ResponseRecorder, r *http.Request, key st
 		w.Body = bytes.NewBufferString(contentsElement.ReplaceAllStringFunc(w.Body.String(), l.withClass))
 		w.Header().Set("Content-Length", strconv.Itoa(w.Body.Len()))
 	case query.Has("delete"):
+		// One request deletes several objects.
 		for _, found := range keyElement.FindAllSubmatch(body, -1) {
 			l.add(string(found[1]), version{isMarker: true})
 		}
 	case query.Has("uploads") && r.Method == http.MethodPost:
+		// A multipart upload begins. The next three cases add a part to it, complete it, and
+		// abort it.
 		l.uploads[uploadIDElement.FindStringSubmatch(w.Body.String())[1]] = &upload{key: key, began: l.today}
 	case id != "" && r.Method == http.MethodPut:
 		l.uploads[id].size += int64(len(body))
@@ -145,7 +167,8 @@ func (l *Lifecycle) follow(w *httptest.ResponseRecorder, r *http.Request, key st
 	}
 }
 
-// withClass rewrites the entry of one object in a listing.
+// withClass rewrites the entry of one object in a listing, so that it shows the object's storage
+// class and its simulated age.
 func (l *Lifecycle) withClass(entry string) string {
 	v := l.current(keyElement.FindStringSubmatch(entry)[1])
 	if v == nil {
@@ -164,6 +187,8 @@ func (l *Lifecycle) current(key string) *version {
 	return nil
 }
 
+// add makes v the newest version of key. The previous version becomes noncurrent if the bucket is
+// versioned, and is forgotten otherwise.
 func (l *Lifecycle) add(key string, v version) {
 	v.class, v.stored, v.read = standard, l.today, l.today
 	if all := l.versions[key]; l.Versioned && len(all) > 0 {
@@ -203,6 +228,8 @@ func (l *Lifecycle) Pass(days int) {
 	}
 }
 
+// applyToCurrent deletes the current version of key, or changes its class, if rule says that this
+// is due.
 func (l *Lifecycle) applyToCurrent(rule *lifecycle.Rule, key string) {
 	v := l.current(key)
 	if v == nil || !matches(rule, key, v.size) {
@@ -227,6 +254,9 @@ func (l *Lifecycle) applyToCurrent(rule *lifecycle.Rule, key string) {
 	}
 }
 
+// applyToNoncurrent does the same for the noncurrent versions of key, which are all but the last. A
+// rule may spare a number of the newest ones (NewerNoncurrentVersions). It may also remove a delete
+// marker that has no versions left behind it.
 func (l *Lifecycle) applyToNoncurrent(rule *lifecycle.Rule, key string) {
 	expiration, transition := rule.NoncurrentVersionExpiration, rule.NoncurrentVersionTransition
 	all := l.versions[key]
@@ -234,6 +264,7 @@ func (l *Lifecycle) applyToNoncurrent(rule *lifecycle.Rule, key string) {
 		age, newer := l.today-all[i].outdated, len(all)-2-i
 		switch {
 		case !matches(rule, key, all[i].size):
+			// The rule does not apply to this version.
 		case expiration.NoncurrentDays != 0 && age >= int(expiration.NoncurrentDays) &&
 			newer >= expiration.NewerNoncurrentVersions:
 			all = slices.Delete(all, i, i+1)
@@ -250,7 +281,8 @@ func (l *Lifecycle) applyToNoncurrent(rule *lifecycle.Rule, key string) {
 	}
 }
 
-// matches applies a rule's filter to an object, which has no tags.
+// matches reports whether rule is enabled and its filter selects an object. The objects here have
+// no tags, so a filter with a tag selects none.
 func matches(rule *lifecycle.Rule, key string, size int64) bool {
 	filter := &rule.RuleFilter
 	above, below := sizeLimits(rule)
@@ -260,6 +292,8 @@ func matches(rule *lifecycle.Rule, key string, size int64) bool {
 		(above == 0 || size > above) && (below == 0 || size < below)
 }
 
+// sizeLimits returns the sizes between which rule applies. 0 means no limit. A valid rule has each
+// limit in only one of two places, so the sum is whichever is set.
 func sizeLimits(rule *lifecycle.Rule) (above, below int64) {
 	filter := &rule.RuleFilter
 	return filter.ObjectSizeGreaterThan + filter.And.ObjectSizeGreaterThan,
@@ -282,8 +316,8 @@ func (l *Lifecycle) Restore() {
 	}
 }
 
-// Hidden counts what takes space without being listed: noncurrent versions, delete markers and
-// incomplete uploads.
+// Hidden returns the number of items that take space but appear in no listing: noncurrent versions,
+// delete markers and incomplete uploads.
 func (l *Lifecycle) Hidden() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()

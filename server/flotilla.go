@@ -15,7 +15,7 @@ import (
 	"flotilla/server/survey"
 )
 
-// New returns a Server in front of a node.
+// New returns a Server that serves the clients of host.
 func New(host *flotilla.Host, cfg Config) *Server {
 	started := newStartCheck(host.Replicas(), host.Replica)
 	n := node{
@@ -38,9 +38,11 @@ func New(host *flotilla.Host, cfg Config) *Server {
 type node struct {
 	host    *flotilla.Host
 	version string
-	// kv keeps commands of package kv away from groups with other machines.
+	// kv checks that a group runs the state machine of package kv. Clients' commands and queries
+	// are meant for that machine, and must not reach a group with another one.
 	kv *kvGroups
-	// started keeps the node unready if its start has broken a replica.
+	// started makes the node report itself as not ready if a replica has failed during the node's
+	// start. That stops a rolling update to a bad version.
 	started *startCheck
 	// added tracks for how long each new replica has been catching up, for the status.
 	added *newReplicas
@@ -96,8 +98,9 @@ func (n node) Serving() error {
 }
 
 // whyNotServing returns the error with which a node that does not serve refuses requests. failure
-// is the node's fatal error. disk is ErrReverted if its data directory is an older copy. ready is
-// closed once the node has been ready, so a node that does not serve after that is stopping.
+// is the node's fatal error, if any. disk is ErrReverted if the node's data directory is an older
+// copy. ready is closed when the node first becomes ready. If it is closed and the node does not
+// serve, the node must be stopping.
 func whyNotServing(failure, disk error, ready <-chan struct{}) error {
 	switch {
 	case failure != nil:
@@ -147,7 +150,9 @@ func (n node) statusOf(from flotilla.Status) *protocol.Status {
 			Voters:   g.Voters,
 			Learners: g.Learners,
 		}
-		// The catalog says where the replicas and the leader should be.
+		// Add from the catalog where the replicas and the leader should be. The entry's Voters,
+		// Learners and Leader are the wanted ones, and Settled says that the group has those
+		// members.
 		if entry, found := n.host.View().FindGroup(g.ID); found {
 			to.Kind = entry.Kind
 			to.WantedVoters = entry.Voters
@@ -165,7 +170,7 @@ func (n node) statusOf(from flotilla.Status) *protocol.Status {
 	for _, x := range from.Transfers {
 		s.Transfers = append(s.Transfers, transferStatus(&x, time.Now()))
 	}
-	// Leave out as many removed nodes as necessary for the list to fit.
+	// A status may list at most MaxNodes nodes. Leave out as many removed nodes as necessary.
 	removedToDrop := max(len(from.Nodes)-protocol.MaxNodes, 0)
 	for _, m := range from.Nodes {
 		if m.State == catalog.NodeRemoved.String() && removedToDrop > 0 {
@@ -190,7 +195,7 @@ func (n node) statusOf(from flotilla.Status) *protocol.Status {
 	return s
 }
 
-// transferStatus is x as clients see it now.
+// transferStatus converts the snapshot transfer x to the form that clients see.
 func transferStatus(x *flotilla.Transfer, now time.Time) protocol.TransferStatus {
 	return protocol.TransferStatus{
 		Group:       x.Group,
@@ -204,8 +209,9 @@ func transferStatus(x *flotilla.Transfer, now time.Time) protocol.TransferStatus
 	}
 }
 
-// Routes implements Cluster. It names the leaders of group 0 and of the groups that hold shards of
-// kv. A client learns of any other leader from the hint in a refusal.
+// Routes implements Cluster. It returns the group of each shard of kv, the nodes' addresses, and
+// the leaders of group 0 and of the groups that hold shards. A client learns the leader of any
+// other group when a node refuses its request and names that leader.
 func (n node) Routes() *protocol.Routes {
 	view := n.host.View()
 	r := &protocol.Routes{Version: routesVersion(view), Shards: view.Routing.Shards}
@@ -241,9 +247,9 @@ func (n node) Health() Health {
 	h := healthOf(health, replicas, n.host.Totals(), n.host.TLS().Current().Expiry(), isKeyspace)
 	for i := range h.Checks {
 		c, nameOf := &h.Checks[i], n.host.View().NameOf
-		// If the check of the replicas passes, also check that this start has broken none of them.
-		// Skip that while group 0 has no leader (Frozen), because no replica is repaired then, and
-		// every node is needed.
+		// If the health check of the replicas passes, also check that none of them has failed
+		// during this start. Skip that while group 0 has no leader (Frozen), because no replica is
+		// repaired then, and the cluster needs every node to be ready.
 		if c.Name == replicasCheck && c.Err == nil && !health.Frozen {
 			c.Err = n.started.err(replicas)
 		}

@@ -12,8 +12,8 @@ import (
 // Kind says what a Request asks or what a Reply holds.
 type Kind uint8
 
-// The kinds of requests. Numbers never change, and 20 to 31 are reserved for members and groups. 0
-// is taken by the hello, the first frame of a connection.
+// The kinds of requests. Their numbers never change. 20 to 31 are reserved for operations on
+// members and groups, and 0 is taken by the hello, the first frame of a connection.
 const (
 	KindPut          Kind = 1
 	KindGet          Kind = 2
@@ -23,18 +23,18 @@ const (
 	KindOpenSession  Kind = 6
 	KindCloseSession Kind = 7
 	KindRoutes       Kind = 8
-	// KindReport asks for all that the node knows by itself, and KindSurvey for the merged reports
-	// of all nodes. ReplyStatus answers both.
+	// KindReport asks for everything that one node knows about the cluster without asking others.
+	// KindSurvey asks for the merged reports of all nodes. Both are answered with ReplyStatus.
 	KindReport Kind = 9
 	KindSurvey Kind = 10
-	// KindCommand asks for the administrative command that Command names, with the record of its
-	// arguments in Value.
+	// KindCommand asks for the administrative command that Request.Command names. Its encoded
+	// arguments are in Request.Value.
 	KindCommand Kind = 15
 	KindAdmin   Kind = 16
 	// KindExport asks for a snapshot of Group, which arrives as a series of ReplyExport. Timeout is
 	// ignored: the export runs as long as the client reads.
 	KindExport Kind = 17
-	// KindKeyspace asks for the operation in Keyspace.
+	// KindKeyspace asks for the operation on a keyspace that Request.Keyspace describes.
 	KindKeyspace Kind = 18
 	// KindPiece carries, in Value, the next chunk of the file for an import. Its ID is that of the
 	// request that began the import. An empty chunk ends the file. It gets no reply.
@@ -45,13 +45,14 @@ const (
 // wire it is a msgpack array of the kind, the id, the timeout, and then the fields of that kind.
 type Request struct {
 	Kind Kind
-	// ID comes back in the reply. The client chooses it.
+	// ID is chosen by the client, and repeated in the reply.
 	ID uint64
 	// Timeout is how long the client waits, in whole milliseconds on the wire. 0 means MaxTimeout.
 	Timeout time.Duration
-	// Group is set for a write with a session, for a scan, and for opening or closing a session.
-	// For a write it is the group that the client believes the key to be in. If the key is routed
-	// elsewhere by now, the write is refused, because its session lives in Group.
+	// Group is set for a write with a session, for a scan, for an export, and for opening or
+	// closing a session. For a write it is the group that the client believes the key to be in. If
+	// the key has moved to another group, the write is refused, because a session is valid in only
+	// one group.
 	Group wire.GroupID
 	// Session, Sequence and Acked make a put or a delete happen exactly once. Sequence numbers the
 	// write within its session, and a repetition has the same number. Acked tells the group which
@@ -66,7 +67,8 @@ type Request struct {
 	Consistency Consistency
 	// Key is the key of a put, get or delete, or the prefix of a scan.
 	Key []byte
-	// Value is the value of a put.
+	// Value is the value of a put. KindCommand, KindPiece and some operations of KindKeyspace carry
+	// their data in it too.
 	Value []byte
 	// After and Limit page through a scan. It returns the keys after After, and at most Limit of
 	// them. A Limit of 0 leaves the number to the server.
@@ -84,10 +86,11 @@ type Request struct {
 	Encoded []byte
 }
 
-// AppendRequest appends the body of a frame with q.
+// AppendRequest appends the encoding of q to dst. That is the body of one frame, without
+// its header.
 func AppendRequest(dst []byte, q *Request) []byte {
-	// Every request begins with its kind, id and timeout. A request of an unknown kind has
-	// only those.
+	// Every request begins with three elements: its kind, id and timeout. A request of an unknown
+	// kind, whose length is 0, has only those.
 	dst = wire.AppendArray(dst, cmp.Or(q.length(), 3))
 	dst = wire.AppendUint(wire.AppendUint(dst, uint64(q.Kind)), q.ID)
 	dst = wire.AppendUint(dst, uint64(max(q.Timeout, 0).Milliseconds()))
@@ -145,7 +148,7 @@ var requestLengths = [math.MaxUint8 + 1]int{
 	KindPiece:        4,
 }
 
-// length returns the number of elements of q.
+// length returns the number of elements in the array that encodes q, or 0 if q's kind is unknown.
 func (q *Request) length() int {
 	if q.Kind == KindKeyspace && q.Keyspace.Op.hasValue() {
 		return requestLengths[q.Kind] + 1
@@ -160,6 +163,7 @@ func (q *Request) length() int {
 func DecodeRequest(body []byte, q *Request) error {
 	var r wire.Reader
 	r.Reset(body)
+	// 16 is an upper bound on the length of any request's array.
 	n := r.ArrayLen(16)
 	*q = Request{Kind: Kind(r.UintMax(math.MaxUint8)), ID: r.Uint()}
 	q.Timeout = time.Duration(min(r.Uint(), uint64(MaxTimeout.Milliseconds()))) * time.Millisecond

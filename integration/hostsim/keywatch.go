@@ -9,22 +9,27 @@ import (
 	"flotilla/mvcc/watch"
 )
 
-// keyWatcher is a simulated client with one watch of the keyspace. It stalls, loses its connection
-// and resumes at any node.
+// keyWatcher is a simulated client with one watch of the keyspace. At random it stalls, loses its
+// connection, and resumes at any node.
 //
-// The simulation runs the product's package watch. Each host has a watch.Hub, to which new events
-// are published, and which queues responses in the stream of each watcher. A stream that is too
-// full or too far back is behind, and must be fed from the history (CatchUp).
+// The simulation runs the product's package watch. Each host, which is a simulated node, has a
+// watch.Hub. New events are published to the hub, which queues responses in the stream of each
+// watcher. If a stream's queue is full, or it needs older events, the stream is "behind". It must
+// then be fed from a replica's history (CatchUp).
 //
 // The embedded check.Watch verifies that the client gets every write exactly once and in order. Its
-// Next is the revision that the client needs next. host and incarnation identify the process to
-// which the client is connected, and host is nil if there is none.
+// Next is the revision that the client needs next. host is the node to which the client is
+// connected, or nil. incarnation is that node's count of starts when the client connected, so a
+// different count means that the connection is lost.
+//
+// In this file, pick chooses one of its arguments at random, and chance(rng, n) is true in n of
+// 1,000 calls.
 type keyWatcher struct {
 	check.Watch
 	host        *host
 	incarnation int
 	stream      *watch.Stream
-	stalled     time.Duration // until when it reads nothing
+	stalled     time.Duration // the simulated time until which the client reads nothing
 }
 
 // serveWatches publishes new events to h's watch hub, and serves the watchers that are connected to
@@ -67,10 +72,11 @@ func (s *Sim) serveWatches(h *host) {
 
 // history reads a batch of m's events, of random size, beginning at revision from.
 func (s *Sim) history(m *mvcc.Machine, from int64) watch.Batch {
-	// The last argument asks for the previous values too.
+	// The size limit in bytes is random. The last argument asks for the previous values too.
 	changes, err := m.Tail(from, pick(s.rng, 1, 300, 1<<20), true)
 	s.failIf("machines", err)
 	b := watch.Batch{From: from, Compacted: m.Summary().Compacted}
+	// If revision from was compacted, Through stays 0, which marks a batch without events.
 	if changes.Compacted == 0 {
 		b.Through = changes.Through
 	}
@@ -89,6 +95,7 @@ func (s *Sim) resumeWatch(w *keyWatcher, h *host, now watch.Position) {
 	s.tracef("the watch of %s goes on at node %d from revision %d", w.Key, h.id, w.Next)
 	w.host = h
 	w.incarnation = h.incarnation
+	// The size of the stream's queue is random. The simulation polls, and needs no wake-up.
 	w.stream = h.keyspace.hub.Open(pick(s.rng, 1, 500, 1<<20), func() {})
 	req := watch.Request{
 		Key:     []byte(w.Key),
@@ -99,9 +106,10 @@ func (s *Sim) resumeWatch(w *keyWatcher, h *host, now watch.Position) {
 	w.stream.Create(req, now)
 }
 
-// readWatch checks the responses that wait for w. It then sometimes asks for a progress
-// notification, ends a period of such notifications (Tick), or stalls the watcher. Last, it feeds
-// the stream from source if the stream has fallen behind.
+// readWatch checks the responses that wait for w. It then sometimes does one of three things: it
+// asks for a progress notification, lets the timer of periodic notifications fire (Tick), or stalls
+// the watcher. No watcher stalls in the last phase of a run, in which all faults are healed.
+// Finally, readWatch feeds the stream from source if the stream has fallen behind.
 func (s *Sim) readWatch(w *keyWatcher, source *mvcc.Machine, now watch.Position) {
 	for _, r := range w.stream.Take() {
 		s.failIf("watches", s.deliver(w, &r))
@@ -119,7 +127,8 @@ func (s *Sim) readWatch(w *keyWatcher, source *mvcc.Machine, now watch.Position)
 	}
 }
 
-// deliver checks one response. After a compaction the watcher goes on where the history begins.
+// deliver checks one response against model, the simulation's record of what each revision has
+// written. It also adds the response to the trace of the run.
 func (s *Sim) deliver(w *keyWatcher, r *watch.Response) error {
 	model := &s.keyspace.revisions
 	s.trace.words(uint64(w.Next), uint64(r.Revision), uint64(r.Compacted))

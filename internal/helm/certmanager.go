@@ -10,18 +10,22 @@ import (
 
 var certificateKind = Kind{APIVersion: "cert-manager.io/v1", Name: "Certificate"}
 
-// Issuer is an issuerRef of cert-manager.
+// Issuer names the cert-manager issuer that signs the certificates. It is the field issuerRef of a
+// Certificate resource.
 type Issuer struct {
 	Name  string `json:"name"`
 	Kind  string `json:"kind,omitempty"`
 	Group string `json:"group,omitempty"`
 }
 
-// certManager has cert-manager issue and renew the certificates. The chart's templates cannot hold
-// the Certificates, because a node's certificate has its id, which only the roster
-// (roster.go) knows.
+// certManager is an issuer that leaves issuing and renewing the certificates to cert-manager. For
+// each certificate it creates a Certificate resource, and cert-manager then fills the Secret.
+//
+// The chart's templates cannot create these resources. A node's certificate contains the node's id,
+// and that is known only at run time, from the roster (roster.go).
 type certManager struct{ release *Release }
 
+// ensure creates or updates the Certificate resource for c. It does not wait for the Secret.
 func (m certManager) ensure(ctx context.Context, c certificate) error {
 	r := m.release
 	var names, addresses []string
@@ -48,8 +52,8 @@ func (m certManager) ensure(ctx context.Context, c certificate) error {
 		spec["ipAddresses"] = addresses
 		spec["usages"] = []string{"digital signature", "client auth", "server auth"}
 	} else {
-		// Without a common name, etcd grpc-proxy would take the certificate and grant its rights to
-		// every caller.
+		// etcd's grpc-proxy accepts only a client certificate without a common name, and then lends
+		// that certificate's rights to every caller. Setting a common name prevents such use.
 		spec["commonName"] = "flotilla-client"
 	}
 
@@ -64,6 +68,7 @@ func (m certManager) ensure(ctx context.Context, c certificate) error {
 	return err
 }
 
+// remove deletes the Certificate resource first, so that cert-manager does not recreate the Secret.
 func (m certManager) remove(ctx context.Context, c certificate) error {
 	if err := m.release.API.Delete(ctx, certificateKind, c.secret); err != nil {
 		return err
@@ -71,7 +76,8 @@ func (m certManager) remove(ctx context.Context, c certificate) error {
 	return m.release.API.Delete(ctx, secretKind, c.secret)
 }
 
-// uri returns the name and the rights as pki.ParseRights reads them.
+// uri returns the URI that states in the certificate whose it is and what rights it has, in the
+// form that pki.ParseRights reads.
 func (c certificate) uri() string {
 	switch c.rights.Scope {
 	case pki.ScopeKeyspace:

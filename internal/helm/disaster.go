@@ -16,29 +16,34 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file has the two steps that the Helm chart's value "disaster" orders. Recover is for the
-// loss of some volumes, and Restore for the loss of all. A job runs them, between the chart's jobs
-// Prepare and Finish.
+// This file has the two steps that an operator can order with the Helm chart's value "disaster".
+// Recover is for the loss of some volumes, and Restore for the loss of all. A Kubernetes job runs
+// the step during a Helm upgrade, between the chart's jobs Prepare and Finish.
 //
 // A node id is never used again, so both steps give new ids to pods that have lost their data. They
 // record those in the roster, the ConfigMap that says which node each pod is. The variable list
-// holds the roster, and list.IDs has the node ids by the pods' ordinals.
+// holds the roster. list.Replicas is the number of pods, and list.IDs has their node ids, indexed
+// by each pod's number in the StatefulSet (its ordinal). A pod's next id is idStep higher: node 4
+// becomes node 104.
 //
 // A pod that is merely down may still have data, which these steps would give up. So they need
-// evidence: a pod without data waits, and says so when asked (askEmpty).
+// evidence that the data is gone: a pod without data waits, and says so when asked (askEmpty).
 //
 // A Helm value stays set after the upgrade that it was meant for, and may even outlive the roster.
-// So the operator confirms a step with the current time. A confirmation counts once, and only for
-// confirmationLife. Without a confirmation, a step only shows its plan.
+// So the operator confirms a step by adding the current time to the value, which arrives here as
+// the parameter confirmed. A confirmation is valid once, and only for confirmationLife. Without a
+// confirmation, a step only shows its plan.
+//
+// A RefusalError has two texts: why the job does not go on, and what the operator can do.
 
 const (
-	// confirmationLife is how long a confirmation counts. It leaves time for the change to be
+	// confirmationLife is how long a confirmation is valid. It leaves time for the change to be
 	// reviewed, and applied by a GitOps tool.
 	confirmationLife = time.Hour
 	// clockSlack is how far the operator's clock may be ahead of the job's.
 	clockSlack = 5 * time.Minute
-	// evidenceTimeout is how long pods that were just deleted have to come back and say what
-	// they hold.
+	// evidenceTimeout is how long a step waits for pods that were just deleted to start again and
+	// say whether they have data.
 	evidenceTimeout = time.Minute
 	// confirmAdvice says how a step is confirmed.
 	confirmAdvice = "add --confirm=$(date -u +%FT%TZ) to the value 'disaster'"
@@ -50,11 +55,12 @@ const (
 	stepRestore = "restore"
 )
 
-// disasterRecord is what the roster keeps of the last step.
+// disasterRecord is the part of the roster that describes the last step.
 type disasterRecord struct {
 	// Confirmed is the confirmation of the last step that was carried out.
 	Confirmed time.Time `json:"confirmed,omitzero"`
-	// Unfinished is that step's name until Finish has seen the cluster serve.
+	// Unfinished is that step's name, until the job Finish has seen the cluster serve. It is empty
+	// afterwards.
 	Unfinished string `json:"unfinished,omitzero"`
 	// Gone are the nodes that a recovery has begun to remove. They are recorded so that a repeated
 	// attempt still names them after their removal.
@@ -63,18 +69,20 @@ type disasterRecord struct {
 	Backup catalog.Backup `json:"backup,omitzero"`
 }
 
-// Recovery is the work of "flotilla cluster recover" that Recover asks for.
+// Recovery holds the arguments for "flotilla cluster recover", which Recover passes to its
+// callback.
 type Recovery struct {
 	Client client.Config
-	// Gone are the nodes to recover without. It is empty if group 0 has kept its quorum, and has
-	// already readmitted the pods that lost their volumes.
+	// Gone lists the lost nodes, which the recovery removes. It is empty if group 0 has kept its
+	// quorum, and has already readmitted the pods that lost their volumes.
 	Gone   []wire.NodeID
 	DryRun bool
 }
 
-// Recover brings back the groups that have lost their quorum with the volumes of some pods, and has
-// those pods join as new nodes. It calls run at most once, and only if every pod either serves or
-// says that it has no data. With a zero confirmed, that is a dry run.
+// Recover brings back the groups that have lost their quorum because the volumes of some pods are
+// lost, and has those pods join as new nodes. The callback run does the recovery itself. Recover
+// calls it at most once, and only if every pod either serves or says that it has no data. If
+// confirmed is zero, run is asked for a dry run.
 func (r *Release) Recover(ctx context.Context, confirmed time.Time, run func(context.Context, Recovery) error) error {
 	list, err := r.existingRoster(ctx)
 	if err != nil {
@@ -179,8 +187,9 @@ func (r *Release) refuseUnproven(ordinal int, prefix string) error {
 	}
 }
 
-// retireRemoved gives new ids to the pods whose nodes are removed. If the recovery has succeeded,
-// it waits until all nodes in Disaster.Gone are removed. Otherwise it asks the cluster only once.
+// retireRemoved updates list, so that each pod whose node the cluster has removed gets its next id.
+// If recovered says that the recovery has succeeded, it waits until all nodes in Disaster.Gone are
+// removed. Otherwise it asks the cluster only once.
 func (r *Release) retireRemoved(ctx context.Context, list *roster, recovered bool) error {
 	ask := func() error {
 		nodes, st, err := r.connect(ctx, list.Replicas)
@@ -203,19 +212,21 @@ func (r *Release) retireRemoved(ctx context.Context, list *roster, recovered boo
 	return ask()
 }
 
-// Restoration is the work of "flotilla cluster restore" that Restore asks for.
+// Restoration holds the arguments for "flotilla cluster restore", which Restore passes to its
+// callback.
 type Restoration struct {
 	Node         wire.NodeID
 	Address, Dir string
 	DryRun       bool
 }
 
-// Restore makes a new cluster in the first pod's volume, which is mounted at volume. The pod gets a
-// new id, and so a new directory. The other pods join it as they would any cluster, and no pod is
-// ever told to restore.
+// Restore restores a backup as a new cluster in the first pod's volume, which is mounted at volume.
+// The pod gets a new id, and so a new directory. The other pods then join it as they would any
+// cluster, so no pod needs a special flag.
 //
-// It calls run at most once, and only if no pod has data. With a zero confirmed, that is a dry run.
-// run returns the backup that Finish is to start, or a zero one.
+// The callback run does the restore itself. Restore calls it at most once, and only if no pod has
+// data. If confirmed is zero, run is asked for a dry run. run returns the settings of the backup
+// that Finish is to start, or zero settings for none.
 func (r *Release) Restore(
 	ctx context.Context,
 	confirmed time.Time,
@@ -278,6 +289,8 @@ func (r *Release) isRestored(ctx context.Context, list *roster, volume string) b
 }
 
 // checkAllEmpty fails unless every pod says that it has no data, or has never started.
+// firstIsUnused says that the caller has found the first pod's volume empty. That is evidence
+// enough for as long as that pod does not exist.
 func (r *Release) checkAllEmpty(ctx context.Context, list *roster, firstIsUnused bool) error {
 	empty, err := r.askEmpty(ctx, list.Replicas)
 	for ordinal, id := range empty {
@@ -290,7 +303,8 @@ func (r *Release) checkAllEmpty(ctx context.Context, list *roster, firstIsUnused
 	return err
 }
 
-// refusePlan ends a dry run. It fails the job, so that Helm shows its log and changes nothing.
+// refusePlan returns err, or if that is nil, the error that ends a dry run. A dry run must fail the
+// job, so that Helm shows its log and changes nothing.
 func refusePlan(err error) error {
 	return cmp.Or[error](err, &RefusalError{
 		"this is only the plan: nothing was changed",
@@ -322,7 +336,7 @@ func (r *Release) isDue(ctx context.Context, list *roster, confirmed time.Time) 
 	// cluster does not answer, and some pod says that it has no data, or the last pod has never
 	// started.
 	if nodes, _, err := r.connect(ctx, list.Replicas); err == nil {
-		_ = nodes.Close() // it has answered
+		_ = nodes.Close() // only the success of connecting matters
 	} else if empty, _ := r.askEmpty(ctx, list.Replicas); slices.ContainsFunc(empty, isNode) ||
 		r.neverStarted(ctx, list.Replicas-1) {
 		return false, &RefusalError{
@@ -335,14 +349,14 @@ func (r *Release) isDue(ctx context.Context, list *roster, confirmed time.Time) 
 }
 
 // renumber gives the pods the ids in list: it stores the roster and issues their certificates. It
-// then restarts the pods that had another id before, or still wait to join under another id.
-// Without a restart they would get their new files only after a minute or more, and a waiting node
-// does not read them again.
+// then restarts each pod whose id differs from the one in before, or that still waits to join under
+// an old id. Without a restart, Kubernetes would update the pod's mounted roster and certificate
+// only after a minute or more, and a waiting node does not read them again.
 func (r *Release) renumber(ctx context.Context, list *roster, before []wire.NodeID) error {
 	if err := r.writeRoster(ctx, list); err != nil {
 		return err
 	}
-	// The release is not fresh (false), so no new CA may be made.
+	// The argument false forbids making a new CA, which the existing nodes would not trust.
 	certIssuer, err := r.openIssuer(ctx, false)
 	if err != nil {
 		return err
@@ -379,7 +393,8 @@ func (r *Release) awaitEvidence(ctx context.Context, check func() error) (last e
 	return last
 }
 
-// survey asks the first pods for the status of all nodes. Unlike connect, it needs no leader.
+// survey asks the pods with an ordinal below pods for the merged status of all nodes. Unlike
+// connect, it needs no leader.
 func (r *Release) survey(ctx context.Context, pods int) (client.Status, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, answerTimeout, protocol.NoAnswer(answerTimeout))
 	defer cancel()
@@ -389,6 +404,7 @@ func (r *Release) survey(ctx context.Context, pods int) (client.Status, error) {
 	}
 	defer nodes.Close()
 	st, err := nodes.Survey(ctx)
+	// Only a merged status has a Verdict. Without one, the node has reported only on itself.
 	if err == nil && st.Verdict == "" {
 		err = fmt.Errorf("node %d has not collected the others' status in time", st.Node)
 	}
@@ -417,6 +433,8 @@ func (r *Release) finishDisaster(ctx context.Context, list *roster) error {
 	return r.writeRoster(ctx, list)
 }
 
+// checkServing returns an error unless every pod answers under its id, and the status shows no
+// outage and no group that is electing or in an unknown state.
 func (r *Release) checkServing(ctx context.Context, list *roster) error {
 	st, err := r.survey(ctx, list.Replicas)
 	if err != nil {
@@ -450,8 +468,8 @@ func (r *Release) resumeBackup(ctx context.Context, pods int, b catalog.Backup) 
 	if present, err := nodes.BackupSettings(ctx); err != nil || !present.IsZero() {
 		return err
 	}
-	// Clear the names of the old backup's series and folder, so that new ones are chosen. The old
-	// folder belongs to the lost cluster, whose objects must stay as they are.
+	// Series and Life name the old backup's place in the bucket. Clear them, so that new ones are
+	// chosen. The old folder belongs to the lost cluster, whose objects must stay as they are.
 	b.Series, b.Life = 0, ""
 	err = nodes.ConfigureBackup(ctx, b)
 	if err == nil {

@@ -17,24 +17,26 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Differs is the cause that is recorded when a comparison finds that a keyspace differs from
-// its source.
+// Differs is the reason that is recorded in a keyspace's link when a comparison finds that the
+// keyspace differs from its source, the cluster that it follows.
 const Differs Kind = "link_differs"
 
 // CompareOptions say how much to compare.
 type CompareOptions struct {
-	// Hash also compares a checksum of the history. The member of etcd that computes it applies no
-	// writes meanwhile.
+	// Hash also compares a checksum of the history. While the source's etcd member computes it,
+	// that member applies no writes.
 	Hash bool
 }
 
 // Comparison is the result of comparing a keyspace with its source.
 type Comparison struct {
+	// Revision is the revision at which the keys were compared.
 	Revision int64
 	// These count what was found equal. Bytes is the size of the keys and their values.
 	Keys, Bytes          int64
 	Leases, Users, Roles int
-	// Hashed says that both histories have the checksum Hash.
+	// Hashed says that the checksums of both histories were compared and are equal. Hash is then
+	// that checksum.
 	Hashed bool
 	Hash   uint32
 	Took   time.Duration
@@ -61,10 +63,13 @@ type compareReply struct {
 	Difference Difference
 }
 
+// compareService forwards a request for a comparison to the keyspace's leader, where serveCompare
+// answers it.
 var compareService = newLeaderService[CompareOptions, compareReply]("link.compare")
 
 // Compare compares a keyspace with its source. If the keyspace still follows the source, the result
-// is recorded in its link. A difference is not an error.
+// is recorded in its link, the replicated state that describes the following. A difference is not
+// an error.
 func (m *Manager) Compare(ctx context.Context, id flotilla.GroupID, o CompareOptions) (Comparison, error) {
 	reply, err := compareService.call(ctx, m, id, o)
 	if reply.Difference.Kind != "" {
@@ -90,27 +95,30 @@ func (r *runner) serveCompare(ctx context.Context, o CompareOptions) (compareRep
 	return compareReply{}, conflictf("the comparison has no result: %v", err)
 }
 
-// compareProgress lets one comparison of a link run at a time, and counts its keys.
+// compareProgress has a gate that lets one comparison of a link run at a time, and counts the keys
+// that the running one has compared.
 type compareProgress struct {
 	gate *fair.Gate
 	keys atomic.Int64
 }
 
 // comparer runs one comparison of a keyspace (the copy) with its source, the cluster that it
-// follows. It belongs to the runner, which works on the keyspace's link to that source at the
-// keyspace's leader. It waits until the copy has caught up, and then compares the keys, the leases,
-// the users and, on request, a hash of the history. A difference marks the link as diverged.
+// follows. It belongs to the runner r, which runs at the keyspace's leader and replays the source's
+// writes. The comparer waits until the copy has caught up. It then compares the keys, the leases,
+// the users and, on request, a hash of the history. A difference puts the link into the state
+// Diverged.
 //
-// A link that has diverged serves no reads, so a false alarm is an outage. Both sides keep
-// changing, and three things look like a difference without being one:
+// A keyspace whose link has diverged serves no reads, so a false alarm is an outage. Both sides
+// keep changing, and three things look like a difference without being one:
 //
 //   - A read that overlaps a compaction can miss keys. If it is repeated, it fails as compacted
 //     instead. So each difference must show twice.
 //   - A source that was just restored has another history, but the copy is good. So both reads must
 //     fall into one session, which is one watch at a member of the source. A session begins by
 //     verifying the source's history, and a restore ends it.
-//   - Leases and users have no revision to read at, and reach the copy by polling. They are brought
-//     up to date first, and differ only if the source has provably not changed.
+//   - Leases and users cannot be read at a given revision, and reach the copy by polling. They are
+//     brought up to date first, and count as different only if the source has provably not
+//     changed since.
 //
 // An uncertain result is returned as an error. Like a difference, it keeps the keyspace from
 // switching, that is, from taking over from the source. But it leaves the link as it is.
@@ -122,7 +130,8 @@ type comparer struct {
 	result Comparison
 }
 
-// errRaced says that a step of a comparison met a change, and can be repeated.
+// errRaced says that the source changed during a step of a comparison, so the step should be
+// repeated.
 var errRaced = errors.New("the source kept changing")
 
 func (r *runner) compare(ctx context.Context, o CompareOptions) (Comparison, error) {
@@ -169,6 +178,7 @@ func (c *comparer) compareFollowing(ctx context.Context, o CompareOptions) (err 
 			return c.recordDifference(ctx, d)
 		}
 	}
+	// Record in the link that both sides were equal at this revision.
 	_, err = c.r.change(ctx, linkwire.Change{Step: linkwire.Compared, Revision: c.result.Revision})
 	return err
 }
@@ -285,8 +295,8 @@ func (c *comparer) catchUp(ctx context.Context) (int64, error) {
 	return c.r.catchUp(ctx)
 }
 
-// withSource calls do with the member whose history is verified, or with any if the copy no longer
-// follows.
+// withSource calls do with a client of the source. While the copy follows, the client talks to the
+// member whose history the current session has verified. Otherwise it talks to any member.
 func (c *comparer) withSource(ctx context.Context, do func(context.Context, *source.Client) error) error {
 	if c.live {
 		return c.r.withMember(ctx, do)
@@ -294,7 +304,8 @@ func (c *comparer) withSource(ctx context.Context, do func(context.Context, *sou
 	return do(ctx, c.r.source)
 }
 
-// callCopy has the replica here answer one of etcd's requests, in any state of the link.
+// callCopy sends one of etcd's requests to the local replica of the copy, and decodes the response
+// into into. Inspect makes the replica answer even if its link is in a state that serves no reads.
 func (r *runner) callCopy(ctx context.Context, op mvccwire.Op, request, into proto.Message) error {
 	message, err := proto.Marshal(request)
 	if err != nil {

@@ -16,16 +16,23 @@ import (
 // hold up the others for long.
 const roundTimeout = time.Second
 
-// Recover recovers in place, and concurrently, each of q.Groups that can come back from a surviving
-// replica. The lost nodes must have been removed, and the catalog of gs.At should be current.
+// Recover restores the quorum of each of q.Groups that still has a surviving replica. It does so
+// "in place": the group keeps its id, and goes on from the best surviving log. The lost nodes must
+// have been removed, and the catalog of gs.At, the node that directs the recovery, should be
+// current.
+//
+// Recover makes a fresh plan for each group. A group whose backup is newer than its survivors is
+// recovered only with q.WithoutBackup. Recover then works in rounds, on all groups concurrently.
+// Each round asks the survivors for new reports on their replicas, and takes one step for
+// each group:
+//
+//  1. The node with the most up-to-date replica (the plan's Source) is ordered to lead. KeptUpTo is
+//     the last index of its log.
+//  2. Once the group has a quorum and a leader, it commits one more entry, called a barrier. The
+//     group is then Done.
+//
 // Recover returns shortly before ctx ends. A group that is neither Done nor has a Problem then
 // needs another call, at any survivor.
-//
-// Recover makes a fresh plan, so a group whose backup is newer than its survivors is recovered only
-// with q.WithoutBackup. It then works in rounds. Each round asks the survivors for new reports, and
-// takes one step for each group. First the node with the most up-to-date replica (the plan's
-// Source) is ordered to lead. Once the group has a quorum and a leader, it commits one more entry
-// (a barrier), and is Done.
 func (gs Groups) Recover(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, error) {
 	plans, reply, err := gs.recover(ctx, q)
 	for _, p := range plans {
@@ -52,6 +59,8 @@ func (gs Groups) RecoverOne(ctx context.Context, id wire.GroupID) (ops.GroupReco
 }
 
 func (gs Groups) recover(ctx context.Context, q ops.LostGroups) ([]*groupPlan, ops.GroupPlans, error) {
+	// Sort the groups and drop duplicates. Gone is only for plans, which pretend that those nodes
+	// are removed already.
 	q.Groups, q.Gone = union(q.Groups), nil
 	if len(q.Groups) > ops.MaxGroupsPerRequest {
 		return nil, ops.GroupPlans{}, &wire.Error{
@@ -71,6 +80,7 @@ func (gs Groups) recover(ctx context.Context, q ops.LostGroups) ([]*groupPlan, o
 		return nil, reply, err
 	}
 
+	// The keyspaces that only the backup has are listed in a plan, but not recovered here.
 	reply.OnlyInBackup = nil
 	gs.protectBackup(ctx, plans, q.WithoutBackup, reply.BackupError)
 	var rescues []*rescue
@@ -95,10 +105,12 @@ func (gs Groups) recover(ctx context.Context, q ops.LostGroups) ([]*groupPlan, o
 	return plans, reply, nil
 }
 
-// protectBackup sets the error of each plan that would lose writes which only the backup has. Where
-// the operator accepts that loss, it calls PrepareBackup, so that those writes stay in the bucket.
-// PrepareBackup does that by beginning a new life, which is a separate history in the bucket.
-// unreadable says why the backup could not be read, or is empty.
+// protectBackup keeps the recovery from destroying writes that only the backup has. It sets the
+// error of each plan that would lose such writes, or that cannot be carried out in place.
+//
+// If the operator accepts the loss (withoutBackup), it calls PrepareBackup instead. That begins a
+// new life, which is a separate history in the backup's bucket, so the old writes stay there. The
+// plan's NewIncarnation reports it. unreadable says why the backup could not be read, or is empty.
 func (gs Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutBackup bool, unreadable string) {
 	var prepared, newLife bool
 	var failed error
@@ -115,8 +127,10 @@ func (gs Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutB
 				unreadable)
 		case gs.PrepareBackup == nil,
 			gs.CompareBackup != nil && unreadable == "" && (!p.Backup.Ahead || p.Backup.Earlier):
-			// There is no backup, or the comparison shows that its current life has no later state.
-			// The copy is either not ahead of the survivors, or is in an earlier life.
+			// There is nothing to protect. Either there is no backup, or the comparison has
+			// succeeded and shows one of two things: the backup's copy is not ahead of the
+			// survivors, or it belongs to an earlier life, which the recovered group does not
+			// write to.
 		default:
 			if !prepared { // One new life serves all groups, and so does one failure.
 				newLife, failed = gs.PrepareBackup(ctx, p.Group, p.KeptUpTo)
@@ -130,21 +144,25 @@ func (gs Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutB
 	}
 }
 
-// rescue is the recovery of one group within one call.
+// rescue is the state of one group's recovery during one call of Recover. plan is the plan from the
+// start of the call, and receives the result.
 type rescue struct {
 	plan *groupPlan
-	// step is the plan according to the latest reports, and leader is the leader that they name.
+	// step is a new plan, made from the latest round's reports. Its Done only says that the group
+	// has a quorum. leader is the node that has reported that it leads, or NoNode.
 	step   *groupPlan
 	leader wire.NodeID
 	// sourceEnd is the end of the log of step.Source in those reports.
 	sourceEnd LogEnd
-	// refusedSince is since when every round's step has had an error, or zero if the last had none.
+	// refusedSince is the time from which step has had an error in every round. It is zero if the
+	// last round had none.
 	refusedSince time.Time
 }
 
 // runRound asks the survivors about all groups at once, and takes the next step of each.
 func (gs Groups) runRound(ctx context.Context, rescues []*rescue) {
-	// Shuffle, so that groups which hang do not take the first slots in every round.
+	// Only a limited number of groups take their steps at the same time. Shuffle, so that groups
+	// which hang do not keep the same others waiting in every round.
 	rand.Shuffle(len(rescues), func(i, j int) { rescues[i], rescues[j] = rescues[j], rescues[i] })
 	ids := make([]wire.GroupID, len(rescues))
 	for i, r := range rescues {
@@ -166,7 +184,8 @@ func (gs Groups) runRound(ctx context.Context, rescues []*rescue) {
 			// A closed group is being deleted, and needs no recovery.
 			r.plan.Done = r.plan.Done || a.Closed
 		}
-		// A deleted group has nothing left to commit.
+		// A group that needs no recovery is finished without a barrier if it is deleted, or has no
+		// replica that could commit one.
 		if _, live := v.FindGroup(ids[i]); r.step.Done && (!live || len(r.step.Survivors) == 0) {
 			r.plan.Done = true
 		}
@@ -200,9 +219,10 @@ func (gs Groups) takeStep(ctx context.Context, r *rescue) {
 			p.err = step.err
 		}
 	case step.Done && r.leader != wire.NoNode:
-		// A replica stores its commit index only along with a write. Without one more entry, a
-		// crash could take the survivors back to the joint membership, which needs the votes of the
-		// removed nodes.
+		// Commit the barrier. A replica stores its commit index only along with a write. Without
+		// one more entry, a crash could make the survivors forget that the change of membership is
+		// committed. They would return to the joint membership of old and new voters, which needs
+		// the votes of the removed nodes.
 		_, err := barrierService.Call(ctx, gs.At, r.leader, p.Group)
 		p.Done = err == nil
 	case step.Done:
@@ -210,10 +230,13 @@ func (gs Groups) takeStep(ctx context.Context, r *rescue) {
 	case p.From != ops.FromSurvivor ||
 		step.Source == wire.NoNode ||
 		step.KeptUpTo < p.KeptUpTo && step.remains.LastTerm <= p.remains.LastTerm:
-		// The group needs an election that the plan does not cover. It had a quorum when it was
-		// planned, or no replica is left, or the best log is now shorter and has no later term.
+		// The group needs a new leader, but the plan from the start of the call does not fit any
+		// more. The three conditions are: that plan did not recover the group from a survivor, or
+		// no replica is left, or the best log is now shorter than planned and has no later term.
 		p.err = refusal("its replicas have changed since they were compared with the backup: repeat the command")
 	default:
+		// Order the best survivor to lead. First is the command with which it begins its term. For
+		// a keyspace, that command raises the revision above those that were lost.
 		order := GroupOrder{p.Group, step.Survivors, gs.FirstOfKV, r.sourceEnd}
 		if p.Keyspace != "" {
 			order.First = FirstOfKeyspace(p.Backup.Revision, time.Now())

@@ -23,15 +23,16 @@ const (
 	noKeyspace = "(no keyspace)"
 )
 
-// memoryReport says which keyspaces hold the memory of this node, and which lack some. It is the
-// source of both findings and metrics.
+// memoryReport says how much of this node's memory each keyspace holds, and which keyspaces are
+// being refused memory. Both the metrics and the findings, which are the problems that the status
+// shows, are made from it.
 //
 // The node has one budget for the memory of connections, watches and requests. Each keyspace
 // reserves from it through an account, and may use only a share. Memory that belongs to no keyspace
 // is reported under group 0. nodeFull says that the node's whole budget is used up, and atShare
 // names the keyspaces that have used up their own share.
 type memoryReport struct {
-	used     map[flotilla.GroupID]int64 // bytes of the budget
+	used     map[flotilla.GroupID]int64 // the bytes of the budget that each keyspace holds
 	nodeFull bool
 	atShare  []string
 	// The node keeps the deadlines of leases in a queue of limited size. leaseBytes is the memory
@@ -47,7 +48,7 @@ func (n *Node) memoryReport() memoryReport {
 		g := id.(flotilla.GroupID)
 		account := tenant.(*Tenant).Memory
 		bytes, overflow := n.leases.usage(g)
-		// A group without a name is no keyspace, or not any more.
+		// A group without a name is no keyspace, or has been deleted. Count it under group 0.
 		if n.nameOf(g) == "" {
 			g = 0
 		}
@@ -70,6 +71,7 @@ func (n *Node) memoryReport() memoryReport {
 	return r
 }
 
+// holderName returns the name under which reports show the memory of group g.
 func (n *Node) holderName(g flotilla.GroupID) string {
 	if g == 0 {
 		return noKeyspace
@@ -79,8 +81,9 @@ func (n *Node) holderName(g flotilla.GroupID) string {
 	return fmt.Sprint("group ", g) // it was deleted a moment ago
 }
 
-// nameLargest lists the keyspaces with the largest amounts. format gets two arguments: the
-// keyspace's name, and its amount divided by unit.
+// nameLargest returns a comma-separated list of the namedLargest keyspaces with the largest
+// amounts. Each item is printed with format, which gets two arguments: the keyspace's name, and its
+// amount divided by unit.
 func (n *Node) nameLargest(amounts map[flotilla.GroupID]int64, format string, unit float64) string {
 	var list []string
 	for _, g := range largest(amounts, namedLargest) {
@@ -89,6 +92,8 @@ func (n *Node) nameLargest(amounts map[flotilla.GroupID]int64, format string, un
 	return strings.Join(list, ", ")
 }
 
+// memoryFindings returns the node's problems with memory, for the status. It returns none while the
+// node is still starting, and has no host yet.
 func (n *Node) memoryFindings() (list []protocol.Finding) {
 	if !n.hasHost.Load() {
 		return nil
@@ -126,15 +131,16 @@ func (n *Node) memoryFindings() (list []protocol.Finding) {
 	return list
 }
 
-// Collector returns the metrics of the node's memory budget, of its leases' memory, of the limit on
-// users and of paused writes.
+// Collector returns a collector for the metrics about the node's memory budget, the memory of its
+// leases, the limit on users, and the time for which writes were paused.
 func (n *Node) Collector() prometheus.Collector { return memoryCollector{n} }
 
 type memoryCollector struct{ node *Node }
 
 // Describe implements prometheus.Collector.
 func (c memoryCollector) Describe(ch chan<- *prometheus.Desc) {
-	// a report that yields every metric
+	// Describe the metrics of a made-up report. It needs one holder of memory, because
+	// keyspace_memory_bytes would otherwise be missing.
 	example := memoryReport{used: map[flotilla.GroupID]int64{0: 1}}
 	c.each(example, func(m prometheus.Metric) { ch <- m.Desc() })
 }
@@ -148,6 +154,7 @@ func (c memoryCollector) Collect(ch chan<- prometheus.Metric) {
 	c.each(r, func(m prometheus.Metric) { ch <- m })
 }
 
+// each calls send with every metric, taking the values from r and from the node.
 func (c memoryCollector) each(r memoryReport, send func(prometheus.Metric)) {
 	gauge := func(name, help string, value int64, keyspace ...string) {
 		labels := []string{}

@@ -8,13 +8,14 @@ import (
 	"time"
 )
 
-// copyQueue makes the links of a standby cluster in the background. It is safe for concurrent use.
+// copyQueue copies keyspaces to a standby cluster in the background. It is safe for concurrent use.
 //
 // A standby keeps a copy of each keyspace of a source cluster. A link makes one keyspace follow its
-// source, and begins by copying all its data, which can take long. The standby also takes over
-// other changes of the source, such as revocations, and those must not wait for a copy. So it only
-// tells the queue which keyspaces lack a link (want), and up to maxCopies workers make them. A
-// keyspace that fails is tried again after a backoff.
+// source. Making a link begins with copying all the keyspace's data, which can take long. The
+// standby must also repeat other changes of the source, such as revocations of certificates, and
+// those must not wait for a copy. So it only tells the queue which keyspaces lack a link, by
+// calling want, and up to maxCopies workers make the links. A keyspace that fails is tried again by
+// a later call of want, after a backoff.
 type copyQueue struct {
 	// follow makes one link, and returns when its copy is complete.
 	follow  func(ctx context.Context, name string) error
@@ -45,6 +46,7 @@ func newCopyQueue(follow func(context.Context, string) error) *copyQueue {
 func (q *copyQueue) want(ctx context.Context, names []string) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	// Forget the failures of keyspaces that need no link any more.
 	maps.DeleteFunc(q.failures, func(name string, _ failure) bool {
 		_, wanted := slices.BinarySearch(names, name)
 		return !wanted && !q.running[name]

@@ -8,12 +8,14 @@ import (
 	"flotilla/catalog"
 )
 
-// This file is the one place that says how two states of access differ, and whether a change keeps
-// clients out or lets them in. Its users only choose among the changes:
+// A keyspace's access (catalog.Access) says which clients may connect to it. Together with the
+// cluster's revoked certificates, it sometimes has to be brought from one state to another. This
+// file lists the changes between two such states, and says for each whether it keeps clients out
+// (restricts) or lets them in (widens). The callers decide which of the changes to make:
 //
-//   - A restore makes all of them, and those that widen only with consent.
-//   - A recovery repeats those that restrict, and reports the others.
-//   - A standby makes all of them, but waits for an operator if its source was restored.
+//   - A restore makes all of them, but those that widen only with the operator's consent.
+//   - A recovery makes those that restrict, and reports the others.
+//   - A standby cluster makes all of them, but waits for an operator if its source was restored.
 //   - `flotilla apply` makes all of them, in an order that never leaves a keyspace more exposed.
 
 // Subject is the part of access that an AccessChange concerns.
@@ -21,19 +23,21 @@ type Subject uint8
 
 // The subjects.
 const (
-	// Suspension is catalog.Access.Suspended.
+	// Suspension is whether all clients are kept out (catalog.Access.Suspended).
 	Suspension Subject = iota + 1
-	// Openness is catalog.Access.Open.
+	// Openness is whether clients without a certificate are let in (catalog.Access.Open).
 	Openness
-	// TrustedCA is one of catalog.Access.Authorities.
+	// TrustedCA is a CA whose client certificates are accepted (catalog.Access.Authorities).
 	TrustedCA
-	// TrustedIssuer is one of catalog.Access.Issuers.
+	// TrustedIssuer is another flotilla cluster whose certificates for this keyspace are accepted
+	// (catalog.Access.Issuers).
 	TrustedIssuer
-	// Revoked is one of a cluster's revocations.
+	// Revoked is an entry in the cluster's list of revoked certificates.
 	Revoked
 )
 
-// Effect says what a change does to clients. The zero value is for changes of anything but access.
+// Effect says whether a change keeps clients out or lets them in. The zero value is for callers
+// that also list changes which do not concern access.
 type Effect uint8
 
 // The effects.
@@ -58,22 +62,24 @@ type AccessChange struct {
 // Difference lists the changes that turn one state of a keyspace's access into another.
 type Difference []AccessChange
 
-// Of returns the changes of some subjects.
+// Of returns the changes in d that concern one of the given subjects.
 func (d Difference) Of(subjects ...Subject) Difference {
 	return slices.DeleteFunc(slices.Clone(d), func(c AccessChange) bool {
 		return !slices.Contains(subjects, c.Subject)
 	})
 }
 
-// That returns the changes that have an effect.
+// That returns the changes in d that have the given effect, as in d.That(Widens).
 func (d Difference) That(effect Effect) Difference {
 	return slices.DeleteFunc(slices.Clone(d), func(c AccessChange) bool { return c.Effect != effect })
 }
 
-// CompareAccess returns the changes that turn a keyspace's access from one state into another: its
-// suspension, its openness, the trust that ends, and the trust that begins. The order of the lists
-// in a state is no difference.
+// CompareAccess returns the changes that turn a keyspace's access from one state into another. They
+// come in this order: suspension, openness, the CAs and issuers that lose trust, and those that
+// gain it. Two lists with the same elements in another order count as equal.
 func CompareAccess(from, to catalog.Access) (d Difference) {
+	// toggle adds the change of an on/off setting. Its arguments say whether the setting lets
+	// clients in before and after the change.
 	toggle := func(subject Subject, admitted, admits bool) {
 		switch {
 		case admitted && !admits:
@@ -82,6 +88,7 @@ func CompareAccess(from, to catalog.Access) (d Difference) {
 			d = append(d, AccessChange{Subject: subject, Effect: Widens})
 		}
 	}
+	// authorities and issuers add a change for each element of these that is not in except.
 	authorities := func(effect Effect, these, except []catalog.Authority) {
 		for _, ca := range these {
 			if !slices.Contains(except, ca) {
@@ -106,11 +113,15 @@ func CompareAccess(from, to catalog.Access) (d Difference) {
 	return d
 }
 
-// CompareRevocations returns the changes that turn one list of revocations into another. First come
-// the unexpired revocations of to that revoke more than from does, in their order. Then come those
-// of from that to lacks. The records of this package revoke nothing, and are left out.
+// CompareRevocations returns the changes that turn the list from into the list to. It first yields,
+// as Restricts, each entry of to that has not expired and revokes more than from does. It then
+// yields, as Widens, each entry of from that is missing in to.
 //
-// Both lists have an entry for each past tenant, so an entry that is in both costs only a search.
+// This package also stores notes of its own in the list of revocations (see IsRecord). They revoke
+// nothing, and are left out.
+//
+// Both lists have an entry for each past tenant, and can be long. So an entry that is in both costs
+// only a binary search.
 func CompareRevocations(from Revocations, to []catalog.Revocation) iter.Seq[AccessChange] {
 	return func(yield func(AccessChange) bool) {
 		now := uint64(time.Now().Unix())
@@ -139,8 +150,10 @@ func CompareRevocations(from Revocations, to []catalog.Revocation) iter.Seq[Acce
 	}
 }
 
-// covers reports whether old revokes every certificate that r does, and for as long. Both have the
-// same kind and name. Only for a keyspace does the time decide which certificates are meant.
+// covers reports whether old revokes every certificate that r does, and for at least as long. Both
+// must have the same kind and name. The revocation of a keyspace applies to the certificates that
+// were issued before its time At, so a later one revokes more. For the other kinds, At does
+// not matter.
 func covers(old, r catalog.Revocation) bool {
 	return old.Until >= r.Until && (r.Kind != catalog.RevokedKeyspace || old.At >= r.At)
 }

@@ -20,20 +20,23 @@ type ShelfConfig struct {
 	Rate int64
 	// Busy reports whether more urgent work waits for the disk. It may be nil.
 	Busy func() bool
-	// Epoch returns the node's applied epoch, for new headers. It may be nil.
+	// Epoch returns the node's applied epoch, which is written into the header of each new
+	// snapshot. It may be nil.
 	Epoch func() epoch.Epoch
 }
 
-// Shelf is the engine's snapshot store. It adapts a Store to multiraft.SnapshotStore, and exports
-// and imports states. It paces writes, sets damaged snapshots aside and reports low disk space as
-// wire.ErrNoSpace. It is safe for concurrent use.
+// Shelf is the snapshot store of the Raft engine. It wraps a Store, which manages the files, and
+// implements multiraft.SnapshotStore. It also exports and imports states. It limits the rate of
+// writes, and reports low disk space as wire.ErrNoSpace. It sets a damaged snapshot aside, which
+// means that the file is renamed and taken out of use. It is safe for concurrent use.
 //
-// A snapshot is either a file, which Save writes, or a reference, which Refer records. A reference
-// has no file. It points to a Source, which is a frozen state that the machine keeps on
-// disk itself.
+// A snapshot is either a file, which Save writes, or a reference, which Refer records. A file has a
+// header, a body with the state machine's state, and a trailer. A reference has no file. It points
+// to a Source, which is a frozen state that the machine keeps on disk itself.
 //
-// An import has two steps. Stage or StageState stores the state in a temporary file, a Staged, and
-// seals it, which ends its body and makes it durable. A new group adopts that file later.
+// An import has two steps. First, Stage or StageState stores the state in a temporary file, a
+// Staged. It then seals the file, which ends its body and makes it durable. Later, a new group
+// adopts that file.
 type Shelf struct {
 	store *Store
 	cfg   ShelfConfig
@@ -55,7 +58,8 @@ func NewShelf(store *Store, cfg ShelfConfig) *Shelf {
 	}
 }
 
-// Newest returns the newest snapshot of group g that has a file, and the bytes of its state.
+// Newest returns the newest snapshot of group g that has a file, and the length of its body. It
+// returns false if there is none.
 func (s *Shelf) Newest(g wire.GroupID) (wire.Snapshot, int64, bool) {
 	h, ok := s.store.Newest(g)
 	if !ok {
@@ -64,8 +68,8 @@ func (s *Shelf) Newest(g wire.GroupID) (wire.Snapshot, int64, bool) {
 	return h.Snapshot(), int64(h.BodyLength), true
 }
 
-// Save makes a snapshot whose body is the output of write. Errors: wire.ErrNoSpace, and those of
-// the store and of write.
+// Save makes a snapshot whose body is the output of write. It returns wire.ErrNoSpace if the disk
+// is full, and passes on other errors of the store and of write.
 func (s *Shelf) Save(g wire.GroupID, at wire.Snapshot, write func(io.Writer) error) error {
 	w, err := s.store.Create(s.stateOf(g, at))
 	if err != nil {
@@ -109,7 +113,8 @@ func (s *Shelf) Referred(g wire.GroupID) (wire.Snapshot, Source) {
 	}, r.source
 }
 
-// saveError maps an error of Save. If a snapshot at least as new exists, Save has succeeded.
+// saveError converts an error of the store into the result of Save. ErrHeld and ErrOvertaken say
+// that a snapshot at least as new exists already, which counts as success.
 func saveError(err error) error {
 	if errors.Is(err, ErrHeld) || errors.Is(err, ErrOvertaken) {
 		return nil
@@ -117,6 +122,7 @@ func saveError(err error) error {
 	return markNoSpace(err)
 }
 
+// markNoSpace wraps err in wire.ErrNoSpace if it says that the disk is full.
 func markNoSpace(err error) error {
 	if fileutil.IsDiskFull(err) {
 		return fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
@@ -166,8 +172,8 @@ func paced(ctx context.Context, p *throttle.Pacer, w io.Writer) io.Writer {
 }
 
 // Export writes the file of group g's newest snapshot to w, at the Shelf's rate. If that snapshot
-// is older than minIndex, Export returns ErrNotHeld. A damaged snapshot is set aside; Export then
-// returns an ErrCorrupt and the output is incomplete.
+// is older than minIndex, Export returns ErrNotHeld. If the snapshot is damaged, Export sets it
+// aside and returns an ErrCorrupt, and the output is incomplete.
 func (s *Shelf) Export(ctx context.Context, g wire.GroupID, minIndex wire.Index, w io.Writer) (Header, error) {
 	// If the newest snapshot is a reference, opening it may read the machine's whole state. The
 	// callback paces that reading, and stops it when ctx ends.
@@ -205,10 +211,11 @@ func copyOut(snap *Snapshot, w io.Writer) error {
 	return enc.Close()
 }
 
-// Stage reads and verifies an export, at the Shelf's rate, and stores its state with members as the
-// new membership. The result is sealed. Errors: those of r; wire.ErrNoSpace; ErrCorrupt;
-// *VersionError; the cause of ctx; *wire.Error for an export of group 0. An error leaves no
-// file behind.
+// Stage reads the output of Export from r, verifies it, and stores its state with members as the
+// new membership. It writes at the Shelf's rate, and seals the result.
+//
+// It may fail with an error of r, wire.ErrNoSpace, ErrCorrupt, a *VersionError or the cause of ctx.
+// An export of group 0 is refused with a *wire.Error. An error leaves no file behind.
 func (s *Shelf) Stage(ctx context.Context, r io.Reader, members wire.Membership) (*Staged, error) {
 	d, err := NewDecoder(r)
 	if err != nil {
@@ -243,7 +250,8 @@ func (s *Shelf) StageState(ctx context.Context, r io.Reader, members wire.Member
 	if err != nil {
 		return nil, markNoSpace(err)
 	}
-	// The length of a bare state is not known in advance, so the 0 above is not a limit.
+	// The length of a bare state is not known in advance. Tell st not to take the 0 above for the
+	// body's length.
 	st.sized = false
 	return fill(ctx, st, paced(ctx, s.urgent, st), r)
 }
@@ -262,7 +270,7 @@ func fill(ctx context.Context, st *Staged, w io.Writer, r io.Reader) (*Staged, e
 
 // contextReader reads from r until ctx ends.
 type contextReader struct {
-	ctx context.Context // of the one call that reads
+	ctx context.Context // the context of the one call that uses this reader
 	r   io.Reader
 }
 

@@ -37,6 +37,7 @@ const (
 	replicaBytes
 	// leaderWork adds up the work of the groups that a node leads.
 	leaderWork
+	// measures is the number of measures.
 	measures
 )
 
@@ -49,7 +50,8 @@ func (m measure) of(w Weight) int64 {
 }
 
 // uneven reports whether two nodes, whose loads by measure m are high and low, differ enough for a
-// move. The tolerances are in percent.
+// move. The tolerances are in percent: with a tolerance of 20, high must exceed 1.2 times low.
+// Small loads are ignored (minBytesGap, minNodeWork).
 func (m measure) uneven(high, low int64) bool {
 	if m == replicaBytes {
 		return high-low >= minBytesGap && 100*high > (100+bytesTolerance)*low
@@ -71,27 +73,33 @@ type Shift struct {
 
 // Relief is one round of rebalancing for load or disk space.
 type Relief struct {
-	// Commands do not depend on a version of the topology. Propose them like the commands of
-	// PlanBulk, and call Shifts before the next plan.
+	// Commands carry out the moves. They stay valid if the topology's version changes. Propose them
+	// like the commands of PlanBulk, and call Shifts before the next plan.
 	Commands []catalog.PlaceGroup
 	// ForRoom, ForWork and ForBytes count the replicas that move, by their reason: disk space, work
 	// or size. Leaders counts the leaderships that move for work.
 	ForRoom, ForWork, ForBytes, Leaders int
 
+	// from is the catalog on which the round was planned, and shifts are the shifts before
+	// the round.
 	from   *catalog.View
 	shifts []Shift
 }
 
 // Relieve rebalances: it moves replicas off nodes whose disks are filling, and evens out the work
-// and bytes of the nodes. Only a move for disk space wakes a sleeping group. Call Relieve once each
-// time the nodes have reported their load, and only when Plan has nothing to do. One call makes a
-// limited number of moves, so this bounds the rate of moves.
+// and bytes of the nodes. c is what the planning node knows about the nodes, including their load,
+// and v is the catalog. Only a move for disk space wakes a sleeping group.
+//
+// Call Relieve once each time the nodes have reported their load, and only when Plan has nothing to
+// do. One call makes a limited number of moves, so calling it no more often bounds the rate
+// of moves.
 //
 // While a node with replicas is down, Relieve moves only for disk space. The extra load on the
 // other nodes is temporary then, and a move uses up a group's redundancy.
 func (c Conditions) Relieve(v *catalog.View) Relief {
 	r := Relief{from: v}
-	// With the setting CountOnly, the operator has turned off all moves for work and bytes.
+	// Wishes are the cluster's settings. With CountOnly, the operator has turned off all moves for
+	// work and bytes.
 	countOnly := v.Wishes().CountOnly
 	if !countOnly {
 		r.shifts = c.Shifts
@@ -107,7 +115,8 @@ func (c Conditions) Relieve(v *catalog.View) Relief {
 		// At most maxMovingData groups may be changing their members at a time, and p.moving
 		// already are.
 		r.ForWork = p.evenOut(replicaWork, maxMovingData-p.moving)
-		// Even out bytes only in a round without other moves.
+		// Even out bytes only in a round without other moves. p.chosen lists the groups that the
+		// round has changed so far.
 		if len(p.chosen) == 0 {
 			r.ForBytes = p.evenOut(replicaBytes, maxMovingData-p.moving)
 		}
@@ -117,9 +126,9 @@ func (c Conditions) Relieve(v *catalog.View) Relief {
 	return r
 }
 
-// Shifts returns the next Conditions.Shifts, given the catalog after the commands were proposed.
-// Commands that have had no effect do not count. Nor do moves for disk space, because a node should
-// get its replicas back once it has space for them.
+// Shifts returns the value of Conditions.Shifts for the next plan. now is the catalog after the
+// commands were proposed. Commands that have had no effect do not count. Nor do moves for disk
+// space, because a node should get its replicas back once it has space for them.
 func (r *Relief) Shifts(now *catalog.View) (shifts []Shift) {
 	// The table starts with the old shifts and with all counts at 0, so the counts add up what this
 	// round has changed. The moves for disk space are the first ForRoom commands.
@@ -158,6 +167,7 @@ func (l *Load) anyBusy() bool {
 // minFree, and so is negative then. The node that lacks the most space comes first. The space of a
 // replica that is already moving away counts as free, and from.shedding counts those replicas.
 func (p *planner) shed() (moved int) {
+	// byReplicas(1) lists the eligible nodes, those with the fewest replicas first.
 	filling := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool {
 		return s.down || !s.disk().Filling()
 	})
@@ -192,9 +202,12 @@ func (p *planner) toShed(from *nodeLoad, lack int64) (g *plannedGroup, to *nodeL
 	enough := lack / footprint
 	for i := range p.data {
 		candidate := &p.data[i]
-		// A learner may move only if the setting ReadReplicas has placed it.
+		// here says that from has a movable replica of the candidate. A learner is movable only if
+		// the setting ReadReplicas has placed it.
 		here := slices.Contains(candidate.voters, from.id) ||
 			candidate.Wishes.ReadReplicas > 0 && slices.Contains(candidate.learners, from.id)
+			// While the choice so far is too small, any larger group is better. A group that is
+			// large enough is also better if it is smaller than the choice so far.
 		better := g == nil ||
 			g.Bytes < enough && candidate.Bytes > g.Bytes ||
 			candidate.Bytes >= enough && candidate.Bytes < g.Bytes
@@ -279,7 +292,7 @@ func (p *planner) nextLoadMove(m measure, exhausted map[move]bool) (g *plannedGr
 }
 
 // dominated reports whether a single group causes at least nine tenths of the node's load by
-// measure m. Moving all its other groups would gain little.
+// measure m. Moving the node's other groups would then gain little.
 func (p *planner) dominated(m measure, node *nodeLoad) bool {
 	return slices.ContainsFunc(p.votingOn(node.id), func(g *plannedGroup) bool {
 		counts := g.leader == node.id || m != leaderWork && slices.Contains(g.voters, node.id)
@@ -287,16 +300,17 @@ func (p *planner) dominated(m measure, node *nodeLoad) bool {
 	})
 }
 
-// bestLoadMove returns the group whose move brings the two nodes closest together in m, or nil. The
-// group must be busy, and so awake.
+// bestLoadMove returns the group whose move brings the loads of the two nodes closest together, or
+// nil. It considers only busy groups, so that the move wakes no sleeping group.
 func (p *planner) bestLoadMove(m measure, from, to *nodeLoad) (best *plannedGroup) {
 	gap := from.load[m] - to.load[m]
 	smallestGap := gap
 	for _, g := range p.votingOn(from.id) {
 		weight := m.of(g.Weight)
 		// The source loses the weight and the target gains it, so the gap changes by twice the
-		// weight. A group must not weigh nearly the whole gap, or the next measurement could send
-		// it back.
+		// weight. With loads of 100 and 40, a group of weight 20 takes the gap from 60 to 20. A
+		// group must not weigh nearly the whole gap, or the two nodes would only trade places, and
+		// the next measurement could send the group back.
 		gapAfter := max(gap-2*weight, 2*weight-gap)
 		if g.Busy && 100*weight <= maxGapPercent*gap && gapAfter < smallestGap && p.mayMoveForLoad(m, g, from, to) {
 			best, smallestGap = g, gapAfter

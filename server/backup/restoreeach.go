@@ -22,17 +22,23 @@ import (
 
 // A recovery of the cluster may have to restore many keyspaces from the backup. It names each by an
 // ops.BackupCopy, a "copy", which gives the keyspace's name, its group, and the log index that the
-// backup should reach. This file finds a chain (a base and the changes after it) for each copy, and
-// replays the chains side by side.
+// backup should reach.
 //
-// There are up to two passes, which newestFirst runs. The first looks only for the newest states,
-// and uses the inventory, a stored list of the objects that those states need. If a copy fails
-// there, the second pass tries it again with a listing of the whole history. An error for each copy
-// records which ones are left to do.
+// The backup stores a keyspace in pieces. A base is the whole state at one log index, and changes
+// are the commands after some index. A keyspaceHistory lists all pieces of one group under one
+// name. A chain is a base and the changes that follow it without a hole. This file finds a chain
+// for each copy, and replays the chains concurrently, up to Moment{}, which stands for the
+// latest state.
 //
-// Restores that run side by side share restoresAtOnce slots. A keyspace takes one slot, and another
-// for each turnBytes that it has in the bucket. So a large keyspace has the scratch space
-// to itself.
+// There are up to two passes, which newestFirst runs. Their parameter need says how much is read.
+// The first pass looks only for the newest states, and uses the inventory, a stored list of the
+// objects that those states need. If a copy fails there, the second pass tries it again with a
+// listing of the whole history. Between the passes, the copies that are left to do are those that
+// have an error.
+//
+// Concurrent restores share restoresAtOnce slots. A keyspace takes one slot, and another for each
+// turnBytes that it has in the bucket. So one of 5 MiB takes 3 slots. One of 30 MiB or more takes
+// all 16, and has the temporary disk space to itself.
 const restoresAtOnce, turnBytes = 16, 2 << 20
 
 // plannedRestore says how to restore one copy of a keyspace that a recovery has found in the backup
@@ -45,8 +51,8 @@ type plannedRestore struct {
 }
 
 // planRestores returns a plan for each copies[i] for which wanted(i) is true, and a zero plan for
-// the others. If it needs whole histories of only a few names, it lists the folder of each name.
-// Otherwise it reads about all keyspaces in one go.
+// the others. If it needs the whole histories of only a few names, it lists the folder of each
+// name. Otherwise it reads the histories of all keyspaces together.
 func (r *Reader) planRestores(
 	ctx context.Context,
 	copies []ops.BackupCopy,
@@ -79,7 +85,7 @@ func (r *Reader) planRestores(
 			continue
 		}
 		planned := &plans[i]
-		// Ignore the groups that have got the name after the copy's group.
+		// Ignore later keyspaces of the same name. Their groups have higher ids.
 		planned.histories = slices.DeleteFunc(slices.Clone(byName[k.Name]), func(history *keyspaceHistory) bool {
 			return history.pieces[0].Group > k.Group
 		})
@@ -115,8 +121,8 @@ func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]er
 		return unplanned
 	})
 
-	// Read one base, to find out whether the backup is encrypted. That is a problem for all copies
-	// if no private key was given.
+	// Try to open one base, to find out whether the backup is encrypted. If it is, and no private
+	// key was given (r.identities), every copy gets ErrKey.
 	problems := make([]error, len(plans))
 	keyErr := error(nil)
 	tried := false
@@ -133,18 +139,21 @@ func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]er
 	return problems, err
 }
 
-// RestoreCopies rebuilds the copies of many keyspaces side by side, from one listing, and fetches
-// each pack once. It passes each state to use, and closes it afterwards. bump is the state's
-// RevisionBump: how far its revision must be raised to exceed all that the name has had.
-// RestoreCopies returns the error of each copy, which may be that of use. It is for `flotilla
-// cluster recover`.
+// RestoreCopies rebuilds the copies of many keyspaces concurrently, from one listing. A pack, which
+// is an object with pieces of several keyspaces, is fetched only once. RestoreCopies passes each
+// state to use, and closes it afterwards. bump is how far the state's revision must be raised to
+// exceed every revision that a keyspace of this name has had.
+//
+// It returns the error of each copy, which may be that of use. It is for `flotilla cluster
+// recover`.
 func (r *Reader) RestoreCopies(
 	ctx context.Context,
 	copies []ops.BackupCopy,
 	use func(i int, s *State, bump int64) error,
 ) []error {
-	// ErrMissing counts as transient, and so marks a copy for restoreMissing. All copies begin with
-	// that mark. The second pass puts it back on those that have met damaged or missing data.
+	// restoreMissing works on the copies whose problem is a transient error. ErrMissing is such an
+	// error, so it serves as the mark for "to do". All copies begin with that mark. The second pass
+	// puts it back on those that have met damaged or missing data, which is called unsound.
 	problems := slices.Repeat([]error{bucket.ErrMissing}, len(copies))
 	unsound := func(err error) bool { return IsUnsound(err) || isPieceError(err) }
 	_ = r.newestFirst(ctx, func(need scope) error { // The errors are in problems.
@@ -163,7 +172,8 @@ func (r *Reader) RestoreCopies(
 }
 
 // restoreMissing restores each copy whose entry in problems is a transient error, and replaces that
-// entry by the result.
+// entry by the result. Through reread, it tries again if an object has disappeared since the
+// listing or was garbled in transit.
 func (r *Reader) restoreMissing(
 	ctx context.Context,
 	copies []ops.BackupCopy,
@@ -177,9 +187,11 @@ func (r *Reader) restoreMissing(
 		for _, planned := range plans {
 			chains = append(chains, planned.chain)
 		}
+		// The spool keeps the packs that several chains share in temporary disk space. It leaves 0
+		// bytes of that space reserved for other uses.
 		defer r.beginSpool(chains, 0)()
 
-		turns := semaphore.NewWeighted(restoresAtOnce)
+		slots := semaphore.NewWeighted(restoresAtOnce)
 		var restoring sync.WaitGroup
 		for i, planned := range plans {
 			if !isTransient(problems[i]) {
@@ -188,11 +200,11 @@ func (r *Reader) restoreMissing(
 			weight := min(1+storedBytes(planned.chain.until(Moment{}))/turnBytes, restoresAtOnce)
 			problems[i] = cmp.Or(err, planned.err)
 			if problems[i] == nil {
-				problems[i] = turns.Acquire(ctx, weight)
+				problems[i] = slots.Acquire(ctx, weight)
 			}
 			if problems[i] == nil {
 				restoring.Go(func() {
-					defer turns.Release(weight)
+					defer slots.Release(weight)
 					problems[i] = guard.Catch(func() error {
 						return r.restorePlanned(ctx, planned, func(s *State, bump int64) error {
 							return use(i, s, bump)
@@ -206,6 +218,8 @@ func (r *Reader) restoreMissing(
 	})
 }
 
+// restorePlanned replays one plan, and passes the state and its bump to use. It first checks that
+// no pieces of a second cluster are mixed in, and that there is enough disk space.
 func (r *Reader) restorePlanned(ctx context.Context, planned plannedRestore, use func(*State, int64) error) error {
 	if err := r.checkUnmixed(ctx, planned.histories...); err != nil {
 		return err
@@ -227,8 +241,8 @@ func (r *Reader) restorePlanned(ctx context.Context, planned plannedRestore, use
 	return use(s, revisions.BumpAbove(seen, s.Revision))
 }
 
-// NewestCatalog returns the last catalog that was saved. It never falls back to an older catalog if
-// that one is damaged, because an older one may lack revocations.
+// NewestCatalog returns the last catalog that was saved. If that catalog is damaged, it fails and
+// does not fall back to an older one, which may lack revocations of certificates.
 func (r *Reader) NewestCatalog(ctx context.Context) (*catalog.View, error) {
 	newest, err := r.newestSnapshots(ctx)
 	p, found := newest[wire.MetadataGroup]
@@ -239,9 +253,10 @@ func (r *Reader) NewestCatalog(ctx context.Context) (*catalog.View, error) {
 	return c.View, err
 }
 
-// GroupKey returns the key of the last snapshot of a group of kv, or nil if that is not encrypted.
-// The encryption (age) gives each file a key of its own, so a node that gets this key can open
-// nothing else. GroupKey learns the key by decrypting the snapshot through a keyRecorder.
+// GroupKey returns the encryption key of the last snapshot of a group of kv, or nil if the snapshot
+// is not encrypted. The encryption (age) gives each file a key of its own, so a node that gets this
+// key can open nothing else. GroupKey learns the key by decrypting the snapshot through a
+// keyRecorder.
 func (r *Reader) GroupKey(ctx context.Context, id wire.GroupID) (fileKey []byte, _ error) {
 	newest, err := r.newestSnapshots(ctx)
 	if _, found := newest[id]; err != nil || !found {
@@ -257,7 +272,8 @@ func (r *Reader) GroupKey(ctx context.Context, id wire.GroupID) (fileKey []byte,
 	return fileKey, err
 }
 
-// keyRecorder is an identity that keeps the key of the file that it has opened.
+// keyRecorder wraps a private key, which age calls an identity. When it opens a file, it stores
+// that file's key in fileKey.
 type keyRecorder struct {
 	age.Identity
 	fileKey *[]byte
@@ -287,23 +303,27 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 
 	view := s.host.View()
 	g, _ := view.FindGroup(id)
+	// A group with a name is a keyspace. A quorum is lost once half of the voters are lost.
 	if id == wire.MetadataGroup || g.Name != "" || g.Deleted || 2*view.LostVoters(&g) < len(g.Members.Voters) {
 		return 0, refusal("it is not a group of kv that has lost its quorum")
 	}
 
+	// Compare the backup with the members that can still be reached. Ahead says that the backup has
+	// more than they do.
 	_, copies, err := s.compare(ctx, []survivors{{group: id, nodes: s.reachedMembers(&g)}})
 	if err != nil || !copies[id].Ahead {
 		return 0, refusal(cmp.Or(err, errors.New("the backup has no more of it than the survivors")))
 	}
 
-	t, err := s.open(view.Backup())
+	target, err := s.open(view.Backup())
 	if err != nil {
 		return 0, refusal(err)
 	}
-	defer t.close()
+	defer target.close()
 
+	// A life is one history of the cluster in the bucket. Read from the one that has the copy.
 	life, _ := parseID(copies[id].Life)
-	r := readerOf(t.bucket, life)
+	r := readerOf(target.bucket, life)
 	if len(q.FileKey) > 0 {
 		r.identities = []age.Identity{age.NewInjectedFileKeyIdentity(q.FileKey)}
 	}

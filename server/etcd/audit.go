@@ -18,18 +18,23 @@ import (
 	"flotilla/server/audit"
 )
 
-// This file makes the lines of the audit log. It picks single fields out of a request, so no value
-// or password can get into a line. Errors in decoding a request are ignored here. A call with such
-// a request fails anyway, and its line has that error.
+// This file makes the lines of the audit log, which records refusals, logins, changes of users,
+// snapshots and, if a keyspace asks for it, writes. A conn is a client's connection, and a call is
+// one request or stream on it.
+//
+// The code picks single fields out of an encoded request, so no value or password can get into a
+// line. mvccwire.Decode stores each protobuf field in a slice, at the index of the field's number.
+// mvccwire.Fields iterates over the fields. Errors in decoding a request are ignored here. A call
+// with such a request fails anyway, and its line has that error.
 
 const (
-	// maxAuditedKeys and maxAuditedKeyBytes bound the number of keys in one line, and the length of
-	// each. The number is the default limit on the operations of a transaction.
+	// maxAuditedKeys bounds the number of keys in one line, and maxAuditedKeyBytes the length of
+	// each. 128 is also the default limit on the operations of a transaction.
 	maxAuditedKeys     = 128
 	maxAuditedKeyBytes = 256
 )
 
-// scrapeAction is the action of a request for /metrics.
+// scrapeAction is the Action in the audit line of a request for /metrics.
 const scrapeAction = "GET /metrics"
 
 // auditedWrites names the commands that are logged as writes. Renewals of leases are left out: they
@@ -44,6 +49,8 @@ var auditedWrites = map[mvccwire.Op]string{
 	mvccwire.OpAlarm:       "Alarm",
 }
 
+// caller describes the client of c for an audit line. c.leaf is the client's certificate, or nil.
+// The last argument of CallerOf says whether the cluster's own CA has issued it.
 func (c *conn) caller() audit.Caller {
 	port := "etcd"
 	if _, viaHTTP := c.raw.(remoteConn); viaHTTP {
@@ -86,6 +93,8 @@ func (c *call) audit(e audit.Event, err error) {
 		e.Keyspace = cmp.Or(e.Keyspace, c.keyspace.name)
 	}
 
+	// A refused call may have no keyspace. Use the name that it has asked for, or else the keyspace
+	// for which the client's certificate is valid.
 	e.Keyspace = cmp.Or(e.Keyspace, c.requestedKeyspace, c.conn.rights.Keyspace)
 	e.Caller = c.conn.caller()
 	err = statusOf(err)
@@ -103,7 +112,7 @@ func (c *call) audit(e audit.Event, err error) {
 	log.Write(e)
 }
 
-// auditRefusal logs a call that has ended with err, if that is a refusal.
+// auditRefusal logs a call that has ended with err, if err is a refusal.
 func (c *call) auditRefusal(action string, err error) {
 	if err != nil && c.server.cfg.Audit != nil && isRefusal(statusOf(err)) {
 		c.audit(audit.Event{Kind: audit.Refusal, Action: action}, err)
@@ -122,8 +131,8 @@ func (c *call) auditEnd(m *method, err error) {
 	}
 }
 
-// auditLogin logs a login. The line has the name only if such a user exists, because people type
-// passwords into the wrong field.
+// auditLogin logs a login. The line has the user's name only if such a user exists (state.Found).
+// An unknown name may be a password that was typed into the wrong field.
 func (c *call) auditLogin(action string, k *keyspace, user string, state authState, err error) {
 	e := audit.Event{Kind: audit.Login, Action: action, Keyspace: k.name}
 	if state.Found {
@@ -201,7 +210,7 @@ func (c *call) auditWrite(command, result []byte, err error) {
 // recursion is bounded, because mvcc.Check has limited the depth.
 func appendTxnKeys(keys []audit.Key, txn, response []byte, answered bool) []audit.Key {
 	var numbers [etcdfield.TxnResponseSucceeded + 1]int64
-	_ = mvccwire.Decode(response, numbers[:], nil) // the keyspace has encoded it
+	_ = mvccwire.Decode(response, numbers[:], nil) // cannot fail: the keyspace has encoded it
 	succeeded := numbers[etcdfield.TxnResponseSucceeded] != 0
 	results := mvccwire.Fields{Rest: response}
 	for op := (mvccwire.Fields{Rest: txn}); len(keys) <= maxAuditedKeys && op.Next(); {
@@ -234,8 +243,9 @@ func appendTxnKeys(keys []audit.Key, txn, response []byte, answered bool) []audi
 	return keys
 }
 
-// operationOf returns the field that is set in a RequestOp or ResponseOp. If there are several, the
-// last counts, as in the keyspace.
+// operationOf returns the number and content of the field that is set in an encoded RequestOp or
+// ResponseOp. If several are set, it returns the last, which is also the one that the keyspace
+// carries out.
 func operationOf(op []byte) (field int, message []byte) {
 	for f := (mvccwire.Fields{Rest: op}); f.Next(); {
 		if f.Bytes != nil && f.Number <= etcdfield.RequestOpRequestTxn {
@@ -251,7 +261,7 @@ func appendKey(keys []audit.Key, op string, request []byte) []audit.Key {
 	var fields [etcdfield.DeleteRangeRequestRangeEnd + 1][]byte
 	_ = mvccwire.Decode(request, nil, fields[:])
 	key := audit.Key{Op: op, Key: keyText(fields[etcdfield.PutRequestKey])}
-	if op == "delete" { // a put has its value in the field of the range's end
+	if op == "delete" { // in a put, this field number holds the value, which must not be logged
 		key.End = keyText(fields[etcdfield.DeleteRangeRequestRangeEnd])
 	}
 	return append(keys, key)
@@ -267,6 +277,7 @@ func keyText(key []byte) string {
 	return text
 }
 
+// rangeText returns "KEY to END", or only "KEY" if end is empty.
 func rangeText(key, end []byte) string {
 	return strings.TrimSuffix(keyText(key)+" to "+keyText(end), " to ")
 }

@@ -36,6 +36,7 @@ type overloadError struct {
 	memory bool
 }
 
+// overloadStatus returns the overloadError for a call that is refused because of why.
 func overloadStatus(why error) error {
 	_, memory := errors.AsType[*budget.Error](why)
 	return overloadError{code: codes.ResourceExhausted, text: "flotilla: " + why.Error(), memory: memory}
@@ -63,9 +64,9 @@ func isOverload(err error) bool {
 }
 
 // repeatable reports whether a client can call m again without knowing the outcome of its last
-// call. That holds for streams and for methods that do not write. Txn does not have m.writes set,
-// although it may write. It is recognized by needsSlot, the flag of the methods whose writes are
-// throttled.
+// call. That holds for streams and for methods that do not write. Two flags mark a method that may
+// write: m.writes, and m.needsSlot, which says that the method's writes are throttled. Both are
+// tested because Txn has only the second.
 func (m *method) repeatable() bool { return m.stream != nil || !m.writes && !m.needsSlot }
 
 // withoutEtcdPrefix returns the message of s in a form that etcd's client does not take for one of
@@ -90,7 +91,8 @@ func (m *method) forClient(err error, needsLeader bool) error {
 		// The remaining rules are only for logins and watches.
 		return err
 	case s.Code() != codes.Unavailable, needsLeader && errors.Is(err, rpctypes.ErrGRPCNoLeader):
-		// The failure is not transient, or the client has asked to hear of it.
+		// Keep the error if the failure is not transient. Also keep "no leader" if the client has
+		// asked to hear of a missing leader.
 		return err
 	case m.stream != nil && !errors.Is(err, rpctypes.ErrGRPCNoLeader):
 		// On a watch stream, only the text "no leader" does harm.

@@ -32,7 +32,7 @@ type trustedCA struct {
 	serial uint64
 }
 
-// trustIndex has the trusted CAs of one state of the catalog, by their encoding and by their
+// trustIndex has the trusted CAs of one view of the catalog, by their encoding (DER) and by their
 // subject. serial is the highest serial that a CA has got so far. The index is immutable.
 type trustIndex struct {
 	byDER     map[catalog.Authority]*trustedCA
@@ -40,7 +40,7 @@ type trustIndex struct {
 	// groups are the keyspaces that trust each CA.
 	groups map[*trustedCA][]flotilla.GroupID
 	serial uint64
-	// view is the one that the index was made from.
+	// view is the view of the catalog from which the index was made.
 	view *catalog.View
 }
 
@@ -53,14 +53,18 @@ type trustState struct {
 }
 
 // trust finds the keyspaces that accept a foreign certificate, which is one from another CA than
-// the cluster's. Each keyspace lists the CAs that it trusts in the catalog. A CA may also be bound
-// to one keyspace name, called its home. Its clients reach that keyspace if they name none.
+// the cluster's. Each keyspace lists the CAs that it trusts in the catalog. A view is the catalog's
+// state at one moment.
+//
+// A CA may also have a binding, which ties it to one keyspace name, called its home. A client with
+// a certificate from that CA reaches the home if it names no keyspace.
 //
 // The search has three steps:
 //
-//  1. at returns the index of all trusted CAs.
-//  2. check looks up the CAs that are named as an issuer in the client's chain (candidates), and
-//     verifies the chain against each. Those that pass are the certificate's signers.
+//  1. The method at returns the index of all trusted CAs.
+//  2. The method check looks up the CAs that are named as an issuer in the client's chain
+//     (candidates), and verifies the chain against each. Those that pass are the certificate's
+//     signers.
 //  3. The keyspaces that trust any signer accept the certificate.
 //
 // Every call needs the answer, so a connection keeps its trustResult for as long as the index of
@@ -137,11 +141,11 @@ func (index *trustIndex) next(view *catalog.View) *trustIndex {
 type trustResult struct {
 	index *trustIndex
 	// signers are the CAs to which the certificate has a valid chain. groups are the keyspaces that
-	// trust one, sorted.
+	// trust at least one signer, sorted.
 	signers []*trustedCA
 	groups  []flotilla.GroupID
-	// boundKeyspace is the name of the keyspace among groups that the client reaches without naming
-	// any, or "".
+	// boundKeyspace is the home of the certificate's CAs, if that keyspace is among groups.
+	// Otherwise it is empty.
 	boundKeyspace string
 	// isBound says that the certificate's CAs have a home, even if that keyspace is gone or
 	// distrusts them.
@@ -152,8 +156,9 @@ type trustResult struct {
 	chainErr error
 }
 
-// check finds the keyspaces in the index x that trust a certificate chain. was is the result from
-// an earlier index. Its signers are kept if they are still trusted, and only newer CAs are tried.
+// check finds the keyspaces in the index x that trust a certificate chain. was is the result for
+// the same chain from an earlier index. The signers of was are kept if they are still trusted, and
+// only newer CAs are tried.
 func (t *trust) check(x *trustIndex, chain []*x509.Certificate, was *trustResult) *trustResult {
 	v := &trustResult{index: x, expires: was.expires, chainErr: was.chainErr}
 	for _, ca := range was.signers {
@@ -163,8 +168,9 @@ func (t *trust) check(x *trustIndex, chain []*x509.Certificate, was *trustResult
 	}
 
 	candidates := x.candidates(chain, was.index.serial)
-	// Many tenants can have CAs of the same name, such as etcd-ca. Anybody can cause a search among
-	// them, so all such searches share one processor.
+	// Many tenants can have CAs of the same name, such as etcd-ca, and each candidate costs a check
+	// of a signature. Any client can cause such a search, so these searches run one at a time, and
+	// take at most one CPU.
 	if len(candidates) > manyCandidates {
 		t.searching.Lock()
 		defer t.searching.Unlock()
@@ -183,6 +189,7 @@ func (t *trust) check(x *trustIndex, chain []*x509.Certificate, was *trustResult
 	v.groups = slices.Compact(v.groups)
 	bound := x.bindingOf(chain, v.signers)
 	v.isBound = bound.HasHome()
+	// Look for the home among the keyspaces that trust the certificate.
 	i := slices.IndexFunc(v.groups, func(id flotilla.GroupID) bool {
 		return bound.LeadsTo(x.view.NameOf(id))
 	})
@@ -192,9 +199,9 @@ func (t *trust) check(x *trustIndex, chain []*x509.Certificate, was *trustResult
 	return v
 }
 
-// bindingOf merges the bindings of a certificate's CAs. The result names the keyspace that its
-// holder reaches without naming any. A signer without a stored binding inherits one from the
-// keyspaces that trust it.
+// bindingOf merges the bindings of a certificate's CAs. The result gives the keyspace that the
+// client reaches if it names none. If the catalog has no binding for a signer, one is derived from
+// the names of the keyspaces that trust the signer.
 //
 // The stored bindings of all other CAs in the chain count too, even if no keyspace trusts those CAs
 // any more. Otherwise the clients of a deleted keyspace would land in another keyspace that trusts
@@ -309,7 +316,8 @@ func (c *conn) trustResultAt(view *catalog.View) *trustResult {
 
 	result := t.check(now.index, c.credential.chain, was)
 	c.trustResult.Store(result)
-	// A further keyspace has begun to trust the certificate, through a CA that expires sooner.
+	// The expiry comes earlier if another keyspace has begun to trust the certificate, through a CA
+	// that expires sooner.
 	if result.expires.Before(was.expires) {
 		c.disconnectAt(result.expires)
 	}
@@ -352,7 +360,9 @@ func (l *listener) awaitTrust(ctx context.Context, c *conn) (expires time.Time, 
 	}
 }
 
-// recheck closes the connection if a keyspace that has let it in no longer would.
+// recheck closes the connection if it has lost its access: its certificate is revoked, its CA is
+// not trusted any more, or it relies on a keyspace that has stopped admitting callers without a
+// certificate.
 func (c *conn) recheck() {
 	c.disconnectIfRevoked()
 	// As a side effect, this disconnects a client whose CA is no longer trusted.
@@ -360,8 +370,8 @@ func (c *conn) recheck() {
 	c.disconnectIfClosed()
 }
 
-// followAccess has all connections and streams checked again whenever the Access of any group has
-// changed.
+// followAccess runs until the server closes. Whenever the Access of any group has changed, it
+// checks all streams (endDenied) and connections (recheck) again.
 func (s *Server) followAccess() {
 	var checked *trustIndex
 	for view := range s.host.Topology(s.ctx) {

@@ -8,12 +8,14 @@ import (
 	"flotilla/mvcc"
 )
 
-// changeSignals tells the watches that a machine has applied a change. A Feed reads a keyspace's
-// history for its watches. When it has read all there is, it waits in Node.awaitChange, and the
-// machine's Apply wakes it by calling changeSignals.applied. A signal carries no events: the Feed
-// reads them from the machine itself, so no watch can delay a write.
+// changeSignals tells the watches that a keyspace's state machine has applied a change. Each
+// keyspace with watches has a Feed, which reads the keyspace's history for them. When the Feed has
+// read all there is, it waits in Node.awaitChange, and the machine's Apply wakes it by calling
+// changeSignals.applied. A signal carries no events: the Feed reads them from the machine itself,
+// so no watch can delay a write.
 type changeSignals struct {
-	mu      sync.Mutex
+	mu sync.Mutex
+	// byGroup has a channel for each keyspace that has been waited for since its last change.
 	byGroup map[flotilla.GroupID]chan struct{}
 }
 
@@ -37,12 +39,12 @@ func (s *changeSignals) notify(g flotilla.GroupID) {
 	}
 }
 
-// applied is the mvcc.Observer.Advanced of the watches. Machine.Apply calls it after each batch
-// that has made a revision.
+// applied wakes the goroutines that wait for g. Machine.Apply calls it after each batch of commands
+// that has raised the keyspace's revision.
 func (s *changeSignals) applied(g flotilla.GroupID, _ int64) { s.notify(g) }
 
-// observe has the machines of store raise the signals: when one has made a revision, when its state
-// is replaced, and when it ends.
+// observe initializes s and subscribes it to store. A keyspace is then signalled when its machine
+// has made a revision, when the machine's state is replaced, and when the machine ends.
 func (s *changeSignals) observe(store *mvcc.Store) {
 	s.byGroup = map[flotilla.GroupID]chan struct{}{}
 	store.Observe(mvcc.Observer{Advanced: s.applied, Replaced: s.notify, Ended: s.notify})
@@ -54,10 +56,13 @@ func (s *changeSignals) observe(store *mvcc.Store) {
 func (n *Node) signalOutages() {
 	select {
 	case <-n.firstReplica:
+		// There is nothing to do until this node has its first replica of a keyspace.
 	case <-n.ctx.Done():
 		return
 	}
 
+	// replicas reports each local replica that is created or removed, or whose leader or term
+	// changes. terms has the term of each group's last recorded election.
 	replicas := n.Host().Follow()
 	defer replicas.Close()
 	terms := map[flotilla.GroupID]flotilla.Term{}
@@ -75,8 +80,9 @@ func (n *Node) signalOutages() {
 	}
 }
 
-// awaitChange waits until the keyspace changes or ctx ends. It returns immediately if the local
-// replica does not serve, or already has the revision that q asks for.
+// awaitChange waits until the keyspace q.group changes or ctx ends. It returns immediately if the
+// local replica is not in service (servingMachine returns nil), or already has q.from, the first
+// revision that q asks for.
 func (n *Node) awaitChange(ctx context.Context, q historyRequest) {
 	if m := n.Store().Lookup(q.group); m != nil && m.Summary().Revision < q.from {
 		// Subscribe first and then check again, so that a change in between is not missed.

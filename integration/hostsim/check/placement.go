@@ -8,12 +8,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Placement checks a healed cluster:
+// Placement checks where the replicas are once a simulated cluster has healed, that is, once the
+// faults have ended and it has had time to recover. The catalog has two sets of nodes for each
+// group: Voters and Learners are the wanted members, and Members are the actual ones. The
+// rules are:
 //
 //   - Every group has its wanted members and the configured number of voters.
 //   - All voters are active nodes, spread over the zones as evenly as possible.
 //   - No node is still leaving.
-//   - Exactly the members have replicas.
+//   - A node has a replica of a group if and only if it is a member.
 type Placement struct{}
 
 // Healed checks the catalog against the replicas of each running node. replicas has an entry for
@@ -35,12 +38,12 @@ func (Placement) Healed(v *catalog.View, replicas map[wire.NodeID][]wire.GroupID
 			return err
 		}
 		for _, n := range v.Topology.Nodes {
-			here, runs := replicas[n.ID]
-			has := slices.Contains(here, g.ID)
+			groups, running := replicas[n.ID]
+			has := slices.Contains(groups, g.ID)
 			member := !g.Deleted && g.Members.Contains(n.ID)
 			// A running node must have a replica exactly if it is a member. The exception is group
 			// 0, whose replicas are never deleted, so a former member may still have one.
-			if runs && has != member && (g.ID != wire.MetadataGroup || member) {
+			if running && has != member && (g.ID != wire.MetadataGroup || member) {
 				return fmt.Errorf("node %d has a replica of group %d: %t, is a member: %t", n.ID, g.ID, has, member)
 			}
 		}
@@ -48,8 +51,9 @@ func (Placement) Healed(v *catalog.View, replicas map[wire.NodeID][]wire.GroupID
 	return nil
 }
 
-// checkGroup checks that one group has the members that the catalog wants, and that those are well
-// chosen. No node that has left the group may still hold its old replica (g.Left).
+// checkGroup checks that g has exactly the members that the catalog wants (Settled), and that those
+// follow the rules of Placement. g.Left lists former members that still hold their old replica, and
+// must be empty. active are the cluster's active nodes.
 func checkGroup(v *catalog.View, g *catalog.Group, active []wire.NodeID) error {
 	if g.Deleted {
 		return nil
@@ -68,13 +72,14 @@ func checkGroup(v *catalog.View, g *catalog.Group, active []wire.NodeID) error {
 		}
 	}
 
+	// Replication is the configured number of voters. It does not apply to group 0.
 	want := min(int(v.Settings.Replication), len(active))
 	if g.ID != wire.MetadataGroup && len(g.Voters) != want {
 		return fmt.Errorf("group %d has %d voters, is to have %d", g.ID, len(g.Voters), want)
 	}
 
-	// The spread is not the best one if enough active nodes could be chosen with one voter fewer in
-	// the fullest zone.
+	// Check that no better spread exists. For example, if two of three voters share a zone, it must
+	// be impossible to choose three active nodes with at most one from each zone.
 	largest := maxInOneZone(v, g.Voters)
 	if largest > 1 && countWithinZoneLimit(v, active, largest-1) >= len(g.Voters) {
 		return fmt.Errorf("group %d has %d of its voters %v in one zone, and could have fewer", g.ID, largest, g.Voters)
@@ -102,6 +107,7 @@ func countWithinZoneLimit(v *catalog.View, nodes []wire.NodeID, perZone int) (co
 	return count
 }
 
+// maxInOneZone returns the largest number of the nodes that share a zone, and at least 1.
 func maxInOneZone(v *catalog.View, nodes []wire.NodeID) int {
 	largest := 1
 	for countWithinZoneLimit(v, nodes, largest) < len(nodes) {

@@ -1,6 +1,7 @@
 // Package failover switches all keyspaces that a cluster keeps as the standby of one site. It runs
-// at the client, and uses the commands for a single keyspace. It keeps no state at the cluster, so
-// a second run goes on with the keyspaces that have not switched.
+// in the client, and sends the cluster one command for each keyspace. It keeps no state of its own,
+// so an interrupted failover can be run again, and goes on with the keyspaces that have not
+// switched.
 //
 // Each standby keyspace, a Tenant here, follows a source at the other site. A planned switch stops
 // the writes at the source, catches up, and then lets the keyspace take writes. Clients can write
@@ -30,18 +31,18 @@ import (
 )
 
 const (
-	// maxSwitches bounds the planned switches under way. Each has a connection of its own, and is
-	// aborted if its pause grows long.
+	// maxSwitches bounds the number of concurrent planned switches. Each has a connection of its
+	// own, and is aborted if its pause grows long.
 	//
-	// A switch may require a quiet period, in which no client has written to the source. Those
-	// periods do not add up under this limit, because each keyspace's leader watches for such
-	// writes before it is asked to switch.
+	// A switch may require a quiet period, in which no client has written to the source. A keyspace
+	// that waits for its turn does not begin that period anew, because its leader watches for such
+	// writes even before it is asked to switch.
 	maxSwitches = 16
 	// maxPromotions bounds the promotions under way. It is high because a promotion spends most of
 	// its time waiting for an answer from the lost source.
 	maxPromotions = 1024
-	// maxFinishes bounds the links that are ended at once. Each takes one of a node's 512
-	// connections, and waits if the source is gone.
+	// maxFinishes bounds the number of concurrent calls in Site.Finish. Each takes one of a node's
+	// 512 connections, and waits if the source is gone.
 	maxFinishes = 128
 	// rehearsalTimeout is how long the dry run of one keyspace may hold up the promotion of the
 	// others. It is twice the time for which a dry run waits for a lost source.
@@ -59,12 +60,13 @@ var (
 
 // Options are the choices of Site.Switch.
 type Options struct {
-	// Request has the options of each switch, without a keyspace. If QuietMS is set, a client that
-	// writes to the source prevents the switch.
+	// Request has the options for the switch of each keyspace; its Keyspace is left empty. If
+	// QuietMS is set, a keyspace switches only if no client has written to its source for that many
+	// milliseconds.
 	Request ops.SwitchRequest
 	// DryRun runs the checks and no more.
 	DryRun bool
-	// Partial switches the keyspaces that pass their checks, whatever becomes of the others.
+	// Partial switches the keyspaces that pass their checks, even if others fail.
 	Partial bool
 	// Confirm, if set, is called between the checks and the first switch. Its error ends the
 	// failover.
@@ -86,6 +88,7 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 	case o.DryRun:
 		s.call(ctx, step{"checked", ops.PlanPromotion, maxPromotions, protocol.MaxTimeout}, q, pending)
 	default:
+		// Real promotions follow, so a slow dry run gets less time than in the case above.
 		s.call(ctx, step{"checked", ops.PlanPromotion, maxPromotions, rehearsalTimeout}, q, pending)
 	}
 	if ctx.Err() != nil {
@@ -189,8 +192,8 @@ func (s *Site) call(ctx context.Context, phase step, q ops.SwitchRequest, tenant
 	})
 }
 
-// Finish ends the links of the keyspaces that have switched, and leaves the notes or the error of
-// each in its Tenant.
+// Finish is the step after a failover. It removes the link to the source from each keyspace that
+// has switched, and leaves the notes or the error of each in its Tenant.
 func (s *Site) Finish(ctx context.Context, q ops.FinishRequest) {
 	switched := s.Filter(func(t *Tenant) bool { return t.Switched })
 	s.each(ctx, "finished", switched, maxFinishes, func(ctx context.Context, t *Tenant) error {

@@ -8,8 +8,12 @@ import (
 	"slices"
 )
 
-// A keyspace's file begins with two headers, of which the one with the higher commit number is
-// current. That header refers to the root of a B-tree. See docs/internals/format.md.
+// This file finds the parts of a keyspace's file, so that tests can damage chosen parts and tell
+// what they have hit.
+//
+// A keyspace's file begins with two headers. Each has the number of a commit, a reference to the
+// root of a B-tree, and a "note" of variable length, which is followed by zeros. The header with
+// the higher commit number is the current one. See docs/internals/format.md.
 const (
 	headerBytes = 4096
 
@@ -28,11 +32,12 @@ func (s Span) Of(file []byte) []byte { return file[s.From:s.To] }
 
 // Layout says where the parts of a file's last commit are.
 type Layout struct {
-	// Header leaves out the zeros after the note.
+	// Header is the current header, without the zeros after its note.
 	Header Span
-	// Branches begin with the root. Leaves are in the order of their keys.
+	// Branches and Leaves are the nodes of the tree. The first branch is the root. The leaves are
+	// in the order of their keys.
 	Branches, Leaves []Span
-	// Entries are those of the leaves, by their keys.
+	// Entries maps each key in the leaves to the bytes of its entry.
 	Entries map[string]Span
 }
 
@@ -80,8 +85,9 @@ func (l *Layout) add(file, ref []byte) {
 	}
 }
 
-// Flip returns a copy of file with one to ten flipped bits. The header and the branches get far
-// more than their share.
+// Flip returns a copy of file with one to ten flipped bits. The headers and the branches are small,
+// so they are chosen on purpose. Of 12 flips, on average 7 hit a leaf, 2 a branch, 1 the current
+// header, 1 either header, and 1 any byte of the file.
 func (l *Layout) Flip(file []byte, r *rand.Rand) []byte {
 	file = bytes.Clone(file)
 	for range 1 + r.IntN(10) {
@@ -101,7 +107,8 @@ func (l *Layout) Flip(file []byte, r *rand.Rand) []byte {
 	return file
 }
 
-// Hits names the bytes in which the file has changed, as "leaf 3+120".
+// Hits lists the bytes of the header and the tree that differ between before and after. For
+// example, "leaf 3+120" is byte 120 of Leaves[3].
 func (l *Layout) Hits(before, after []byte) (hits []string) {
 	for kind, spans := range map[string][]Span{"header": {l.Header}, "branch": l.Branches, "leaf": l.Leaves} {
 		for i, s := range spans {
@@ -116,8 +123,8 @@ func (l *Layout) Hits(before, after []byte) (hits []string) {
 	return hits
 }
 
-// IntactEntries maps the key of each entry in several damaged files to whether any of the files has
-// that entry intact.
+// IntactEntries tells whether several damaged files together still have all entries. It maps each
+// entry's key to whether at least one of the files has that entry intact.
 type IntactEntries map[string]bool
 
 // Add records a file, given its content before and after the damage.
@@ -127,7 +134,7 @@ func (c IntactEntries) Add(before, after []byte) {
 	}
 }
 
-// AllIntact reports whether each entry is intact somewhere.
+// AllIntact reports whether each entry is intact in at least one file.
 func (c IntactEntries) AllIntact() bool {
 	for _, intact := range c {
 		if !intact {

@@ -15,16 +15,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// sizeTimeout bounds each of the two steps of measure. Together they stay below the time that a
-// client waits for one answer.
+// sizeTimeout bounds each of the two steps of measure. Both steps together must take less time than
+// a client waits for an answer.
 const sizeTimeout = 1500 * time.Millisecond
 
-// Size is what one replica holds in memory about its keyspace.
+// Size is one replica's report on the size and quota of its keyspace. The replica takes the figures
+// from its memory, without asking the leader, so they may be out of date.
 type Size struct {
-	Group        wire.GroupID
-	Applied      wire.Index
+	Group wire.GroupID
+	// Applied is the index of the last log entry that the replica has applied.
+	Applied wire.Index
+	// Quota is how many bytes the keyspace may hold, and Bytes is how many it holds.
 	Quota, Bytes int64
-	Leads        bool
+	// Leads says that the replica is the keyspace's leader.
+	Leads bool
 	// Tenant has further facts about the keyspace. It is set only once the cluster's upgrade to
 	// release 0.5 is finalized, because a node of release 0.4 could not read it.
 	Tenant ops.Tenant `record:",optional"`
@@ -38,12 +42,14 @@ var SizesService = peerrpc.NewService(
 	"keyspace.sizes", peerrpc.Record[[]wire.GroupID](&codec), peerrpc.Record[[]Size](&codec),
 )
 
-// measure fills in the quotas and sizes of the keyspaces in page. A linearizable read would wake a
-// sleeping keyspace, so it works in two steps:
-//  1. It asks all replicas for the figures in their memory, and trusts the replica that has
-//     applied most.
-//  2. Only if the keyspace's leader has not answered, it makes a linearizable read. The keyspace is
-//     then awake for an election anyway, or its leader runs a release without SizesService.
+// measure fills in Quota and Size for each keyspace in page, which is the list of keyspaces for one
+// answer to the client. A linearizable read would wake a sleeping keyspace, so measure works in
+// two steps:
+//  1. It asks all replicas for the figures in their memory, and trusts the replica that has applied
+//     the most entries.
+//  2. It makes a linearizable read only if the keyspace's leader has not answered. In that case
+//     either the keyspace is awake for an election anyway, or its leader runs a release without
+//     SizesService.
 func measure(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspace) {
 	sizes := gather(ctx, host, page)
 	ctx, cancel := context.WithTimeout(ctx, sizeTimeout)
@@ -59,7 +65,7 @@ func measure(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeysp
 			continue
 		}
 		reading.Go(func() {
-			_ = guard.Catch(func() error { // After an error, the replicas' answers stay.
+			_ = guard.Catch(func() error { // After an error, the figures of step 1 stay.
 				summary, err := Summary(ctx, host.Group(k.Group))
 				if err == nil {
 					k.Quota, k.Size = summary.Quota, summary.Size
@@ -71,7 +77,8 @@ func measure(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeysp
 	reading.Wait()
 }
 
-// gather returns the newest Size of each keyspace. Leads is set if any replica has said so.
+// gather asks the replicas of the keyspaces in page, and returns the newest Size of each keyspace.
+// Leads is set in it if any of the answers came from the leader.
 func gather(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspace) map[wire.GroupID]Size {
 	var ids []wire.GroupID
 	var nodes []wire.NodeID
@@ -80,7 +87,8 @@ func gather(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspa
 		g, _ := view.FindGroup(k.Group)
 		if k.Group != 0 {
 			ids = append(ids, k.Group)
-			// A replica may be on a node that is wanted as a voter, or on one that is a member now.
+			// A replica may be on a node that the catalog wants as a voter (g.Voters), or on one
+			// that is a member now (g.Members).
 			nodes = append(nodes, g.Voters...)
 			nodes = append(nodes, g.Members.Members()...)
 		}
@@ -97,8 +105,8 @@ func gather(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspa
 	sizes := map[wire.GroupID]Size{}
 	for answer := range SizesService.Each(ctx, host, nodes, ids) {
 		for _, s := range answer.Reply {
-			// Keep the figures of the replica that has applied most, and remember whether either of
-			// the two leads.
+			// Swap the two answers if necessary, so that best is the one that has applied more.
+			// Then record in best whether either came from the leader.
 			best := sizes[s.Group]
 			if s.Applied >= best.Applied {
 				best, s = s, best

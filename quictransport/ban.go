@@ -15,20 +15,26 @@ import (
 )
 
 const (
-	// A node is banned if it was removed from the cluster, or shut out by a recovery of group 0.
-	// Its connections are closed with a text that also lists the other nodes banned for the same
-	// reason, and Event.Banned reads that list.
+	// The transport accepts no connection from a banned node. There are two kinds of ban. A node is
+	// removed if it has been taken out of the cluster (RemovePeer). It is shut out if group 0 has
+	// lost its quorum and was recovered without that node (ShutOut).
 	//
-	// bannedLabel precedes the list in the text. QUIC closes a connection with only a code and a
-	// text, and released nodes look for this label, so it never changes. Release 0.4 sends no list,
-	// and shows a list that it receives as ordinary text.
+	// A connection of a banned node is closed with a CloseError, which has a Reason and a text. The
+	// text also lists all nodes that are banned for the same reason, and the banned node reads that
+	// list with Event.Banned.
+	//
+	// bannedLabel precedes the list in the text. The list has to be in the text, because QUIC
+	// closes a connection with only a code and a text. Released nodes look for this label, so it
+	// must never change. Release 0.4 sends no list, and shows a list that it receives as
+	// ordinary text.
 	bannedLabel = "; refused are nodes "
 	// maxBannedNamed bounds that list, because the text must fit into one packet. A longer list is
 	// cut down to the highest ids.
 	maxBannedNamed = 32
 )
 
-// RemovePeer forgets a node. Its current and future connections are closed with ReasonRemoved.
+// RemovePeer bans a node that was removed from the cluster, and stops dialling it. Its current and
+// future connections are closed with ReasonRemoved. At most maxRemoved such nodes are remembered.
 func (t *Transport) RemovePeer(id wire.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -45,8 +51,8 @@ func (t *Transport) RemovePeer(id wire.NodeID) {
 	t.forgetIfUnusedLocked(p)
 }
 
-// ShutOut bans more nodes. Their current and future connections are closed with ReasonShutOut.
-// Nothing undoes it.
+// ShutOut adds ids to the nodes that are shut out. Their current and future connections are closed
+// with ReasonShutOut. Nothing undoes it.
 func (t *Transport) ShutOut(ids []wire.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -58,7 +64,8 @@ func (t *Transport) ShutOut(ids []wire.NodeID) {
 	}
 }
 
-// ban returns the refusal of a node that is shut out or removed, and nil for any other.
+// ban returns the error with which to close a connection of node id if it is banned, and
+// otherwise nil.
 func (t *Transport) ban(id wire.NodeID) *CloseError {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -86,8 +93,9 @@ func certificateOf(qc *quic.Conn) *x509.Certificate {
 	return nil
 }
 
-// refuseRevoked returns the refusal of a node whose certificate is revoked, and nil for any other.
-// Unlike a ban, this refusal ends when the node shows another certificate.
+// refuseRevoked returns the error with which to close a node's connection if its certificate is
+// revoked, and otherwise nil. That is no ban: the node is accepted again when it shows another
+// certificate.
 func (t *Transport) refuseRevoked(node wire.NodeID, certificate *x509.Certificate) *CloseError {
 	if certificate == nil || t.cfg.Revoked == nil {
 		return nil
@@ -102,11 +110,13 @@ func (t *Transport) refuseRevoked(node wire.NodeID, certificate *x509.Certificat
 	}
 }
 
+// removalLocked returns the error with which to close a connection of the removed node id.
 func (t *Transport) removalLocked(id wire.NodeID) *CloseError {
 	text := fmt.Sprintf("node %d was removed from the cluster", id)
 	return &CloseError{Reason: ReasonRemoved, Text: text + bannedText(slices.Sorted(maps.Keys(t.removed)))}
 }
 
+// bannedText returns the end of such an error's text, as in "; refused are nodes 4,7".
 func bannedText(sorted []wire.NodeID) string {
 	var words []string
 	for _, id := range sorted[max(0, len(sorted)-maxBannedNamed):] {
@@ -115,9 +125,9 @@ func bannedText(sorted []wire.NodeID) string {
 	return bannedLabel + strings.Join(words, ",")
 }
 
-// Banned applies to an event in which the peer has closed the connection with ReasonShutOut or
-// ReasonRemoved. It returns the nodes that the peer refuses for that reason. The list may lack
-// some. For any other event, Banned returns nil.
+// Banned returns the nodes that the peer has banned, if e reports that the peer has closed the
+// connection with ReasonShutOut or ReasonRemoved (see Said). The list has only nodes that are
+// banned for that same reason, and may be incomplete. For any other event, Banned returns nil.
 func (e Event) Banned() (ids []wire.NodeID) {
 	closed, ok := errors.AsType[*CloseError](e.Err)
 	if !ok || e.Said() != ReasonShutOut && e.Said() != ReasonRemoved {

@@ -26,8 +26,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// maxOwn bounds how many of its own starts a directory keeps, which takes about 6 KiB. For an
-// earlier start, only the count of commits can be checked.
+// maxOwn bounds how many of its own starts a directory keeps. That many take about 6 KiB. If a peer
+// has seen an even earlier start, only its count of commits can be checked.
 const maxOwn = 256
 
 // ErrReverted says that a data directory is an older copy of itself, or a clone.
@@ -41,14 +41,15 @@ type Record struct {
 	own []wire.Start
 	// peers are the latest points at which other nodes were seen.
 	peers map[wire.NodeID]wire.Start
-	// reverted is the evidence that the directory went back in time, empty without any. It outlives
-	// the process, because the next start may meet only peers that have no evidence.
+	// reverted describes the evidence that the directory went back in time, or is empty if there is
+	// none. It is stored with the record, because the next process may meet only peers that have no
+	// evidence.
 	reverted string
 }
 
-// Begin adds the start of a new process. now.Incarnation comes from the catalog and now.Commits
-// from the log. If either is behind the last recorded start, that file alone was rolled back, and
-// Err says so afterwards.
+// Begin adds the start of a new process. now.Incarnation is read from the node's catalog file, and
+// now.Commits from its log. If either is behind the last recorded start, that file alone was
+// replaced by an older copy, and Begin marks the directory as reverted.
 func (r *Record) Begin(now wire.Start) {
 	switch last := r.Own(); {
 	case last.Generation != now.Generation:
@@ -78,9 +79,10 @@ func (r *Record) Reached(commits uint64) {
 	own.Commits = max(own.Commits, commits)
 }
 
-// Check compares this directory's history with the point at which peer has seen it, and returns
-// Err. The caller must call Reached first, because the peer may have heard of the very last commit,
-// and would otherwise seem to be ahead.
+// Check compares this directory's history with seen, the point at which peer has last seen it. It
+// marks the directory as reverted if the history lacks that point, and returns r.Err(). The caller
+// must call Reached first, because the peer may have heard of the very last commit, and would
+// otherwise seem to be ahead.
 func (r *Record) Check(peer wire.NodeID, seen wire.Start) error {
 	if seen.Generation != r.Own().Generation || seen.Incarnation == 0 {
 		return r.Err() // the peer knows no start of this directory
@@ -91,7 +93,8 @@ func (r *Record) Check(peer wire.NodeID, seen wire.Start) error {
 		return s.Incarnation == seen.Incarnation && s.Boot == seen.Boot
 	})
 	if len(r.own) == maxOwn && seen.Incarnation < r.own[0].Incarnation {
-		// that start is forgotten, so compare with the oldest kept one, which has no fewer commits
+		// That start has been dropped from r.own. Compare with the oldest one that is kept, which
+		// cannot have fewer commits.
 		i = 0
 	}
 
@@ -107,7 +110,7 @@ func (r *Record) Check(peer wire.NodeID, seen wire.Start) error {
 	return r.Err()
 }
 
-// Revert marks the directory as reverted. The first evidence stays.
+// Revert marks the directory as reverted. If it is marked already, the earlier evidence is kept.
 func (r *Record) Revert(evidence string) {
 	if r.reverted == "" {
 		r.reverted = evidence
@@ -128,15 +131,15 @@ func (r *Record) Seen(peer wire.NodeID) wire.Start { return r.peers[peer] }
 // Note records that peer was seen at s, unless a later point of the same directory is known. It
 // reports whether s is a new process of the peer: one from another directory, or a later start from
 // the same one.
-func (r *Record) Note(peer wire.NodeID, s wire.Start) (another bool) {
+func (r *Record) Note(peer wire.NodeID, s wire.Start) (isNewProcess bool) {
 	was := r.peers[peer]
-	another = s.Generation != was.Generation || s.Incarnation > was.Incarnation
+	isNewProcess = s.Generation != was.Generation || s.Incarnation > was.Incarnation
 	sameProcess := s.Incarnation == was.Incarnation && s.Boot == was.Boot
-	if another || sameProcess && s.Commits > was.Commits {
+	if isNewProcess || sameProcess && s.Commits > was.Commits {
 		if r.peers == nil {
 			r.peers = map[wire.NodeID]wire.Start{}
 		}
 		r.peers[peer] = s
 	}
-	return another
+	return isNewProcess
 }

@@ -27,8 +27,9 @@ import (
 const (
 	// recordedName is the keyspace whose states are recorded and restored (see recording).
 	recordedName = "recorded"
-	// checkpointMargin is how long the state must stay unchanged before and after a recorded time.
-	// It exceeds the precision of a restore by time.
+	// checkpointMargin is how long the state must stay unchanged before and after a checkpoint's
+	// time. A restore to a time is inexact by less than that, so it must give the
+	// checkpoint's state.
 	checkpointMargin = 200 * time.Millisecond
 	// restoreBackoff is the wait before a restore is tried again. It is long because each try
 	// starts a process that reads the bucket.
@@ -46,15 +47,17 @@ type checkpoint struct {
 	revision int64
 	// sum is a hash of all keys with their revisions and leases, of all leases, and of all users.
 	sum [32]byte
-	// byPut is set if the last change was the put that made this revision. Leases and users change
-	// without a new revision, so only then does a restore to the revision give exactly this state.
+	// byPut is true if the last change was the put that made this revision. Only then is a restore
+	// to the revision sure to give exactly this state, because leases and users change without a
+	// new revision.
 	byPut bool
-	// keys is a hash of the keys alone. If keysOnly is set, a restore is judged by keys and not
-	// by sum.
+	// keys is a hash of the keys alone. A caller sets keysOnly if it must restore by revision
+	// although byPut may be false. The restored copy is then compared by keys and not by sum.
 	keys     [32]byte
 	keysOnly bool
 }
 
+// byRevision and byTime return the flag that makes "keyspace restore" restore to p.
 func (p checkpoint) byRevision() string { return "--revision=" + strconv.FormatInt(p.revision, 10) }
 func (p checkpoint) byTime() string     { return "--at=" + p.time.Format(time.RFC3339Nano) }
 
@@ -94,8 +97,8 @@ func (rec *recording) since(t time.Time) []checkpoint {
 
 func (r *run) bucketPath() string { return filepath.Join(r.dir, workDir, "bucket") }
 
-// startRecording starts the backup and the writer, if the run has a fault of the bucket or
-// an outage.
+// startRecording starts the backup and the writer. It does so only if the run's kinds of fault
+// include a fault of the bucket, or an outage (see schedule.Kind.IsOutage).
 func (r *run) startRecording(ctx context.Context) error {
 	hasOutage := slices.ContainsFunc(r.Kinds, schedule.Kind.IsOutage)
 	needed := hasOutage || r.has(schedule.BucketDown) || r.has(schedule.BucketLoses)
@@ -132,8 +135,8 @@ func (r *run) startRecording(ctx context.Context) error {
 }
 
 // write makes the nth change: a lease, a put, a new user or a deletion. It then records a
-// checkpoint, but only if the state stays the same for a while, because an earlier change with an
-// unknown outcome may still be applied at any time.
+// checkpoint, but only if the state stays the same for a while. The state can still change, because
+// an earlier request that has failed with an unknown outcome may be applied at any time.
 func (rec *recording) write(ctx context.Context, conn *grpc.ClientConn, n int) (err error) {
 	var put *pb.PutResponse
 	// The changes cycle over 17 keys. Of every five, the first grants a lease that outlasts the
@@ -221,9 +224,9 @@ func (r *run) takeBucketAway(ctx context.Context, fault *activeFault) error {
 	if fault.noEffect {
 		return nil
 	}
-	// Only the folder in which new objects are written is moved, which makes every write fail. If
-	// the whole directory were moved, the nodes would create it again, which they could not do if a
-	// real mount were missing.
+	// A new object is first written in the folder .partial, so moving that folder makes every write
+	// fail. Moving the whole directory would not work: the nodes would create it again, which they
+	// could not do if a real mount were missing.
 	folder := filepath.Join(r.bucketPath(), ".partial")
 	if err := os.Rename(folder, folder+"-away"); err != nil {
 		return err
@@ -344,7 +347,7 @@ func (r *run) checkLatest(ctx context.Context, by judge.Name) error {
 	if err != nil {
 		return err
 	}
-	// The small keyspace is the last one to check if the run has no large keyspace.
+	// Stop here on an error, or if the run has no large keyspace.
 	if err := errors.Join(r.checkKeys(ctx, name), r.discard(ctx, name)); err != nil || !r.bulk.exists() {
 		return err
 	}
@@ -416,6 +419,7 @@ func (r *run) checkCheckpoint(ctx context.Context, name, moment string, want che
 	return r.discard(ctx, name)
 }
 
+// discard deletes a keyspace.
 func (r *run) discard(ctx context.Context, name string) error {
 	return r.retryCommand(ctx, "keyspace", "delete", name, "--yes")
 }

@@ -18,9 +18,10 @@ import (
 // role. A failed check is an *Error, whose Fault says what is wrong and whose field next has advice
 // for the user.
 
-// ParseAuthorities returns the CAs in a file of PEM or DER. The file may also hold keys, and
-// certificates that cannot sign or have expired. Those are left out, and skipped has the reason for
-// each such certificate. It is an error if no CA is left, or if a PEM block is damaged.
+// ParseAuthorities returns the CA certificates in the contents of a PEM or DER file. The file may
+// also hold keys, and certificates that cannot sign or have expired. Those are left out, and
+// skipped has the reason for each such certificate. It is an error if no CA is left, or if a PEM
+// block is damaged.
 func ParseAuthorities(file []byte) (cas []*x509.Certificate, skipped []error, err error) {
 	if len(file) > maxFile {
 		return nil, nil, fmt.Errorf("the file is larger than %d bytes", maxFile)
@@ -68,10 +69,10 @@ func CheckAuthority(c *x509.Certificate) error {
 
 // VerifyClient checks that a client's chain leads to ca, which is a CA of another cluster.
 //
-// A flotilla certificate with restricted rights has a private key usage in place of clientAuth, so
-// that programs which do not know about the rights refuse it. Unlike package x509, VerifyClient
-// accepts that usage. So the caller must check the name, and enforce the rights that RightsOf
-// returns.
+// A flotilla certificate with restricted rights lacks the extended key usage clientAuth, and has a
+// usage of flotilla's own (restrictedUsage) instead. That makes programs which do not know about
+// the rights refuse it. Unlike package x509, VerifyClient accepts that usage. So the caller must
+// check the certificate's name, and enforce the rights that RightsOf returns.
 func VerifyClient(chain []*x509.Certificate, ca *x509.Certificate) error {
 	other := Credentials{pool: x509.NewCertPool()}
 	other.pool.AddCert(ca)
@@ -87,8 +88,8 @@ type ServerCertificate struct {
 	mu                sync.Mutex // serializes Reload
 }
 
-// OpenServerCertificate reads and checks a certificate, followed by its intermediates, and its key.
-// One file may hold both.
+// OpenServerCertificate reads and checks a server's certificate and key. certFile holds the
+// certificate, followed by its intermediates. certFile and keyFile may be the same file.
 func OpenServerCertificate(certFile, keyFile string) (*ServerCertificate, error) {
 	s := &ServerCertificate{certFile: certFile, keyFile: keyFile}
 	if err := errors.Join(fileutil.MakeAbs(&s.certFile), fileutil.MakeAbs(&s.keyFile)); err != nil {
@@ -100,11 +101,11 @@ func OpenServerCertificate(certFile, keyFile string) (*ServerCertificate, error)
 	return s, nil
 }
 
-// Current returns the certificate in force. Its Leaf is set.
+// Current returns the certificate that was loaded last. Its Leaf is set.
 func (s *ServerCertificate) Current() *tls.Certificate { return s.current.Load() }
 
-// Reload reads and checks the files again, for new handshakes. On an error the old certificate
-// stays in force.
+// Reload reads and checks the files again. New handshakes then use the new certificate. If Reload
+// fails, the old certificate stays in use.
 func (s *ServerCertificate) Reload() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -115,8 +116,8 @@ func (s *ServerCertificate) Reload() error {
 	return withForeignAdvice(err, "server")
 }
 
-// LoadClientCertificate reads and checks a client certificate of any CA, followed by its
-// intermediates, and its key.
+// LoadClientCertificate reads and checks a client's certificate, which any CA may have issued, and
+// its key. certFile holds the certificate, followed by its intermediates.
 func LoadClientCertificate(certFile, keyFile string) (*tls.Certificate, error) {
 	cert, err := readKeyPair(certFile, keyFile, "client", x509.ExtKeyUsageClientAuth)
 	return cert, withForeignAdvice(err, "client")
@@ -148,6 +149,8 @@ func readKeyPair(certFile, keyFile, side string, usage x509.ExtKeyUsage) (*tls.C
 
 	i := slices.IndexFunc(chain, func(c *x509.Certificate) bool { return certifies(c, key) })
 	if i < 0 {
+		// The key's certificate may be in a damaged PEM block. If certFile has such a block,
+		// withDamage says so in the error.
 		return nil, withDamage(&Error{Fault: FaultKeyMismatch, Path: keyFile}, certFile)
 	}
 

@@ -9,10 +9,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A blob is what the log store writes for one commit. It holds the updates of all groups in that
-// commit, as one record per update. Two numbers identify a blob: seg is the segment of the log that
-// holds it (error texts say "edition"), and seq is the blob's sequence number.
-// docs/internals/format.md has the byte table. Numbers are big endian.
+// The log store keeps the Raft logs of all groups together, in a series of segments. It writes the
+// updates of many groups in one commit, and a blob is the bytes of one commit. A blob has one
+// record for each update (a wire.LogUpdate: new entries, hard state and so on, of one group). Two
+// numbers identify a blob: seg is the segment that holds it (error texts say "edition"), and seq is
+// the blob's sequence number. docs/internals/format.md has the byte table. Numbers are big endian.
 //
 //	header (32)  magic u32, version u32, segment u64, sequence u64, count u32,
 //	             CRC32C u32 of header and directory
@@ -35,7 +36,8 @@ const (
 	minEntryBytes = 5
 )
 
-// A payload begins with these flags, which say what parts it has.
+// A payload begins with a number made of these flags, which say what parts of a wire.LogUpdate it
+// has. allParts has all flags set, and so is the highest valid value.
 const (
 	hasCreate = 1 << iota
 	hasDrop
@@ -49,17 +51,18 @@ const (
 	allParts = hasReset<<1 - 1
 )
 
-// record is one group's part of a blob. As a rule it is an update. If moved is set, it holds only
-// entries that were copied out of an old segment (see drain.go).
+// record is one group's part of a blob. Normally it is an update that the group has made. If moved
+// is set, it instead holds entries that the store has copied out of an old segment, in order to
+// delete that segment (see drain.go).
 type record struct {
 	update wire.LogUpdate
 	moved  bool
-	off    uint32 // of the record's header in the blob
+	off    uint32 // the offset of the record's header in the blob
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// recordSum is the checksum of a record's payload at its position.
+// recordSum returns the checksum of a record's payload and of its position.
 func recordSum(seg uint32, seq uint64, off uint32, payload []byte) uint32 {
 	var position [20]byte
 	binary.BigEndian.PutUint64(position[0:], uint64(seg))
@@ -68,7 +71,7 @@ func recordSum(seg uint32, seq uint64, off uint32, payload []byte) uint32 {
 	return crc32.Update(crc32.Update(0, castagnoli, position[:]), castagnoli, payload)
 }
 
-// headerSum is the checksum of header and directory.
+// headerSum returns the checksum of the header, without its last four bytes, and the directory.
 func headerSum(header, directory []byte) uint32 {
 	return crc32.Update(crc32.Update(0, castagnoli, header[:blobHeaderBytes-4]), castagnoli, directory)
 }
@@ -103,6 +106,8 @@ func appendBlob(dst []byte, seg uint32, seq uint64, recs []record) []byte {
 	return dst
 }
 
+// appendPayload appends the payload of rec to dst: the flags, the group, and then each part that
+// the flags announce.
 func appendPayload(dst []byte, rec *record) []byte {
 	u := &rec.update
 	dst = wire.AppendUint(dst, partFlags(rec))
@@ -155,7 +160,8 @@ func partFlags(rec *record) uint64 {
 }
 
 // decodePayload decodes the result of appendPayload, and checks that the entries have consecutive
-// indexes. The entries alias b and are appended to dst.
+// indexes. The entries are appended to dst, and their data points into b. The reader r remembers
+// its first error, which r.Done returns.
 func decodePayload(b []byte, dst []wire.Entry) (record, error) {
 	r := wire.NewReader(b)
 	flags := r.UintMax(allParts)
@@ -202,8 +208,9 @@ func decodePayload(b []byte, dst []wire.Entry) (record, error) {
 	return rec, r.Done()
 }
 
-// blobDamage is what is wrong with a blob. group is the owner of a damaged record. want and got are
-// the stored and the computed checksum.
+// blobDamage describes one thing that is wrong with a blob. The field what is a text for errors. If
+// a single record is damaged, group is its group. If a checksum has failed, want is the stored one
+// and got the computed one.
 type blobDamage struct {
 	what      string
 	group     wire.GroupID
@@ -216,8 +223,9 @@ type blobDamage struct {
 	version uint32
 }
 
-// readBlob hands each intact record of the blob under seq to use, in order, and returns the damage
-// that it found. Entries alias b.
+// readBlob decodes the blob b, which is expected to have the numbers seg and seq. It calls use for
+// each intact record, in order, and returns the damage that it has found. The data of the entries
+// points into b.
 func readBlob(b []byte, seg uint32, seq uint64, use func(record)) []blobDamage {
 	dir, bad := readDirectory(b, seg, seq)
 	if bad != nil {
@@ -248,7 +256,8 @@ func readBlob(b []byte, seg uint32, seq uint64, use func(record)) []blobDamage {
 	return damage
 }
 
-// checkRecord verifies one record, header included, and decodes it.
+// checkRecord verifies and decodes one record. raw includes the record's header, off is its offset
+// in the blob, and group is the group that the directory names for it.
 func checkRecord(raw []byte, seg uint32, seq uint64, off uint32, group wire.GroupID) (record, *blobDamage) {
 	want := binary.BigEndian.Uint32(raw[4:])
 	payload := raw[recHeaderBytes:]
@@ -313,8 +322,10 @@ func readDirectory(b []byte, seg uint32, seq uint64) ([]byte, *blobDamage) {
 	return dir, nil
 }
 
-// findRecords finds the records when header or directory is damaged. It tries each directory size
-// until that many valid records fill the rest of the blob exactly. If none does, it returns nil.
+// findRecords finds the records of a blob whose header or directory is damaged. It does not know
+// the number of records, and so not where they begin. It therefore assumes a directory of 1, 2, 3
+// and more entries, until that many valid records fill the rest of the blob exactly. If no number
+// fits, it returns nil.
 func findRecords(b []byte, seg uint32, seq uint64) []record {
 	for off := blobHeaderBytes + dirEntryBytes; off < len(b); off += dirEntryBytes {
 		// If the records begin at off, the directory before them has one entry for each.
@@ -328,8 +339,8 @@ func findRecords(b []byte, seg uint32, seq uint64) []record {
 	return nil
 }
 
-// intactRecords decodes the records from off on, whose lengths must fit b. It returns nil if one is
-// damaged.
+// intactRecords decodes all records in b from the offset off on. It returns nil if any is damaged.
+// The caller must have checked with countRecords that their lengths fit b.
 func intactRecords(b []byte, off int, seg uint32, seq uint64) (recs []record) {
 	for off < len(b) {
 		length := binary.BigEndian.Uint32(b[off:])

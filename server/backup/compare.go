@@ -17,21 +17,28 @@ import (
 )
 
 // When a group loses its quorum, the surviving replicas may be behind, and the lost nodes may have
-// shipped later writes to the backup. So a recovery first compares each such group with the backup
-// (ADR 0051). The comparison needs only listings and indexes, and so no private key.
+// uploaded (shipped) later writes to the backup. So a recovery first compares each such group with
+// the backup (ADR 0051). The comparison reads no data, only listings and the indexes of objects,
+// and so needs no private key.
 //
 // A life is one history of the cluster, with a folder of its own in the bucket. The recovery itself
 // may have begun a new life already. A group without a quorum is not shipped to the new life, so
 // the newest life that has anything of a keyspace has its newest state.
 //
-// listLives finds each group's end in the lives: the stored piece that reaches the highest log
-// index. findCopies then checks whether a survivor's log has that end. If none has, the backup's
-// copy is Ahead.
+// A group's history is stored in pieces: full states (a base or a snapshot) and runs of commands
+// (changes). A piece's extent says what it covers: To is its last log index, and Last the time of
+// that. A piece is an object of its own, or a part of a pack, which has data of many keyspaces. A
+// life also has a watermark for each keyspace, which records up to which index it was once
+// complete.
+//
+// listLives finds each group's end in the lives: the piece that reaches the highest log index.
+// findCopies then checks whether a survivor's log has that end. If none has, the backup's copy
+// is Ahead.
 //
 // If group 0 was recovered too, the catalog may have lost its last changes. The catalog records
 // each such recovery as a fork. The backup may then have keyspaces that the lost changes have
 // created or restored, and lostKeyspaces finds those. Group ids only grow, so of two keyspaces with
-// the same name, the one with the higher id is the later one.
+// the same name, the one with the higher id is the later one, or "successor".
 
 const (
 	// reachTimeout is how long the first listing of a comparison may take. A bucket that hangs must
@@ -44,8 +51,8 @@ const (
 // groupEnd is the end of one group's history in one life.
 type groupEnd struct {
 	last piece
-	// revision is the highest revision of all pieces. deleted says that the group was found
-	// deleted.
+	// revision is the highest revision of all the group's pieces. deleted is true if the backup has
+	// recorded that the group was deleted.
 	revision int64
 	deleted  bool
 }
@@ -55,11 +62,12 @@ type groupEnd struct {
 type lifeEnds struct {
 	*Reader
 	earlier bool
-	// forks are the recoveries of group 0 that may have lost catalog changes which this life has.
+	// forks are the recoveries of group 0 that must be checked, because this life may have catalog
+	// changes that they have lost.
 	forks      []catalog.Fork
 	watermarks watermarks
-	// byName has the groups of each name, oldest first. Those that are not keyspaces have the
-	// empty name.
+	// byName maps each keyspace name to the ends of the groups that have had it, oldest first.
+	// Groups that are not keyspaces are under the empty name.
 	byName map[string][]groupEnd
 }
 
@@ -69,8 +77,8 @@ type survivors struct {
 	group wire.GroupID
 	name  string
 	nodes []wire.NodeID
-	// keptUpTo, unless 0, is the index up to which the log is assumed to reach on a node that
-	// cannot describe its log, such as one before version 0.5.
+	// keptUpTo is used for a node that cannot describe its log, such as one before version 0.5.
+	// Unless it is 0, that node's log is assumed to reach up to this index.
 	keptUpTo wire.Index
 }
 
@@ -83,9 +91,10 @@ type comparison struct {
 	shipped map[wire.GroupID]position
 }
 
-// Compare says what the backup has of groups that have lost their quorum, and which keyspaces only
-// the backup knows. It changes nothing, and needs no leader of group 0. An error means that the
-// backup cannot be read.
+// Compare reports what the backup has of the given groups, which have lost their quorum, and which
+// keyspaces exist only in the backup. Each group's Source is the node with its most up-to-date
+// surviving replica, if there is one. Compare changes nothing, and needs no leader of group 0. An
+// error means that the backup cannot be read.
 func (s *Shipper) Compare(ctx context.Context, groups []ops.Remains) (ops.BackupComparison, error) {
 	var list []survivors
 	for _, g := range groups {
@@ -103,8 +112,8 @@ func (s *Shipper) Compare(ctx context.Context, groups []ops.Remains) (ops.Backup
 
 	result := ops.BackupComparison{Copies: copies}
 	for _, k := range c.lostKeyspaces() {
-		// Only says that the cluster has no keyspace of that name. The reply has a limit. The
-		// operator finds the keyspaces beyond it by running the recovery again.
+		// k.Only is true if the cluster has no keyspace of that name. The reply can list only
+		// MaxGroupsPerRequest of them. The operator finds the others by running the recovery again.
 		if k.Only && len(result.OnlyInBackup) < ops.MaxGroupsPerRequest {
 			result.OnlyInBackup = append(result.OnlyInBackup, ops.GroupRecovery{
 				Group:    k.Group,
@@ -117,7 +126,8 @@ func (s *Shipper) Compare(ctx context.Context, groups []ops.Remains) (ops.Backup
 	return result, nil
 }
 
-// withTimeToAnswer returns a context that ends early enough for a request to be answered.
+// withTimeToAnswer returns a context that ends after three quarters of ctx's remaining time. The
+// last quarter is left for answering the request.
 func withTimeToAnswer(ctx context.Context) (context.Context, context.CancelFunc) {
 	if deadline, ok := ctx.Deadline(); ok {
 		return context.WithTimeout(ctx, time.Until(deadline)*3/4)
@@ -158,7 +168,9 @@ func (s *Shipper) readLives(
 				return err
 			}
 			if _, registered := lives[t.cluster]; !registered && len(earlierLives(lives, t.cluster)) == 0 {
-				// An empty location is an error, since it may be a mount point without its volume.
+				// Neither this life nor an earlier one is announced in the bucket. If nothing was
+				// shipped either, that is an error, since the location may be a mount point without
+				// its volume.
 				if has, err := hasHistory(ctx, t.bucket, t.cluster); !has {
 					return cmp.Or(err, errors.New("it has nothing of this cluster"))
 				}
@@ -178,8 +190,8 @@ func (s *Shipper) readLives(
 	return s.tooSlow(b)
 }
 
-// listLives fills c.lives and c.shipped. It does not list an earlier life that cannot change
-// any answer.
+// listLives fills c.lives and c.shipped. found has the lives in the bucket. It skips the listing of
+// a life if all groups were found in newer lives and the life has no forks to check.
 func (s *Shipper) listLives(
 	ctx context.Context,
 	t *target,
@@ -188,6 +200,8 @@ func (s *Shipper) listLives(
 	groups []survivors,
 ) error {
 	ids := append([]wire.ClusterID{t.cluster}, earlierLives(found, t.cluster)...)
+	// The tracker knows how far each group was shipped. followSeries first makes it catch up with
+	// any change of the backup's settings, so that it reports nothing about a former destination.
 	s.followSeries()
 	_, positions := s.tracker.all()
 	c.shipped = map[wire.GroupID]position{}
@@ -196,7 +210,9 @@ func (s *Shipper) listLives(
 	}
 
 	forks := c.view.Recovery().Forks
-	// Group 0 may need a recovery too. Assume the fork that it would record now.
+	// If group 0 has no leader, it may need a recovery too. Assume the fork that such a recovery
+	// would record now: the catalog is certain only up to the index that is applied here (Shared),
+	// and a group of any id may stem from a lost change (FirstFree).
 	if !s.catalogHasLeader() {
 		forks = append(slices.Clip(forks), catalog.Fork{
 			Epoch:     wire.MaxNumber,
@@ -212,11 +228,14 @@ func (s *Shipper) listLives(
 			byName:  map[string][]groupEnd{},
 		}
 		unchecked, settled, err := uncheckedForks(ctx, life.bucket, id, forks)
-		// Once an operator has settled a life, its forks need no check.
+		// An operator can declare that the differences between a life and the catalog have been
+		// dealt with (see Settle). Its forks then need no check.
 		if !settled {
 			life.forks = unchecked
 		}
 		if err == nil && (len(groups) > 0 || len(life.forks) > 0) {
+			// Reuse the indexes that an earlier comparison has read, and keep them for the
+			// next one.
 			s.comparisons.lendIndexes(life.Reader)
 			err = life.list(ctx, c.view, groups)
 			s.comparisons.keepIndexes(life.Reader)
@@ -249,8 +268,8 @@ func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []surviv
 	visit := func(h *keyspaceHistory) error {
 		end := groupEnd{last: h.pieces[0], deleted: len(h.ofKind(kindEnded)) > 0}
 		for _, p := range h.pieces {
-			// Changes are preferred to a base at the same index, because they have the time of its
-			// command.
+			// Find the piece with the highest index. At the same index, changes are preferred to a
+			// base, because they have the time of the command at that index.
 			if cmp.Or(
 				cmp.Compare(p.To, end.last.To),
 				cmp.Compare(endRank[p.Kind], endRank[end.last.Kind]),
@@ -279,6 +298,7 @@ func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []surviv
 		}
 	}
 
+	// Add the groups that are not keyspaces.
 	err = eachHistory(ctx, l.bucket, l.cluster, groupsFolder(l.cluster), visit)
 	for _, ends := range l.byName {
 		slices.SortFunc(ends, func(a, b groupEnd) int {
@@ -314,8 +334,9 @@ func (l *lifeEnds) endOf(view *catalog.View, group survivors) (groupEnd, bool) {
 	return l.byName[name][i], true
 }
 
-// lostKeyspace returns the life's last keyspace of a name, and whether that keyspace got the name
-// through a change that the catalog has lost.
+// lostKeyspace returns the end of the life's newest keyspace with that name. It also reports
+// whether that keyspace got the name through a change that the catalog has lost. That requires that
+// the keyspace is not deleted, and is newer than any that has the name in the catalog view.
 func (l *lifeEnds) lostKeyspace(view *catalog.View, name string) (groupEnd, bool) {
 	ends := l.byName[name]
 	// A name with "-restoring-" is the temporary name of a keyspace during a restore in place.
@@ -327,13 +348,15 @@ func (l *lifeEnds) lostKeyspace(view *catalog.View, name string) (groupEnd, bool
 	return end, !end.deleted && holder < end.last.Group && l.isLost(view, end.last.extent)
 }
 
-// isLost reports whether e may stem from a catalog change that a recovery has lost.
+// isLost reports whether the piece with the extent e may stem from a catalog change that a recovery
+// has lost.
 func (l *lifeEnds) isLost(view *catalog.View, e extent) bool {
 	return slices.ContainsFunc(l.forks, func(f catalog.Fork) bool {
 		return lostAt(f, view, e) != ""
 	})
 }
 
+// copyOf describes a group's end in the form in which the operator's client gets it.
 func (l *lifeEnds) copyOf(end groupEnd) ops.BackupCopy {
 	c := ops.BackupCopy{
 		Index:   end.last.To,
@@ -404,9 +427,9 @@ func (s *Shipper) findCopies(
 			}
 
 			found := life.copyOf(end)
-			// A pack that cannot be read may have later changes of a keyspace, which puts the copy
-			// in doubt. Without such a doubt, go on to the next life if this one never had
-			// the group.
+			// A pack that cannot be read may have later changes of a keyspace, so it is in doubt
+			// where the copy really ends. If there is no such doubt, and this life never had the
+			// group, go on to the next life.
 			err := life.unreadableSince(max(end.last.Last, life.watermarks[lost.group].Until))
 			if err != nil && lost.name != "" {
 				found.Doubt = err.Error()
@@ -414,8 +437,9 @@ func (s *Shipper) findCopies(
 				continue
 			}
 
-			// A copy in doubt counts as ahead, and so does the copy of a successor. For a copy of
-			// the group itself, add a claim, which checkClaims checks against the survivors' logs.
+			// A copy whose end is in doubt counts as ahead, and so does the copy of a successor.
+			// For a copy of the group itself, add a claim: an end for checkClaims to look for in
+			// the survivors' logs. checkClaims sets held if one of them has it.
 			found.Ahead = found.Doubt != "" || found.Group != lost.group
 			if found.Group == lost.group {
 				found.Index = max(found.Index, shipped)

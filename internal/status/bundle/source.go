@@ -27,8 +27,8 @@ import (
 
 var (
 	codec = record.Codec{SkipUnknown: true}
-	// fileService forwards a request for a file to another node. So the operator can get the files
-	// of a node that the operator's machine cannot reach.
+	// fileService is the call by which a node forwards a request for a file to another node. It
+	// lets the operator get the files of a node that the operator's machine cannot reach.
 	fileService = peerrpc.NewService(
 		"flotilla.bundle",
 		peerrpc.Record[ops.BundleRequest](&codec),
@@ -38,10 +38,14 @@ var (
 
 // Source makes the files of one node's debug bundle, on request. It is safe for concurrent use.
 //
-// There are two kinds of files. A plain file, listed in files, is made immediately from the node's
-// present state. A recording, listed in the table recorded, is a profile that takes some seconds.
-// Either is sent compressed. A file that is too large for one reply is kept in large, and the first
-// reply has a handle by which the client asks for the further parts.
+// A debug bundle is a collection of diagnostic files from the nodes of a cluster. The client first
+// asks for the list of files and nodes, and then for each file of each node.
+//
+// There are two kinds of files. A plain file is made immediately from the node's present state, by
+// its function in the field files. A recording is a profile that takes some seconds, and has its
+// function in the package's table recorded. Both kinds are sent compressed. A file that is too
+// large for one reply is kept in the field large, and the first reply has a handle by which the
+// client asks for the further parts.
 type Source struct {
 	ctx   context.Context
 	host  *flotilla.Host
@@ -52,9 +56,9 @@ type Source struct {
 	large    largeFiles
 }
 
-// NewSource returns the source of a node, which also serves its peers. documents has further files:
-// the result of the function under NAME becomes NAME.json. metrics may be nil. Recordings end
-// with ctx.
+// NewSource returns the Source of a node, and makes it answer the requests that peers forward.
+// documents adds files: for each key NAME, the result of its function becomes the file NAME.json.
+// metrics may be nil. Recordings are cut short when ctx ends.
 func NewSource(
 	ctx context.Context,
 	host *flotilla.Host,
@@ -62,6 +66,7 @@ func NewSource(
 	documents map[string]func() any,
 ) *Source {
 	started := time.Now().UTC()
+	// The second argument of profile is pprof's debug level: 1 gives text, and 0 the binary format.
 	s := &Source{ctx: ctx, host: host, files: map[string]func() ([]byte, error){
 		"goroutines.txt": profile("goroutine", 1), "heap.pprof": profile("heap", 0),
 		"settings.json": func() ([]byte, error) { return RedactedJSON(settingsOf(host.View())) },
@@ -90,8 +95,9 @@ func NewSource(
 	return s
 }
 
-// Answer carries out ops.DebugBundle. A failure is part of the answer, so that the client does not
-// try again.
+// Answer handles the administrative operation ops.DebugBundle, and forwards it if it names another
+// node. It reports a failure in the answer's Problem and not as an error, so that the client does
+// not try again.
 func (s *Source) Answer(ctx context.Context, q ops.BundleRequest) ops.BundleFile {
 	if q.Node == wire.NoNode || q.Node == s.host.NodeID() {
 		return s.answerLocally(ctx, q)
@@ -122,8 +128,9 @@ func (s *Source) answerLocally(ctx context.Context, q ops.BundleRequest) ops.Bun
 		return f
 	}
 
-	// Find the function that makes the file. Concurrent requests for a file share one call of it:
-	// within this node for a plain file, and within the whole process for a profiler's recording.
+	// Find the function that makes the file. Concurrent requests for a file share one call of it.
+	// For a plain file they share it within this node. For a recording they share it within the
+	// whole process, which may run several nodes but has only one profiler.
 	write, shared := s.files[q.File], &s.inFlight
 	if record := recorded[q.File]; record != nil {
 		length := min(time.Duration(q.ProfileMS)*time.Millisecond, MaxProfile)
@@ -137,6 +144,7 @@ func (s *Source) answerLocally(ctx context.Context, q ops.BundleRequest) ops.Bun
 
 	select {
 	case result := <-shared.DoChan(q.File, func() (any, error) { return compress(write) }):
+		// Put the file into f, or its first part and a handle if it is large.
 		s.large.first(&f, result.Val.([]byte))
 		if result.Err != nil {
 			f.Problem = textutil.Redact(result.Err.Error())
@@ -147,8 +155,8 @@ func (s *Source) answerLocally(ctx context.Context, q ops.BundleRequest) ops.Bun
 	return f
 }
 
-// compress calls write and compresses the result. Like write, it may return both a part of the file
-// and an error.
+// compress calls write and compresses the result. A panic in write becomes an error. Like write,
+// compress may return both a part of the file and an error.
 func compress(write func() ([]byte, error)) ([]byte, error) {
 	var content []byte
 	err := guard.Catch(func() (err error) {
@@ -165,6 +173,7 @@ func compress(write func() ([]byte, error)) ([]byte, error) {
 	return b.Bytes(), err
 }
 
+// metricsText returns the metrics in the text format of Prometheus.
 func metricsText(from prometheus.Gatherer) ([]byte, error) {
 	var b bytes.Buffer
 	families, err := from.Gather()
@@ -175,8 +184,8 @@ func metricsText(from prometheus.Gatherer) ([]byte, error) {
 	return b.Bytes(), err
 }
 
-// settingsOf returns the settings in one node's catalog. Each node reports its own, because the
-// catalogs may differ while group 0 has no quorum.
+// settingsOf returns the settings of the cluster and of each keyspace, as one node's catalog v has
+// them. Each node reports its own, because the catalogs may differ while group 0 has no quorum.
 func settingsOf(v *catalog.View) map[string]any {
 	type keyspace struct {
 		Settings   map[string]string `json:"settings"`

@@ -19,9 +19,9 @@ import (
 // headStart is how long one address is dialled before the next one is dialled too (RFC 8305).
 const headStart = 250 * time.Millisecond
 
-// Resolve returns the addresses of HOST:PORT for a socket that is bound to local; at least one, or
-// an error. An empty host means 0.0.0.0. IPv4 comes first, because nodes listen there by default.
-// Nothing is cached.
+// Resolve looks up addr, which is HOST:PORT, and returns at least one address or an error. It asks
+// only for the IP versions that a socket bound to local can reach. An empty host means 0.0.0.0.
+// IPv4 addresses come first, because nodes listen on IPv4 by default. Nothing is cached.
 func Resolve(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, error) {
 	host, service, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -67,9 +67,10 @@ func family(local net.Addr) string {
 }
 
 // Race dials addrs, which must not be empty, and returns the first connection made. Later
-// connections are passed to discard. Each attempt begins when an earlier one fails or has had its
-// head start, and all begin in the first half of ctx's time. All attempts have ended when Race
-// returns. If all fail, it prefers an error that came from a peer.
+// connections are passed to discard. The attempts begin in order, each when an earlier one has
+// failed or after headStart. If ctx has a deadline, that wait is shortened so that all begin in the
+// first half of the time: with 1 second left and 4 addresses, it is 125 ms. All attempts have ended
+// when Race returns. If all fail, it prefers to return an error that came from a peer.
 func Race[C any](
 	ctx context.Context,
 	addrs []*net.UDPAddr,
@@ -114,15 +115,16 @@ func Race[C any](
 		}
 	}
 
-	// All have failed. Return the first error that came from a peer, or else the first error.
+	// If all have failed, return the first error that came from a peer, or else the first error.
 	if winner < 0 {
 		winner = max(0, slices.IndexFunc(errs, answered))
 	}
 	return conns[winner], errs[winner]
 }
 
-// answered reports whether err came from the peer. Such an error explains more than a timeout or a
-// missing route.
+// answered reports whether err came from the peer. It assumes so unless err is a timeout or an
+// error of the socket (a net.OpError), such as a missing route. The peer's error explains more
+// than those.
 func answered(err error) bool {
 	var failure net.Error
 	silent := errors.Is(err, context.DeadlineExceeded) || errors.As(err, &failure) && failure.Timeout()

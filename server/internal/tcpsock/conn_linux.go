@@ -15,24 +15,30 @@ import (
 // a raw system call, so the call must be short.
 const maxCall = 64 << 10
 
-// conn is a TCPConn whose Read and Write make raw system calls. Package net tells Go's scheduler of
-// each call, as if it might block, and that can cost a hand-over of the processor to another
-// thread. But these sockets never block: if one is not ready, the call fails with EAGAIN. conn then
-// still waits in Go's poller, and tries again.
+// conn is a TCPConn whose Read and Write make raw system calls, which is faster.
+//
+// Package net tells Go's scheduler of each system call, as if it might block. The scheduler may
+// then hand the processor over to another thread, which takes time. But these sockets never block:
+// if one is not ready, the call fails with EAGAIN. So conn makes the calls without telling the
+// scheduler. After EAGAIN it waits in Go's network poller, as package net does, and tries again.
+//
+// This file is left out under the race detector, which learns from the ordinary calls that a write
+// comes before the read of the same bytes.
 type conn struct {
 	*net.TCPConn
 	raw     syscall.RawConn
 	in, out transfer
 }
 
-// transfer is the state of the Read or Write in progress. It is embedded in conn, so that these
-// calls allocate nothing. rest is the part of the buffer that is still to be transferred.
+// transfer is the state of the Read or Write in progress. A conn has one for each direction, so
+// that these calls allocate nothing. rest is the part of the buffer that is still to be
+// transferred.
 type transfer struct {
 	mu    sync.Mutex
 	rest  []byte
 	errno syscall.Errno
-	// try makes the system calls, and reports false if the socket is not ready. It is readSome or
-	// writeAll, bound once in Wrap.
+	// try makes the system calls, and returns false if the socket is not ready. It is the method
+	// readSome or writeAll. Wrap sets it once, because making a method value allocates.
 	try func(fd uintptr) (done bool)
 }
 
@@ -70,8 +76,9 @@ func (c *conn) run(op string, t *transfer, poll func(func(uintptr) bool) error, 
 	t.rest, t.errno = p, 0
 	err = poll(t.try)
 	n, t.rest = len(p)-len(t.rest), nil
-	// An error of the poller, such as a timeout, only needs the usual name of the operation. An
-	// errno of the system call is wrapped as package net would do it.
+	// An error of the poller, such as a timeout, is an OpError already. Only its Op must be
+	// changed, to "read" or "write". An errno of the system call is wrapped as package net would
+	// do it.
 	if failed, ok := err.(*net.OpError); ok {
 		failed.Op = op
 	} else if t.errno != 0 {
@@ -86,11 +93,13 @@ func (c *conn) run(op string, t *transfer, poll func(func(uintptr) bool) error, 
 	return n, err
 }
 
+// readSome reads once into t.rest. It returns false if the socket has nothing to read yet.
 func (t *transfer) readSome(fd uintptr) bool {
 	t.call(syscall.SYS_READ, fd)
 	return t.errno != syscall.EAGAIN
 }
 
+// writeAll writes until t.rest is empty or a call fails. It returns false if the socket is full.
 func (t *transfer) writeAll(fd uintptr) bool {
 	for t.errno = 0; t.errno == 0 && len(t.rest) > 0; {
 		t.call(syscall.SYS_WRITE, fd)
@@ -98,8 +107,8 @@ func (t *transfer) writeAll(fd uintptr) bool {
 	return t.errno != syscall.EAGAIN
 }
 
-// call makes the system call with this number, read or write, and repeats it if a signal interrupts
-// it. It advances t.rest, or leaves the error in t.errno.
+// call makes one system call on t.rest. number is SYS_READ or SYS_WRITE. The call is repeated if a
+// signal interrupts it. Afterwards t.rest has lost the transferred bytes, or t.errno has the error.
 func (t *transfer) call(number, fd uintptr) {
 	var n uintptr
 	for t.errno = syscall.EINTR; t.errno == syscall.EINTR; {

@@ -32,16 +32,20 @@ func s3Flags(where string) []cli.Flag {
 	}
 }
 
-// sourceFlags returns the flags of a command that reads a backup. from is the help text of --from.
+// sourceFlags returns the flags of a command that reads a backup, including the flags more. from is
+// the help text of --from.
 //
-// Such a command reads the backup directly, and not through a node. A backup.Source says what
-// to read:
-//   - The place is a directory or an S3 bucket. It may hold the backups of several clusters.
-//   - A life is one history of a cluster in that place. Each restore or recovery of the cluster
-//     starts a new life.
-//   - The identity files have the private keys that decrypt the backup.
+// Such a command reads the backup directly, and not through a node. The flags are turned into a
+// backup.Source, which says what to read:
+//   - The place (--from) is a directory or an S3 bucket. It may hold the backups of several
+//     clusters.
+//   - A life (--life) is one history of a cluster in that place. Each restore or recovery of the
+//     cluster starts a new life.
+//   - The identity files (--identity) have the private keys that decrypt the backup, in the format
+//     of the encryption tool age.
 //
-// Without --from, the command asks the running cluster where its "own" backup is.
+// Without --from, the command asks the running cluster where it writes its backup. That is called
+// the cluster's "own" backup.
 func sourceFlags(from string, more ...cli.Flag) []cli.Flag {
 	return connect.FlagsWithTimeoutHelp(
 		connect.TransferTimeoutHelp,
@@ -71,7 +75,7 @@ func OwnSourceFlags() []cli.Flag {
 		identityFlag())
 }
 
-// ReadOwnSource returns the values of OwnSourceFlags.
+// ReadOwnSource returns the backup.Source that the flags of OwnSourceFlags describe.
 func ReadOwnSource(s *cmdline.Settings) backup.Source {
 	return backup.Source{
 		Location: readLocation(s),
@@ -98,13 +102,16 @@ func readLocation(s *cmdline.Settings) bucket.Location {
 	}
 }
 
+// readSource returns the backup.Source that the flags of sourceFlags describe.
 func readSource(s *cmdline.Settings) backup.Source {
 	source := ReadOwnSource(s)
 	source.Cluster, source.Life = s.Text("cluster-id"), s.Text("life")
 	return source
 }
 
-// openOwnBackup opens the backup that source names, or the cluster's backup if source has no URL.
+// openOwnBackup opens the backup that source names, or the cluster's own backup if source has no
+// URL. ctx bounds only the questions to the cluster. The backup is opened with c.BaseCtx, which has
+// no timeout.
 func openOwnBackup(ctx context.Context, c connect.Connection, source backup.Source) (_ *backup.Reader, err error) {
 	if source.URL == "" {
 		source, err = ownSource(ctx, c, source)
@@ -117,8 +124,8 @@ func openOwnBackup(ctx context.Context, c connect.Connection, source backup.Sour
 
 var errNoBackup = errors.New("the cluster has no continuous backup")
 
-// ownSource completes source from the cluster's backup settings. Unless source names a cluster or a
-// life, it chooses the life that the cluster writes to now.
+// ownSource fills in the place of the cluster's own backup in source. Unless source names a cluster
+// or a life, it also chooses the life that the cluster writes to now.
 func ownSource(ctx context.Context, c connect.Connection, source backup.Source) (backup.Source, error) {
 	b, err := c.BackupSettings(ctx)
 	if err != nil {
@@ -138,6 +145,7 @@ func ownSource(ctx context.Context, c connect.Connection, source backup.Source) 
 	return source, err
 }
 
+// openBackup opens the backup that source names, and gives an error its exit code and hint.
 func openBackup(ctx context.Context, source backup.Source) (*backup.Reader, error) {
 	r, err := backup.Open(ctx, source)
 	if errors.Is(err, fs.ErrNotExist) && !bucket.IsS3(source.URL) {
@@ -149,8 +157,9 @@ func openBackup(ctx context.Context, source backup.Source) (*backup.Reader, erro
 // withBackup calls fn with a reader r of a backup. With --from it reads that place, and needs no
 // cluster. Otherwise it connects to the cluster, and reads the cluster's own backup.
 //
-// fn gets a c.Client only if r reads the life that the running cluster writes to. In any other case
-// c.Client is nil, because the groups in the backup are unrelated to those of the cluster.
+// In the Connection that fn gets, Client is set only if r reads the life that the running cluster
+// writes to (isOwnBackup). Otherwise Client is nil, because the groups in the backup are unrelated
+// to those of the cluster.
 func withBackup(
 	ctx context.Context,
 	sh *shell.Shell,
@@ -190,7 +199,8 @@ func withBackup(
 	return use(ctx, connect.Connection{BaseCtx: ctx, Mode: mode})
 }
 
-// classifyBackupError gives an error of package backup its exit code and next step.
+// classifyBackupError adds to an error of package backup the program's exit code and a hint at what
+// to do next.
 func classifyBackupError(err error) error {
 	switch {
 	// These errors have their exit code already.

@@ -13,24 +13,27 @@ import (
 	"flotilla/deploy/controller/internal/v1alpha1"
 )
 
-// This file recognizes a Keyspace resource after Kubernetes was restored from a backup.
+// This file recognizes a Keyspace resource after Kubernetes was restored from a backup. Its methods
+// are steps of a reconciliation p, one pass of the controller over the resource p.resource.
 //
-// The controller stores what a resource owns in a record, which it finds by the resource's name.
-// The record has the resource's UID, and a claim on each of its keyspaces. A restored resource has
-// a new UID and no status, and its record may be restored later than the resource. In between, the
-// resource looks new. It must not get a new, empty keyspace in place of its data.
+// The controller stores what a resource owns in a record (p.record), which it finds by the
+// resource's name. The record has the resource's UID, and an entry, called a claim, for each of its
+// keyspaces. A restored resource has a new UID and no status, and its record may be restored later
+// than the resource. In between, the resource looks new. It must not get a new, empty keyspace in
+// place of its data.
 //
 // So the controller writes a "mark" on the resource: an annotation that lists the keyspaces that
 // the resource has had. The mark is restored together with the resource. A tenant can forge the
-// mark, but gains nothing, because any resource of this name may have the data that the
+// mark, but gains nothing, because any resource of this name is entitled to the keyspaces that the
 // record lists.
 //
 // A resource's spec asks for one main keyspace, and perhaps for further ones, called shards.
-// p.wanted returns them all.
+// p.wanted returns them all. The controller writes the credentials for them into Secrets.
 
-// syncMark adds the finalizer, and marks the resource with those keyspaces of its spec that it is
-// known to have had. The first write sets both the finalizer and the annotation, even if the list
-// is empty. So a resource that has the finalizer and no annotation comes from version 0.4, which
+// syncMark updates the resource's mark, so that it lists those keyspaces of the spec that the
+// resource is known to have had. It also adds the controller's finalizer, which makes Kubernetes
+// wait for the controller before it deletes the resource. The first write sets both, even if the
+// list is empty. So a resource that has the finalizer and no mark comes from version 0.4, which
 // wrote no marks.
 func (p *reconciliation) syncMark(ctx context.Context) error {
 	var had []string
@@ -56,8 +59,8 @@ func (p *reconciliation) syncMark(ctx context.Context) error {
 	return p.patchResource(ctx, before, done)
 }
 
-// patchResource writes the changes that p.resource has over before. done names the write for the
-// log and the metrics.
+// patchResource sends the differences between before and p.resource to Kubernetes. It fails if the
+// resource has changed there meanwhile. done names the write for the log and the metrics.
 func (p *reconciliation) patchResource(ctx context.Context, before *v1alpha1.Keyspace, done step) error {
 	err := p.API.Patch(ctx, p.resource, kube.MergeFromWithOptions(before, kube.MergeFromWithOptimisticLock{}))
 	if err != nil {
@@ -74,13 +77,14 @@ func (p *reconciliation) hasHad(ctx context.Context, w want) (bool, error) {
 	_, hasMark := p.resource.Annotations[markAnnotation]
 	switch c := p.record.claim(w.keyspace); {
 	case p.isMarked(w.keyspace), !hasMark && p.wasReported(w.keyspace):
+		// The mark lists the keyspace. Or there is no mark, and the status lists it.
 		return true, nil
 	case p.record.UID == p.resource.UID:
 		// The record belongs to this very resource, so it is reliable. A claim has a Group once the
 		// resource has been given the keyspace.
 		return c != nil && c.Group != 0, nil
-	// A finalizer without a mark comes from version 0.4, and the empty status shows a restore.
-	// Assume that the resource has had the keyspace.
+	// A finalizer without a mark shows that version 0.4 has handled the resource, and the empty
+	// status shows that the resource was restored since. Assume that it has had the keyspace.
 	case !hasMark &&
 		p.resource.Status.Cluster == "" &&
 		controllerutil.ContainsFinalizer(p.resource, p.Release.finalizer()):
@@ -94,12 +98,13 @@ func (p *reconciliation) hasHad(ctx context.Context, w want) (bool, error) {
 	return p.hasOldSecret(ctx)
 }
 
+// isMarked reports whether the resource's mark lists the keyspace.
 func (p *reconciliation) isMarked(keyspace string) bool {
 	return slices.Contains(strings.Split(p.resource.Annotations[markAnnotation], ","), keyspace)
 }
 
-// wasReported reports whether the status names a keyspace. That stands in for a mark that version
-// 0.4 has not written, or that `kubectl replace` has dropped.
+// wasReported reports whether the resource's status names the keyspace. The status is used in place
+// of a missing mark, which version 0.4 did not write and which `kubectl replace` drops.
 func (p *reconciliation) wasReported(keyspace string) bool {
 	status := &p.resource.Status
 	return status.Keyspace == keyspace ||
@@ -109,8 +114,8 @@ func (p *reconciliation) wasReported(keyspace string) bool {
 }
 
 // hasOldSecret reports whether one of the Secrets that the spec names exists, and was written for a
-// resource of this name. A GitOps tool creates a resource again from its manifest, without the
-// mark, while the Secret stays or is restored.
+// resource of this name. That is the only evidence if a GitOps tool has created the resource again
+// from its manifest, which has no mark, while the Secret has stayed or was restored.
 func (p *reconciliation) hasOldSecret(ctx context.Context) (bool, error) {
 	for _, name := range p.secretNames() {
 		if s, err := p.readSecret(ctx, name); err != nil || p.owns(s) {
@@ -130,17 +135,18 @@ func (p *reconciliation) secretNames() (names []string) {
 }
 
 // isStranger reports whether an earlier resource of this name still has access to its keyspace, and
-// nothing shows that the present resource belongs to the same tenant. The tenant may be the same,
-// so the earlier access is not revoked. But the resource may also belong to another team, so it
-// gets no keyspace that the earlier certificates open.
+// nothing shows that the present resource belongs to the same tenant. The controller then does
+// neither of two things. It does not revoke the earlier access, because the tenant may be the same
+// after all. And it does not give the resource a keyspace that the earlier certificates can access,
+// because the resource may belong to another team.
 func (p *reconciliation) isStranger() bool {
 	_, main := p.record.given()
 	// main is the record's claim on the main keyspace, or nil if no resource has access to one.
 	if main == nil || p.record.UID == p.resource.UID {
 		return false
 	}
-	// The first wanted keyspace is the main one. A resource that asks for another one is a
-	// stranger.
+	// p.wanted()[0] is the main keyspace that the present resource asks for. If that is not the one
+	// in the record, the resource is a stranger.
 	if main.Keyspace != p.wanted()[0].keyspace {
 		return true
 	}
@@ -149,6 +155,8 @@ func (p *reconciliation) isStranger() bool {
 	return !p.isMarked(main.Keyspace) && !p.namespaceLimits().reclaim
 }
 
+// refuseStranger returns the error for a resource for which isStranger is true. The error says what
+// its owner can do, or that the earlier resource's keyspace does not exist.
 func (p *reconciliation) refuseStranger() error {
 	_, main := p.record.given()
 	if _, exists := p.state.Keyspaces[main.Keyspace]; !exists {

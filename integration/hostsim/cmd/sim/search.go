@@ -16,9 +16,10 @@ import (
 
 // searchResult is the result of a search so far.
 //
-// A search runs the simulation for a range of seeds, to find one that fails. A seed determines a
-// whole run, and the run yields a hash of what happened in it. So the same seed must always give
-// the same hash, which replayCheck verifies.
+// A search runs the simulation for a range of seeds, to find one that fails. The range begins at
+// options.first, and has options.seeds seeds. A seed determines a whole run: hostsim.Draw turns it
+// into a plan, and hostsim.Run carries that out. The run yields a hash of all that happened in it.
+// So the same seed must always give the same hash, which replayCheck verifies.
 type searchResult struct {
 	ran    uint64
 	sum    hostsim.Stats
@@ -37,7 +38,7 @@ func (f *searchResult) add(r *hostsim.Result) {
 	}
 }
 
-// search runs seeds until one fails and prints its progress.
+// search runs the seeds until one fails or all have run. It prints its progress every five seconds.
 func (o *options) search(out *bufio.Writer) searchResult {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -63,8 +64,9 @@ func (o *options) search(out *bufio.Writer) searchResult {
 	return found
 }
 
-// runs runs the seeds in parallel, and returns their results as they finish. It begins no further
-// seed once ctx or the time limit ends.
+// runs starts o.parallel workers that simulate the seeds, and returns a channel with the results in
+// the order in which they finish. No further seed is begun once ctx has ended or o.minutes have
+// passed. If o.minutes is 0, there is no time limit.
 func (o *options) runs(ctx context.Context) <-chan hostsim.Result {
 	seeds := make(chan uint64)
 	results := make(chan hostsim.Result)
@@ -92,7 +94,7 @@ func (o *options) runs(ctx context.Context) <-chan hostsim.Result {
 	return results
 }
 
-// progress prints how far a search is, and how fast.
+// progress prints how many seeds have run, and how fast the simulation is.
 func (o *options) progress(out *bufio.Writer, f *searchResult, began time.Time) {
 	elapsed := time.Since(began)
 	fmt.Fprintf(out, "%d of %d seeds, %.1f simulated hours in %v: %.1f hours a minute, %.0f x real time; hash %016x\n",

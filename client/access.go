@@ -9,9 +9,11 @@ import (
 	"flotilla/internal/admin/ops/requestop"
 )
 
-// KeyspaceAccess says who may access a keyspace besides the holders of the cluster's certificates.
+// KeyspaceAccess says who may access a keyspace besides the holders of the cluster's own
+// certificates.
 type KeyspaceAccess struct {
-	// Open admits callers without a certificate while the keyspace has Auth off.
+	// Open says that callers without a certificate are admitted while etcd's authentication by
+	// users and passwords is disabled in the keyspace.
 	Open bool
 	// Authorities are the CAs whose client certificates the keyspace accepts.
 	Authorities []*x509.Certificate
@@ -19,8 +21,8 @@ type KeyspaceAccess struct {
 	Suspended bool
 }
 
-// KeyspaceAccess returns the access rules of a keyspace. If there is none of that name, the error
-// is ErrNotFound.
+// KeyspaceAccess returns the access rules of a keyspace. If no keyspace has that name, the error is
+// ErrNotFound.
 func (c *Client) KeyspaceAccess(ctx context.Context, name string) (KeyspaceAccess, error) {
 	op := ops.ReadAccess.Action
 	r, err := c.read(ctx, nil, &protocol.Request{
@@ -31,8 +33,10 @@ func (c *Client) KeyspaceAccess(ctx context.Context, name string) (KeyspaceAcces
 	switch {
 	case err != nil:
 	case r.Kind == protocol.ReplyAccess:
+		// The reply's Value has the CAs' certificates in DER, one after another.
 		access.Authorities, err = x509.ParseCertificates(r.Value)
 	case r.Outcome == protocol.OutcomeNotFound:
+		// keyspaceOutcome turns the refusal into an error that matches ErrNotFound.
 		return access, keyspaceOutcome(op, name, &r)
 	default:
 		err = errUnexpected
@@ -43,9 +47,11 @@ func (c *Client) KeyspaceAccess(ctx context.Context, name string) (KeyspaceAcces
 	return access, nil
 }
 
-// TrustAuthorities makes a keyspace accept the client certificates of further CAs at the etcd port.
-// pki.ParseAuthorities reads them from a file. It needs every node to run a version after 0.2, and
-// older ones cannot take part afterwards.
+// TrustAuthorities makes a keyspace accept, at the etcd port, the client certificates that further
+// CAs have issued. Use pki.ParseAuthorities to read the CAs from a file.
+//
+// The call fails unless every node runs a version later than 0.2. Afterwards, nodes of version 0.2
+// or older cannot take part in the cluster.
 func (c *Client) TrustAuthorities(ctx context.Context, name string, authorities ...*x509.Certificate) error {
 	var der []byte
 	for _, a := range authorities {
@@ -54,8 +60,9 @@ func (c *Client) TrustAuthorities(ctx context.Context, name string, authorities 
 	return c.changeAccess(ctx, protocol.KeyspaceTrust, name, der)
 }
 
-// DistrustAuthorities withdraws a keyspace's trust in some CAs, or in all if none is given, and so
-// ends their clients' connections. A fingerprint is the SHA-256 of a certificate's DER.
+// DistrustAuthorities withdraws a keyspace's trust in the CAs with the given fingerprints, or in
+// all CAs if none is given. The connections of their clients are closed. A fingerprint is the
+// SHA-256 hash of a certificate's DER encoding.
 func (c *Client) DistrustAuthorities(ctx context.Context, name string, fingerprints ...[32]byte) error {
 	var joined []byte
 	for _, f := range fingerprints {
@@ -64,8 +71,8 @@ func (c *Client) DistrustAuthorities(ctx context.Context, name string, fingerpri
 	return c.changeAccess(ctx, protocol.KeyspaceDistrust, name, joined)
 }
 
-// SetKeyspaceOpen says whether callers without a certificate may use a keyspace while it has Auth
-// off. Opening needs the same of the nodes as TrustAuthorities.
+// SetKeyspaceOpen sets KeyspaceAccess.Open for a keyspace. Like TrustAuthorities, setting it to
+// true requires that every node runs a version later than 0.2.
 func (c *Client) SetKeyspaceOpen(ctx context.Context, name string, open bool) error {
 	if open {
 		return c.changeAccess(ctx, protocol.KeyspaceOpen, name, nil)
@@ -73,6 +80,8 @@ func (c *Client) SetKeyspaceOpen(ctx context.Context, name string, open bool) er
 	return c.changeAccess(ctx, protocol.KeyspaceClose, name, nil)
 }
 
+// changeAccess sends one change of a keyspace's access. value has the certificates or the
+// fingerprints of the CAs, if the change has any, and must fit into a single request.
 func (c *Client) changeAccess(ctx context.Context, what protocol.KeyspaceOp, name string, value []byte) error {
 	q := protocol.Request{
 		Kind:     protocol.KindKeyspace,

@@ -10,38 +10,42 @@ import (
 )
 
 const (
-	// maxCountSteps bounds the work of an exact count, in steps (d.work). Reading one entry of the
-	// index is one step, and seeking to a key's history is seekSteps.
+	// maxCountSteps limits the work of counting the sizes of all keys exactly. Reading one entry of
+	// the keyspace's index counts as one step, and seeking to a key's history as seekSteps.
 	maxCountSteps = 1 << 20
 	seekSteps     = 4
-	// prefixSamples is the size of a sample. It keeps the standard error of a prefix's estimated
-	// size below 1 % of the keyspace's size.
+	// prefixSamples is how many records are drawn if the sizes are estimated instead. It keeps the
+	// standard error of a prefix's estimated size below 1 % of the keyspace's size.
 	prefixSamples = 8192
-	// prefixMemory is reserved for the keys of a sample, and for reading one large value.
+	// prefixMemory is the memory, in bytes, that the query reserves for the keys of a sample and
+	// for reading one large value.
 	prefixMemory = 6 << 20
 )
 
-// LargestPrefixes says where the size of the keyspace comes from. It counts exactly, from the index
-// alone, if that is small enough, and otherwise estimates from a sample of the records. The errors
-// are those of QueryMetered.
+// LargestPrefixes lists the key prefixes that take the most space in the keyspace. It counts
+// exactly if the index is small enough, and otherwise estimates from a sample of the records. meter
+// limits its memory and processor time. It returns the same errors as QueryMetered.
 //
 // It is exported for package server/keyspaces.
 func (m *Machine) LargestPrefixes(meter Meter) (diagnose.PrefixListing, error) {
 	return m.largestPrefixes(meter, maxCountSteps, prefixSamples)
 }
 
-// largestPrefixes finds the key prefixes that take the most space. It feeds keys and their sizes,
-// in key order, to a diagnose.PrefixFinder, which groups them into rows.
+// largestPrefixes implements LargestPrefixes. It feeds keys and their sizes, in key order, to a
+// diagnose.PrefixFinder, which groups them into rows. It reads through a draft, d, which is a
+// private working copy of the keyspace's state. d.data has the keyspace's tables, and d.keys is the
+// number of its keys.
 //
 // The size of a keyspace has two parts. Live data is the current version of each key. History is
-// the replaced versions and the deletions that are not compacted yet. Three counters of bytes give
-// the totals: written counts all records, obsolete those that have become history, and reclaimed
-// the history that is compacted. So the live data is written-obsolete, the history is
-// obsolete-reclaimed, and the whole size is written-reclaimed.
+// the replaced versions and the deletions that are not compacted yet. Three counters of bytes in d
+// give the totals: written counts all records, obsolete those that have become history, and
+// reclaimed the history that is compacted. For example, if they are 100, 60 and 20, the live data
+// has 40 bytes, the history 40, and the whole keyspace 80.
 //
-// The exact count reads only the index, which has the size of each version of each key, and gives
-// up after maxSteps. The estimate reads a sample of the records, which hold the changes with their
-// values. Both call d.step or d.yield as they go, so that the meter can pause or stop the query.
+// The exact count reads only the index, which has the size of each version of each key. It counts
+// its steps in d.work, and gives up after maxSteps. The estimate reads a sample of the records,
+// which hold the changes with their values. Both call d.step or d.yield as they go, so that the
+// meter can pause or stop the query. If it stops the query, d.stopped has its error.
 func (m *Machine) largestPrefixes(
 	meter Meter,
 	maxSteps int64,
@@ -124,6 +128,7 @@ func (d *draft) usageOf(key []byte, latest version, maxSteps int64) diagnose.Usa
 	return u
 }
 
+// liveUsage returns the live data of a key whose latest version is v. A deleted key has none.
 func (v version) liveUsage() diagnose.Usage {
 	if !v.exists() {
 		return diagnose.Usage{}
@@ -139,10 +144,10 @@ type sampledRecord struct {
 	count, bytes float64
 }
 
-// sampleRecords returns a sample of the records that count in the size, sorted by key. A record's
-// chance to be drawn grows with its size, and its weight is the number of records that it stands
-// for. Drawing keys with equal chances would miss a few large values, or one key with a long
-// history.
+// sampleRecords returns a sample of the records that count towards the keyspace's size, sorted by
+// key. A record's chance to be drawn grows with its size, and its weight is the number of records
+// that it stands for. Drawing keys with equal chances would miss a few large values, or one key
+// with a long history.
 func (d *draft) sampleRecords(samples int) (sample []sampledRecord) {
 	d.data.Sample(tableRecords, samples, d.yield, func(at, value []byte, weight float64) {
 		r := readRecord(at, value)
@@ -163,8 +168,8 @@ func (d *draft) sampleRecords(samples int) (sample []sampledRecord) {
 	return sample
 }
 
-// estimatePrefixes scales a sample so that its live data and its history add up to the totals,
-// which are known exactly.
+// estimatePrefixes returns the largest prefixes, as estimated from a sample of the records. The
+// totals of live data and of history are known exactly, so it scales the sample to add up to them.
 func (d *draft) estimatePrefixes(samples int) []diagnose.PrefixRow {
 	sample := d.sampleRecords(samples)
 
@@ -178,8 +183,8 @@ func (d *draft) estimatePrefixes(samples int) []diagnose.PrefixRow {
 	known := map[bool]int64{true: d.written - d.obsolete, false: d.obsolete - d.reclaimed}
 	finder := diagnose.NewPrefixFinder(d.written - d.reclaimed)
 
-	// Carry the fraction of each count over to the next, because rounding each would add up to
-	// a bias.
+	// A scaled count has a fraction, and the finder takes whole numbers. Carry each fraction over
+	// to the next record, because the errors of rounding each count would add up.
 	var carried float64
 	for _, s := range sample {
 		scale := float64(known[s.live]) / sampled[s.live]
@@ -194,7 +199,8 @@ func (d *draft) estimatePrefixes(samples int) []diagnose.PrefixRow {
 	}
 
 	rows := finder.Rows()
-	// Correct the estimates where the truth is cheap to find: a single key can be looked up.
+	// Correct the estimates where that is cheap. No row can have more keys than the keyspace. For a
+	// row that stands for a single key, look up that key's live data.
 	for i := range rows {
 		r := &rows[i]
 		r.Keys = min(r.Keys, d.keys)

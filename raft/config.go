@@ -9,60 +9,73 @@ import (
 	"flotilla/raft/wire"
 )
 
-// LogReader is the durable log of one group as the core reads it. The core calls it from whatever
-// goroutine calls the core; it must not block on anything but the disk. An update is visible here
-// before Persisted is called for its token. Errors: wire.ErrCompacted below the log's start,
-// wire.ErrUnavailable above its end; any other error means the log cannot be trusted and
-// quarantines the group.
+// LogReader gives the core read access to the durable log of its group. The core calls it on the
+// goroutine of its own caller, so its methods must not block on anything but the disk.
+//
+// The core does not write the log. It asks its caller for each write, and the caller confirms the
+// write with Core.Persisted. The write must be visible through the LogReader before that call.
+//
+// The methods return wire.ErrCompacted for an index before the log's start, and wire.ErrUnavailable
+// for one after its end. Any other error means that the log cannot be trusted, and takes the
+// replica out of service.
 type LogReader interface {
-	// Bounds returns the first and last index held; last = first-1 when empty.
+	// Bounds returns the indexes of the first and the last entry. For an empty log, last is
+	// first-1.
 	Bounds() (first, last wire.Index)
-	// Term returns the term of the entry at i; first-1 is legal and answers the compacted
-	// entry's term.
+	// Term returns the term of the entry at i. i may also be first-1, the last entry that was
+	// compacted away.
 	Term(i wire.Index) (wire.Term, error)
-	// Entries appends to dst the entries of [lo, hi), at least one if lo < hi and then as long as
-	// the sum of Entry.Size stays within maxBytes, and returns dst. The entries' data is immutable.
+	// Entries appends the entries from lo up to but not including hi to dst, and returns the
+	// result. It stops before the sum of their Entry.Size exceeds maxBytes, but appends at least
+	// one entry if lo < hi. The entries' data must never be changed.
 	Entries(dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wire.Entry, error)
 }
 
-// Config configures a core. Durations are counted in ticks; the caller of Tick decides how long a
+// Config configures a Core, which is the Raft state machine of the node Self in one Group.
+// Durations are counted in ticks, which are calls of Core.Tick. The caller decides how long a
 // tick lasts.
 type Config struct {
 	Group wire.GroupID
 	Self  wire.NodeID
-	// ElectionTicks is the base election timeout; the actual one is drawn from [ElectionTicks,
-	// 2*ElectionTicks). At least 3 times HeartbeatTicks. Default 10.
+	// ElectionTicks is the shortest election timeout. The actual timeout is drawn at random from
+	// [ElectionTicks, 2*ElectionTicks). It must be at least 3 times HeartbeatTicks. The default
+	// is 10.
 	ElectionTicks int
-	// HeartbeatTicks is the interval of a leader's heartbeats. At least 1. Default 1.
+	// HeartbeatTicks is the interval between a leader's heartbeats. The default is 1.
 	HeartbeatTicks int
-	// MaxAppendBytes bounds the entries of one append. Default 1 MiB.
+	// MaxAppendBytes limits the size of the entries in one append message. The default is 1 MiB.
 	MaxAppendBytes int
-	// MaxInflightBytes and MaxInflightMessages bound what is unacknowledged per follower. Defaults
-	// 8 MiB, 256.
+	// MaxInflightBytes and MaxInflightMessages limit the appends that a leader has sent to one
+	// follower, and that are not yet acknowledged. The defaults are 8 MiB and 256.
 	MaxInflightBytes    int
 	MaxInflightMessages int
-	// MaxCommittedBytes bounds Ready.Committed. Default 4 MiB.
+	// MaxCommittedBytes limits the size of the committed entries that the core hands to its caller
+	// for applying (Ready.Committed). The default is 4 MiB.
 	MaxCommittedBytes int
-	// MaxUncommittedBytes bounds the entries that a leader accepts beyond its commit index. Default
-	// 64 MiB.
+	// MaxUncommittedBytes limits the size of the entries that a leader accepts beyond its commit
+	// index. The default is 64 MiB.
 	MaxUncommittedBytes int
-	// Seed feeds the source of randomness. Same seed, same inputs, same outputs.
+	// Seed seeds the core's random numbers. With the same seed and the same inputs, a core gives
+	// the same outputs.
 	Seed uint64
-	// Log is the durable log. HardState and Membership are those stored with it.
+	// Log is the durable log. HardState and Membership are the values that were stored with
+	// that log.
 	Log        LogReader
 	HardState  wire.HardState
 	Membership wire.Membership
-	// Since, if not 0, is the index of the change that made this node a member, or of a later
-	// committed change. The node does not campaign before it has applied that change, because it
-	// starts from the group's first membership, where it may be the only voter. rebuilt.go explains
-	// how Since also limits its votes and acknowledgements.
+	// Since is for a node that was added to the group after its start, and is otherwise 0. It is
+	// the index of the change of membership that added the node, or of a later committed change.
+	//
+	// Such a node begins with the group's first membership, in which it may wrongly appear as the
+	// only voter. So it does not campaign until it has applied the entry at Since. rebuilt.go
+	// explains how Since also limits its votes and acknowledgements.
 	Since wire.Index
-	// Applied is the last index that the state machine already holds. Later entries are handed
-	// out again.
+	// Applied is the last index that the state machine has already applied. The core hands out the
+	// committed entries after it, even if it did so before a restart.
 	Applied wire.Index
 }
 
-// Defaults of Config, used where a field is 0.
+// These defaults are used for the fields of a Config that are 0.
 const (
 	DefaultElectionTicks       = 10
 	DefaultHeartbeatTicks      = 1
@@ -73,8 +86,8 @@ const (
 	DefaultMaxUncommittedBytes = 64 << 20
 )
 
-// minElectionHeartbeats is how many heartbeats an election timeout must hold: two may be lost
-// without an election.
+// minElectionHeartbeats is the least number of heartbeat intervals in an election timeout. With 3,
+// two heartbeats in a row can be lost without causing an election.
 const minElectionHeartbeats = 3
 
 // withDefaults returns c with every zero limit replaced by its default.
@@ -89,8 +102,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Validate reports all faults of c, joined, and changes nothing. Zero limits stand for their
-// defaults.
+// Validate returns an error that lists everything that is wrong with c, or nil. A limit of zero is
+// valid, because it stands for the default.
 func (c Config) Validate() error {
 	full := c.withDefaults()
 	var faults []error

@@ -15,9 +15,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// stage is a node's relation to the cluster.
+// stage says whether a simulated node is a member of the cluster, is waiting to join, or has left.
 //
-// This file simulates nodes that join and leave. A node joins in these steps:
+// This file simulates nodes that join and leave. s is the simulation, and a host, h, is one node in
+// it. A node joins in these steps:
 //
 //  1. wipeAndJoin gives it an empty data directory, with a new generation as that directory's id.
 //     The node is either new, or has lost its disk.
@@ -27,19 +28,22 @@ import (
 // A lost directory may be kept as h.staleDir. The node later runs from it for a while
 // (h.onStaleDir), to check that the cluster rejects the old generation.
 //
-// h.incarnation rises whenever the node's process or directory changes. s.failIf records a
-// violation under the given name if its error is not nil, and reports whether it did.
+// h.incarnation rises whenever the node's process or directory changes. h.afterInAnyIncarnation
+// schedules a function in simulated time, and runs it even if the incarnation has changed by then.
+// s.checks has the checkers, which are told of events and return an error for a violation. s.failIf
+// records such an error under the given name, and reports whether there was one.
 type stage uint8
 
 const (
 	stageMember stage = iota
-	// stageOutside is a node with an empty data directory that asks members to admit it.
+	// stageOutside means that the node has an empty data directory, and asks members to admit it.
 	stageOutside
-	// stageGone is a node that was removed and is switched off.
+	// stageGone means that the node was removed, and is switched off.
 	stageGone
 )
 
-// groupState is the state of a group.
+// groupState says whether a group exists, according to the commands of group 0 that have been
+// applied.
 type groupState uint8
 
 const (
@@ -49,8 +53,9 @@ const (
 	groupDeleted
 )
 
-// addNode adds a new node, unless the cluster is large enough. It also adds none while a node is
-// being reverted to an old image of its disk, because a new node could not detect that.
+// addNode adds a new node, unless all node ids are used up or the cluster has eight members. It
+// also adds none while a node is being reverted to an old image of its disk, because a new node has
+// never seen that node's newer state, and could not detect the reversion.
 func (s *Sim) addNode() {
 	if len(s.hosts) == maxNodes-1 || len(s.remainingMembers()) > 7 || s.reverting() {
 		return
@@ -61,7 +66,8 @@ func (s *Sim) addNode() {
 	s.wipeAndJoin(h, between(s.rng, 0, 5*time.Second))
 }
 
-// wipeAndJoin gives a node a new and empty data directory, with which it begins to join.
+// wipeAndJoin gives a node a new and empty data directory. The node begins to join after the
+// given delay.
 func (s *Sim) wipeAndJoin(h *host, after time.Duration) {
 	s.generations++
 	h.disk = newDisk(h, logstoretest.NewMemory())
@@ -85,8 +91,11 @@ func (s *Sim) wipeAndJoin(h *host, after time.Duration) {
 
 // accepts reports whether h accepts a connection from node n, whose data directory has the given
 // generation. It imitates the check in quictransport. The generation must be the one in h's
-// catalog, unless the catalog has none yet. Another generation is accepted if n's registration
-// shows that n has a newer catalog than h (see wire.Registration.Overrules).
+// catalog, unless the catalog has none yet.
+//
+// registration is what n's catalog says about h, and how far that catalog has got. If it shows that
+// n's catalog is newer than h's, then h accepts another generation too (see
+// wire.Registration.Overrules).
 func (h *host) accepts(n wire.NodeID, generation wire.Generation, registration wire.Registration) bool {
 	known, _ := h.catalog.Topology.Find(n)
 	if known.State == catalog.NodeRemoved || h.isCutOffFrom(n) {
@@ -106,9 +115,9 @@ func (s *Sim) checkSender(h *host, f *frame) {
 	))
 }
 
-// checkSent checks that h sends no message for a group whose deletion it has carried out. A refusal
-// is allowed. So is any message while h runs from an outdated directory (obsolete), which may not
-// know of the deletion.
+// checkSent checks that h sends no message for a group whose replica it has deleted. A message that
+// refuses the group is allowed. So is any message while h runs from an outdated directory
+// (obsolete), which may not know of the deletion.
 func (s *Sim) checkSent(h *host, m *wire.Message) error {
 	if m.Type == wire.MsgGroupRefused || h.obsolete() {
 		return nil
@@ -130,7 +139,9 @@ func (s *Sim) newestCatalog() *catalog.View {
 	}).catalog
 }
 
-// randomReadyMember picks a random node. It returns nil if that node cannot act for the cluster.
+// randomReadyMember picks a random node, and returns it if it can take an administrative request.
+// Otherwise it returns nil. The node must be running and ready, and its catalog must not be known
+// to be outdated (Administrable).
 func (s *Sim) randomReadyMember() *host {
 	m := pick(s.rng, s.hosts...)
 	if !m.up || m.paused() || m.stopping || !m.ready || m.fence.Administrable() != nil {
@@ -139,7 +150,8 @@ func (s *Sim) randomReadyMember() *host {
 	return m
 }
 
-// join makes one attempt to join h through a random member, and schedules the next attempt.
+// join makes one attempt to have h admitted through a random member, and schedules the next
+// attempt.
 func (s *Sim) join(h *host) {
 	if h.stage != stageOutside {
 		return
@@ -178,8 +190,8 @@ func (s *Sim) join(h *host) {
 	})
 }
 
-// base implements steward.Config.Base. It returns the entry of group 0's log at which view ends,
-// with the members at that entry. A joining node's log begins there.
+// base implements steward.Config.Base. It returns the last entry of group 0's log that the catalog
+// view includes, with the group's members at that entry. A joining node's log begins there.
 func (h *host) base(view *catalog.View) (steward.Base, error) {
 	st := h.status(wire.MetadataGroup)
 	if st.Members.Index > view.Applied || st.Members.Joint() {
@@ -189,8 +201,8 @@ func (h *host) base(view *catalog.View) (steward.Base, error) {
 	return steward.Base{Index: view.Applied, Term: term, Members: st.Members}, err
 }
 
-// finishJoin starts h from the reply of member m. If there is no usable reply yet, h asks
-// again later.
+// finishJoin starts h, which has been admitted, with the catalog of member m. If m cannot provide
+// that yet, finishJoin does nothing, and the next attempt of join asks again.
 func (s *Sim) finishJoin(h, m *host) {
 	own := h.catalog.Identity.Generation
 	start, err := steward.ReadWelcome(steward.Welcome(&m.catalog, h.id, own, m.base), h.id, own)
@@ -199,7 +211,7 @@ func (s *Sim) finishJoin(h, m *host) {
 	}
 
 	// The new node starts with a copy of the member's catalog, and with a log of group 0 that
-	// begins where that catalog ends.
+	// begins where that catalog ends. Born marks the catalog as bootstrapped.
 	shared, base := *start.View, start.Base
 	shared.Born, shared.Identity = true, start.Identity
 	if s.failIf("disk", birth.CreateBase(h.disk, base.Index, base.Term, base.Members)) {
@@ -223,10 +235,10 @@ func (s *Sim) finishJoin(h, m *host) {
 	}
 }
 
-// learnTopology reacts to a change of the topology in h's catalog. A node that finds itself removed
-// switches off. A node that runs from its stale directory, and finds another generation registered,
-// goes back to its new directory. Otherwise the steward, if the run has one, looks at the change
-// immediately.
+// learnTopology reacts to a change of the list of nodes in h's catalog. A node that finds itself
+// removed switches off. A node that runs from its stale directory, and finds another generation
+// registered, goes back to its new directory. Otherwise, if stewards place the replicas in this run
+// (Managed), h's steward looks at the change immediately.
 func (s *Sim) learnTopology(h *host) {
 	self, _ := h.catalog.Topology.Find(h.id)
 	s.later(h, func() {
@@ -285,7 +297,7 @@ func (s *Sim) recordMetadataCommand(data []byte, result []byte) {
 	}
 }
 
-// switchOff ends a node that was removed.
+// switchOff permanently stops a node that was removed.
 func (s *Sim) switchOff(h *host) {
 	if h.stage == stageGone {
 		return

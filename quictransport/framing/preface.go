@@ -8,17 +8,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// prefaceMagic are the first bytes of every lane stream, the last of them the preface's own
-// version.
+// prefaceMagic begins every stream from one node to another. Its last byte is the version of the
+// preface's format.
 var prefaceMagic = [4]byte{'F', 'L', 'P', 1}
 
 // On the wire, a preface is prefaceMagic, a length of two bytes, and a MessagePack array of fields.
-// The array has grown from release to release:
-//   - Every preface has the first minPrefaceFields fields, which end with Seen.
-//   - This build always adds Registration, which makes prefaceFields.
-//   - Unless the Profile is zero, one field follows with Keyspaces and EtcdAddr.
-//   - If Upgraded is set, it follows.
-//   - If Upgraded is set and Level is not 0, Level follows.
+// The array has grown from release to release. These are its fields, counted from 1:
+//   - 1 to 10 are in every preface, and end with Seen.
+//   - 11 is Registration, which this build always sends.
+//   - 12 has Profile.Keyspaces and Profile.EtcdAddr. It is sent unless the Profile is zero.
+//   - 13 is Profile.Upgraded. It is sent if it is true.
+//   - 14 is Profile.Level. It is sent if Upgraded is true and Level is not 0.
 //
 // A reader skips any fields that a later release appends.
 const (
@@ -39,27 +39,29 @@ type Preface struct {
 	// Incarnation, Boot tells whether that is one process or two with copies of one data directory.
 	Boot uint64
 	Lane Lane
-	// Index tells lanes of one kind apart, from 0.
+	// Index tells apart the streams that have the same Lane. It counts from 0.
 	Index uint8
-	// Versions is the range of wire versions spoken.
+	// Versions is the range of versions of the wire protocol that the sender speaks.
 	Versions Versions
-	// KeepsStarts says that the sender keeps a record of process starts, which reveals data
-	// directories that were reverted to an older copy. Seen is then the latest point in the history
-	// of the receiver's directory that the sender has seen. A receiver whose directory has not
-	// reached that point knows that it was reverted.
+	// KeepsStarts says that the sender remembers the starts of its peers' processes. Seen is then
+	// the latest start from the receiver's data directory that the sender knows of. If the
+	// receiver's directory has no record of that start, the receiver knows that the directory was
+	// reverted to an older copy.
 	KeepsStarts bool
 	Seen        wire.Start
-	// Registration says which data directory the sender's catalog has registered for the receiver.
-	// It is zero if the sender does not send it.
+	// Registration says which data directory the sender's catalog has registered for the receiver,
+	// and how far that catalog has got. It is zero in a preface from an older release.
 	Registration wire.Registration
 	Profile      Profile
 }
 
-// Profile is what a node's program offers. It is zero for a version that does not send it.
+// Profile describes the features of a node's program. It is zero in a preface from an older
+// release.
 type Profile struct {
 	// Keyspaces says that the node hosts keyspaces.
 	Keyspaces bool
-	// EtcdAddr is where it serves etcd's clients, in up to MaxEtcdAddr bytes.
+	// EtcdAddr is the address at which the node serves etcd's clients. It has at most
+	// MaxEtcdAddr bytes.
 	EtcdAddr string
 	// Upgraded says that the program is later than version 0.2.
 	Upgraded bool
@@ -74,7 +76,7 @@ const MaxEtcdAddr = maxPreface / 2
 // Versions is an inclusive range of wire versions.
 type Versions struct{ Min, Max uint64 }
 
-// Negotiate returns the highest version both ranges hold, and whether there is one.
+// Negotiate returns the highest version that is in both ranges, and whether there is one.
 func (v Versions) Negotiate(o Versions) (uint64, bool) {
 	lo, hi := max(v.Min, o.Min), min(v.Max, o.Max)
 	return hi, lo <= hi && lo >= 1
@@ -124,13 +126,15 @@ func (p *Preface) Append(dst []byte) []byte {
 		dst = wire.AppendBool(dst, true)
 	}
 	if fields > prefaceFields+2 {
+		// This is field 14, which was counted above only if it is to be sent.
 		dst = wire.AppendUint(dst, uint64(p.Profile.Level))
 	}
 	binary.BigEndian.PutUint16(dst[lengthAt:], uint16(len(dst)-lengthAt-2))
 	return dst
 }
 
-// ReadPreface reads one preface and not a byte more. Errors are ErrBadFrame, or those of r.
+// ReadPreface reads one preface from r, and nothing beyond it. An error wraps either ErrBadFrame or
+// an error of r.
 func ReadPreface(r io.Reader) (Preface, error) {
 	var head [6]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -150,8 +154,8 @@ func ReadPreface(r io.Reader) (Preface, error) {
 	return parsePreface(body)
 }
 
-// Confirms returns an error if later, another preface of the same connection, differs from p in
-// more than its lane.
+// Confirms checks that later, the preface of another stream of the same connection, comes from the
+// same process as p. It returns an error if the two differ in more than Lane and Index.
 func (p *Preface) Confirms(later *Preface) error {
 	same := *p
 	same.Lane, same.Index = later.Lane, later.Index
@@ -161,8 +165,9 @@ func (p *Preface) Confirms(later *Preface) error {
 	return nil
 }
 
-// parsePreface parses what follows the length.
+// parsePreface parses the array of fields, which follows the magic and the length.
 func parsePreface(body []byte) (Preface, error) {
+	// The reader keeps its first error, so one check at the end is enough.
 	r := wire.NewReader(body)
 	fields := r.ArrayLen(maxPreface)
 	if fields < minPrefaceFields && r.Err() == nil {

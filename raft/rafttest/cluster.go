@@ -15,15 +15,25 @@ import (
 // Group is the id of the one group that a Cluster runs.
 const Group wire.GroupID = 1
 
-// readyLimit bounds how many Readys in a row a core may produce without new input. A core that
-// produces more is spinning.
+// readyLimit is how many Readys, which are a core's requests for work, a core may produce in a row
+// without new input. A core that produces more is taken to loop forever.
 const readyLimit = 1000
 
-// Cluster is a Raft group of cores with their disks and state machines. Nothing happens in it until
-// its driver, the test that owns it, calls a method. It reports every resulting Event to the driver
-// and to the checkers.
+// Cluster simulates one Raft group. Each of its nodes has a real raft.Core, a simulated Disk and a
+// simulated state machine.
+//
+// Nothing happens in a Cluster until its driver, the test that owns it, calls a method. A message
+// arrives only when the driver calls Deliver, and a write becomes durable only when it calls Sync
+// or Persist. So the driver decides the order of everything.
+//
+// Each thing that happens is reported as an Event to three receivers:
+//   - model, which records the history of all replicas, such as the entries that are committed.
+//   - observe, which is the driver's function.
+//   - checkers, each of which tests one property of Raft against the model. If a test fails, the
+//     result is a Violation.
 type Cluster struct {
-	config  raft.Config // what all cores have in common
+	config raft.Config // what all cores have in common
+	// initial is the membership with which each new node's disk begins.
 	initial wire.Membership
 	nodes   map[wire.NodeID]*node
 
@@ -34,7 +44,8 @@ type Cluster struct {
 	err error
 }
 
-// node is one replica: the state that survives a crash, and a core while it runs.
+// node is one replica. Its disk and snaps survive a crash. Its core and its machine are made anew
+// at each start.
 type node struct {
 	id   wire.NodeID
 	disk *Disk
@@ -43,18 +54,21 @@ type node struct {
 	last State // as last reported in an EventState
 	// membership is the one last reported in an EventState.
 	membership wire.Membership
+	// toApply has the committed entries that the machine has not applied yet.
 	toApply    []wire.Entry
-	machine    []wire.Entry // the state: data entries applied
-	snaps      []*Snapshot  // durable, oldest first
+	machine    []wire.Entry // the machine's state: the data entries that it has applied
+	snaps      []*Snapshot  // the durable snapshots, oldest first
 	installing *Snapshot    // the snapshot that is being installed, if any
-	asleep     bool         // as last reported
+	asleep     bool         // whether the core last reported that it sleeps
 	promotable []wire.NodeID
 	seed       uint64
 }
 
-// NewCluster returns a cluster without nodes. The config's Self, Log and restored state are filled
-// in for each core. observe gets every event. It is called in the middle of a core's work, so it
-// must call no method that changes the cluster. It may keep the message of an EventSend.
+// NewCluster returns a cluster without nodes. Each core gets a copy of config, in which the cluster
+// fills in Self, Log and the state read from the node's disk.
+//
+// observe gets every event. It is called in the middle of a core's work, so it must call no method
+// that changes the cluster. It may keep the message of an EventSend.
 func NewCluster(config raft.Config, initial wire.Membership, observe func(*Event)) *Cluster {
 	config.Group = Group
 	return &Cluster{
@@ -70,7 +84,7 @@ func NewCluster(config raft.Config, initial wire.Membership, observe func(*Event
 // Err returns the first *Violation, or nil.
 func (c *Cluster) Err() error { return c.err }
 
-// Model returns what is known of the replicas.
+// Model returns the cluster's record of what has happened at the replicas.
 func (c *Cluster) Model() *Model { return c.model }
 
 // Nodes returns the ids of all nodes, sorted.
@@ -130,14 +144,15 @@ func (c *Cluster) guard(n *node, call func()) {
 	}
 }
 
-// Add makes node n with an empty disk and starts it.
+// Add creates node n with an empty disk, and starts it. seed seeds the random numbers of its core.
 func (c *Cluster) Add(n wire.NodeID, seed uint64) {
 	assert.That(c.nodes[n] == nil, "node %d exists", n)
 	c.nodes[n] = &node{id: n, disk: NewDisk(c.initial), seed: seed}
 	c.Restart(n)
 }
 
-// Restart starts node n from its disk.
+// Restart starts node id, which must be down, from its disk. Its machine begins with the newest
+// snapshot that fits the log, or is empty if there is none.
 func (c *Cluster) Restart(id wire.NodeID) {
 	n := c.nodes[id]
 	assert.That(n.core == nil, "node %d runs already", id)
@@ -178,7 +193,7 @@ func (c *Cluster) Restart(id wire.NodeID) {
 	c.guard(n, func() {})
 }
 
-// Crash stops node n as a power cut would: queued writes are lost.
+// Crash stops node id as a power cut would: queued writes are lost.
 func (c *Cluster) Crash(id wire.NodeID) {
 	n := c.nodes[id]
 	if n == nil || n.core == nil {
@@ -188,7 +203,8 @@ func (c *Cluster) Crash(id wire.NodeID) {
 	c.emit(&Event{Kind: EventCrash, Node: id, Count: n.disk.Crash()})
 }
 
-// Call calls the core of a node and carries out what follows. If the node is down, it does nothing.
+// Call passes the core of node id to call, and then does the work that the core asks for. If the
+// node is down, it does nothing.
 func (c *Cluster) Call(id wire.NodeID, call func(*raft.Core)) {
 	n := c.nodes[id]
 	c.guard(n, func() { call(n.core) })
@@ -207,15 +223,15 @@ func (c *Cluster) Deliver(m wire.Message) error {
 	return err
 }
 
-// Drop loses m.
+// Drop reports that the network has lost m.
 func (c *Cluster) Drop(m wire.Message) { c.emit(&Event{Kind: EventDrop, Node: m.To, Message: m}) }
 
-// Duplicate tells the driver that m will arrive once more.
+// Duplicate reports that the network has duplicated m. It is up to the driver to deliver the copy.
 func (c *Cluster) Duplicate(m wire.Message) {
 	c.emit(&Event{Kind: EventDuplicate, Node: m.To, Message: m})
 }
 
-// Read asks node n for a read index.
+// Read asks node id for a read index. context identifies the request.
 func (c *Cluster) Read(id wire.NodeID, context uint64) {
 	n := c.nodes[id]
 	c.guard(n, func() {
@@ -224,7 +240,7 @@ func (c *Cluster) Read(id wire.NodeID, context uint64) {
 	})
 }
 
-// Status returns the status of node n's core. The node must be up.
+// Status returns the status of the core of node id. The node must be up.
 func (c *Cluster) Status(id wire.NodeID) raft.Status { return c.nodes[id].core.Status() }
 
 // Sync makes the oldest queued write of node id durable, and does not tell its core. It returns the
@@ -242,7 +258,8 @@ func (c *Cluster) Sync(id wire.NodeID) (raft.Token, bool) {
 	return token, true
 }
 
-// Persist makes the oldest queued write of node n durable and tells its core.
+// Persist makes the oldest queued write of node id durable, and tells its core. It reports whether
+// there was such a write.
 func (c *Cluster) Persist(id wire.NodeID) bool {
 	token, ok := c.Sync(id)
 	if ok {
@@ -251,9 +268,9 @@ func (c *Cluster) Persist(id wire.NodeID) bool {
 	return ok
 }
 
-// Promotable returns the learners that node n last reported as caught up.
+// Promotable returns the learners that node id last reported as caught up.
 func (c *Cluster) Promotable(id wire.NodeID) []wire.NodeID { return c.nodes[id].promotable }
 
-// Machine returns the state of node n's machine: the data entries that it has applied or received
-// in a snapshot.
+// Machine returns the state of the machine of node id: the data entries that it has applied or
+// received in a snapshot.
 func (c *Cluster) Machine(id wire.NodeID) []wire.Entry { return c.nodes[id].machine }

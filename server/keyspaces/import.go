@@ -23,9 +23,9 @@ import (
 )
 
 const (
-	// maxImports bounds the imports that a node runs at once. Others wait. An import of up to
-	// smallImport bytes gives up its place once its whole state has been produced, because it then
-	// only waits for commits.
+	// maxImports is how many imports a node runs at the same time. Further imports wait. An import
+	// of up to smallImport bytes stops counting towards this limit once its whole state has been
+	// produced, because it then only waits for commits.
 	maxImports  = 2
 	smallImport = 4 << 20
 	// Once an import has read its whole file, it may take importTimeout plus the time to transfer
@@ -42,26 +42,28 @@ func (n *Node) Import(ctx context.Context, name string, r io.Reader, quota int64
 	return n.RestoreKeyspace(ctx, name, r, flotilla.RestoreOptions{Quota: quota})
 }
 
-// producer writes the state of a new keyspace to w, in the format of package state. Imports,
-// restores and copies differ in their producer, and share createWith.
+// producer writes the state of a new keyspace to w, in the format of package state. It returns a
+// summary of that state, such as its size and its revision. Imports, restores and copies differ in
+// their producer, and all pass it to createWith.
 type producer func(ctx context.Context, w io.Writer) (etcdfile.Summary, error)
 
-// replicaProducer returns the producer of the state of a local replica.
+// replicaProducer returns a producer that writes the state of the local replica m.
 func replicaProducer(share *fair.Share, m *mvcc.Machine) producer {
 	return func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
 		return etcdfile.Summary{}, m.WriteState(share.Writer(ctx, w))
 	}
 }
 
-// etcdSnapshotProducer returns the producer of the state in a snapshot of etcd.
+// etcdSnapshotProducer returns a producer that converts a snapshot of etcd to a keyspace's state.
 func (n *Node) etcdSnapshotProducer(share *fair.Share, snapshot io.Reader, quota int64) producer {
 	return func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
 		return etcdfile.ToState(ctx, w, share.Reader(ctx, snapshot), n.tempFiles.dir, quota)
 	}
 }
 
-// withLimitNotes adds a note for each limit on requests that a write in a snapshot of etcd exceeds.
-// It asks all nodes for their limits.
+// withLimitNotes wraps the producer of a snapshot of etcd. The snapshot may have writes that are
+// larger than this cluster's limits on requests allow. The wrapper asks all nodes for their limits,
+// and adds a note for the operator to the summary for each limit that is exceeded.
 func (n *Node) withLimitNotes(produce producer) producer {
 	return func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
 		summary, err := produce(ctx, w)
@@ -77,7 +79,8 @@ func (n *Node) withLimitNotes(produce producer) producer {
 // create makes a keyspace from the state that produce writes. With replace, the new keyspace takes
 // the name from an existing keyspace.
 func (n *Node) create(ctx context.Context, name string, replace bool, produce producer) (flotilla.Imported, error) {
-	// The keyspace has no group yet, so the import gets a share of the processors of its own.
+	// A share is a keyspace's fair part of the node's processor time. This keyspace has no group
+	// yet, and so no share, so the import gets a new one.
 	share := n.tenants.scheduler.Share()
 	return n.createWith(ctx, name, share, produce, func(ctx context.Context, r io.Reader) (flotilla.Imported, error) {
 		return n.install(ctx, name, replace, r)
@@ -94,7 +97,9 @@ func (n *Node) create(ctx context.Context, name string, replace bool, produce pr
 //     can restore it. If not, it ends the stream with an error.
 //  4. The goroutine then watches the import, and cancels install if it stalls (awaitStall).
 //
-// Both sides take their processor time from share.
+// Both sides take their processor time from share. n.tempFiles.imports is the semaphore that
+// enforces maxImports. n.guard recovers from a panic in the goroutine, and its method Do returns
+// the panic as an error.
 func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, produce producer,
 	install func(context.Context, io.Reader) (flotilla.Imported, error),
 ) (flotilla.Imported, error) {
@@ -162,8 +167,8 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 	return imported, nil
 }
 
-// install makes a keyspace from the state in r. If the group was made but not all replicas have the
-// data yet, it succeeds with a note.
+// install makes a keyspace from the state in r. If an error occurs after the group was made, the
+// keyspace exists, but not all replicas have the data yet. install then succeeds with a note.
 func (n *Node) install(
 	ctx context.Context,
 	name string,
@@ -185,9 +190,9 @@ func (n *Node) install(
 	return imported, nil
 }
 
-// awaitStall returns when it is no use waiting longer for an import of size bytes. That is so when
-// ctx ends, when the import has timed out, or when all voters that the new keyspace still lacks are
-// on nodes that are down.
+// awaitStall returns when it is pointless to wait longer for an import of size bytes. That is so
+// when ctx ends, when the import has timed out, or when all voters that the new keyspace still
+// lacks are on nodes that are down.
 func (n *Node) awaitStall(ctx context.Context, name string, size int64) {
 	ctx, cancel := context.WithTimeout(ctx, importTimeout+time.Duration(size/minImportRate)*time.Second)
 	defer cancel()

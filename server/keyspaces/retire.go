@@ -20,8 +20,9 @@ import (
 )
 
 // A restore in place creates a new group and gives it the keyspace's name. The old group is then
-// "replaced". It is kept for a while under a temporary name, and its catalog entry has the time of
-// its deletion in Until. Until is 0 for a keyspace with an ordinary name.
+// "replaced". It is kept for a while under a temporary name, and is suspended, so that it admits no
+// clients. The field Until of its catalog entry has the time at which it is to be deleted. Until is
+// 0 for a keyspace with an ordinary name.
 //
 // The change of names is committed in group 0, but the old group commits writes without group 0. So
 // a node that is cut off from group 0 would keep acknowledging writes that the restored keyspace
@@ -29,15 +30,16 @@ import (
 // refuses the writes of clients with ErrRetired.
 //
 // An operator may "resume" the replaced keyspace, so that it serves clients under its temporary
-// name. A node that sees this in its catalog knows of the restore. It marks its writes with
-// DespiteRetirement, and the retired group accepts them (ADR 0026).
+// name. A node whose catalog shows that the keyspace is resumed also knows of the restore, so its
+// writes do no harm. It marks them with DespiteRetirement, and the retired group accepts them
+// (ADR 0026).
 
-// askRetiredInterval is how often a node asks a replaced keyspace that has not yet confirmed its
-// retirement.
+// askRetiredInterval is how often a node asks a replaced keyspace whether it is retired, until the
+// keyspace confirms it.
 const askRetiredInterval = 15 * time.Second
 
-// retire retires group id, and reports whether that succeeded before ctx ended. It asks all
-// members, because any of them may be the only way to the leader.
+// retire retires group id, and reports whether that succeeded before ctx ended. It asks all of the
+// group's members to run serveRetire, because it may be that only one of them can reach the leader.
 func (n *Node) retire(ctx context.Context, id flotilla.GroupID) bool {
 	for a := range retireService.Each(ctx, n.host, n.membersOf(id), id) {
 		if a.Err == nil {
@@ -63,8 +65,8 @@ func (n *Node) serveRetire(ctx context.Context, _ flotilla.NodeID, id flotilla.G
 	}
 }
 
-// Retired reports whether the majority of keyspace id confirms that a restore has ended its writes.
-// The steward asks before it deletes a keyspace that was replaced.
+// Retired reports whether a majority of the replicas of keyspace id confirms that it is retired.
+// The steward, which manages a node's replicas, calls it before it deletes a replaced keyspace.
 func (n *Node) Retired(ctx context.Context, id flotilla.GroupID) bool {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -77,9 +79,10 @@ func (n *Node) Retired(ctx context.Context, id flotilla.GroupID) bool {
 	return errors.Is(err, mvccwire.ErrRetired)
 }
 
-// watchReplaced keeps n.retired up to date until the node ends. That map says, for each replaced
-// keyspace, whether it has confirmed its retirement. Every node asks, also one without a replica,
-// because the nodes of such a keyspace may all be out of reach.
+// watchReplaced keeps n.retired up to date until the node stops. That map says, for each replaced
+// keyspace, whether it has confirmed its retirement. Every node runs this check, even one without a
+// replica of the keyspace. The nodes that have replicas may all be out of reach, and another node
+// must then report the problem.
 func (n *Node) watchReplaced() {
 	for ticks.Sleep(n.ctx, askRetiredInterval) == nil {
 		for id := range n.retired.Range {
@@ -89,12 +92,14 @@ func (n *Node) watchReplaced() {
 			}
 		}
 		for g := range n.host.View().Live() {
-			// Skip the keyspaces that are not replaced, and those on which this node must do no
-			// work at all (LeftClosed).
+			// Skip the keyspaces that are not replaced: Until only says that a name is temporary,
+			// and IsReplaced that it is the name of a replaced keyspace. Also skip those on which
+			// this node must do no work at all (LeftClosed).
 			if g.Until == 0 || !catalog.IsReplaced(g.Name, g.ID) || n.guard.LeftClosed(g.ID) {
 				continue
 			}
 			if retired, asked := n.retired.Load(g.ID); !asked || !retired.(bool) {
+				// Try recovers from a panic, so that one keyspace cannot stop the node.
 				n.guard.Try(g.ID, "the check of a replaced keyspace", func() {
 					n.retired.Store(g.ID, n.Retired(n.ctx, g.ID))
 				})
@@ -103,8 +108,9 @@ func (n *Node) watchReplaced() {
 	}
 }
 
-// replacedFindings names the replaced keyspaces that have not confirmed their retirement, and that
-// the steward therefore does not delete. The text names no node, so that status shows it once.
+// replacedFindings returns a finding for the node's status if there are replaced keyspaces that
+// have not confirmed their retirement. The steward does not delete those. The text names no node,
+// so the findings of all nodes are equal, and the cluster's status shows only one.
 func (n *Node) replacedFindings() []protocol.Finding {
 	var kept []string
 	for id, retired := range n.retired.Range {
@@ -121,9 +127,9 @@ func (n *Node) replacedFindings() []protocol.Finding {
 			"in the copy; it does not expire, so remove it with `flotilla keyspace delete` when you no longer need it"))}
 }
 
-// proposeUnlessReplaced is Group.Propose for a keyspace that may be retired. A retired keyspace
-// takes the command only if it was resumed. Otherwise the result holds the refusal ErrRetired, and
-// the error is nil.
+// proposeUnlessReplaced proposes a command to a keyspace that may be retired, and is otherwise like
+// Group.Propose. A retired keyspace takes the command only if an operator has resumed it. Otherwise
+// the result holds the refusal ErrRetired, and the error is nil.
 func (n *Node) proposeUnlessReplaced(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
 	if n.isResumed(g.ID()) {
 		return g.Propose(ctx, mvccwire.DespiteRetirement(command))
@@ -137,15 +143,16 @@ func (n *Node) proposeUnlessReplaced(ctx context.Context, g *flotilla.Group, com
 		return result, nil
 	}
 	// The keyspace is retired, although the catalog says that no restore has replaced it. That
-	// happens if the cluster was made from a catalog from before a restore and a state from after
-	// it. Undo the retirement, and propose the command again.
+	// happens if the whole cluster was rebuilt from two parts: a catalog from before the keyspace
+	// was replaced, and the keyspace's state from after that. Undo the retirement (Retire(false)),
+	// and propose the command again.
 	if _, err := g.Propose(ctx, mvccwire.Retire(false)); err != nil {
 		return result, nil
 	}
 	return g.Propose(ctx, command)
 }
 
-// isResumed reports whether a keyspace serves clients under a temporary name.
+// isResumed reports whether a keyspace has a temporary name (Until is set) and yet admits clients.
 func (n *Node) isResumed(id flotilla.GroupID) bool {
 	entry, _ := peek.Group(n.host.View(), id)
 	return entry.Until != 0 && !entry.Access.Suspended

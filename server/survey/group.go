@@ -10,9 +10,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// maxLag is the number of entries beyond which a replica counts as lagging. It is generous, because
-// nodes report at slightly different moments, so a busy group always shows some lag. Newer releases
-// also report themselves that a replica is behind (multiraft.GroupStatus.Behind), which counts too.
+// maxLag is the number of entries that a replica may be behind before it counts as lagging. It is
+// generous, because nodes report at slightly different moments, so a busy group always shows some
+// lag. A replica also counts as lagging if a node of a newer release reports it as such
+// (multiraft.GroupStatus.Behind).
 const maxLag = 5000
 
 // replicaReports combines what the replicas of one group report.
@@ -23,7 +24,7 @@ type replicaReports struct {
 	term     wire.Term
 	leader   wire.NodeID // the leader of term, or NoNode
 	commit   wire.Index
-	// overdue is set if a replica has known no leader for longer than an election takes.
+	// overdue is set if some replica has been without a leader for longer than an election takes.
 	overdue bool
 }
 
@@ -57,9 +58,9 @@ func (m *merger) collectReports(id wire.GroupID) (combined replicaReports) {
 }
 
 // mergeGroup works out the status of one group from the reports of all nodes. A report is what one
-// node says of itself and its replicas (m.reports), and m.own is that of the node that answers the
-// client. g begins as a copy from the report with the newest catalog, and is completed in
-// these steps:
+// node says of itself and its replicas. m.reports has them by node, m.reporters lists the nodes
+// that have sent one, and m.own is the report of the node that answers the client. g begins as a
+// copy from the report with the newest catalog, and is completed in these steps:
 //
 //  1. collectReports finds the newest term, its leader, and the newest membership.
 //  2. replica gives each member a state, such as down, lagging or ok.
@@ -94,8 +95,9 @@ func (m *merger) mergeGroup(g *protocol.GroupStatus) {
 		g.Leader = combined.leader
 	}
 
-	// VotersDue is how many working voters the group should have, which is at least as many as the
-	// catalog wants. Short is how many of those it lacks.
+	// VotersDue is how many working voters the group should have. It comes from g's report, or else
+	// from the answering node's, and is raised to the number that the catalog wants. Short is how
+	// many of those the group lacks.
 	tally := voters.Count(g.Voters, factsAbout)
 	g.VotersDue = max(cmp.Or(g.VotersDue, own.VotersDue), len(g.WantedVoters))
 	g.Short = max(g.VotersDue-tally.Working, 0)
@@ -107,7 +109,7 @@ func (m *merger) mergeGroup(g *protocol.GroupStatus) {
 	}
 }
 
-// stateOf returns the state of a group that has a majority.
+// stateOf returns the state of a group in which a majority of the voters work.
 func stateOf(g *protocol.GroupStatus, combined *replicaReports) string {
 	switch {
 	case combined.furthest == nil:
@@ -121,7 +123,8 @@ func stateOf(g *protocol.GroupStatus, combined *replicaReports) string {
 	case g.Short > 0:
 		return protocol.GroupShort
 	case slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool {
-		// replicaFindings has a kind for each state that is a problem. So some replica is out of
+		// replicaFindings maps the state of a replica to the kind of finding that reports it, which
+		// is nil if the state is no problem. So this case means that some replica is out of
 		// service, stuck or lagging, although enough voters work.
 		return replicaFindings[r.State].kind != nil
 	}):
@@ -136,9 +139,9 @@ func (m *merger) replica(id wire.GroupID, node wire.NodeID, combined *replicaRep
 	g := groupIn(report, id)
 	r := problemIn(g, node)
 	if report == nil || report.Verdict == "" {
-		// There is no report, or only a plain one without a verdict, so the node says nothing about
-		// its replica's problems. Use what the leader says about that replica: it knows who refuses
-		// its messages.
+		// The node has sent no report, or only its basic status, which has no verdict on its health
+		// and lists no problems. Use what the leader says about the replica instead. The leader
+		// knows which replicas refuse its messages.
 		r = problemIn(groupIn(m.reports[combined.leader], id), node)
 	}
 	if g.Term != 0 {
@@ -174,8 +177,8 @@ func hasFailed(report *protocol.Status) bool {
 		})
 }
 
-// problemIn returns what g says of the replica on node. A report lists only replicas with a
-// problem, so others have no state.
+// problemIn returns the status that g gives the replica on node. A node's report lists only the
+// replicas that have a problem. For any other replica, the result has an empty State.
 func problemIn(g *protocol.GroupStatus, node wire.NodeID) protocol.ReplicaStatus {
 	for _, r := range g.Replicas {
 		if r.Node == node {
@@ -185,7 +188,8 @@ func problemIn(g *protocol.GroupStatus, node wire.NodeID) protocol.ReplicaStatus
 	return protocol.ReplicaStatus{Node: node}
 }
 
-// WorstFirst returns up to n of the groups, sorted by state and then by id.
+// WorstFirst returns up to n of the groups, those in the worst state first. Groups in the same
+// state keep their order, which is by id.
 func WorstFirst(groups []protocol.GroupStatus, n int) []protocol.GroupStatus {
 	worst := []protocol.GroupStatus{}
 	for _, state := range []string{

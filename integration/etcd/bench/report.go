@@ -16,20 +16,27 @@ import (
 
 var jsonFile = flag.String("json", "", "`file` for the figures, with an absolute path; its rows of other loads stay")
 
-// sample is the figures of one round, by name.
+// sample holds the figures that one round of a benchmark has measured, by name, such as "p99 ms".
+//
+// This file saves the results of benchmarks in the JSON file that the flag -json names. A benchmark
+// measures one subject in one or more rounds, and passes their samples to record. The file has one
+// row for each subject. A run replaces only the rows of the subjects that it has measured, so the
+// file can be filled by several runs.
 type sample map[string]float64
 
-// subject says what was measured. A report has one row for each.
+// subject says what was measured: which system, in which scenario, and under which load.
 type subject struct {
 	Scenario string
 	Load     string `json:",omitempty"`
-	Setting  string `json:",omitempty"` // what differs from the defaults, in words for a chart
+	Setting  string `json:",omitempty"` // what differs from the defaults, as a chart's label
 	Tenants  int    `json:",omitempty"`
-	Active   int    `json:",omitempty"` // the tenants that have the load
+	Active   int    `json:",omitempty"` // how many of the tenants get the load
 	System   string
 }
 
-// row is an element of the list in the JSON file.
+// row is an element of the list in the JSON file. It has the samples of one subject, and the median
+// and the mean of each figure over those samples. Machine describes the computer that ran the
+// benchmark.
 type row struct {
 	subject
 	Machine string
@@ -73,7 +80,7 @@ const (
 	writtenName      = "written KiB per second"
 	deviceName       = "device's written KiB per second"
 	failedName       = "failed"
-	saturatedName    = "saturated" // 1 if the offered rate was missed
+	saturatedName    = "saturated" // 1 if the system could not keep up with the requests
 )
 
 // text formats the named figure, or returns a dash if it was not measured.
@@ -84,6 +91,7 @@ func (s sample) text(name string) string {
 	return "-"
 }
 
+// sample converts r, an array of figures that is indexed by constants such as p99, to a sample.
 func (r result) sample() sample {
 	return sample{
 		rateName:          r[perSecond],
@@ -113,8 +121,8 @@ func readRows(file string) (rows []row, err error) {
 	return rows, nil
 }
 
-// record adds or replaces a row in the file of -json. It writes immediately, so that a later
-// failure in a long run does not lose the row.
+// record adds a row for the subject to the file that -json names, or replaces the subject's row. It
+// writes the file immediately, so that a later failure in a long run does not lose the row.
 func record(of subject, samples ...sample) error {
 	if *jsonFile == "" {
 		return nil

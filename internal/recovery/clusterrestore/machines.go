@@ -15,19 +15,25 @@ import (
 	"flotilla/salvage"
 )
 
-// ErrKind says that data directories have a group that only another program can rebuild.
+// ErrKind means that a group in the data directories has a kind of state machine that this program
+// does not know. Only the program that defines that kind can rebuild the group.
 var ErrKind = errors.New("this program has no state machine")
 
-// Machines makes the state machines in which package salvage rebuilds groups, one at a time. A
-// keyspace's machine needs a scratch directory.
+// Machines provides state machines to package salvage, which rebuilds the groups of a lost cluster
+// from its data directories. salvage rebuilds one group at a time, each in a new machine, and never
+// closes a machine.
+//
+// A keyspace's machine keeps its state on disk, so it gets a scratch directory. Next removes that
+// of the previous machine, and the caller must call Discard after the last one.
 type Machines struct {
-	// Parent is where the scratch directory is made.
+	// Parent is the directory in which the scratch directories are made.
 	Parent string
 	dir    string
 	store  *mvcc.Store
 }
 
-// Next returns a new machine, and discards the previous one. It fits salvage.Config.NewMachine.
+// Next discards the previous machine, and returns a new one of the given kind for group id. It can
+// be used as salvage.Config.NewMachine.
 func (m *Machines) Next(id flotilla.GroupID, kind string) (_ flotilla.StateMachine, err error) {
 	m.Discard()
 	switch kind {
@@ -39,8 +45,8 @@ func (m *Machines) Next(id flotilla.GroupID, kind string) (_ flotilla.StateMachi
 		if err != nil {
 			return nil, err
 		}
-		// An mvcc.Store refuses to use the last of the disk, which it keeps for its node's log.
-		// There is no log here, so report unlimited space.
+		// An mvcc.Store normally leaves some disk space free for its node's log. There is no log
+		// here, so tell it that the space is unlimited.
 		unlimited := func(string) (int64, error) { return 1 << 60, nil }
 		m.store, err = mvcc.Open(m.dir, mvcc.Options{NoSync: true, FreeSpace: unlimited})
 		if err != nil {
@@ -60,16 +66,19 @@ func (m *Machines) Discard() {
 	m.dir, m.store = "", nil
 }
 
-// KeyspaceFiles lists the files of keyspaces in a data directory, as states from which package
-// salvage can rebuild groups. It includes the files that were set aside as damaged, and marks them
-// as Doubtful, because the damage may lie in a part that the state does not need.
+// KeyspaceFiles lists the files of keyspaces in a data directory. Each is described by a
+// salvage.Kept, which is a state on disk from which package salvage can rebuild a group.
+//
+// The list includes the files that the node had set aside as damaged, because the damage may lie in
+// a part that the state does not need. Those are marked as Doubtful, so that salvage uses them only
+// if nothing else is as recent.
 func KeyspaceFiles(dir string, cluster wire.ClusterID) (states []salvage.Kept, err error) {
 	files, err := mvcc.Files(filepath.Join(dir, flotilla.KeyspaceDir), cluster)
 	for _, f := range files {
 		k := salvage.Kept{Path: f.Path, Group: f.Group, Doubtful: f.Aside}
 		k.Index, k.Term, k.Err = f.Applied()
-		// Tie f to the index that was just read, so that Write and Rescue produce the state of
-		// that index.
+		// Fix f at the index that was just read, so that Write and Rescue produce the state of that
+		// index. Write fails on damage. Rescue writes as much as it can, and reports what is lost.
 		f = f.At(k.Index)
 		k.Write = f.WriteState
 		k.Rescue = func(w io.Writer, others []string) (salvage.Loss, error) {

@@ -1,9 +1,16 @@
-// Package revisions chooses the revision at which a restored keyspace continues. It must be above
-// every revision that clients have seen under the keyspace's name, even those that were lost, so it
-// is derived from the clock. A "bump" is that jump in the revision.
+// Package revisions chooses the revision at which a restored keyspace continues.
 //
-// A revision is "short" if it has at most 14 digits, and "long" otherwise. Version 0.3 restored to
-// long revisions, which some clients cannot handle. ADR 0035 has the reasons.
+// Clients rely on revisions that only rise. So the new revision must be above every revision that
+// they have seen under the keyspace's name, even those of writes that were lost. Nothing records
+// those, so the revision is derived from the clock: it is the number of ticks of 10 µs since the
+// start of 2025. One year is about 3e12 ticks. This jump in the revision is called a "bump". A
+// keyspace whose revision is already above the clock's is "ahead of the clock", and its bump adds
+// safetyMargin instead.
+//
+// A revision is "short" if it has at most 14 digits, and "long" otherwise. Version 0.3 took the
+// Unix time in microseconds, and so restored to long revisions, which some clients cannot handle.
+// An operator can "renumber" such a keyspace, which gives it short revisions. ADR 0035 has the
+// reasons.
 package revisions
 
 import (
@@ -11,7 +18,7 @@ import (
 	"time"
 )
 
-// Warning is for an operator whose keyspace has got a long revision.
+// Warning is the text that is shown to an operator whose keyspace has got a long revision.
 const Warning = "revisions have more than 14 digits, so clients in Lua, such as APISIX, round them and miss changes: " +
 	"`flotilla keyspace restore --renumber` shortens them, see docs/reference/recovery.md#revisions-after-a-restore"
 
@@ -19,8 +26,8 @@ const (
 	// tick is the time that one revision stands for. Counted from origin, revisions stay short
 	// until 2056.
 	tick = 10 * time.Microsecond
-	// safetyMargin allows for the writes that a keyspace has taken since its revision was read, if
-	// that is ahead of the clock.
+	// safetyMargin is added to a known revision that is ahead of the clock. It allows for the
+	// writes that the keyspace may have taken since that revision was read.
 	safetyMargin = 1_000_000_000
 )
 
@@ -29,17 +36,17 @@ var origin = time.Date(2025, time.January, 1, 0, 0, 0, 0, time.UTC)
 // Long reports whether a revision has more than the 14 digits with which Lua prints a number.
 func Long(revision int64) bool { return revision >= 1e14 }
 
-// Fresh returns a revision above all that a keyspace's name has had. known is the highest that the
-// caller knows of.
+// Fresh returns a revision that is higher than any that a keyspace has had under its name. known is
+// the highest such revision that the caller knows of.
 //
-// Nothing remembers the revisions of deleted keyspaces or lost clusters, so the clock stands in for
-// them. That is right unless a keyspace has made more than one revision a tick, on average since
-// its last restore.
+// Nothing remembers the revisions of deleted keyspaces or lost clusters, so the clock serves as
+// their upper bound. That bound holds unless a keyspace has made more than 100,000 revisions per
+// second, on average since its last restore.
 func Fresh(known int64, now time.Time) int64 {
 	// The Unix milliseconds keep the result rising if the clock is set to before origin.
 	clock := max(int64(now.Sub(origin)/tick), now.UnixMilli())
 	if Long(known) {
-		clock = now.UnixMicro() // Version 0.3 restored to this clock.
+		clock = now.UnixMicro() // A long revision comes from this faster clock of version 0.3.
 	}
 	if known >= clock {
 		return known + safetyMargin
@@ -47,29 +54,33 @@ func Fresh(known int64, now time.Time) int64 {
 	return clock
 }
 
-// FromClock reports whether a revision is short, and yet too high for writes alone to have led
-// to it.
+// FromClock reports whether a revision looks as if a bump to the clock had led to it: it is short,
+// and yet too high for writes alone to have reached.
 func FromClock(revision int64) bool { return revision >= 1e11 && !Long(revision) }
 
-// Bumped reports whether a keyspace can have gone from one revision to another by a bump in place.
-// A bump leads either to the clock, or adds safetyMargin to a revision that is ahead of the clock.
-// So for a long revision, the distance must be a multiple of safetyMargin, apart from a few writes.
+// Bumped reports whether a bump can explain that a keyspace has gone from the revision from to the
+// revision to. That is so in two cases:
+//   - to is a short revision from the clock.
+//   - from is long, and the distance is a multiple of safetyMargin, plus fewer than writesBetween
+//     ordinary writes. For example, a distance of 2,000,000,500 is two bumps and 500 writes.
+//
 // A restore by version 0.3 is not recognized, because it leads to a long revision at any distance.
 func Bumped(from, to int64) bool {
 	const writesBetween = safetyMargin / 100
 	return FromClock(to) || Long(from) && (to-from)%safetyMargin < writesBetween
 }
 
-// Skipped reports whether a keyspace that had the revision from, and is compacted at to, looks as
-// if a bump lay between. A distance below shortest is more likely to come from ordinary writes.
+// Skipped reports whether a keyspace seems to have been bumped after it had the revision from. to
+// is the revision of its last compaction. Skipped is like Bumped, but takes a small distance to
+// come from ordinary writes.
 func Skipped(from, to int64) bool {
 	const shortest = 500_000
 	return to-from >= shortest && Bumped(from, to)
 }
 
-// Floor returns the lowest revision for the successor of a keyspace that was last seen with a
-// revision at a time. It is 0 if the keyspace was behind the clock, because Fresh is then above
-// it anyway.
+// Floor returns the lowest revision at which a keyspace may continue, if it had the given revision
+// at the time seen. It returns 0 if that revision was behind the clock, because Fresh is then high
+// enough anyway.
 func Floor(revision int64, seen time.Time) int64 {
 	if revision < Fresh(0, seen) {
 		return 0
@@ -83,13 +94,15 @@ type Seen struct {
 	At       time.Time
 }
 
-// BumpAbove returns by how much a state with the revision saved must be raised, so that it goes on
-// above all that its name has had. history is what a backup knows of the name, oldest first.
+// BumpAbove returns how much must be added to saved, the revision of a saved state, to bring it up
+// to the Floor of the revisions in history. history has the revisions that a backup has recorded
+// for the keyspace's name, oldest first.
 func BumpAbove(history []Seen, saved int64) (bump int64) {
 	for _, s := range slices.Backward(history) {
 		bump = max(bump, Floor(s.Revision, s.At)-saved)
-		// This revision is short and from the clock, so any long revisions before it were given up
-		// when the keyspace was renumbered.
+		// This revision is short and from the clock, so the earlier ones do not matter. If any of
+		// them is long, the keyspace has been renumbered since, and must not go back to long
+		// revisions.
 		if FromClock(s.Revision) {
 			break
 		}
@@ -97,10 +110,12 @@ func BumpAbove(history []Seen, saved int64) (bump int64) {
 	return bump
 }
 
-// Above returns the revision at which a state with the revision saved goes on: above the clock, and
-// above all that its name has had, even if this machine's clock is behind. history is as for
-// BumpAbove.
+// Above returns the revision at which a keyspace continues if it is restored from a state with the
+// revision saved. The result is at least the clock's revision. It is also above the revisions in
+// history, even if this machine's clock is behind. history is as for BumpAbove.
 func Above(history []Seen, saved int64, now time.Time) int64 {
+	// Find the highest known revision. As in BumpAbove, ignore those before the last one that is
+	// from the clock.
 	highest := saved
 	for _, s := range slices.Backward(history) {
 		highest = max(highest, s.Revision)

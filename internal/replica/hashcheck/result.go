@@ -6,22 +6,24 @@ import (
 	"flotilla/raft/wire"
 )
 
-// checkResult is the verdict on one replica after a round, in which each member of its group votes
-// with the hash of its state.
+// checkResult is the verdict on one replica after a round of checking. In a round, each member of a
+// group hashes its state at the same log index. Its "vote" is that hash (Sum), together with the
+// index and with the format of the hash, since only hashes of one format can be compared.
 type checkResult uint8
 
 const (
-	// inconclusive: too few votes can be compared with the replica's, and none of them differs.
+	// inconclusive means that no vote differs from the replica's, but too few can be compared
+	// with it.
 	inconclusive checkResult = iota
-	// agreed: it has the hash of a majority.
+	// agreed means that the replica has the same hash as a majority.
 	agreed
-	// outvoted: a majority has another hash.
+	// outvoted means that a majority has a hash other than the replica's.
 	outvoted
-	// disputed: hashes differ and none has a majority. The members that did not vote may yet
-	// make one.
+	// disputed means that the hashes differ and none has a majority. One of them may yet get a
+	// majority with the members that did not vote.
 	disputed
-	// deadlocked: the hashes differ so much that none can get a majority, even with the members
-	// that did not vote.
+	// deadlocked means that the hashes differ so much that none can get a majority, even with the
+	// members that did not vote.
 	deadlocked
 
 	// results is the number of the values above.

@@ -13,13 +13,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// onKeyspace returns the handler of an administrative operation on a keyspace, of the sort that is
-// answered with a ReplyKeyspace. A task is the client's request: t.keyspace has its arguments, such
-// as the keyspace's name, and t.payload any further bytes.
+// onKeyspace returns the handler of op, an administrative operation on a keyspace whose reply has
+// the kind ReplyKeyspace.
 //
-// do carries the operation out, and returns the Group and Text of the reply. The handler retries do
-// at this node while group 0 has no leader or is changing it, because the client of such an
-// operation follows no redirect (redirectsWaited).
+// A task is the client's request. t.keyspace holds its arguments, such as the keyspace's name, and
+// t.payload any further bytes. do carries the operation out, and returns the reply's Group and
+// Text. Most functions in this file are such a do.
+//
+// While group 0 has no leader or is changing it, the handler calls do again at this node
+// (withLeader, redirectsWaited). It cannot send the client to another node, because the client of
+// such an operation follows no redirects.
 func onKeyspace(op *ops.Op, do func(context.Context, *task) (wire.GroupID, string, error)) handler {
 	return direct(op, func(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 		var reply protocol.Reply
@@ -31,7 +34,7 @@ func onKeyspace(op *ops.Op, do func(context.Context, *task) (wire.GroupID, strin
 	})
 }
 
-// keyspaceChange is onKeyspace for an operation without a result.
+// keyspaceChange is like onKeyspace, for an operation whose reply has no Group or Text.
 func keyspaceChange(op *ops.Op, do func(context.Context, *task) error) handler {
 	return onKeyspace(op, func(ctx context.Context, t *task) (wire.GroupID, string, error) {
 		return 0, "", do(ctx, t)
@@ -41,11 +44,12 @@ func keyspaceChange(op *ops.Op, do func(context.Context, *task) error) handler {
 func createKeyspace(ctx context.Context, t *task) (wire.GroupID, string, error) {
 	admin := t.host().Admin()
 	g, err := admin.CreateKeyspace(ctx, t.keyspace.Name)
+	// Group 0 is never a keyspace, so this means that the keyspace was not created.
 	if g == 0 {
 		return 0, "", err
 	}
-	// The keyspace exists, so report success even if the wait for its first leader has failed. The
-	// text warns of earlier uses of the name, if there were any.
+	// The keyspace exists. err can only be from the wait for its first leader, so report success.
+	// The text warns of earlier uses of the name, if there were any.
 	return g, admin.NameWarning(t.keyspace.Name), nil
 }
 
@@ -57,6 +61,8 @@ func forceDeleteKeyspace(ctx context.Context, t *task) error {
 	return t.host().Admin().ForceDeleteKeyspace(ctx, t.keyspace.Name)
 }
 
+// deleteAndRevoke returns an operation that deletes a keyspace and revokes its certificates. how
+// says whether the deletion is forced.
 func deleteAndRevoke(how steward.Removal) func(context.Context, *task) error {
 	return func(ctx context.Context, t *task) error {
 		return t.host().Admin().DeleteKeyspaceAndRevoke(ctx, t.keyspace.Name, how)
@@ -78,6 +84,8 @@ func changeKeyspaceSetting(ctx context.Context, t *task) error {
 	return t.host().Admin().SetKeyspace(ctx, t.keyspace.Name, name, value)
 }
 
+// showKeyspace returns the status of one keyspace. forVersion removes the fields that the client's
+// protocol version cannot decode.
 func showKeyspace(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	reply, refusal := t.conn.server.showKeyspace(ctx, t.host(), t.keyspace.Name)
 	if reply.Status != nil {
@@ -86,10 +94,9 @@ func showKeyspace(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	return reply, refusal
 }
 
-// listKeyspaces takes the keyspaces' names from the current catalog, and their figures, such as
-// sizes, from a survey of all nodes. v is the client's protocol version. The fields about access
-// are set only for a client that knows them, and forVersion removes any others that it could
-// not decode.
+// listKeyspaces returns a row for each keyspace. The names come from the current catalog. The
+// figures, such as sizes, come from a survey of all nodes. v is the client's protocol version.
+// Open, Authorities and the state "suspended" are set only for a client that knows them.
 func listKeyspaces(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	s, host, v := t.conn.server, t.host(), t.conn.version
 	named, err := host.Admin().Keyspaces(ctx)
@@ -121,9 +128,9 @@ func listKeyspaces(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	return protocol.Reply{Kind: protocol.ReplyStatus, Status: forVersion(*list, v)}, nil
 }
 
-// keyspaceReply completes the reply to an operation that ended with err. A keyspace that is missing
-// or exists already is reported in the reply's Outcome. Other errors are returned, and toWireError
-// gives a code to those that have none.
+// keyspaceReply completes the reply to an operation that ended with err. If the keyspace is missing
+// or already exists, that is reported in the reply's Outcome. Other errors are returned, and
+// toWireError gives a code to those that have none.
 func keyspaceReply(
 	reply protocol.Reply,
 	err error,
@@ -139,6 +146,7 @@ func keyspaceReply(
 	case errors.Is(err, flotilla.ErrKeyspaceExists):
 		reply.Outcome = protocol.OutcomeConflict
 	case errors.As(err, &behind):
+		// This node's catalog is known to be out of date, so the node refuses administration.
 		return reply, &wire.Error{Code: wire.CodeStaleEpoch, Detail: behind.Error()}
 	default:
 		return reply, withCauseAsDetail(toWireError(reply.Group, err))

@@ -12,18 +12,27 @@ import (
 // Reader reads a stream with the state of a keyspace. Its errors are ErrInvalid and those of the
 // underlying reader.
 //
-// A stream begins with magic bytes that name its format. There are three formats: the plain one,
-// one with users and roles, and one with a link to a source. Then come frames, each with one item:
-// the head, the users, roles, leases and records, perhaps staged parts, and an end mark. The Reader
-// checks the order and the limits of the items by the same rules as the Writer.
+// A stream begins with magic bytes that name its format. There are three formats: magic is the
+// plain one, magicAuth adds users and roles, and magicLink adds a link to a source, which is a
+// cluster that the keyspace follows. Then come frames, each with one item:
+//   - The head holds the values that exist once per keyspace.
+//   - Users, roles and leases have one frame each.
+//   - A record is one version of a key, or its deletion.
+//   - Staged parts may follow; see OnPart.
+//   - An end mark closes the stream.
+//
+// The Reader checks the order and the limits of the items by the same rules as the Writer. Each
+// admit method of r.rules checks one item, and returns an error if it is not allowed there.
 type Reader struct {
 	r     *bufio.Reader
 	rules rules
-	body  []byte
-	part  func(index int64, body []byte) error
+	// body is the body of the current frame.
+	body []byte
+	// part is the function that was passed to OnPart, or nil.
+	part func(index int64, body []byte) error
 }
 
-// NewReader reads the head of a stream.
+// NewReader reads the magic bytes and the head of a stream, and returns a Reader for the rest.
 func NewReader(from io.Reader) (*Reader, error) {
 	r := &Reader{r: bufio.NewReaderSize(from, bufferBytes)}
 	if err := r.fill(len(magic)); err != nil {
@@ -47,6 +56,7 @@ func NewReader(from io.Reader) (*Reader, error) {
 	if err != nil {
 		return nil, err
 	}
+	// The content of the head determines which format the stream must have.
 	if format != r.rules.head.magic() {
 		return nil, invalid("its head does not belong to format %q", format)
 	}
@@ -65,16 +75,19 @@ type Visitor struct {
 	Record func(Record) error
 }
 
-// OnPart makes Visit pass the staged parts to use. Without it, Visit skips them. A keyspace that
-// follows a source has such parts while it has received only some of a large revision.
+// OnPart makes Visit call use for each staged part. Without it, Visit skips those parts.
+//
+// A keyspace that follows a source receives a large revision in several parts. It stages them,
+// which means that it keeps them until the revision is complete.
 func (r *Reader) OnPart(use func(index int64, body []byte) error) { r.part = use }
 
-// Each is Visit for leases and records alone.
+// Each is like Visit, but passes on only leases and records.
 func (r *Reader) Each(lease func(Lease) error, record func(Record) error) error {
 	return r.Visit(Visitor{Lease: lease, Record: record})
 }
 
-// Visit reads the rest, up to io.EOF, and stops at the first error.
+// Visit reads the remaining items, and calls the matching function of v for each. It stops at the
+// first error.
 func (r *Reader) Visit(v Visitor) error {
 	for {
 		kind, err := r.frame()
@@ -82,8 +95,9 @@ func (r *Reader) Visit(v Visitor) error {
 			return err
 		}
 
-		// A body is a message in protobuf's encoding. Decode stores its fields by their numbers, in
-		// arrays that are long enough for a lease, a record or a part.
+		// A body is a message in protobuf's encoding. Decode stores integer field n in ints[n], and
+		// bytes field n in blobs[n]. The constants such as leaseID are field numbers. The arrays
+		// are long enough for a lease, a record or a part.
 		var ints [max(leaseStamp, recordDeleted) + 1]int64
 		var blobs [recordKV + 1][]byte
 		if mvccwire.Decode(r.body, ints[:], blobs[:]) != nil {
@@ -120,6 +134,7 @@ func (r *Reader) Visit(v Visitor) error {
 				err = r.part(ints[partIndex], blobs[partBody])
 			}
 		case frameEnd:
+			// Nothing may follow the end mark.
 			_, err = r.r.ReadByte()
 			if err == io.EOF {
 				return r.rules.admitEnd()
@@ -135,8 +150,8 @@ func (r *Reader) Visit(v Visitor) error {
 	}
 }
 
-// pass gives an item to use, unless use is nil. If invalidErr, the result of checking the item, is
-// not nil, it returns that instead.
+// pass returns invalidErr, the result of checking item, if it is not nil. Otherwise it calls use
+// with item, unless use is nil.
 func pass[T any](item T, invalidErr error, use func(T) error) error {
 	if invalidErr != nil || use == nil {
 		return invalidErr

@@ -8,27 +8,29 @@ import (
 )
 
 // Stepper drives an engine step by step, for simulators. It starts no goroutine and never blocks,
-// so the same steps give the same results. Each step does what a goroutine does in a
+// so the same steps give the same results. Each step does the work of one kind of goroutine of a
 // running engine:
 //
-//   - Turn is the workers, which run the groups' Raft cores.
-//   - BeginCommit and EndCommit are the log writer. They are two steps, so that a simulator can
-//     crash the node during a write.
-//   - Apply is the appliers, which run the state machines.
-//   - Save is the goroutines that write and remove snapshots.
+//   - Turn does the work of the workers, which run the groups' Raft cores.
+//   - BeginCommit and EndCommit do the work of the log writer. A commit here is one write to the
+//     log on disk. It has two steps, so that a simulator can crash the node during the write.
+//   - Apply does the work of the appliers, which run the state machines.
+//   - Save does the work of the goroutines that write and remove snapshots.
 //
 // One goroutine must make all calls, also those on the Engine. AddGroup, HandleMessages,
 // HandlePeer, Watch and Status work on the Engine as usual. Methods that would block, such as
-// Propose, Query and Close, have counterparts here.
+// Propose, Query and Close, have counterparts here, which return immediately and pass their result
+// to a callback.
 //
 //	s, err := multiraft.NewStepper(cfg, forward)
 //	s.Tick()
 //	for s.Due() != 0 { s.Turn(); s.BeginCommit(); s.EndCommit(); s.Apply() }
 type Stepper struct {
-	e        *Engine
-	forward  Forwarder
-	applier  applier
-	again    []bool // by worker: it wants another turn immediately
+	e       *Engine
+	forward Forwarder
+	applier applier
+	again   []bool // again[n] is true if worker n needs another turn without being woken
+	// writing is true between BeginCommit and EndCommit.
 	writing  bool
 	forwards []*Call // the calls that wait for other nodes, in the order they were made
 }
@@ -66,9 +68,9 @@ func (s *Stepper) Engine() *Engine { return s.e }
 // Tick lets one tick pass; the next turn acts on it.
 func (s *Stepper) Tick() { s.e.tick() }
 
-// Due returns which steps have something to do now. CommitDue stands for BeginCommit, and is not
-// due while a commit is in progress. A goroutine's step is due if the channel that would wake it
-// holds a signal.
+// Due returns the steps that have work to do. CommitDue stands for BeginCommit, and is not set
+// while a commit is in progress. In a running engine, a signal in a wake channel wakes a goroutine.
+// Here such a signal makes that goroutine's step due.
 func (s *Stepper) Due() (due Work) {
 	for n, w := range s.e.workers {
 		if s.again[n] || len(w.inbox.wake) > 0 {
@@ -88,7 +90,7 @@ func (s *Stepper) Due() (due Work) {
 	return due
 }
 
-// Turn has every worker with something to do turn once.
+// Turn runs one pass of the loop of each worker that has work to do.
 func (s *Stepper) Turn() {
 	for n, w := range s.e.workers {
 		select {
@@ -117,7 +119,7 @@ func (s *Stepper) BeginCommit() bool {
 	return s.writing
 }
 
-// EndCommit calls the store and tells the workers the outcome.
+// EndCommit writes the updates to the log's store, and tells the workers whether that succeeded.
 func (s *Stepper) EndCommit() {
 	if s.writing {
 		s.writing = false
@@ -125,8 +127,8 @@ func (s *Stepper) EndCommit() {
 	}
 }
 
-// Writing returns the updates between BeginCommit and EndCommit, else nil. A crash now keeps all or
-// none of them. Do not change them.
+// Writing returns the log updates of the commit in progress, or nil if there is none. A simulated
+// crash at this point must keep all or none of them. The caller must not change them.
 func (s *Stepper) Writing() []wire.LogUpdate {
 	if !s.writing {
 		return nil
@@ -134,39 +136,43 @@ func (s *Stepper) Writing() []wire.LogUpdate {
 	return s.e.log.writing.updates
 }
 
-// Apply runs the machine of the next group that has something for it; false when there is none.
+// Apply runs the state machine of the next group that has work for it. It returns false if there is
+// no such group.
 func (s *Stepper) Apply() bool { return s.e.appliers.runNext(&s.applier) }
 
-// Save writes or removes the next snapshot; false when there is none.
+// Save writes or removes the next snapshot. It returns false if there is nothing to do.
 func (s *Stepper) Save() bool { return s.e.remover.run() || s.e.saver.run() }
 
-// CreateGroup is Engine.CreateGroup.
+// CreateGroup is like Engine.CreateGroup, which creates and starts a replica. It passes the result
+// to onDone.
 func (s *Stepper) CreateGroup(cfg GroupConfig, origin wire.Membership, onDone func(error)) {
 	s.e.createGroup(cfg, origin, onDone)
 }
 
-// LayGroup is Engine.LayGroup.
+// LayGroup is like Engine.LayGroup, which creates a group's log after the snapshot at without
+// starting a replica. It passes the result to onDone.
 func (s *Stepper) LayGroup(id wire.GroupID, at wire.Snapshot, onDone func(error)) {
 	s.e.createLog(id, at, onDone)
 }
 
-// RemoveGroup is Engine.RemoveGroup.
+// RemoveGroup is like Engine.RemoveGroup, but passes the result to onDone.
 func (s *Stepper) RemoveGroup(id wire.GroupID, onDone func(error)) { s.e.removeGroup(id, onDone) }
 
-// OfferSnapshot is Engine.OfferSnapshot.
+// OfferSnapshot is like Engine.OfferSnapshot, but passes the result to onDone.
 func (s *Stepper) OfferSnapshot(m wire.Message, onDone func(error)) { s.e.offerSnapshot(m, onDone) }
 
-// InstallSnapshot is Engine.InstallSnapshot.
+// InstallSnapshot is like Engine.InstallSnapshot, but passes the result to onDone.
 func (s *Stepper) InstallSnapshot(g wire.GroupID, state wire.Snapshot, onDone func(error)) {
 	s.e.installSnapshot(g, state, onDone)
 }
 
-// MakeSnapshot is Engine.MakeSnapshot.
+// MakeSnapshot is like Engine.MakeSnapshot, but passes the result to onDone.
 func (s *Stepper) MakeSnapshot(g wire.GroupID, onDone func(wire.Snapshot, error)) {
 	s.e.makeSnapshot(g, true, onDone)
 }
 
-// Kill is Engine.Kill. It also fails the calls that wait for another node.
+// Kill stops the engine as a crash would, like Engine.Kill. It also fails the calls that wait for
+// another node.
 func (s *Stepper) Kill() {
 	s.e.Kill()
 	for len(s.forwards) > 0 {
@@ -203,11 +209,12 @@ type Forwarder func(to wire.NodeID, request []byte, done func(reply []byte, err 
 type Call struct {
 	s      *Stepper
 	r      request
-	done   func(Result, error) // nil once called
-	cancel func()              // ends the forward in progress
+	done   func(Result, error) // the caller's callback; nil once it has been called
+	cancel func()              // cancels the request to another node that is in progress
 }
 
-// start begins a request, and has done called with its outcome. It is Engine.do with a callback.
+// start begins the request r, and arranges for done to be called with its result. It is the
+// counterpart of the blocking Engine.do.
 func (s *Stepper) start(r request, done func(Result, error)) *Call {
 	c := &Call{s: s, r: r, done: done}
 	c.r.callback = func(out outcome) {
@@ -216,6 +223,7 @@ func (s *Stepper) start(r request, done func(Result, error)) *Call {
 			c.proceed()
 		}
 	}
+	// The argument nil says that the caller has not given up yet.
 	c.r.begin(s.e, nil)
 	c.proceed()
 	return c
@@ -233,12 +241,14 @@ func (c *Call) proceed() {
 	}
 }
 
-// Leave gives up, as the end of a context does. If the callback has not run yet, it runs now.
+// Leave abandons the call, as the end of its context abandons a blocking call. If the callback has
+// not run yet, it runs now.
 func (c *Call) Leave(cause error) {
 	switch {
 	case c.done == nil:
 		// The call has ended already.
 	case c.r.local != nil:
+		// The request waits in this node. Withdraw it, which gives it its outcome.
 		c.r.handleCancel(c.r.local.cancel(c.r.group, cause))
 		c.proceed()
 	default:
@@ -319,37 +329,37 @@ func valueOnly(done func([]byte, error)) func(Result, error) {
 	return func(r Result, err error) { done(r.Value, err) }
 }
 
-// Propose is Engine.Propose.
+// Propose is like Engine.Propose, but passes the result to done.
 func (s *Stepper) Propose(id wire.GroupID, data []byte, done func(Result, error)) *Call {
 	return s.start(request{group: id, op: opPropose, data: data}, done)
 }
 
-// Change is Engine.Change.
+// Change is like Engine.Change, but passes the result to done.
 func (s *Stepper) Change(id wire.GroupID, set wire.ChangeSet, done func(error)) *Call {
 	return s.start(request{group: id, op: opChange, change: &set}, errorOnly(done))
 }
 
-// Barrier is Engine.Barrier.
+// Barrier is like Engine.Barrier, but passes the error to done.
 func (s *Stepper) Barrier(id wire.GroupID, done func(error)) *Call {
 	return s.start(request{group: id, op: opBarrier}, errorOnly(done))
 }
 
-// Query is Engine.Query, always answered by the local machine.
+// Query is like Engine.Query, but passes the result to done. The local machine always answers.
 func (s *Stepper) Query(id wire.GroupID, query []byte, done func([]byte, error)) *Call {
 	return s.start(request{group: id, op: opQuery, data: query}, valueOnly(done))
 }
 
-// QueryStale is Engine.QueryStale.
+// QueryStale is like Engine.QueryStale, but passes the result to done.
 func (s *Stepper) QueryStale(id wire.GroupID, query []byte, done func([]byte, error)) *Call {
 	return s.start(request{group: id, op: opQueryStale, data: query}, valueOnly(done))
 }
 
-// Transfer is Engine.TransferLeader.
+// Transfer is like Engine.TransferLeader, but passes the result to done.
 func (s *Stepper) Transfer(id wire.GroupID, to wire.NodeID, done func(error)) *Call {
 	return s.start(request{group: id, op: opTransfer, target: to}, errorOnly(done))
 }
 
-// Wait is Watcher.Wait on group id.
+// Wait calls done once group id has applied index, or with the errors of Watcher.Wait.
 func (s *Stepper) Wait(id wire.GroupID, index wire.Index, done func(error)) *Call {
 	w, err := s.e.Watch(id)
 	if err != nil {
@@ -359,7 +369,7 @@ func (s *Stepper) Wait(id wire.GroupID, index wire.Index, done func(error)) *Cal
 	return s.start(request{group: id, g: w.g, op: opWait, index: index}, errorOnly(done))
 }
 
-// HandleForward is Engine.HandleForward.
+// HandleForward is like Engine.HandleForward, but passes the reply to done.
 func (s *Stepper) HandleForward(from wire.NodeID, encoded []byte, done func(reply []byte, err error)) *Call {
 	r, err := s.e.decodeForwarded(from, encoded)
 	if err != nil {

@@ -18,26 +18,27 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// credentialKind is what a connection has presented. The zero value grants no rights.
+// credentialKind says how the client of a connection has identified itself. The zero value grants
+// no rights.
 //
 // A connection gets its credential during the TLS handshake, in two steps:
-//  1. identify runs inside the handshake, and decides the kind. A certificate with a flotilla name,
-//     which states a cluster, a role and rights, is our own if it can be verified. Other
-//     certificates are foreign.
+//  1. identify runs inside the handshake, and decides the kind. A certificate that flotilla has
+//     issued has a flotilla name, which states a cluster, a role and rights. A certificate counts
+//     as our own if it has such a name and can be verified. Other certificates are foreign.
 //  2. authorize runs after the handshake, and decides whether the client may connect. A foreign
-//     certificate needs a keyspace that trusts its CA.
+//     certificate is accepted only if some keyspace trusts its CA.
 //
-// A client that may not connect normally still completes the handshake, with conn.refusal set, so
-// that it can be told the reason.
+// A client that may not connect normally still completes the handshake, so that it can be told the
+// reason. That reason is stored in conn.refusal.
 //
 // An issuer of a keyspace is the CA of another cluster, from which the keyspace was copied. The
-// keyspace accepts the certificates that this CA has made for it, so that its clients can
-// move here.
+// keyspace accepts the client certificates that this CA has made for it, so that its clients can
+// move to this cluster.
 type credentialKind uint8
 
 const (
-	// noCertificate is a caller without a certificate, anywhere but on a plain loopback port. It
-	// has no rights.
+	// noCertificate is a caller that has shown no certificate, and is not a plainLoopback. It has
+	// no rights.
 	noCertificate credentialKind = iota
 	// foreignCertificate is a certificate of another CA, which keyspaces may trust. It carries no
 	// rights. conn.trustedBy lists the keyspaces that accept it.
@@ -45,15 +46,16 @@ const (
 	// ownCertificate is a certificate of this cluster's CA, or one that a keyspace's issuer has
 	// made for that keyspace. conn.rights are the rights that the certificate names.
 	ownCertificate
-	// plainLoopback is a caller on a plain loopback port. It has all rights.
+	// plainLoopback is a caller on a loopback port without TLS. It has all rights.
 	plainLoopback
 )
 
-// credential is what a connection has presented. It never changes.
+// credential records how the client of a connection has identified itself. It does not change after
+// the handshake.
 type credential struct {
 	kind credentialKind
-	// commonName and chain are those of a foreignCertificate. The name may be empty. The chain
-	// begins with the holder's certificate.
+	// commonName and chain are set for a foreignCertificate. commonName is the certificate's
+	// subject, and may be empty. chain begins with the client's own certificate.
 	commonName string
 	chain      []*x509.Certificate
 	// issuer is set for an ownCertificate that another cluster has issued, and which a keyspace
@@ -63,8 +65,8 @@ type credential struct {
 	issuerEnds time.Time
 }
 
-// maxChain bounds the certificates that a client may present, because each costs checks of
-// signatures.
+// maxChain is the most certificates that a client may present. It is limited because each
+// certificate costs signature checks.
 const maxChain = 8
 
 // These errors say why a caller is rejected. No text reveals which keyspaces exist.
@@ -74,8 +76,8 @@ var (
 	errLongChain = fmt.Errorf("the client's certificate comes with more than %d others", maxChain-1)
 )
 
-// handshake runs TLS on c, and sets its credential. If the client completes the handshake but may
-// not come in, it sets c.refusal and returns nil.
+// handshake runs the TLS handshake on c, and sets c.credential. If the client completes the
+// handshake but is not allowed to connect, it sets c.refusal and returns nil.
 func (l *listener) handshake(ctx context.Context, c *conn) error {
 	secure := tls.Server(c.raw, &tls.Config{
 		MinVersion: tls.VersionTLS12,
@@ -106,19 +108,23 @@ func (l *listener) handshake(ctx context.Context, c *conn) error {
 // certificate.
 func (l *listener) authorize(ctx context.Context, c *conn, chain []*x509.Certificate) {
 	switch {
-	// identify has refused the client already.
 	case c.refusal != nil:
+		// identify has refused the client already.
 	case len(chain) == 0 && !l.cfg.Passwords:
 		// Without a certificate, a client may connect only if it can log in with a password.
 		c.refusal = errNoCertificate
 	case c.credential.kind == foreignCertificate:
+		// awaitTrust looks for a keyspace that trusts the CA. If there is none, it may update this
+		// node's catalog and look again.
 		c.expires, c.refusal = l.awaitTrust(ctx, c)
 	case c.credential.kind == ownCertificate:
+		// The connection expires with the certificate, or with its issuer's CA if that is earlier.
 		c.expires = c.endsWithIssuer(certauth.Expiry(chain))
 	}
 	if c.refusal == nil {
 		c.refusal = certauth.CheckRevoked(l.view(), c.leaf)
 	}
+	// Note the certificate, so that the node can warn before it expires.
 	l.recordCertificate(c)
 }
 
@@ -131,14 +137,15 @@ func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, 
 	}
 
 	c.offersHTTP1 = slices.Contains(hello.SupportedProtos, "http/1.1")
-	// Leave ClientCAs empty. Clients do not send a certificate whose issuer is missing from the
-	// list, and a list of all trusted CAs would tell anonymous callers who the tenants are.
+	// Leave ClientCAs empty, because TLS sends that list to every caller. A list of all trusted CAs
+	// would reveal who the tenants are. A shorter list would not work, since clients do not send a
+	// certificate whose CA is missing from it.
 	conf.ClientAuth = tls.RequestClientCert
 	conf.ClientCAs = nil
 	node := conf.Certificates[0].Leaf
 	verifyOwn := conf.VerifyConnection
-	// Choose the server certificate by the name that the client asks for. keyspace is "" unless
-	// that is the certificate of a single keyspace.
+	// Choose the server certificate by the host name that the client asks for. If that certificate
+	// belongs to a single keyspace, keyspace is its name. Otherwise keyspace is "".
 	shown, keyspace := l.keyspaceCerts.choose(
 		hostOf(hello.ServerName), l.cfg.certificateFor(hello.ServerName, &conf.Certificates[0]),
 	)
@@ -157,10 +164,11 @@ func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, 
 // certificate, and verifyOwn verifies a chain against the cluster's CA. An error fails the
 // handshake.
 //
-// Only verifyOwn and the issuers of a keyspace grant rights, so a foreign certificate gains nothing
-// by imitating our names. And a certificate that our CA has issued with a flotilla name is never
-// foreign, so a keyspace that trusts our CA or its parent gives such a certificate no
-// further rights.
+// Two rules keep the kinds apart:
+//   - The rights in a flotilla name count only if the cluster's CA or an issuer of the keyspace has
+//     signed it. So a foreign CA gains nothing by imitating our names.
+//   - A certificate that our CA has issued with a flotilla name is never foreign. So it gains no
+//     further rights at a keyspace that trusts our CA, or the parent of our CA.
 func (c *conn) identify(
 	state tls.ConnectionState,
 	node *x509.Certificate,
@@ -197,12 +205,12 @@ func (c *conn) identify(
 		commonName: chain[0].Subject.CommonName,
 		chain:      chain,
 	}
-	// name is zero unless the certificate has a flotilla name. A certificate that some keyspace
-	// trusts is accepted as foreign, whatever it names.
+	// name is zero unless the certificate has a flotilla name. If some keyspace trusts the
+	// certificate's CA (trustedBy), it stays a foreign certificate, whichever cluster it names.
 	if self, _ := pki.NameOf(node); name.Cluster == self.Cluster && len(c.trustedBy(c.listener.view())) == 0 {
 		// The certificate names this cluster, but its CA is unknown here. While the cluster's CA is
-		// rotated, other nodes may accept it. Fail the handshake, because only then do clients try
-		// another node.
+		// being replaced, other nodes may know that CA. Fail the handshake, because clients try
+		// another node only after a failed handshake.
 		c.refusal = err
 		return err
 	}

@@ -12,18 +12,21 @@ import (
 	"flotilla/server/internal/activity"
 )
 
-// tooMany returns etcd's error "too many requests" for a call that the limit by refuses.
+// tooMany returns etcd's error "too many requests", and records that the limit named by has refused
+// the call.
 //
-// Refusals are counted for each limit, so that an operator sees which limit a keyspace runs into. A
-// refusal is counted when the call ends (countingTransport.end), and refusingLimit then finds the
-// limit from the call's error. But several limits share this one error, so the call remembers the
-// limit in refusedBy.
+// A node counts the refused calls of each keyspace by limit, so that an operator sees which limit
+// the keyspace runs into. An activity.Limit is the name of a limit, and an activity.Meter holds a
+// keyspace's counters. When a call ends, countingTransport.end passes its error to refusingLimit,
+// which derives the limit from it. Several limits give the error "too many requests", so for that
+// error the call must remember the limit, in refusedBy.
 func (c *call) tooMany(by activity.Limit) error {
 	c.refusedBy.Store(&by)
 	return rpctypes.ErrGRPCRequestTooManyRequests
 }
 
-// refusingLimit returns the limit that has ended c with the gRPC status err, or "" if none has.
+// refusingLimit returns the limit that has refused c, which has ended with the gRPC status err. It
+// returns "" if no limit has caused err.
 func (c *call) refusingLimit(err error) activity.Limit {
 	is := func(refusal mvccwire.Refusal) bool { return errors.Is(err, statusOf(refusal)) }
 	switch s := status.Convert(err); {
@@ -31,10 +34,11 @@ func (c *call) refusingLimit(err error) activity.Limit {
 		if by := c.refusedBy.Load(); by != nil {
 			return *by
 		}
-		// An error that did not come through tooMany is put down to a full queue.
+		// If tooMany has not recorded a limit, assume that a queue was full.
 		return activity.Queue
 	case errors.Is(err, errStalled):
-		// Too many watch streams have data that their clients do not read.
+		// Too many watch streams hold data that their clients do not read. That counts as the limit
+		// on bytes.
 		return activity.Bytes
 	case is(mvccwire.ErrNoSpace):
 		return activity.Space
@@ -52,7 +56,8 @@ func (c *call) refusingLimit(err error) activity.Limit {
 	return ""
 }
 
-// isMessageTooLarge reports whether gRPC has refused to read a message. Only its text says so.
+// isMessageTooLarge reports whether gRPC has refused a message because of its size. That error has
+// no code of its own, so it is recognised by its text.
 func isMessageTooLarge(s *status.Status) bool {
 	return s.Code() == codes.ResourceExhausted && strings.HasPrefix(s.Message(), "grpc: ")
 }
@@ -66,13 +71,16 @@ func isMemoryRefusal(err error) bool {
 	return overload.memory || final
 }
 
-// isRelayedMemoryRefusal reports whether s passes on a refusal by the memory budget of another
-// node: the one that has the replica, or a link's source. Released nodes send only its text.
+// isRelayedMemoryRefusal reports whether s is a refusal by the memory budget of another node, to
+// which this node has forwarded the call. That is the node with the keyspace's replica, or the
+// cluster that the keyspace follows. Released versions send no code for such a refusal, so it is
+// recognised by its text.
 func isRelayedMemoryRefusal(s *status.Status) bool {
 	return s.Code() == codes.ResourceExhausted && strings.Contains(s.Message(), "memory")
 }
 
-// refused counts a refusal for a keyspace, and for the node.
+// refused counts a refusal in the keyspace's meter, and reports it to the hook c.Refused, which
+// counts for the whole node.
 func (c *Config) refused(meter *activity.Meter, by activity.Limit) {
 	meter.Refused(by)
 	if c.Refused != nil {
@@ -80,9 +88,9 @@ func (c *Config) refused(meter *activity.Meter, by activity.Limit) {
 	}
 }
 
-// countIn makes the connection count among the connections of meter, which holds one keyspace's
-// statistics. It takes the connection out of the meter that has counted it so far. If meter is nil,
-// or the connection has ended, the connection counts nowhere.
+// countIn moves the connection into meter's count of open connections, and out of the meter that
+// has counted it so far (c.counted). If meter is nil, or the connection has ended, no meter counts
+// the connection afterwards.
 func (c *conn) countIn(meter *activity.Meter) {
 	if c.counted.Load() == meter {
 		return

@@ -14,22 +14,25 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Serve receives one transfer from a node and closes the stream. ctx is the stream's context.
+// Serve receives one snapshot from the node from, and closes the stream. ctx is the stream's
+// context.
 //
-// A transfer has three steps:
+// Such a transfer has three steps:
 //
 //  1. The greeting. The sender names the snapshots that it can send (the offers), and includes the
 //     Raft message that announces a snapshot (request.m). This node asks its Raft engine whether it
 //     wants a snapshot, and picks one of the offers.
-//  2. The session. The sender sends the snapshot's header, its body in chunks, and its trailer. The
-//     chunks come in windows. After each window this node makes them durable (a checkpoint), so
-//     that a broken transfer can resume there.
+//  2. The session. The sender sends the snapshot's header, its body in chunks, and its trailer. A
+//     window is the run of chunks that it sends before it waits for a response. After each window
+//     this node syncs the chunks to disk (a checkpoint), so that a broken transfer can
+//     resume there.
 //  3. The install. This node hands the stored snapshot to the engine, in the background.
 //
-// Both sides stamp their frames with their epochs. The fence (cfg.Fence) refuses a sender whose
-// epoch is outdated.
+// Each frame carries a stamp with its sender's epochs, which count the leaderships of group 0. The
+// fence (cfg.Fence.AdmitAuthority) refuses a frame whose stamp is outdated.
 func (c *Courier) Serve(ctx context.Context, from wire.NodeID, stream Stream) {
 	defer c.finish(stream)
+	// begin returns false if the Courier is closed. Otherwise it adds this call to c.running.
 	if !c.begin() {
 		return
 	}
@@ -78,8 +81,8 @@ func (c *Courier) respondToGreeting(
 	return request, want, err
 }
 
-// refusal converts err to the refusal for the sender. It returns nil if there is no error or the
-// connection has failed.
+// refusal converts err to the error that is sent to the peer. It returns nil if err is nil or is a
+// failure of the connection.
 func refusal(g wire.GroupID, err error) *wire.Error {
 	var typed *wire.Error
 	switch {
@@ -110,8 +113,8 @@ func (c *Courier) acceptOffer(ctx context.Context, request *greetingRequest) (of
 	return c.choose(ctx, request), nil
 }
 
-// askEngine asks the engine whether it wants the snapshot. The engine gets half the time that the
-// sender waits.
+// askEngine asks the engine whether it wants the snapshot that m announces, and returns nil if it
+// does. The sender waits greetingTimeout for the reply, and the engine gets half of that time.
 func (c *Courier) askEngine(ctx context.Context, m wire.Message) error {
 	ctx, cancel := context.WithTimeout(ctx, greetingTimeout/2)
 	defer cancel()
@@ -128,12 +131,14 @@ func (c *Courier) choose(ctx context.Context, request *greetingRequest) offer {
 	newest := slices.MaxFunc(request.offers, func(a, b offer) int {
 		return cmp.Compare(a.index, b.index)
 	})
-	part, _, ok := c.cfg.Store.Staged(request.m.Group)
-	if !ok || part.ID == newest.id {
+	// The staged snapshot is the one of which an earlier, broken transfer has left a part in
+	// the store.
+	staged, _, ok := c.cfg.Store.Staged(request.m.Group)
+	if !ok || staged.ID == newest.id {
 		return newest
 	}
 	for _, o := range request.offers {
-		if o.id == part.ID && o.index == part.Index && c.askEngine(ctx, retarget(request.m, part.State)) == nil {
+		if o.id == staged.ID && o.index == staged.Index && c.askEngine(ctx, retarget(request.m, staged.State)) == nil {
 			return o
 		}
 	}
@@ -147,9 +152,10 @@ func retarget(m wire.Message, s snapshotstream.State) wire.Message {
 	return m
 }
 
-// receive receives the agreed snapshot and starts its install.
+// receive receives the snapshot want, which was chosen in the greeting, and starts its install.
 func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, request *greetingRequest, want offer) {
 	g := request.m.Group
+	// transfer is the entry in the Courier's table of running transfers. It only reports progress.
 	transfer := c.track(Transfer{Group: g, Peer: from, Direction: In, Index: want.index})
 	// A Pacer limits the rate, and a Duty sleeps while the node has other work. One of the two is
 	// nil, and its methods then do nothing.
@@ -162,8 +168,8 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 		Admit:   c.cfg.Fence.AdmitAuthority,
 		Wants: func(h snapshotstream.Header) error {
 			agreed := h.Group == g && h.Index == want.index && h.ID == want.id
-			// The announcement gives the term of one snapshot only, so the term of another offer
-			// cannot be checked.
+			// The announcement request.m gives the Raft term of one snapshot only. So the header's
+			// term is checked only if it is that snapshot.
 			wrongTerm := h.Index == request.m.Index && h.Term != request.m.LogTerm
 			if !agreed || wrongTerm {
 				return fmt.Errorf("snapshot %d of group %d was agreed on, not %d of group %d",
@@ -234,8 +240,8 @@ var ErrNotWanted = errors.New("snapshot is not wanted")
 // holds the complete snapshot durably. After other errors the next session resumes, unless the
 // store has discarded the chunks received so far.
 //
-// Errors: those of Store.Accept, Receiver.Chunk and Finish; ErrNotWanted; those of cfg.Admit;
-// *VersionError; the connection's.
+// It returns ErrNotWanted, a *VersionError, or an error of the store, of cfg.Admit or of the
+// connection.
 func receiveSnapshot(
 	ctx context.Context,
 	conn link,
@@ -262,6 +268,8 @@ func receiveSnapshot(
 
 // receive reads the header, the chunks and the trailer, and stores the snapshot.
 func (s *session) receive(store *snapshotstream.Store) (h snapshotstream.Header, err error) {
+	// The arguments of read are the kind of the frame, its least and greatest size, and extra time
+	// to wait for it.
 	b, err := s.read(frameOffer, snapshotstream.HeaderLead, snapshotstream.MaxHeader, 0)
 	if err != nil {
 		return h, err
@@ -282,9 +290,10 @@ func (s *session) receive(store *snapshotstream.Store) (h snapshotstream.Header,
 		return h, err
 	}
 
-	// If the whole body is here already, an earlier session has ended during the verification of
-	// the body, because its sender timed out. Senders of older releases wait only briefly. So drop
-	// the Duty, whose pauses slow the verification down.
+	// The receiver verifies the whole body before it answers the trailer. If the body is complete
+	// already, the sender of an earlier session has timed out while it waited for that answer.
+	// Senders of older releases wait only briefly. So drop the Duty, whose pauses would slow the
+	// verification down again.
 	if r.Offset() == h.BodyLength {
 		s.cfg.Duty = nil
 	}
@@ -297,13 +306,18 @@ func (s *session) receive(store *snapshotstream.Store) (h snapshotstream.Header,
 		return h, errors.Join(err, r.Close())
 	}
 	s.cfg.Duty.Resume()
+	// FinishPaced verifies and stores the snapshot, and reports each read to the Duty.
 	h, err = r.FinishPaced(trailer, func(bytes int) { s.cfg.Duty.Record(s.ctx, bytes) })
 	return h, errors.Join(err, r.Close())
 }
 
 // receiveBody receives all chunks. After each window of chunks, the Receiver makes them durable
 // with a checkpoint. At the start and after each window, receiveBody tells the sender where to
-// continue.
+// continue. r.Offset is the number of bytes of the body that have arrived, and r.Durable the number
+// that are synced.
+//
+// Duty.Resume tells the Duty that a wait for the peer is over. Duty.Record tells it of the work
+// done since then, and may sleep.
 func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 	h := r.Header()
 	windowBegan := time.Now()
@@ -326,6 +340,7 @@ func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 			return nil
 		}
 
+		// n is the size of the next chunk, including its prefix.
 		n := snapshotstream.ChunkLead + h.ChunkAt(r.Offset())
 		if err := s.cfg.Pacer.Wait(s.ctx, n); err != nil {
 			return err
@@ -343,9 +358,9 @@ func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 		}
 
 		// If this chunk ended a window, r.Chunk has made a checkpoint, which takes two syncs. On a
-		// network disk, those would take most of the time of a narrow window. So widen the window
-		// if the checkpoint took longer than both slowCheckpoint and the window's chunks. This
-		// applies only to sessions that a Duty paces.
+		// network disk, the syncs can take longer than receiving a small window. So double the
+		// window if the checkpoint took longer than slowCheckpoint, and also longer than receiving
+		// the window's chunks. This applies only to sessions with a Duty.
 		if s.cfg.Duty != nil && r.Durable() == r.Offset() {
 			chunksTook := arrived.Sub(windowBegan)
 			if time.Since(arrived) > max(slowCheckpoint, chunksTook) {

@@ -39,10 +39,10 @@ type Server interface {
 	Handle(service string, handler Func)
 }
 
-// Intercept returns a Server that passes each call to before, and then to its handler at at. If
-// before fails, so does the call.
-func Intercept(at Server, before func(ctx context.Context, service string, request []byte) error) Server {
-	return interceptor{at, before}
+// Intercept returns a Server that registers its handlers with server, and calls before ahead of
+// each call of a handler. If before returns an error, the call fails with it.
+func Intercept(server Server, before func(ctx context.Context, service string, request []byte) error) Server {
+	return interceptor{server, before}
 }
 
 type interceptor struct {
@@ -59,24 +59,26 @@ func (i interceptor) Handle(service string, handler Func) {
 	})
 }
 
-// Caller calls a given node, which may be this one. It is used concurrently. Exchange and
-// flotilla.Host implement it.
+// Caller sends a request to a given node, which may be this one. It must be safe for concurrent
+// use. Exchange and flotilla.Host implement it.
 type Caller interface {
 	Call(ctx context.Context, to wire.NodeID, service string, request []byte) ([]byte, error)
 }
 
-// Group calls a member of a group, which it chooses itself. flotilla.Group implements it.
+// Group sends a request to one member of a Raft group, and chooses that member itself.
+// flotilla.Group implements it.
 type Group interface {
 	Call(ctx context.Context, service string, request []byte) ([]byte, error)
 }
 
-// Serve makes handler answer the service. A request that cannot be decoded gets CodeBadRequest and
-// never reaches the handler. If the handler returns an error, its reply is dropped.
+// Serve registers handler for the service with server. A request that cannot be decoded gets
+// CodeBadRequest and never reaches the handler. If the handler returns an error, its reply is
+// dropped.
 func (s Service[Request, Reply]) Serve(
-	at Server,
+	server Server,
 	handler func(ctx context.Context, from wire.NodeID, request Request) (Reply, error),
 ) {
-	at.Handle(s.Name, func(ctx context.Context, from wire.NodeID, encoded []byte) ([]byte, error) {
+	server.Handle(s.Name, func(ctx context.Context, from wire.NodeID, encoded []byte) ([]byte, error) {
 		request, err := s.Request.Decode(encoded)
 		if err != nil {
 			return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
@@ -86,9 +88,9 @@ func (s Service[Request, Reply]) Serve(
 			reply, err = handler(ctx, from, request)
 			return err
 		})
-		// Catch turns a panic into a *guard.Fault, whose Work stays empty until the Exchange
-		// reports it. Add the group that the request names, so that the report can name the
-		// keyspace.
+		// Catch turns a panic into a *guard.Fault. Its field Work is set when the fault is
+		// reported, which the Exchange does later. To a fault that is not reported yet, add the
+		// group that the request names, so that the report can name the keyspace.
 		if fault, ok := err.(*guard.Fault); ok && fault.Work == "" {
 			fault.Group = groupOf(reflect.ValueOf(request))
 		}
@@ -99,15 +101,15 @@ func (s Service[Request, Reply]) Serve(
 	})
 }
 
-// Call asks one node. It returns the errors of via unchanged, and CodeInternal for a reply that
-// cannot be decoded. With an error, the reply is zero.
+// Call sends request to the node to, and returns its reply. It returns the errors of via unchanged,
+// and CodeInternal for a reply that cannot be decoded. With an error, the reply is zero.
 func (s Service[Request, Reply]) Call(ctx context.Context, via Caller, to wire.NodeID, request Request) (Reply, error) {
 	return s.decodeReply(via.Call(ctx, to, s.Name, s.Request.Encode(request)))
 }
 
-// CallMember is Call at the member that the group chooses.
-func (s Service[Request, Reply]) CallMember(ctx context.Context, of Group, request Request) (Reply, error) {
-	return s.decodeReply(of.Call(ctx, s.Name, s.Request.Encode(request)))
+// CallMember is like Call, but sends the request to the member that group chooses.
+func (s Service[Request, Reply]) CallMember(ctx context.Context, group Group, request Request) (Reply, error) {
+	return s.decodeReply(group.Call(ctx, s.Name, s.Request.Encode(request)))
 }
 
 // Answer is what Call would have returned for one node.
@@ -117,9 +119,9 @@ type Answer[Reply any] struct {
 	Err   error
 }
 
-// Each asks all nodes at once, and yields one Answer for each in the order of arrival, so a silent
-// node delays no other's answer. The calls begin with the loop. Leaving the loop early cancels the
-// remaining calls and waits for them to return.
+// Each calls all nodes concurrently, and yields one Answer for each in the order of arrival. So a
+// silent node does not delay the other answers. The calls start when the iteration starts. Leaving
+// the loop early cancels the remaining calls and waits for them to return.
 func (s Service[Request, Reply]) Each(
 	ctx context.Context,
 	via Caller,
@@ -149,8 +151,8 @@ func (s Service[Request, Reply]) Each(
 	}
 }
 
-// Gather asks all nodes at once, waits for all, and returns the replies of those whose call has
-// succeeded.
+// Gather calls all nodes concurrently, waits for all, and returns the replies of the
+// successful calls.
 func (s Service[Request, Reply]) Gather(
 	ctx context.Context,
 	via Caller,

@@ -18,31 +18,38 @@ import (
 	"flotilla/server/backup"
 )
 
-// The refusals of Run. Nothing is made after any of them.
+// These are the errors with which Run refuses a restore. It has written nothing in these cases.
 var (
-	// ErrLoss asks for more sources or Request.AcceptLoss. The Result says what is lost.
+	// ErrLoss says that some data is in none of the sources. The Result says what is lost. The
+	// caller can add sources, or set Request.AcceptLoss.
 	ErrLoss = errors.New("some data cannot be restored")
-	// ErrBackup asks for access to the backup that a source's catalog names, or for
-	// Request.WithoutBackup. It wraps the cause too.
+	// ErrBackup says that the catalog in one of the sources names a backup which cannot be read.
+	// The caller can provide access to that backup, or set Request.WithoutBackup. The error that
+	// Run returns also wraps the cause.
 	ErrBackup = errors.New("the cluster's backup may have later writes, but cannot be read")
-	// ErrLives says that the backup has a later life (history of the cluster) than the other
-	// sources belong to. It asks the caller to choose a life in Request.Backup.
+	// ErrLives says that the backup has a later life than the one to which the other sources
+	// belong. A life is one history of the cluster. The caller must choose a life in
+	// Request.Backup.
 	ErrLives = errors.New("the backup has a later history of this cluster")
-	// ErrMismatch asks for fewer sources.
+	// ErrMismatch says that the sources cannot be combined. The caller must leave some of them out.
 	ErrMismatch = errors.New("the sources do not belong together")
 )
 
-// Request describes one restore.
+// Request describes the restore of a cluster that has been lost.
+//
+// Run opens the sources, which are the copies of the cluster's data that are left. It then makes a
+// plan, which chooses a source for each group. From that it writes the data directory of a single
+// node. That node starts a new cluster, and the other nodes join it later.
 type Request struct {
-	// From has the sources: data directories of stopped nodes, archives, and at most one directory
-	// or S3 URL of a backup. If From has no backup, the backup that is named in the catalog of the
-	// other sources is read too.
+	// From lists the sources: data directories of stopped nodes, archives, and at most one
+	// directory or S3 URL of a backup. If From lists no backup, Run also reads the backup that the
+	// catalog in the other sources names.
 	From []string
-	// Backup says which life of the backup to read, and has the private keys and the access to S3.
-	// Its URL is ignored.
+	// Backup selects the life of the backup to read, and provides the private keys and the
+	// credentials for S3. Its URL is ignored.
 	Backup backup.Source
-	// At, if not zero, is the moment to go back to. Only a backup has earlier moments, so it must
-	// be the only source.
+	// At, if not zero, is the point in time to restore. Only a backup keeps earlier states, so the
+	// backup must then be the only source.
 	At time.Time
 	// Node describes the node to make. Node.Nodes must list only that node. Its fields Archive,
 	// BumpRevision and BumpTime are ignored, and a dry run uses only Dir.
@@ -58,16 +65,16 @@ type Request struct {
 	Progress func(done, all int)
 }
 
-// Group says what a group comes back from.
+// Group describes the source from which one group is restored.
 type Group struct {
 	ID       wire.GroupID `json:"id"`
 	Keyspace string       `json:"keyspace,omitzero"`
-	// From names the source. It is empty if there is none: a keyspace is then left out, and a group
-	// of kv is empty.
+	// From names the source. It is empty if no source has the group. A keyspace is then left out,
+	// and a group of kv is restored empty.
 	From string `json:"from"`
-	// Lacks says in words which writes may be missing. It is empty if none is.
+	// Lacks describes the writes that may be missing. It is empty if the group is complete.
 	Lacks string `json:"lacks"`
-	// Lost says that something is missing for certain, which Lacks describes.
+	// Lost reports that the writes in Lacks are certainly missing, not just possibly.
 	Lost bool `json:"lost"`
 }
 
@@ -78,15 +85,15 @@ type Result struct {
 	Nodes   []catalog.Node
 	// Backup and Life say which backup was read. They are empty if none was.
 	Backup, Life string
-	// BackupFlags are those with which "flotilla backup configure" starts the backup again. They
-	// are empty if the cluster had none.
+	// BackupFlags are the flags with which "flotilla backup configure" starts the lost cluster's
+	// backup again. They are empty if the cluster had no backup.
 	BackupFlags string
-	// BackupSettings are that backup's settings.
+	// BackupSettings are the settings of the lost cluster's backup.
 	BackupSettings catalog.Backup
 	// Groups is sorted by id, and begins with group 0, the catalog.
 	Groups []Group
-	// Losses describes the known losses that belong to no single group. Notes are what else an
-	// operator should know.
+	// Losses describes the known losses that belong to no single group. Notes holds further remarks
+	// for the operator.
 	Losses, Notes []string
 	// Restored describes the new directory. It is zero if none was made.
 	Restored restore.Restored
@@ -102,9 +109,11 @@ func (r *Result) HasLoss() bool {
 	return len(r.Losses) > 0
 }
 
-// Run makes the data directory of the first node of a new cluster, whole or not at all. After a
-// crash it can be run again. Each run makes a cluster with an id of its own. Errors are the
-// refusals, *birth.ConfigError, and those of packages backup, salvage and restore.
+// Run writes the data directory of the first node of a new cluster. It writes either a complete
+// directory or none, and can be run again after a crash. Each run gives the cluster a new id.
+//
+// It returns one of the Err variables above, a *birth.ConfigError for a mistake in q, or an error
+// of the packages backup, salvage and restore.
 func Run(ctx context.Context, q Request) (Result, error) {
 	// Archive only names the sources in error messages here.
 	q.Node.Archive = strings.Join(q.From, ", ")
@@ -113,8 +122,8 @@ func Run(ctx context.Context, q Request) (Result, error) {
 	}
 
 	if q.DryRun {
-		// A dry run reads no keyspace, so it needs a full listing of the backup to find missing
-		// objects.
+		// A dry run reads no keyspace, so it would not notice a missing object. Thorough makes it
+		// list all objects of the backup instead.
 		ctx = saved.Thorough(ctx)
 	}
 	s, err := openSources(ctx, &q)
@@ -140,10 +149,12 @@ func Run(ctx context.Context, q Request) (Result, error) {
 		return r, nil
 	}
 
-	// Raise each keyspace's revision by the clock, and not by a fixed amount.
+	// Each keyspace must continue at a higher revision than any that the lost cluster has given
+	// out. Derive that revision from the current time, instead of adding a fixed amount.
 	q.Node.BumpRevision, q.Node.BumpTime = 0, time.Now()
 	restored, err := restore.RunFrom(q.Node, newStream(ctx, p, &q))
 	r = p.result()
+	// restored.Notes holds several notes in one string.
 	r.Notes = append(r.Notes, carry.SplitNotes(restored.Notes)...)
 
 	r.Restored = restored
@@ -154,7 +165,7 @@ func Run(ctx context.Context, q Request) (Result, error) {
 	return r, err
 }
 
-// check finds the mistakes that show without opening a source.
+// check returns an error for the mistakes in q that can be found without opening a source.
 func (q *Request) check() error {
 	switch {
 	case len(q.From) == 0:

@@ -21,12 +21,23 @@ const (
 	cachedFileTTL = time.Minute
 )
 
-// largeFiles caches the files that need several replies, because a file that was made again would
-// not match its earlier parts. The zero value is ready for concurrent use.
+// largeFiles holds the files of a debug bundle that are too large for one reply.
+//
+// A client fetches each file of the bundle from a node. The node generates the file and compresses
+// it. If the result exceeds partBytes, it is sent in parts. The node must keep the file meanwhile,
+// because generating it again would give other bytes.
+//
+//  1. The first reply has the first part in f.Gzip, and a number in f.Handle that identifies
+//     the file.
+//  2. The client asks for each further part with that handle and an offset.
+//  3. The reply with the last part has the Handle 0.
+//
+// If a part cannot be sent, f.Problem says why. The zero value is ready for concurrent use.
 type largeFiles struct {
 	mu       sync.Mutex
 	byHandle map[uint32]cachedFile
-	bytes    int
+	// bytes is the total size of the files in byHandle.
+	bytes int
 }
 
 type cachedFile struct {
@@ -34,8 +45,8 @@ type cachedFile struct {
 	expiry     *time.Timer
 }
 
-// first puts the first part of compressed into f. If there are more parts, it caches the file and
-// sets f.Handle, with which the client asks for them. A reply whose Handle is 0 has the last part.
+// first puts the first part of compressed into the reply f. If there are more parts, it caches the
+// file and sets f.Handle.
 func (l *largeFiles) first(f *ops.BundleFile, compressed []byte) {
 	if len(compressed) <= partBytes {
 		f.Gzip = compressed
@@ -53,7 +64,8 @@ func (l *largeFiles) first(f *ops.BundleFile, compressed []byte) {
 		l.byHandle = map[uint32]cachedFile{}
 	}
 
-	// The handle is random, so that one from before a restart matches no other file.
+	// Draw a handle that is not 0 and not in use. It is random, so that a handle from before a
+	// restart is unlikely to match another file.
 	var handle uint32
 	for handle == 0 || l.byHandle[handle].compressed != nil {
 		handle = rand.Uint32()
@@ -63,11 +75,12 @@ func (l *largeFiles) first(f *ops.BundleFile, compressed []byte) {
 	f.Gzip, f.Handle = compressed[:partBytes], handle
 }
 
-// next puts the part that q asks for into f.
+// next puts the part that q asks for into the reply f.
 func (l *largeFiles) next(f *ops.BundleFile, q ops.BundleRequest) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	cached := l.byHandle[q.Handle]
+	// This also catches an unknown or expired handle, for which cached is empty.
 	if q.Offset >= uint32(len(cached.compressed)) {
 		f.Problem = "the node no longer has the rest of it"
 		return

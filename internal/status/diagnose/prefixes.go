@@ -11,16 +11,17 @@ import (
 )
 
 const (
-	// MaxLength is the longest prefix. Keys that differ only after it count as one prefix.
+	// MaxLength is the length of the longest prefix, in bytes. Keys that differ only after that
+	// length count as one prefix.
 	MaxLength = 256
-	// maxRows keeps the result on one screen.
+	// maxRows is the most rows in a result, so that it fits on one screen.
 	maxRows = 12
-	// separators end a part of a path. Dots and dashes do not, because they are common
-	// within names.
+	// separators are the characters that end a segment of a path. Dots and dashes are not among
+	// them, because they are common within names.
 	separators = "/:|#\\"
 )
 
-// Usage is what some keys add to the size of their keyspace.
+// Usage is the space that a set of keys takes in its keyspace.
 type Usage struct {
 	// Keys and LiveBytes count the current versions. Versions and HistoryBytes count replaced
 	// versions and deletions.
@@ -45,7 +46,7 @@ func (u *Usage) Add(other Usage) {
 type PrefixRow struct {
 	Prefix    []byte `json:"prefix_base64"`
 	SingleKey bool   `json:"single_key,omitzero"`
-	// Depth is the number of earlier rows that include this one.
+	// Depth is the row's level of nesting: the number of other rows whose prefix covers it.
 	Depth uint8 `json:"depth"`
 	Usage
 }
@@ -59,33 +60,34 @@ func (r PrefixRow) MarshalJSON() ([]byte, error) {
 	}{string(textutil.AppendEscaped(nil, r.Prefix, "")), fields(r)})
 }
 
-// PrefixListing has the largest prefixes of a keyspace at one revision.
+// PrefixListing lists the prefixes that take the most space in a keyspace, at one revision.
 type PrefixListing struct {
 	Revision int64 `json:"revision"`
 	// TotalBytes is the size of all keys and their history. It is always exact.
 	TotalBytes int64 `json:"total_bytes"`
 	// Estimated says that the rows come from a random sample.
 	Estimated bool `json:"estimated"`
-	// Provisional says that part of the sample was lost to compacted history that is still in the
-	// file. A later estimate is better.
+	// Provisional says that part of the sample was unusable, because it fell on versions that are
+	// compacted but still in the file. A later estimate will be more accurate.
 	Provisional bool        `json:"provisional,omitzero"`
 	Rows        []PrefixRow `json:"rows,omitzero"`
 }
 
-// PrefixFinder finds the key prefixes under which most of a keyspace's bytes are. It gets the keys
-// in order, and walks their radix tree without building it.
-//
-// Because keys arrive in order, only the nodes on the path to the latest key can still grow. A
-// finished node is added to its parent, and forgotten unless it has 1 % of the total. So the memory
-// does not depend on the number of keys.
+// PrefixFinder finds the key prefixes under which most of a keyspace's bytes are.
 //
 // No fixed depth suits all keyspaces: /registry/ says nothing about a Kubernetes cluster, and a
-// list of its pods says too much. So the result is a small tree, like that of du, which goes deeper
-// only where a prefix stands out from its siblings.
+// list of its pods says too much. So the result is a small tree of rows, like the output of du,
+// which goes deeper only where a prefix stands out from its siblings. It is made in two phases:
+//
+//  1. Add gets the keys in order, and walks their radix tree without building it. Only the nodes on
+//     the path to the latest key can still grow. Any other node is finished, and its usage is added
+//     to its parent. It is then forgotten, unless it has at least 1 % of the total, which makes it
+//     a candidate for a row. So the memory does not depend on the number of keys.
+//  2. Rows chooses the rows from those candidates.
 type PrefixFinder struct {
 	total int64
 	last  []byte       // the latest key, cut at MaxLength
-	path  []prefixNode // from the root to last, by rising length
+	path  []prefixNode // the nodes from the root to last, by rising length
 }
 
 // prefixNode is a node of the radix tree. It stands for the keys that begin with last[:length],
@@ -118,6 +120,8 @@ func (f *PrefixFinder) Add(key []byte, u Usage) {
 		for shared < min(len(key), len(f.last)) && key[shared] == f.last[shared] {
 			shared++
 		}
+		// The new key shares only this many bytes with the previous key, so the nodes with longer
+		// prefixes are finished. The new key then becomes a leaf at the end of the path.
 		f.leave(shared)
 		f.last = append(f.last[:0], key...)
 		f.path = append(f.path, prefixNode{length: len(key) + 1})
@@ -131,7 +135,7 @@ func (f *PrefixFinder) leave(length int) {
 	for f.path[len(f.path)-1].length > length {
 		n := f.path[len(f.path)-1]
 		f.path = f.path[:len(f.path)-1]
-		// The new key branches off between n and its parent, so insert a node for the
+		// If the new key branches off between n and its parent, insert a node for the
 		// shared prefix.
 		if f.path[len(f.path)-1].length < length {
 			f.path = append(f.path, prefixNode{length: length})
@@ -145,13 +149,14 @@ func (f *PrefixFinder) leave(length int) {
 	}
 }
 
-// partsOf turns a finished node into candidates. A node's prefix ends wherever its keys happen to
-// differ, such as at /registry/pods/ku. So partsOf tries to cut it back to a name that a person
-// would use, here /registry/pods/. If that works, the node is one candidate with this name.
-// Otherwise the candidates within the node take its place. The name must be longer than the
-// parent's prefix, or it would cover other keys too.
+// partsOf turns a finished node into candidates.
+//
+// A node's prefix ends wherever its keys happen to differ, such as at /registry/pods/ku. So partsOf
+// tries to shorten it to a name that a person would use, here /registry/pods/. The name must be
+// longer than the parent's prefix, or it would cover other keys too. If there is such a name, the
+// node becomes one candidate with it. Otherwise partsOf returns the candidates within the node.
 func (f *PrefixFinder) partsOf(n prefixNode, parentLength int) []part {
-	// A leaf is a single key, unless the key was cut at MaxLength.
+	// The node is a leaf. It is a single key, unless the key was cut at MaxLength.
 	if n.length > len(f.last) {
 		return []part{{
 			PrefixRow: PrefixRow{
@@ -163,7 +168,7 @@ func (f *PrefixFinder) partsOf(n prefixNode, parentLength int) []part {
 	}
 
 	end := bytes.LastIndexAny(f.last[:n.length], separators) + 1
-	if end <= 1 { // A leading slash separates nothing.
+	if end <= 1 { // The prefix has no separator, or only a leading one.
 		end = f.wordEnd(n, parentLength)
 	}
 	if end <= parentLength {
@@ -202,8 +207,9 @@ func (f *PrefixFinder) wordEnd(n prefixNode, parentLength int) int {
 	return end
 }
 
-// Rows ends the pass. Each row is followed by those within it, and siblings are sorted by size, the
-// largest first.
+// Rows returns the result, after all keys have been added. Each row is followed by the rows within
+// it, and siblings are sorted by size, the largest first. The smallest rows are dropped if there
+// are more than maxRows.
 func (f *PrefixFinder) Rows() []PrefixRow {
 	f.leave(0)
 	rows := flatten(nil, f.choose(f.path[0].parts, 0), 0)
@@ -221,10 +227,12 @@ func (f *PrefixFinder) Rows() []PrefixRow {
 	return rows
 }
 
-// choose returns the candidates that stand out among their siblings. remaining starts as the bytes
-// of their parent, and shrinks by each candidate that is chosen, the largest first. A candidate
-// stands out if it has over 5 % of the keyspace, or over a tenth of remaining. At the top level
-// remaining is 0, so every candidate stands out.
+// choose returns the candidates that stand out among their siblings. It takes them from the largest
+// down. A candidate stands out if it has over 5 % of the keyspace, or over a tenth of remaining.
+// remaining starts as the bytes of the parent, and shrinks by each chosen candidate.
+//
+// For example, if a parent has 100 MB and its largest child 80 MB, the next child stands out with
+// more than 2 MB. At the top level remaining is 0, so every candidate stands out.
 func (f *PrefixFinder) choose(parts []part, remaining int64) (chosen []part) {
 	slices.SortStableFunc(parts, largerFirst)
 	for _, p := range parts {
@@ -243,9 +251,11 @@ func (f *PrefixFinder) choose(parts []part, remaining int64) (chosen []part) {
 	return chosen
 }
 
-// redundant reports whether p adds nothing to the candidates below it. That is so in two cases:
-//   - One of them has 95 % of p.
-//   - p has 99 % of the keyspace, and they have 80 % of p and are not all single keys.
+// redundant reports whether a row for p would add nothing to the rows for the candidates within it.
+// That is so in two cases:
+//   - One of those candidates has at least 95 % of p's bytes.
+//   - p has at least 99 % of the keyspace. Its candidates together have at least 80 % of p's bytes,
+//     and are not all single keys.
 func (f *PrefixFinder) redundant(p part) bool {
 	var listed int64
 	onlyKeys := true
@@ -261,6 +271,7 @@ func (f *PrefixFinder) redundant(p part) bool {
 
 func largerFirst(a, b part) int { return cmp.Compare(b.Bytes(), a.Bytes()) }
 
+// flatten appends the tree of parts to rows, each part before those within it.
 func flatten(rows []PrefixRow, parts []part, depth uint8) []PrefixRow {
 	for _, p := range parts {
 		p.Depth = depth

@@ -6,28 +6,30 @@ import (
 )
 
 // Layer holds changes of keys in memory, on top of older layers or of the tree in the file. The
-// zero Layer is empty. Keys are grouped into tables by their first byte, so it works best with few
-// different first bytes.
+// zero Layer is empty. Keys are grouped into tables by their first byte, so a Layer works best if
+// its keys have few different first bytes.
 //
 // A keyspace gets a new state with each batch of commands that it applies, and readers keep old
-// states for as long as they like. Copying a layer's content for that would cost more than the
-// batch. So all copies of a Layer share one memory, which keeps every change, each at a higher
-// address than the one before. A Layer itself is only a watermark: it sees the changes below that
-// address. Set adds to the memory and moves this copy's watermark on. The other copies stay as they
-// are, and may be read meanwhile without a lock.
+// states for as long as they like. Copying a layer's content for each state would cost more than
+// the batch. So all copies of a Layer value share one memory. That memory keeps every change, each
+// at a higher address than the one before. A Layer itself is only a watermark, an address: it sees
+// the changes below that address. Set adds a change to the memory, and raises this copy's
+// watermark. The other copies stay as they are, and may be read meanwhile without a lock.
 //
-// In the memory, each key has one item, which leads to all the values that the key has had.
+// In the memory, each key has one record, called its item. The item points to the key's newest
+// change, from which the older changes can be reached. memory.next is the next free address, and so
+// the watermark of the newest copy.
 //
 // One goroutine at a time may call Set, Undo or Trim on any of the copies.
 type Layer struct {
 	memory    *memory
 	watermark address
-	// Bytes is the memory that the layer had taken at its watermark. That includes values that were
-	// overwritten or undone, and space that is not used yet.
+	// Bytes is the size that the shared memory had when this copy was last changed. That includes
+	// values that were overwritten or undone, and space that is not used yet.
 	Bytes int64
 }
 
-// Undo is what rolls one change back.
+// Undo identifies a change that Set has made, so that Layer.Undo can roll it back.
 type Undo struct{ item address }
 
 // Set stores a copy of key and value. A nil value hides the key in the layers below.
@@ -41,19 +43,20 @@ func (l *Layer) Set(key, value []byte) Undo {
 	return Undo{item}
 }
 
-// Undo rolls back the latest change that is not undone yet. No other copy that has this change may
-// be used afterwards.
+// Undo rolls back the change u, which must be the latest that is not undone yet. No other copy that
+// sees this change may be used afterwards.
 func (l *Layer) Undo(u Undo) { l.memory.undo(u.item) }
 
-// Trim does nothing if l is the newest of its copies. Otherwise the shared memory has later
-// changes, which l does not see, and Trim moves l's content to a new memory of its own. Those
-// changes are then freed once the other copies are gone.
+// Trim makes l the newest copy of its memory. It does nothing if that is so already. Otherwise the
+// shared memory has later changes, which l does not see. Trim then copies l's content to a new
+// memory. The later changes are freed once the other copies are gone.
 func (l *Layer) Trim() {
 	if l.memory != nil && l.watermark != l.memory.next {
 		*l = l.rebuilt()
 	}
 }
 
+// rebuilt returns a layer with the same content as l, in a new memory.
 func (l Layer) rebuilt() (own Layer) {
 	for c := l.seek(nil, nil); c.valid; c.next() {
 		own.Set(c.Key, c.Value)
@@ -65,14 +68,16 @@ func (l Layer) rebuilt() (own Layer) {
 // result reads the same as l.
 func (l Layer) Since(earlier Layer) Layer { return l.AddSince(earlier, Layer{}) }
 
-// AddSince is like Since, but adds the changes to the layer later, and returns that layer. The
-// keyspace cannot apply commands while it runs, so it must be quick: it sorts nothing, and looks up
-// only the keys that may have changed.
+// AddSince is like Since, but adds the changes to the layer later, and returns that layer.
+//
+// A keyspace applies no commands while it calls AddSince, so AddSince must be quick. It sorts
+// nothing, and looks up only the keys that may have changed.
 func (l Layer) AddSince(earlier, later Layer) Layer {
 	if l == earlier || l.memory == nil {
 		return later
 	}
 	m := l.memory
+	// Visit the item of every key, in all tables.
 	for _, t := range m.tablesFrom(nil) {
 		for _, item := range t.items[:t.count.Load()] {
 			// If both layers share the memory, skip a key whose newest change lies below earlier's
@@ -80,8 +85,8 @@ func (l Layer) AddSince(earlier, later Layer) Layer {
 			if m == earlier.memory && address(atomic.LoadUint32(m.word(item+itemNewest))) < earlier.watermark {
 				continue
 			}
-			// set says whether l sees the key at all. If so, add the key unless earlier has the
-			// same value. nil, a deletion, differs from an empty value.
+			// set says whether l has a change of the key. If so, add the key unless earlier has the
+			// same value. A nil value is a deletion, and differs from an empty value.
 			value, set := m.valueAt(item, l.watermark)
 			old, found := earlier.get(m.key(item))
 			if set && (!found || (old == nil) != (value == nil) || !bytes.Equal(old, value)) {
@@ -92,7 +97,8 @@ func (l Layer) AddSince(earlier, later Layer) Layer {
 	return later
 }
 
-// Keys returns how many keys were set in l and its copies.
+// Keys returns the number of different keys that were set in l and in the copies that share
+// its memory.
 func (l Layer) Keys() (n int) {
 	if l.memory != nil {
 		for _, t := range l.memory.tablesFrom(nil) {
@@ -102,7 +108,8 @@ func (l Layer) Keys() (n int) {
 	return n
 }
 
-// Changes returns the layer's content for Merge.
+// Changes returns the layer's entries in the order of their keys, as Merge needs them to write the
+// layer to the file.
 func (l Layer) Changes() []Entry {
 	if l.memory == nil {
 		return nil

@@ -11,7 +11,15 @@ import (
 	"flotilla/deploy/controller/internal/v1alpha1"
 )
 
-// content is what one key of a Secret holds.
+// content names one item that the controller can store in a Kubernetes Secret.
+//
+// A Keyspace resource asks for Secrets in spec.secrets. They give its clients what they need to
+// connect: a certificate, its private key, the CAs of the nodes, and the URL. Each program that
+// reads such a Secret expects these items under keys of its own choice. "Key" in this file means a
+// key of the Secret's map, except in clientKey and signingKey.
+//
+// This file turns spec.secrets into layouts. A layout gives the name of one Secret, and the key for
+// each of its contents.
 type content int
 
 const (
@@ -19,10 +27,10 @@ const (
 	clientKey
 	// serverCAs are the certificates of the CAs with which a client verifies the nodes.
 	serverCAs
-	// signingBundle is the certificate of the resource's CA, followed by serverCAs. Kamaji signs
-	// with the first certificate, and verifies with all.
+	// signingBundle is the certificate of the CA that belongs to the Keyspace resource, followed by
+	// serverCAs. Kamaji signs client certificates with the first, and verifies the nodes with all.
 	signingBundle
-	// signingKey is the key of the resource's CA.
+	// signingKey is the private key of the CA that belongs to the Keyspace resource.
 	signingKey
 	endpointURL
 )
@@ -70,12 +78,13 @@ type layout struct {
 	name   string
 	keys   map[content]string
 	labels map[string]string
-	// validity is the validity of the client certificate, or 0 for the release's default.
+	// validity is how long the client certificate is valid. Zero means the controller's default.
 	validity time.Duration
 }
 
-// layoutsOf returns the Secrets that a resource asks for. With an error it still returns the valid
-// ones, so that these are renewed.
+// layoutsOf returns the layouts of the Secrets that k asks for. If an entry is invalid, it returns
+// an error together with the layouts of the valid entries, so that their certificates are still
+// renewed.
 func layoutsOf(k *v1alpha1.Keyspace) (all []layout, firstErr error) {
 	secrets := k.Spec.Secrets
 	if len(secrets) == 0 {
@@ -95,7 +104,9 @@ func layoutsOf(k *v1alpha1.Keyspace) (all []layout, firstErr error) {
 	return all, firstErr
 }
 
-// expand returns the Secrets for one entry of spec.secrets, with the keys renamed as it asks.
+// expand returns the layouts for one entry of spec.secrets. s.Keys maps a default key of the format
+// to the key that the user wants in its place. refuse makes an error that appears in the
+// resource's status.
 func expand(s v1alpha1.Secret) (layouts []layout, _ error) {
 	format, known := formats[cmp.Or(s.Format, v1alpha1.FormatTLS)]
 	if !known {
@@ -121,7 +132,8 @@ func expand(s v1alpha1.Secret) (layouts []layout, _ error) {
 			l.keys[what] = cmp.Or(s.Keys[key], key)
 			defaultKeys = append(defaultKeys, key)
 		}
-		// union drops repetitions, so it is shorter if a rename has made two keys equal.
+		// union returns the distinct keys. There are fewer of them than contents if a rename has
+		// made two keys equal.
 		if len(union(slices.Collect(maps.Values(l.keys)))) < len(l.keys) {
 			return nil, refuse(reasonInvalid, "spec.secrets: two keys of %s would have the same name", l.name)
 		}

@@ -18,7 +18,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// listPath is where keys are listed.
+// listPath is the URL path of the listing of keys.
+//
+// The keys of the store kv are spread over many groups by their hash. To return one page of keys in
+// order, httpList asks every group for its first keys after a given position (scanAll), and merges
+// the answers (keyMerger). Each page has a link to the next one.
 const listPath = "/v1/keys"
 
 // httpListing is one page of keys.
@@ -28,6 +32,8 @@ type httpListing struct {
 	Next string `json:"next,omitempty"`
 }
 
+// listedKey is one key in an httpListing. Key is in base64 if the key is not UTF-8, and KeyEncoding
+// then says so. Bytes is the size of the value. raw is the key without any encoding, for sorting.
 type listedKey struct {
 	Key         string      `json:"key"`
 	KeyEncoding string      `json:"key_encoding,omitempty"`
@@ -36,7 +42,7 @@ type listedKey struct {
 	raw         string
 }
 
-// httpList answers with a page of keys, in order over all groups.
+// httpList serves a request for listPath with one page of keys.
 func (s *Server) httpList(w http.ResponseWriter, r *http.Request) *wire.Error {
 	query, badQuery := parseQuery(r, "prefix", "after", "limit", "consistency")
 	scan, badScan := parseScan(query)
@@ -52,7 +58,8 @@ func (s *Server) httpList(w http.ResponseWriter, r *http.Request) *wire.Error {
 	defer cancel()
 	memory := bodyReservation{gate: s.downloads}
 	defer memory.release()
-	// Reserve memory for the pages of the groups that are asked at the same time.
+	// Reserve memory for the pages of the listedAtOnce groups that are asked at the same time. It
+	// counts against s.downloads, the limit on all large HTTP responses.
 	if err := memory.wait(ctx, listedAtOnce*kv.MaxPageBytes); err != nil {
 		return err
 	}
@@ -62,6 +69,7 @@ func (s *Server) httpList(w http.ResponseWriter, r *http.Request) *wire.Error {
 		return err
 	}
 
+	// Count a request that has ended without an error.
 	s.metrics.request(nil)
 	page := &httpListing{Keys: m.keys}
 	if m.last != "" {
@@ -100,15 +108,16 @@ func (s *Server) scanAll(ctx context.Context, scan kv.Scan, c protocol.Consisten
 	}
 
 	m := &keyMerger{limit: scan.Limit, keys: []listedKey{}}
-	// Keys are spread over the groups by hash, so each group has about an equal share of the merged
-	// page. Ask each for twice that share, and a few more. If a group has more than that, the
-	// merged page ends early, and the next page continues from there.
+	// Each group has about an equal share of the merged page. Ask each for twice that share, and a
+	// few more: for a page of 100 keys from 10 groups, that is 28. If a group has more than that,
+	// the merged page ends early, and the next page continues from there.
 	scan.Limit = min(scan.Limit, 2*scan.Limit/len(groups)+8)
 	query := kv.AppendScan(nil, scan)
 	asking, ctx := errgroup.WithContext(ctx)
 	asking.SetLimit(listedAtOnce)
 	for g := range groups {
 		asking.Go(func() error {
+			// With redirectsWaited, this node retries the query instead of redirecting the client.
 			page, err := s.scan(ctx, g, redirectsWaited, query, c)
 			if err != nil {
 				return err
@@ -117,6 +126,7 @@ func (s *Server) scanAll(ctx context.Context, scan kv.Scan, c protocol.Consisten
 			return nil
 		})
 	}
+	// The group id 0 stands for no particular group here.
 	return m, queryError(0, asking.Wait())
 }
 
@@ -129,8 +139,8 @@ type keyMerger struct {
 	mu    sync.Mutex
 	limit int
 	keys  []listedKey
-	// last is the key up to which keys is known to be complete, and after which the next page
-	// begins. It is "" as long as no key has been left out.
+	// last is the greatest key up to which the list keys is known to have no gaps. The next page
+	// begins after it. It is "" as long as no key has been left out.
 	last string
 }
 

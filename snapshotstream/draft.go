@@ -7,7 +7,9 @@ import (
 	"io"
 )
 
-// draft is a snapshot file that is written under a temporary name, for a Writer or a Staged import.
+// draft is a snapshot file that is being written under a temporary name. It serves both a Writer,
+// which saves a group's state, and a Staged, which imports a snapshot for a group that has no
+// id yet.
 //
 // The file consists of a header, the body and a trailer, but the header's ID depends on the body.
 // So the parts are written out of order:
@@ -15,6 +17,8 @@ import (
 //  2. Write passes the body to a chunker, which cuts it into chunks and computes its checksum.
 //  3. writeTrailer ends the body.
 //  4. publish fills in the header, syncs the file, and renames it.
+//
+// Header.at converts an offset in the body to a position in the file.
 type draft struct {
 	s      *Store
 	header Header
@@ -25,10 +29,11 @@ type draft struct {
 
 	file           File
 	body           *chunker
-	spaceCheckedAt uint64 // length of the body when space was last asked for
+	spaceCheckedAt uint64 // length of the body when the free space was last checked
 	synced         uint64 // length of the body when it was last synced
-	sum            [sha256.Size]byte
-	ended          bool
+	// sum is the checksum of the body, which writeTrailer sets. ended says that the file is closed.
+	sum   [sha256.Size]byte
+	ended bool
 }
 
 var errBodyLength = fmt.Errorf("%w: body length", ErrHeader)
@@ -61,7 +66,8 @@ func (d *draft) Write(p []byte) (int, error) {
 	return n, d.body.err
 }
 
-// writeTrailer ends the body.
+// writeTrailer writes the body's last chunk, and after it the trailer with the body's length and
+// checksum.
 func (d *draft) writeTrailer() (err error) {
 	d.sum, err = d.body.finish()
 	if err != nil {
@@ -76,8 +82,7 @@ func (d *draft) writeTrailer() (err error) {
 }
 
 // publish writes the header and makes the file a snapshot of its group. It calls ready under the
-// group's lock, just before the rename, so that the caller can still call the snapshot off with
-// an error.
+// group's lock, just before the rename. If ready returns an error, the snapshot is not published.
 func (d *draft) publish(ready func() error) error {
 	h := &d.header
 	h.ID = h.idOf(d.sum)
@@ -102,7 +107,8 @@ func (d *draft) publish(ready func() error) error {
 	}
 
 	d.end()
-	// A group has one Writer at a time, whose draft is g.creating. Make way for the next.
+	// A group has one Writer at a time, whose draft is g.creating. Clear that field, so that the
+	// next Writer can begin.
 	if g.creating == d {
 		g.creating = nil
 	}
@@ -110,8 +116,8 @@ func (d *draft) publish(ready func() error) error {
 	return nil
 }
 
-// end closes the file, once. The error does not matter, because the file is either synced or
-// discarded.
+// end closes the file, unless it has done so before. The error of Close does not matter, because
+// the file is either synced or discarded.
 func (d *draft) end() {
 	if !d.ended {
 		d.ended = true

@@ -70,14 +70,14 @@ type KeyspaceTotals struct {
 }
 
 // appendKeyspaceStats appends the totals of s, and a row for each of its first limit keyspaces.
-// Then it appends usage records, which carry a keyspace's fields from Leases on, as long as dst
-// stays within end bytes. The encoding is written by hand, because it is an array of 6, 7 or
-// 8 fields:
+// Then it appends usage records, which carry the fields Leases, Usage, Backup, History and Link, as
+// long as dst stays within end bytes. The encoding is written by hand, because it is an array of 6,
+// 7 or 8 fields:
 //
 //	count, size, writes, watches, alarms  the totals
-//	     hasAccess                             only in an array of 7 or 8 fields
-//	     rows                                  11 columns each, or 13 if hasAccess is true
-//	     usage records                         only in an array of 8 fields
+//	hasAccess                             only in an array of 7 or 8 fields
+//	rows                                  11 columns each, or 13 if hasAccess is true
+//	usage records                         only in an array of 8 fields
 func appendKeyspaceStats(dst []byte, s *Status, limit, end int) []byte {
 	t := &s.KeyspaceTotals
 	fields, columns := 6, 11

@@ -9,17 +9,27 @@ import (
 	"flotilla/raft/wire"
 )
 
-// maxListedGroups bounds the groups that a summary lists, so that it fits one reply.
+// In a recovery, the operator declares some nodes permanently lost, and the cluster goes on with
+// the other nodes, the survivors. If group 0 has lost its quorum, the most up-to-date log among the
+// survivors is kept, and its node is made leader by a forced election. Changes that only the lost
+// nodes had are then gone. The catalog's record Recovery lists the lost nodes in Gone, and has the
+// log index of the recovery's own entry in Index, which is 0 if there was no recovery.
+//
+// This file builds the summary that the operator sees before and after a recovery. It says whose
+// log is kept and up to which entry, and which data groups have no quorum among the survivors.
+//
+// maxListedGroups limits the groups that a summary lists, so that it fits one reply.
 const maxListedGroups = 10_000
 
-// groupList has the data groups of a node's catalog, by id.
+// groupList lists the data groups of a node's catalog, sorted by id.
 type groupList struct{ Groups []group }
 
 // group is a data group as one survivor knows it.
 type group struct {
 	ID   wire.GroupID
 	Name string
-	// Members are those of the catalog, or of the node's replica if they are newer.
+	// Members is the group's membership according to the catalog, or according to the node's
+	// replica if that has a newer one.
 	Members wire.Membership
 	// Lost are the members whose replicas the catalog lists as lost.
 	Lost []wire.NodeID
@@ -40,31 +50,24 @@ func (s *Survivor) groups() (list groupList) {
 	return list
 }
 
-// summarize describes a recovery of group 0 for the operator. In a recovery, the operator declares
-// some nodes permanently lost, and the cluster goes on with the other nodes, the survivors. If
-// group 0 has lost its quorum, the most up-to-date log among the survivors is kept, and its node is
-// made leader by a forced election. Changes that only the lost nodes had are then gone.
-//
-// The summary says whose log is kept and up to which entry, and which data groups have no quorum
-// among the survivors.
-//
-// q names the lost nodes, and reports has one report from each survivor. done is false for the plan
-// of a recovery, and true after it has finished. at is the node that asks the survivors for
-// their groups.
+// summarize returns the summary of a recovery of group 0. q names the lost nodes, and reports has
+// one report from each survivor. done is false for the plan of a recovery, and true after it has
+// finished. at is the node that asks the survivors for their groups.
 func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, done bool) (ops.Recovery, error) {
 	// all combines the reports. Its Node and its catalog fields are those of the survivor with the
 	// newest catalog.
 	all, survivors := merge(reports)
 	source := mostUpToDate(reports)
-	// Group 0 has kept its quorum if the operator allows for that case (WithQuorum), and the
-	// survivors are a majority of its voters. But they are also a majority after a forced election,
-	// which has removed the lost nodes. The catalog records which nodes a recovery has shut out
-	// (Recovery.Gone), but not whether it forced an election. So if that record covers all nodes of
-	// q, assume that it did, and thus that group 0 may have lost its last changes.
+	// Group 0 has kept its quorum if the request allows for that case (WithQuorum), and the
+	// survivors are a majority of its voters. But the survivors are also a majority after a forced
+	// election, which has removed the lost nodes. The catalog does not record whether an election
+	// was forced. So assume that it was, and that group 0 may have lost its last changes, if an
+	// earlier recovery has listed all of q.Nodes as Gone. wasRescued is that test.
 	wasRescued := all.Recovery.Index > 0 && len(without(q.Nodes, all.Recovery.Gone)) == 0
 	keptQuorum := q.WithQuorum && isMajority(survivors, &all.Members) && !wasRescued
-	// Finalizes warns that the recovery raises the cluster's upgrade level: a forced election needs
-	// at least the level Numbered.
+	// A forced election needs at least the upgrade level of version 0.4, which is named Numbered.
+	// Finalizes warns that the recovery must raise the cluster to that level. Unknown lists the
+	// groups of which a survivor has a replica although the catalog does not know them.
 	summary := ops.Recovery{
 		Done:       done,
 		Gone:       q.Nodes,
@@ -110,7 +113,8 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 		if g.Name != "" && (summary.FirstFree == 0 || g.ID < summary.FirstFree) {
 			summary.NewestKeyspace = g.Name
 		}
-		// A survivor does not count for the quorum if the catalog lists its replica as lost.
+		// working leaves out the survivors whose replicas the catalog lists as lost, since those do
+		// not count for the quorum.
 		switch members, working := newest[g.ID], without(survivors, g.Lost); {
 		case isMajority(working, &members):
 			summary.Serving++

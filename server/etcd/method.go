@@ -16,17 +16,23 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// method is one RPC of etcd's API, as a row of the table api. It has exactly one of the handlers
-// unary and stream. Its flags tell the code that serves all calls which checks and limits apply.
+// method describes one RPC of etcd's API, as a row of the table api below.
+//
+// All RPCs are served by the same code. It creates a call, which is the state of one invocation,
+// and finds the keyspace that the call is for. It applies the checks and limits that the method's
+// flags select, and then runs the handler. A method has exactly one of the handlers unary and
+// stream. Requests and responses stay encoded as protobuf on this way.
+//
+// The JSON gateway offers the same methods over HTTP, as etcd's does.
 type method struct {
-	// name is gRPC's, as in "/etcdserverpb.KV/Put".
+	// name is the method's full name in gRPC, such as "/etcdserverpb.KV/Put".
 	name string
 	// paths are the method's URL paths at the JSON gateway. The gateway needs the types of request
 	// and response, to translate between JSON and protobuf.
 	paths             []string
 	request, response proto.Message
-	// messages is the X of the types XRequest and XResponse, if they are not named after
-	// the method.
+	// messages is the common prefix of the names of the request and response types, if that is not
+	// the method's name. For Compact it is "Compaction", since its request is a CompactionRequest.
 	messages string
 
 	unary  func(c *call, request []byte) (encoded, error)
@@ -36,32 +42,36 @@ type method struct {
 	// (nodeprobe.go).
 	ofNode func(c *call, request []byte) (encoded, error)
 
-	// clientStreams marks a method whose client sends any number of messages. All others take one.
+	// clientStreams marks a method whose client sends any number of messages. The client of any
+	// other method sends exactly one.
 	clientStreams bool
-	// writes refuses the method to read-only certificates. Txn lacks it, because a transaction may
-	// only read.
+	// writes marks a method that clients with a read-only certificate may not call. It is not set
+	// for Txn, because some transactions only read.
 	writes bool
-	// needsSlot makes each write wait for a slot within the keyspace's fair share and
-	// Limits.KeyspaceWrites. Leases, locks and compactions need none, because they must not wait
-	// behind a flood of puts.
+	// needsSlot makes each write wait for a slot. Slots limit the writes in progress to the
+	// keyspace's fair share and to Limits.KeyspaceWrites. Leases, locks and compactions need no
+	// slot, because they must not wait behind a flood of puts.
 	needsSlot bool
-	// waits marks a unary method that may block for long. It is counted and ended like a stream.
+	// waits marks a unary method that may block for a long time, such as Lock. The server counts
+	// and ends its calls as it does streams.
 	waits bool
-	// nodeLevel marks a method that needs no keyspace, or finds its own.
+	// nodeLevel marks a method for which the server chooses no keyspace. Its handler needs none, or
+	// finds the keyspace itself.
 	nodeLevel bool
-	// beforeLogin marks a method that is served without a keyspace to a caller who has yet to
-	// log in.
+	// beforeLogin marks a method whose handler runs even if the caller has yet to log in. The call
+	// has no keyspace in that case.
 	beforeLogin bool
 	// secret marks a method whose request may have a password, which no error may quote.
 	secret bool
-	// kind says as what the method's requests count in the statistics of their client.
+	// kind is the category in which the per-client statistics count the method's requests.
 	kind requestKind
 }
 
-// clusterOnly begins the refusal of a call that would change the members.
+// clusterOnly is the beginning of the error message for a call that would change the members.
 const clusterOnly = "members belong to the whole cluster: "
 
-// api and authAPI have every method that is served.
+// api lists every method that is served, except those of the Auth service, which are in authAPI. A
+// handler that is wrapped in forAdmins requires the role root while authentication is on.
 var api = []method{
 	{
 		name:   pb.KV_Range_FullMethodName,
@@ -259,9 +269,11 @@ var api = []method{
 	{name: healthpb.Health_Watch_FullMethodName, nodeLevel: true, stream: (*call).watchHealth},
 }
 
+// succeed is a handler that does nothing, and returns an empty response.
 func succeed(*call, []byte) (encoded, error) { return nil, nil }
 
-// methodsByName returns all methods, with the types that the gateway needs.
+// methodsByName returns all methods by their name. It fills in kind, and the types of request and
+// response that the gateway needs.
 func methodsByName() map[string]*method {
 	methods := map[string]*method{}
 	for _, m := range slices.Concat(api, authAPI) {
@@ -320,6 +332,8 @@ func (c *call) reply(answer mvccwire.Answer, err error) (encoded, error) {
 	return encoded{c.appendHeader(make([]byte, 0, maxResponseHeader), answer.Revision), answer.Message}, nil
 }
 
+// answerOf decodes b, the result of a keyspace's command or query, unless that has failed with err.
+// It returns any error as a gRPC status.
 func answerOf(b []byte, err error) (answer mvccwire.Answer, _ error) {
 	if err == nil {
 		answer, err = mvccwire.ReadAnswer(b)

@@ -23,20 +23,21 @@ import (
 )
 
 const (
-	// MaxBytes bounds all files of a description together. Even the dump of a cluster with the most
-	// keyspaces and CAs that it can have is smaller.
+	// MaxBytes limits the total size of the files of a description, which is the input of `flotilla
+	// apply`. Even the description of a cluster with the most keyspaces and CAs that it can have is
+	// smaller.
 	MaxBytes = 16 << 20
 	// maxExpanded bounds the size of a description with its aliases expanded and its CA files read.
 	// Each YAML node counts with the length of its text plus nodeBytes.
 	maxExpanded, nodeBytes = 4 * MaxBytes, 32
-	// maxFields bounds one mapping. It leaves space for several anchors per keyspace at the
-	// top level.
+	// maxFields limits the entries of one YAML mapping. It is so high because the top-level mapping
+	// may define several anchors for each keyspace.
 	maxFields = 100_000
 	// maxMergeDepth bounds the nesting of YAML merges (<<). That also stops a mapping that
 	// merges itself.
 	maxMergeDepth = 8
-	// maxCAFile is twice the size in PEM of the CAs of one keyspace, if it trusts as many and as
-	// large ones as it can.
+	// maxCAFile limits the size of a file with CA certificates. It is twice the size, in PEM, of
+	// the largest set of CAs that a keyspace can trust.
 	maxCAFile = 384 << 10
 )
 
@@ -51,12 +52,14 @@ var (
 )
 
 // parser builds a File from YAML nodes. A File is a description of a cluster and its keyspaces, as
-// `flotilla apply` takes it, and may be spread over several texts.
+// `flotilla apply` takes it, and may be spread over several texts. The methods document, cluster,
+// standby, keyspace, settings and trust each parse the part of that name. They use fields, items,
+// texts, text and boolean to read YAML's mappings, lists and values.
 //
-// The parser does not stop at a mistake, but collects all of them with their lines. It also notes
-// the place of each field in file.places, for later messages. It takes every value as the text that
-// was written, so `name: 007` and `compaction: off` mean what they say, whatever type YAML would
-// give them.
+// The parser does not stop at a mistake. To refuse something is to record the mistake with its
+// line, and go on. The parser also notes the place of each field in file.places, for later
+// messages. It takes every value as the text that was written, so `name: 007` and `compaction: off`
+// mean what they say, whatever type YAML would give them.
 //
 // YAML can name a node with an anchor (&x), repeat it with an alias (*x), and merge a mapping into
 // another (<<). A small text can thus expand enormously, so the parser counts every node that it
@@ -66,12 +69,14 @@ type parser struct {
 	mistakes mistakes
 	// expanded counts the bytes read so far, towards maxExpanded.
 	expanded int
-	// name and dir are those of the text that is being read.
+	// name is the file name of the text that is being read. dir is the directory to which the paths
+	// in that text are relative.
 	name, dir string
 }
 
 // Parse reads a description in YAML or JSON. text is a file's content, decoded by package textutil.
-// Messages begin with name. The paths of CAs are relative to dir. Every error is ErrInvalid.
+// Error messages begin with name. The paths of CAs are relative to dir. Every error matches
+// ErrInvalid.
 func Parse(name, text, dir string) (File, error) {
 	p := newParser()
 	p.read(name, text, dir)
@@ -153,6 +158,7 @@ func (p *parser) refuse(n *yaml.Node, format string, args ...any) {
 }
 
 func (p *parser) document(n *yaml.Node) {
+	// Here and in the other calls of fields, 0 says that no merge (<<) has led to the mapping.
 	for _, f := range p.fields(n, "the file", 0) {
 		switch name := f.key.Value; {
 		case name == "cluster":
@@ -182,6 +188,8 @@ func (p *parser) cluster(n *yaml.Node) {
 	}
 }
 
+// standby parses the declaration that this cluster keeps copies of the keyspaces of another one,
+// its source. The value "none" gives an empty Standby, which removes the declaration.
 func (p *parser) standby(entry field) {
 	if first := p.earlier(standbyField); first != "" {
 		p.refuse(entry.key, "standby is already declared in %s, and a cluster has one source", first)
@@ -204,7 +212,8 @@ func (p *parser) standby(entry field) {
 			s.Credentials = p.text(f)
 		case "keyspaces":
 			s.Keyspaces = p.texts(f)
-			// An empty list from a failed template must not mean all keyspaces.
+			// Without this field, all keyspaces are followed. An empty list may come from a
+			// template that has failed, and must not have that effect.
 			if len(s.Keyspaces) == 0 {
 				p.refuse(f.key, "keyspaces is empty: remove the line to follow all, or write `standby: none`")
 			}
@@ -294,6 +303,9 @@ func (p *parser) settings(n *yaml.Node, keyspace string, values *map[string]stri
 	}
 }
 
+// trust parses the list of the CAs that a keyspace trusts. It reads the files that the list names,
+// so each CA in the result has its certificates in PEM. An entry with "home" also sends the CA's
+// clients to this keyspace when they name none.
 func (p *parser) trust(list field) CAs {
 	if isNull(list.value) {
 		p.refuse(list.key, "trust has no value: write [] to trust no CA, or remove the line to change nothing")
@@ -329,7 +341,8 @@ func (p *parser) trust(list field) CAs {
 	return all
 }
 
-// certificatesOf reads an entry of trust. A file may be in PEM or DER.
+// certificatesOf returns the certificates of one entry of the list "trust". A file may be in PEM
+// or DER.
 func (p *parser) certificatesOf(ca CA) ([]*x509.Certificate, error) {
 	if ca.File == "" {
 		return certificates(ca.PEM)
@@ -365,10 +378,12 @@ func (p *parser) certificatesOf(ca CA) ([]*x509.Certificate, error) {
 // field is an entry of a mapping. Neither node is an alias.
 type field struct{ key, value *yaml.Node }
 
-// unknown refuses the unknown field f. known has the fields that are allowed in its place. If f has
-// the name of one of settings, the message says that it belongs below "settings:".
+// unknown refuses the unknown field f. known lists the fields that are allowed in its place. If f's
+// name is a key of the map settings, which may be nil, the message says that f belongs below
+// "settings:".
 func (p *parser) unknown(f field, settings map[string]string, known ...string) {
-	if p.overLimit() { // The search for a similar word is slow.
+	// Return early, because the message suggests a similar word, which is slow to find.
+	if p.overLimit() {
 		return
 	} else if _, found := settings[f.key.Value]; found {
 		p.refuse(f.key, "%s is a setting: put it below `settings:`", f.key.Value)
@@ -416,12 +431,14 @@ func (p *parser) fields(n *yaml.Node, what string, depth int) (all []field) {
 		f := field{p.resolve(pair[0]), p.resolve(pair[1])}
 		switch first := lines[f.key.Value]; {
 		case first > 0:
+			// The key has been seen before, since lines count from 1.
 			p.refuse(pair[0], "%.40q is already set in line %d", f.key.Value, first)
 		case f.key.Tag != "!!merge":
 			all = append(all, f)
 		case f.value.Kind == yaml.SequenceNode:
 			merged = f.value.Content
 		default:
+			// The key << has a single mapping as its value.
 			merged = pair[1:]
 		}
 		lines[f.key.Value] = pair[0].Line
@@ -453,8 +470,8 @@ func (p *parser) items(f field) iter.Seq[*yaml.Node] {
 	}
 }
 
-// text returns a single value. An empty one is refused, because it is usually a variable that a
-// template has not filled in.
+// text returns the value of f, which must be a single one, or "" after a mistake. An empty value is
+// refused, because it is usually a variable that a template has not filled in.
 func (p *parser) text(f field) string {
 	switch value := strings.TrimSpace(f.value.Value); {
 	case f.value.Kind != yaml.ScalarNode:
@@ -477,6 +494,7 @@ func (p *parser) typographic(n *yaml.Node) bool {
 	return found
 }
 
+// boolean returns the value of f, which must be true or false.
 func (p *parser) boolean(f field) bool {
 	text := p.text(f)
 	value, ok := textutil.ParseBool(text)

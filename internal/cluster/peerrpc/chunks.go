@@ -19,7 +19,8 @@ import (
 // With that number it fetches the reply chunk by chunk, and other replies can pass between
 // the chunks.
 const (
-	// MaxInlineBytes is the size above which a reply is worth parking.
+	// MaxInlineBytes is the size up to which a reply should be sent directly ("inline"). A larger
+	// one is worth parking.
 	MaxInlineBytes = 16 << 10
 	// A caller fetches at most chunksPerPeer chunks from one peer at a time. So a small reply waits
 	// behind at most chunkBytes times chunksPerPeer bytes of large ones.
@@ -29,8 +30,9 @@ const (
 	maxParked = 512 << 20
 	// parkedTTL is how long a reply waits for the next fetch.
 	parkedTTL = 10 * time.Second
-	// A chunk that is refused because of a stale epoch or a full lane is asked for again,
-	// fetchTries times in all.
+	// A request for a chunk is tried up to fetchTries times, fetchBackoff apart, if it is refused
+	// for a passing reason: the lane is full, or this node has yet to learn of group 0's new leader
+	// (a stale epoch).
 	fetchTries   = 20
 	fetchBackoff = 50 * time.Millisecond
 
@@ -70,9 +72,9 @@ func (x *Exchange) Park(caller wire.NodeID, reply []byte) ([]byte, error) {
 	return p.add(caller, reply, func() { p.bytes -= len(reply) }), nil
 }
 
-// ParkCounted is Park for a reply that a keyspace's memory budget counts. Such a reply does not
-// count against maxParked, so it never causes another reply to be refused. onDrop is called when
-// the reply is dropped, and must not block.
+// ParkCounted is like Park, for a reply whose memory already counts against a keyspace's budget.
+// Such a reply does not count against maxParked, so it never causes another reply to be refused.
+// onDrop is called when the reply is dropped, and must not block.
 func (x *Exchange) ParkCounted(caller wire.NodeID, reply []byte, onDrop func()) []byte {
 	p := &x.parked
 	p.mu.Lock()
@@ -82,7 +84,7 @@ func (x *Exchange) ParkCounted(caller wire.NodeID, reply []byte, onDrop func()) 
 
 // add parks a reply and returns its ticket. The caller holds mu.
 func (p *parkedReplies) add(caller wire.NodeID, reply []byte, onDrop func()) []byte {
-	number := rand.Uint64() // a counter would repeat the tickets of an earlier process
+	number := rand.Uint64() // random, because a counter would repeat its tickets after a restart
 	expiry := time.AfterFunc(parkedTTL, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -122,8 +124,9 @@ func (p *parkedReplies) chunk(from wire.NodeID, request []byte) ([]byte, error) 
 // IsTicket reports whether reply is a ticket, which must be passed to Fetch.
 func IsTicket(reply []byte) bool { return len(reply) > 0 && reply[0] == ticketTag }
 
-// Fetch returns the reply that the node at has parked. The request was carried out, so every error
-// is CodeUnknownOutcome.
+// Fetch returns the reply for a ticket, from the node at, which has parked it. The request has
+// already been carried out. So every error has CodeUnknownOutcome, which tells the caller that it
+// is not safe to repeat the request.
 //
 // ctx may carry a reservation, through which the caller's memory counts against a budget. Fetch
 // then reserves the reply's size before it fetches anything. If the budget refuses, that refusal is

@@ -20,8 +20,11 @@ import (
 // request can have had an effect.
 //
 // Client.do tries one member (node) of the source after another, and each try is a session. It goes
-// on to the next member only while session.sent is false. sendOnce sets that flag as soon as the
-// request has left, and clears it again only if the member's refusal proves that nothing happened.
+// on to the next member only while session.sent is false. Despite its name, that flag means that
+// the request may have had an effect. sendOnce sets it as soon as the request has left, and clears
+// it again only if the member's refusal proves that nothing happened.
+//
+// KindOf classifies the errors of a session, and statusIn extracts the gRPC status from one.
 
 // Outcome says what has become of a forwarded request. Only Fenced and NotSent allow sending
 // it again.
@@ -36,8 +39,9 @@ const (
 	// Rejected means that the source has answered with an error, which is meant for the client.
 	// That does not rule out an effect: etcd can apply the write that exceeds its quota.
 	Rejected
-	// Fenced means that the source has refused the request because of the alarm CORRUPT, which a
-	// switch raises to stop all writes there. The request had no effect.
+	// Fenced means that the source has refused the request because of etcd's alarm CORRUPT. The
+	// following keyspace raises that alarm to stop all writes at the source before it takes over.
+	// The request had no effect.
 	Fenced
 	// NotSent means that no member has accepted it. It had no effect.
 	NotSent
@@ -46,17 +50,17 @@ const (
 // Result is the outcome of a forwarded request.
 type Result struct {
 	Outcome Outcome
-	// Response is encoded, with the source's header, and Revision is that of the header. Both are
-	// set for Done.
+	// Response is the source's encoded response, including its header. Revision is the revision in
+	// that header. Both are set only if the outcome is Done.
 	Response []byte
 	Revision int64
-	// Err is the source's gRPC status for Rejected, nil for Done, and otherwise an error like that
-	// of any other call.
+	// Err is nil if the outcome is Done, and the source's gRPC status if it is Rejected. Otherwise
+	// it is an error such as the other methods of Client return.
 	Err error
 }
 
-// Forward sends an encoded request of a unary method, such as pb.KV_Txn_FullMethodName. It tries
-// another member or another token only if the request has certainly had no effect.
+// Forward sends an encoded request of a unary method, such as pb.KV_Txn_FullMethodName. It retries,
+// at another member or with a new login token, only if the request has certainly had no effect.
 func (c *Client) Forward(ctx context.Context, method string, request []byte) Result {
 	var r Result
 	sent := false
@@ -87,26 +91,29 @@ func (c *Client) Forward(ctx context.Context, method string, request []byte) Res
 func (c *Client) isRejection(err error, size int) bool {
 	s := statusIn(err)
 	// gRPC uses the same text for two cases: the server has refused the request as too large, or
-	// this client has refused the response. Only the first is a rejection. In that case the text
-	// names the size of the request. A refused response could be as large only if that size is
-	// above this client's own limit (maxMessage).
+	// this client has refused the response as too large. Only the first is a rejection. The text
+	// names the size of the refused message, so compare that with the size of the request. A
+	// response could have the same size by chance, but it is not refused if that size is within
+	// this client's limit (maxMessage).
 	if KindOf(err) == TooLarge {
 		return size <= c.cluster.maxMessage() &&
 			strings.HasPrefix(s.Message(), fmt.Sprintf("%s (%d vs.", tooLargePrefix, size))
 	}
 	switch s.Code() {
 	case codes.InvalidArgument, codes.OutOfRange, codes.NotFound, codes.FailedPrecondition, codes.ResourceExhausted:
-		// The error must be about the request, not about the member's health. It must also begin as
-		// the errors of etcd or flotilla do, because gRPC itself produces some of these codes when
-		// a stream is reset.
+		// The error must be about the request, not about the member's health. Its text must also
+		// have the prefix of etcd's or flotilla's errors, because gRPC itself produces some of
+		// these codes when a stream is reset.
 		return !isMemberFault(err) &&
 			(strings.HasPrefix(s.Message(), etcdPrefix) || strings.HasPrefix(s.Message(), flotillaPrefix))
 	}
 	return false
 }
 
-// confirm checks with a read that the member works and belongs to the cluster, unless it has just
-// answered. A failed read can be repeated at another member, whereas a failed write often cannot.
+// confirm checks with a read that the member works and belongs to the source cluster. It skips the
+// check if the member has answered within confirmAfter. The point is to find a bad member before
+// the write is sent: a failed read can be repeated at another member, whereas a failed write
+// often cannot.
 func (s *session) confirm(ctx context.Context) (err error) {
 	if last := s.conn.answered.Load(); last == nil || time.Since(*last) > confirmAfter {
 		_, err = s.revision(ctx)
@@ -133,12 +140,13 @@ func (s *session) sendOnce(ctx context.Context, method string, request any) (enc
 	defer slow.Stop()
 	if err := st.grpc.RecvMsg(&encoded); err != nil {
 		err = s.wrapError(st.ctx, err)
-		// These two refusals prove that the request had no effect: the source checks for a leader
-		// before it proposes a request, and checks the caller before it applies one.
+		// Two refusals prove that the request had no effect. The source checks for a leader before
+		// it proposes a request, and checks the caller's credentials before it applies one.
 		s.sent = KindOf(err) != NoLeader && KindOf(err) != Credentials
 		return nil, 0, err
 	}
 
+	// Decode only the response's header, which has the cluster id and the revision.
 	var header pb.ResponseHeader
 	for f := (mvccwire.Fields{Rest: encoded}); f.Next(); {
 		if f.Number == etcdfield.AnyResponseHeader {

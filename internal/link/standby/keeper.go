@@ -23,7 +23,7 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// Config has what a Keeper needs of its node. All but Dial is required.
+// Config holds the parts of the node that a Keeper uses. All fields except Dial are required.
 type Config struct {
 	Keyspaces *keyspaces.Node
 	Links     *link.Manager
@@ -34,14 +34,15 @@ type Config struct {
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// Keeper is one node's part in keeping the cluster the standby of another. It is safe for
-// concurrent use.
+// Keeper does one node's share of the work that keeps this cluster the standby of another. It is
+// safe for concurrent use.
 //
 // A standby holds copies of the keyspaces of another cluster, its source. An operator asks for that
 // with a declaration (catalog.Standby). Every node watches the declaration, but only the leader of
 // group 0 acts on it. The leader runs two loops:
-//   - keep makes passes. Each compares the two clusters, repairs the differences, and publishes as
-//     findings those that it cannot repair. Status shows the findings.
+//   - keep repeatedly makes a pass, in which it compares the two clusters and repairs the
+//     differences. It publishes those that it cannot repair as findings, the problems that
+//     `flotilla status` shows.
 //   - watchVoters asks the voters of group 0 whether they can read the source, and moves the
 //     leadership to one that can.
 //
@@ -50,18 +51,19 @@ type Keeper struct {
 	cfg   Config
 	host  *flotilla.Host
 	local localCluster
-	// report has the findings of the last pass at this node, or is nil.
+	// report holds the findings of the last pass at this node. It is nil before the first pass.
 	report atomic.Pointer[report]
 	// last is the result of the last pass that could read the source, or nil.
 	last atomic.Pointer[ops.StandbyPlan]
-	// digest is a hash of what the source has said about itself in that same pass, or nil.
+	// digest is a hash of the description that the source gave of itself in the pass that produced
+	// last, or nil.
 	digest atomic.Pointer[[]byte]
 
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 }
 
-// report has the findings about one declaration.
+// report holds the findings of one pass, and the declaration that the pass has worked on.
 type report struct {
 	declared catalog.Standby
 	findings []protocol.Finding
@@ -90,7 +92,9 @@ func (k *Keeper) Close() {
 	k.running.Wait()
 }
 
-// watchDeclaration starts the work again whenever an operator has changed the declaration.
+// watchDeclaration follows the catalog until ctx ends. Whenever an operator changes the
+// declaration, it stops the loops for the old one, and starts loops for the new one. A zero
+// declaration means that the cluster is not a standby, and gets no loops.
 func (k *Keeper) watchDeclaration(ctx context.Context) {
 	var current catalog.Standby
 	stop := func() {}
@@ -139,8 +143,8 @@ func (k *Keeper) startKeeping(ctx context.Context, d catalog.Standby) (stop func
 	}
 }
 
-// Findings says where the cluster is not the standby that it is declared to be. Only the leader of
-// group 0 has any.
+// Findings returns the ways in which the cluster differs from the standby that it is declared to
+// be. It returns nil unless this node leads group 0.
 func (k *Keeper) Findings() []protocol.Finding {
 	d := withoutLife(k.host.View().Standby())
 	if replica, _ := k.host.Replica(wire.MetadataGroup); d.IsZero() || replica.Leader != k.host.NodeID() {
@@ -155,7 +159,7 @@ func (k *Keeper) Findings() []protocol.Finding {
 	}
 }
 
-// Collector returns the metric of the declaration.
+// Collector returns a metric that counts the Findings.
 func (k *Keeper) Collector() prometheus.Collector {
 	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "flotilla_standby_problems",
@@ -163,8 +167,9 @@ func (k *Keeper) Collector() prometheus.Collector {
 	}, func() float64 { return float64(len(k.Findings())) })
 }
 
-// publish replaces the findings. It logs a finding only if none of the previous ones had the same
-// advice (next step), so that a lasting problem is not logged at every pass.
+// publish replaces the findings. Each finding advises the operator of a next step. publish logs a
+// finding only if none of the previous ones advised the same step, so that a lasting problem is not
+// logged at every pass.
 func (k *Keeper) publish(d catalog.Standby, list ...protocol.Finding) {
 	old := cmp.Or(k.report.Swap(&report{d, list}), &report{})
 	for _, f := range list {

@@ -18,24 +18,30 @@ import (
 //
 // A binding is either stored, or inherited. An inherited binding is derived from the keyspaces that
 // trust the CA: the home is the only such keyspace, or else the keyspace "default" if that is among
-// them. A stored binding has a generation, which rises each time that it is replaced.
+// them. A stored binding has a generation, which begins at 1 and rises each time that it is
+// replaced.
 //
-// If the CAs in one certificate's chain have different bindings, the lowest rank wins. Rank 0 means
-// no binding. An inherited binding has inheritedRank. A new binding adds the version of the
-// catalog's topology to that, so older bindings win. A binding that an operator moves subtracts the
-// version, so the latest move wins.
+// If the CAs in one certificate's chain have different bindings, the lowest rank wins. Ranks are
+// built from the constant inheritedRank and the version of the catalog's topology, which
+// only grows:
 //
-// Bindings are stored as records in the list of revocations (see stored.go). So are the names of
-// deleted keyspaces, which keeps such a name known as a keyspace's (IsKeyspaceName). A record has
-// the home in its Note, and the rank in its Until. The records use up the capacity of that list, so
-// their number is limited.
+//	0                    the CA has no binding
+//	inheritedRank - 90   an operator moved the binding at version 90, so later moves win
+//	inheritedRank        the binding is inherited
+//	inheritedRank + 90   the binding was created at version 90, so older bindings win
+//
+// Bindings are stored as records in the catalog's list of revocations (see stored.go), under keys
+// that begin with caPrefix. A record has the home in its field Note, cut to fit by shorten, and the
+// rank in its field Until. The names of deleted keyspaces are stored in the same form, under
+// deletedKey(name), so that IsKeyspaceName still knows them. The records use up the capacity of
+// that list, so their number is limited.
 const (
 	// maxEager is how many bindings are stored as soon as their CA is trusted. Beyond that, a CA's
 	// binding is stored only when needed: before a second keyspace trusts the CA, or before one
 	// stops doing so.
 	maxEager = 2048
-	// maxUnused bounds the bindings of CAs that no keyspace trusts any more, and separately the
-	// records of deleted names.
+	// maxUnused limits the number of bindings of CAs that no keyspace trusts any more. The same
+	// limit applies separately to the records of deleted names.
 	maxUnused = 512
 )
 
@@ -47,7 +53,8 @@ func current(v *catalog.View, ca *x509.Certificate) (b Binding, trusting []strin
 		if string(der) == string(ca.Raw) {
 			return true
 		}
-		// Searching for the key is much cheaper than parsing.
+		// Another certificate is the same CA if it has the same ID, a hash of subject and key.
+		// Computing that needs parsing, so first search for the key, which is much cheaper.
 		return strings.Contains(string(der), key) && idOfDER(der) == id
 	}
 	for g := range v.Live() {
@@ -74,12 +81,13 @@ func IsHome(v *catalog.View, keyspace string, ca *x509.Certificate) bool {
 	if b, found := Find(v, IDOf(ca)); found {
 		return b.LeadsTo(keyspace)
 	}
-	// The binding is inherited, and only the default keyspace wins against any others.
+	// The binding is inherited. Only the keyspace "default" is then the home no matter which other
+	// keyspaces trust the CA.
 	return keyspace == defaultKeyspace
 }
 
-// Shared returns those of a keyspace's CAs that another keyspace trusts too, or that are not bound
-// to this one.
+// Shared returns those CAs of the keyspace g that another keyspace trusts too, or whose home is
+// not g.
 func Shared(v *catalog.View, g *catalog.Group) (shared []catalog.Authority) {
 	for _, der := range g.Access.Authorities {
 		if ca, err := x509.ParseCertificate([]byte(der)); err == nil {
@@ -91,11 +99,14 @@ func Shared(v *catalog.View, g *catalog.Group) (shared []catalog.Authority) {
 	return shared
 }
 
-// Routes returns the records that make another cluster route clients as v does, for each shared CA
-// of the keyspace g. A CA's list has a record of a deleted name for each other keyspace that trusts
-// the CA. The other cluster then knows these names, and refuses their clients until the keyspaces
-// exist there. The CA's binding comes last. A CA is left out if more keyspaces trust it than a
-// cluster can record names (maxUnused).
+// Routes returns the records that make another cluster route clients as this one does, whose
+// catalog is v. There is one list for each CA in Shared(v, g):
+//   - For each other keyspace that trusts the CA, a record that lists its name as deleted. The
+//     other cluster then knows these names, and refuses their clients until the keyspaces
+//     exist there.
+//   - Last, the record of the CA's binding.
+//
+// A CA is left out if more keyspaces trust it than a cluster can record names (maxUnused).
 func Routes(v *catalog.View, g *catalog.Group) (routes map[catalog.Authority][]catalog.Revocation) {
 	for _, der := range Shared(v, g) {
 		ca, _ := x509.ParseCertificate([]byte(der)) // Shared has parsed it
@@ -122,7 +133,7 @@ func Routes(v *catalog.View, g *catalog.Group) (routes map[catalog.Authority][]c
 	return routes
 }
 
-// idOfDER returns "" for a certificate that this version cannot read.
+// idOfDER returns the ID of the CA in der, or "" if this version cannot parse the certificate.
 func idOfDER(der catalog.Authority) ID {
 	ca, err := x509.ParseCertificate([]byte(der))
 	if err != nil {
@@ -144,7 +155,8 @@ func BeforeTrust(v *catalog.View, keyspace string, ca *x509.Certificate) []catal
 		// once this keyspace trusts the CA too.
 		return storeInherited(v, ca)
 	case len(records(v, caPrefix)) >= maxEager:
-		// Save the space. This keyspace alone trusts the CA, and so inherits the binding.
+		// Store nothing, to save space. This keyspace alone trusts the CA, so the inherited binding
+		// leads to it.
 		return nil
 	}
 	b.home = shorten(keyspace)
@@ -182,8 +194,9 @@ func BeforeUnrevoke(v *catalog.View, r catalog.Revocation) []catalog.Change {
 	}
 	b := Binding{home: shorten(r.Name), rank: inheritedRank + v.Topology.Version}
 	// Make space by dropping the oldest records of deleted names. Two kinds of record must stay:
-	// that of a name which Forget has marked (it has no Note), and that of a name which a
-	// Kubernetes resource still used when it was deleted (its rank is at least inUseRank).
+	//   - A record without a Note, which marks a name as forgotten (see Forget).
+	//   - A record whose rank is at least inUseRank, which marks a keyspace that was deleted while
+	//     a Kubernetes resource still used it.
 	droppable := slices.DeleteFunc(slices.Clone(records(v, deletedPrefix)), func(r catalog.Revocation) bool {
 		return r.Note == "" || r.Until >= inUseRank
 	})
@@ -202,9 +215,10 @@ func Forget(v *catalog.View, name string) []catalog.Change {
 	return store(v, deletedKey(name), b)
 }
 
-// BeforeDistrust returns the changes to make before a keyspace is deleted or distrusts a CA.
-// Without them, its clients could be routed to another keyspace. They also undo a Forget, which was
-// meant for an earlier keyspace of the same name.
+// BeforeDistrust returns the changes to make before the keyspace g is deleted or distrusts a CA.
+// They store the inherited bindings of its CAs. Otherwise those bindings would change, and could
+// route g's clients to another keyspace. The changes also undo a Forget, which was meant for an
+// earlier keyspace of the same name.
 func BeforeDistrust(v *catalog.View, g *catalog.Group) []catalog.Change {
 	changes := drop(records(v, deletedKey(g.Name)))
 	if len(g.Access.Authorities) > 0 {
@@ -238,7 +252,8 @@ func pruneUnused(v *catalog.View) []catalog.Change {
 	}))
 }
 
-// dropOldest returns the changes that drop all but the newest maxUnused of these records.
+// dropOldest returns the changes that drop all but the newest maxUnused of these records. It takes
+// a higher rank, which is in Until, to mean a newer record.
 func dropOldest(unused []catalog.Revocation) []catalog.Change {
 	slices.SortStableFunc(unused, func(a, b catalog.Revocation) int {
 		return cmp.Compare(a.Until, b.Until)
@@ -246,8 +261,8 @@ func dropOldest(unused []catalog.Revocation) []catalog.Change {
 	return drop(unused[:max(len(unused)-maxUnused, 0)])
 }
 
-// Warnings says what happens to the clients of other keyspaces if this one trusts a CA. With move,
-// it also becomes the CA's home.
+// Warnings returns messages that tell the operator what happens to the clients of other keyspaces
+// if this keyspace trusts ca. move says that the keyspace is also to become the CA's home.
 func Warnings(v *catalog.View, keyspace string, ca *x509.Certificate, move bool) (all []string) {
 	b, trusting := current(v, ca)
 	clients := fmt.Sprintf("clients of %.60q", ca.Subject)

@@ -42,7 +42,8 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// Domain is the name below which the nodes' certificates cover every keyspace.
+// Domain is the DNS domain of the keyspaces. A client selects keyspace NAME with the host name
+// NAME.etcd.test, and the nodes' certificates are valid for all such names.
 const Domain = "etcd.test"
 
 // timeout bounds every wait, generously enough for a starved machine.
@@ -64,19 +65,23 @@ type Options struct {
 	// Host and Server, if set, edit a node's configuration before it starts.
 	Host   func(*flotilla.Config)
 	Server func(*etcd.Config)
-	// Memory is that of each node, as in mvcc.Options.
+	// Memory is the amount of memory, in bytes, that each node assumes it has. See mvcc.Options.
 	Memory int64
-	// FreeSpace, if set, tells the keyspaces how much space a directory has.
+	// FreeSpace, if set, is called to learn the free disk space in a directory, in place of asking
+	// the file system.
 	FreeSpace func(dir string) (int64, error)
-	// Panics allows nodes to catch panics. Otherwise a caught panic fails the test.
+	// Panics says that the test expects panics, which the nodes catch. Otherwise a caught panic
+	// fails the test.
 	Panics bool
-	// Complete adds the other parts of "flotilla serve" to each node: the native server, the HTTP
-	// port and the backup. Simulate always does, except for the HTTP port.
+	// Complete adds the other parts of "flotilla serve" to each node: the server of flotilla's own
+	// protocol, the HTTP port and the backup. Simulate always sets it, but its nodes have no
+	// HTTP port.
 	Complete bool
-	// DialSource, if set, makes the connections of a node to the sources of its links. It can
-	// refuse one, or call Cluster.DialTCP.
+	// DialSource, if set, opens the connections from a node to a source, which is a cluster that
+	// one of its keyspaces follows. It can return an error to refuse a connection, or call
+	// Cluster.DialTCP.
 	DialSource func(ctx context.Context, from flotilla.NodeID, addr string) (net.Conn, error)
-	// Validity is that of the nodes' certificates. The default is an hour.
+	// Validity is how long the nodes' certificates are valid. The default is an hour.
 	Validity time.Duration
 	// Replaces, if set, is a cluster that has stopped. Each new node serves etcd's API at the
 	// address of the old node with the same id.
@@ -88,22 +93,22 @@ type Node struct {
 	Host      *flotilla.Host
 	Keyspaces *keyspaces.Node
 	Server    *etcd.Server
-	// Links makes keyspaces follow sources on the cluster's network. It is for flotilla's
-	// own tests.
+	// Links manages the links by which keyspaces follow sources on the cluster's network. It is for
+	// flotilla's own tests.
 	Links *link.Manager
 	// Addr is where Server listens. It stays the same after Restart.
 	Addr string
 	// Dir is the data directory.
 	Dir string
-	// HTTPAddr is where a complete node on loopback serves its status page and metrics, without
-	// TLS. It changes with Restart.
+	// HTTPAddr is where the node serves its status page and metrics, without TLS. It is set only
+	// with Start and Options.Complete, and changes with Restart.
 	HTTPAddr string
 
 	running *node.Node
 }
 
-// Cluster is a running cluster. Its methods belong to the test's goroutine, and fail the test on
-// an error.
+// Cluster is a running cluster. Its methods must be called from the test's goroutine, and fail the
+// test on an error.
 type Cluster struct {
 	// CA signs the certificates of the cluster "test".
 	CA *pki.Authority
@@ -112,8 +117,8 @@ type Cluster struct {
 	options Options
 	network network
 	dir     string
-	// peers and addrs have the UDP and the etcd address of every node that has ever run. founders
-	// is the initial part of peers.
+	// For every node that has ever run, peers has the UDP address for other nodes, and addrs the
+	// address of etcd's API. founders is the part of peers with which the cluster was bootstrapped.
 	peers, addrs, founders map[flotilla.NodeID]string
 	nodes                  map[flotilla.NodeID]*Node
 }
@@ -124,9 +129,9 @@ func Start(t testing.TB, o Options) *Cluster {
 	return startOn(t, loopback{}, o)
 }
 
-// Simulate is Start on a simulated network. Call it inside a testing/synctest bubble, with the
-// bubble's t. The cluster's addresses look like those of loopback, but only Dial, DialTCP and
-// HTTPClient reach them.
+// Simulate is like Start, but uses a simulated network. Call it inside a testing/synctest bubble,
+// with the bubble's t. The cluster's addresses look like those of loopback, but only Dial, DialTCP
+// and HTTPClient reach them.
 func Simulate(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	o.Complete = true
@@ -143,15 +148,15 @@ func startOn(t testing.TB, on network, o Options) *Cluster {
 }
 
 // Beside returns another ready cluster with the network and the CA of c, and creates no keyspace in
-// it. It can be the source of a link, or replace c after a disaster: o.Host can restore a node's
-// directory before its first start.
+// it. A keyspace of c can follow the new cluster. The new cluster can also replace c after a
+// disaster: o.Host can restore a node's directory before its first start.
 func (c *Cluster) Beside(o Options) *Cluster {
 	c.t.Helper()
 	o.Complete = o.Complete || c.options.Complete
 	return bootstrap(c.t, c.network, c.CA, o)
 }
 
-// OtherSite is Beside for a cluster with a CA of its own.
+// OtherSite is like Beside, but the new cluster has a CA of its own.
 func (c *Cluster) OtherSite(o Options) *Cluster {
 	c.t.Helper()
 	ca, err := pki.CreateCA("test")
@@ -160,7 +165,8 @@ func (c *Cluster) OtherSite(o Options) *Cluster {
 	return bootstrap(c.t, c.network, ca, o)
 }
 
-// StandbyCredentials returns a directory with which another cluster can be the standby of c.
+// StandbyCredentials returns a directory with a client certificate that allows another cluster to
+// be the standby of c, that is, to keep copies of its keyspaces.
 func (c *Cluster) StandbyCredentials() (dir string) {
 	c.t.Helper()
 	b, err := c.CA.IssueClientWithRights("test", pki.StandbyRights(), time.Hour)
@@ -279,8 +285,8 @@ func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) error {
 		}
 	}
 	if cfg.Bare {
-		// The node is not complete. Set NewMachine before Options.Host runs, so that it can wrap
-		// the function.
+		// Bare means that Options.Complete is not set. Set the state machine of the groups that are
+		// not keyspaces here, so that Options.Host can wrap NewMachine below.
 		cfg.Host.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() }
 		cfg.Etcd.ElectionTimeout = time.Second
 	} else if c.network == (loopback{}) {
@@ -342,7 +348,7 @@ func (c *Cluster) Join() flotilla.NodeID {
 // Node returns a node, or nil while it is killed.
 func (c *Cluster) Node(id flotilla.NodeID) *Node { return c.nodes[id] }
 
-// URL is where a node serves etcd's API.
+// URL returns the URL at which a node serves etcd's API.
 func (c *Cluster) URL(id flotilla.NodeID) string {
 	if c.options.TLS {
 		return "https://" + c.addrs[id]
@@ -367,13 +373,14 @@ func (c *Cluster) Restart(id flotilla.NodeID) {
 	c.check(c.TryRestart(id))
 }
 
-// TryRestart is Restart for a node that may refuse to start.
+// TryRestart is like Restart, but returns the error if the node refuses to start.
 func (c *Cluster) TryRestart(id flotilla.NodeID) error {
 	c.t.Helper()
 	return c.start(id, c.network.ListenUDP(c.t, c.peers[id]))
 }
 
-// atAnyNode tries the running nodes until try succeeds.
+// atAnyNode calls try with each running node, in repeated rounds, until one call succeeds. It fails
+// the test after the timeout.
 func (c *Cluster) atAnyNode(try func(context.Context, *flotilla.Host) error) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
@@ -404,7 +411,7 @@ func (c *Cluster) Create(name string) (id flotilla.GroupID) {
 	return id
 }
 
-// Leader waits for a running node that leads the keyspace.
+// Leader waits until a running node leads the keyspace, and returns that node.
 func (c *Cluster) Leader(keyspace string) (leader flotilla.NodeID) {
 	c.t.Helper()
 	c.atAnyNode(func(_ context.Context, h *flotilla.Host) error {
@@ -427,8 +434,8 @@ func (c *Cluster) ClientTLS(rights pki.Rights) *tls.Config {
 	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{client.Certificate}}
 }
 
-// Dial returns a connection to a keyspace through a node, with all rights. The options override
-// its own.
+// Dial returns a connection to a keyspace through a node, with all rights. The given options
+// override the dial options that Dial sets.
 func (c *Cluster) Dial(node flotilla.NodeID, keyspace string, options ...grpc.DialOption) *grpc.ClientConn {
 	c.t.Helper()
 	security := insecure.NewCredentials()

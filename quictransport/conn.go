@@ -17,16 +17,18 @@ import (
 
 // conn is one QUIC connection with an authenticated peer.
 //
-// Each side opens its lanes, which are one-way streams, and begins each with a preface that
-// identifies the node. A conn goes through these stages:
+// Each side opens its lanes, which are one-way streams: a control lane, a forward lane for the
+// requests that one node forwards to another, and several append lanes for log entries. Each lane
+// begins with a preface that identifies the node, and then carries frames. A conn goes through
+// these stages:
 //
 //   - validated: this side has accepted the peer's preface.
 //   - ready, or established: the peer has accepted ours too, and messages to the peer are routed
 //     over this conn.
 //   - ended: ctx is done.
 //
-// The run goroutine owns the lifecycle: it alone closes the QUIC connection and joins the lanes'
-// goroutines. Others request the close with fail.
+// The run goroutine owns the lifecycle: it alone closes the QUIC connection and waits for the
+// lanes' goroutines. Others request the close with fail.
 type conn struct {
 	t    *Transport
 	qc   *quic.Conn
@@ -43,7 +45,8 @@ type conn struct {
 	control controlLane
 	appends appendLaneSet
 	forward forwardLane
-	// tail is the state for sending empty frames after a burst, on a link that loses packets.
+	// tail is the state for sending empty frames after a burst of data. On a link that loses
+	// packets, they let QUIC notice sooner that the end of the burst was lost.
 	tail tail
 
 	// validated and ready are closed when the connection reaches the stage of that name.
@@ -57,14 +60,15 @@ type conn struct {
 	hello *framing.Preface
 	// establishedAt is when the connection was put to use; guarded by the transport's mutex.
 	establishedAt time.Time
-	// rejectedProcess is the last process that was refused in favour of this connection; guarded by
-	// the transport's mutex.
+	// rejectedProcess is the last other process that has claimed to be this peer, and was refused
+	// because this connection exists; guarded by the transport's mutex.
 	rejectedProcess rejectedProcess
 	// seen holds the kind and index of each lane that the peer has opened; guarded by mu.
 	seen map[[2]uint8]bool
 
-	// lastReceived is when the last frame arrived. refusedSince is when the epoch fence began to
-	// refuse this peer's frames, or 0 while it admits them. Both are of type clock.
+	// lastReceived is when the last frame arrived. refusedSince is when this node began to refuse
+	// the peer's frames because they carry an outdated epoch, or 0 while it admits them. Both hold
+	// values of type clock.
 	lastReceived, refusedSince atomic.Int64
 	// lastFrame is when the last frame really arrived. Unlike lastReceived, it is not moved forward
 	// after a pause of this process.
@@ -94,6 +98,9 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 		suspected:    make(chan struct{}, 1),
 		tail:         tail{wrote: make(chan struct{}, 1)},
 	}
+	// Add to the node's common preface what concerns this peer. Seen is the latest start of the
+	// peer that this node knows of, and Registration is the data directory that the catalog has for
+	// the peer. They let the peer notice that its directory was reverted or replaced.
 	c.preface = t.preface
 	if t.cfg.Starts != nil {
 		c.preface.Seen = t.cfg.Starts.Seen(peer)
@@ -112,12 +119,14 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 	return c
 }
 
-// run opens the lanes, waits for the peer's preface, and stays until the connection has ended and
-// everything it started is joined.
+// run opens the lanes and starts their goroutines. It closes the connection if the peer's preface
+// does not arrive in time, or if fail is called. It returns when the connection and all those
+// goroutines have ended.
 func (c *conn) run() {
 	if c.t.ban(c.peer) != nil {
-		// Send a banned peer no preface. If the peer refused our preface, as it does when this node
-		// has got a new data directory since the ban, it would never learn that it is banned.
+		// Send a banned peer no preface, and only read its lanes, so that it can be told of the
+		// ban. The peer might refuse our preface, for example if this node has got a new data
+		// directory since the ban. It would then never learn that it is banned.
 		c.wg.Go(c.acceptLanes)
 	} else if err := c.open(); err != nil {
 		// Start no readers: they would answer the peer on streams that do not exist.
@@ -195,6 +204,7 @@ func (c *conn) openLane(kind framing.Lane, index uint8, urgency int8) (*quic.Sen
 	if err != nil {
 		return nil, fmt.Errorf("open lane %d.%d: %w", kind, index, err)
 	}
+	// With true (incremental), streams of equal urgency take turns.
 	s.SetPriority(urgency, true)
 	p := c.preface
 	p.Lane, p.Index = kind, index
@@ -229,6 +239,7 @@ func (c *conn) checkHealth(now clock) {
 	c.expireInbound(now, context.DeadlineExceeded)
 	timeout := max(stallTimeout, limits.Silence)
 	stalledBefore := now - clock(timeout)
+	// A lane is stuck if its current write began before stalledBefore.
 	stuck := c.forward.stall.stuck(stalledBefore)
 	for i := range c.appends.lanes {
 		stuck = stuck || c.appends.lanes[i].stall.stuck(stalledBefore)
@@ -238,7 +249,7 @@ func (c *conn) checkHealth(now clock) {
 		return
 	}
 	c.updateLossy(now)
-	_ = c.beacon() // a full lane needs no beacon
+	_ = c.beacon() // this fails if the lane is full, and its frames then serve as beacons
 }
 
 // peerError builds the error of a request to this connection's peer.

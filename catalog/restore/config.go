@@ -14,31 +14,38 @@ import (
 )
 
 // EpochMargin is added to the archive's epoch by default. The epoch counts the elections in group
-// 0, and the new cluster's must be above the old one's. The old cluster may have gone on after the
-// archive was saved. A million elections take eleven days at one per second.
+// 0, and the new cluster's epoch must be above the old cluster's. The old cluster may have had more
+// elections after the archive was saved. The margin covers eleven days at one election per second.
 const EpochMargin = 1_000_000
 
-// MaxBumpRevision bounds Config.BumpRevision. It allows for thousands of restores.
+// MaxBumpRevision is the largest allowed Config.BumpRevision. Revisions have 63 bits, so even this
+// bump can be applied thousands of times.
 const MaxBumpRevision = 1_000_000_000_000_000
 
-// Config names the archive, the new cluster and the node. Archive, Dir, NodeID and Nodes are
-// required.
+// Config describes the restore of one node of a new cluster from an archive, which is a saved copy
+// of an old cluster. Archive, Dir, NodeID and Nodes are required.
+//
+// Each node of the new cluster is restored separately. The nodes arrive at the same cluster id
+// because each computes it from the settings. So a setting that is "part of the cluster's id" must
+// be the same at each node.
 type Config struct {
 	// Archive is the archive's file, and Dir is the data directory to create. Dir may exist
 	// already, but may hold only its tls folder.
 	Archive, Dir string
 	NodeID       wire.NodeID
-	// Nodes are the members of the new cluster and their addresses, the same at each of them.
+	// Nodes maps the members of the new cluster to their addresses. It must be the same at
+	// each node.
 	Nodes map[wire.NodeID]string
 	// Cluster is the new cluster's name, as in the certificates. The default is the name in the
 	// archive.
 	Cluster string
-	// TLS holds the node's certificate; TLSDir (default Dir/tls) is read when it is nil. The CA is
-	// part of the cluster's id.
+	// TLS holds the node's certificate. If it is nil, the certificate is read from TLSDir, which
+	// defaults to Dir/tls. The CA is part of the cluster's id.
 	TLS    *pki.Source
 	TLSDir string
-	// CADir is an alternative to TLS and TLSDir, as in flotilla.Config. It is created if it does
-	// not exist, and all nodes need the same CA.
+	// CADir is a directory with a CA from which the node issues its own certificate, as in
+	// flotilla.Config. It is an alternative to TLS and TLSDir. It is created if it does not exist,
+	// and all nodes need the same CA.
 	CADir string
 	// Epoch is the new cluster's initial epoch. It is part of the cluster's id, so it must be the
 	// same at each node. Default: the archive's plus EpochMargin.
@@ -48,21 +55,26 @@ type Config struct {
 	// that clients never see a revision go back. It is part of the cluster's id, so it must be the
 	// same at each node.
 	BumpRevision int64
-	// BumpTime, if not zero, may raise the revisions further. The restore of a single keyspace
-	// derives its revision from the time, which raises it by far more than writes do. If that has
-	// happened in the old cluster since the archive was saved, BumpRevision is too small. So each
-	// keyspace is raised to the revision that such a restore would choose at BumpTime. The time
-	// must not be before the old cluster stopped. It is part of the cluster's id, so it must be the
-	// same at each node.
+	// BumpTime, if not zero, may raise the revisions further than BumpRevision does.
+	//
+	// When a single keyspace is restored, it gets a revision that is derived from the time, and
+	// that is far higher than writes would make it. If that has happened in the old cluster since
+	// the archive was saved, BumpRevision is too small. So each keyspace is raised to the revision
+	// that such a restore would choose at BumpTime.
+	//
+	// The time must not be before the old cluster stopped. It is part of the cluster's id, so it
+	// must be the same at each node.
 	BumpTime time.Time
-	// Progress, when not nil, is called periodically with how many bytes of the archive were read,
-	// of how many.
+	// Progress, if not nil, is called periodically with the number of bytes read so far and the
+	// archive's total.
 	Progress func(done, total int64)
-	// Free says how many bytes are free in a directory; nil asks the operating system.
+	// Free returns the number of free bytes in a directory. If it is nil, the operating system
+	// is asked.
 	Free func(dir string) (int64, error)
 }
 
-// Validate reports every problem that shows in c alone, joined.
+// Validate checks c without reading any file. It returns all problems that it finds, joined into
+// one error.
 func (c *Config) Validate() error {
 	var errs birth.Faults
 	errs.If(c.Archive == "", "no archive to restore from")
@@ -76,6 +88,7 @@ func (c *Config) Validate() error {
 	errs.If(c.Cluster != "" && err != nil, "%v", err)
 	errs = append(errs, birth.CheckNodes(c.Nodes)...)
 	if len(c.Nodes) > 0 {
+		// Check that this node is among Nodes, with an address that others can dial.
 		errs = append(errs, (&birth.Plan{Nodes: c.Nodes}).CheckSelf(c.NodeID, ""))
 	}
 	return errors.Join(errs...)
@@ -93,6 +106,7 @@ func (c *Config) credentials(name string) (*pki.Credentials, error) {
 	return source.Current(), nil
 }
 
+// source returns the node's certificate from TLS, TLSDir or CADir, whichever is configured.
 func (c *Config) source(cluster string) (*pki.Source, error) {
 	switch {
 	case c.TLS != nil:

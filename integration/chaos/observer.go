@@ -30,22 +30,25 @@ const (
 	usageInterval = 10 * time.Second
 )
 
-// observer is what a chaos run knows of its running cluster. The run needs that to aim faults at
-// leaders, to tell when the cluster serves again, and for its report.
+// observer holds what a chaos run knows about its running cluster. The run needs that to aim faults
+// at leaders, to tell when the cluster serves again, and for its report.
 //
-// It has three sources. observe polls the nodes for the groups that they lead, and for their use of
-// resources. The load reports the writes of its steady writers, each of which writes to one group
-// without a pause. The cluster's status gives the names and voters of the groups, each time that
-// the cluster has healed after faults.
+// The knowledge has three sources:
+//   - observe polls the nodes for the groups that they lead, and for their use of resources.
+//   - The client load reports the writes of its steady writers. A steady writer writes to one group
+//     without a pause.
+//   - The cluster's status gives the names and voters of the groups, each time that the cluster has
+//     healed after faults.
 //
 // A group goes by the name that the load uses: that of its keyspace, or else "group N".
 type observer struct {
 	mu sync.Mutex
-	// names and voters are as of the last time that the cluster had healed.
+	// names maps group ids to names, and voters maps those names to the groups' voters. Both date
+	// from the last time that the cluster had healed.
 	names  map[uint64]string
 	voters map[string][]wire.NodeID
-	// leaders has the latest leader of each group that has one. history has every change, for
-	// the report.
+	// leaders maps each group that has a leader to that node's id. history has every change of a
+	// leader, for the report.
 	leaders map[string]int
 	history []report.Leader
 	// written has, for each group with a steady writer, the start time of its latest
@@ -56,7 +59,8 @@ type observer struct {
 	busiest float64
 }
 
-// observe follows leaders and samples the processes until ctx ends.
+// observe polls the nodes until ctx ends. It records which groups they lead, the sizes of their
+// largest files, and their use of resources.
 func (r *run) observe(ctx context.Context) {
 	for lastUsage := time.Now(); testbed.Sleep(ctx, pollInterval); {
 		members := r.cluster.Members()
@@ -102,8 +106,9 @@ func (o *observer) recordLoadAverage() {
 	}
 }
 
-// machine describes how busy the machine was. Nodes that get no processor miss their timeouts, like
-// nodes that are paused.
+// machine returns a sentence for the report on how busy this computer was. That matters because
+// nodes that get no processor time miss their timeouts, like nodes that are paused. The sentence
+// warns if there were more than four runnable threads per processor.
 func (o *observer) machine() string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -114,7 +119,9 @@ func (o *observer) machine() string {
 	return text
 }
 
-// recordLeaders takes for each group the node that reports itself as leader with the highest term.
+// recordLeaders updates o.leaders from one round of polls. If several nodes claim to lead a group,
+// the one with the highest term counts. isEtcd says that the run tests etcd, whose only group has
+// the name rig.Default.
 func (o *observer) recordLeaders(
 	at time.Duration,
 	members []*cluster.Node,
@@ -167,7 +174,7 @@ func (o *observer) updateGroups(status *protocol.Status) {
 }
 
 // targetGroups returns the groups whose leaders are the targets of faults: those with a steady
-// writer, and group 0. There is one at least.
+// writer, and group 0. The result is never empty.
 func (o *observer) targetGroups() []string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -233,6 +240,7 @@ func (o *observer) forgetWrites() {
 }
 
 // servedSince returns nil if each steady writer has had a write acknowledged that began after t.
+// Otherwise its error names the groups that have not.
 func (o *observer) servedSince(t time.Time) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()

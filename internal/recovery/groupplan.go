@@ -16,7 +16,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// CatalogNode is a Node that shows its catalog. A *flotilla.Host is one.
+// CatalogNode is a Node that gives access to its catalog. *flotilla.Host implements it.
 type CatalogNode interface {
 	Node
 	View() *catalog.View
@@ -32,6 +32,10 @@ type CatalogNode interface {
 //  3. That replica is compared with the backup's copy of the group (the plan's Backup).
 //  4. groupPlan.choose decides where the group comes back from: the surviving replica ("in place"),
 //     the backup, an empty state, or nowhere.
+//
+// A group is a keyspace if its plan has a Keyspace name. The upgrade level says which features all
+// nodes may use. To recover a keyspace, the cluster must be at keyspaceLevel, and the recovery may
+// have to raise it to that level, which is called finalizing the upgrade.
 type Groups struct {
 	At CatalogNode
 	// FirstOfKV is the first command that a recovered group of package kv gets. It changes no key.
@@ -49,9 +53,9 @@ type Groups struct {
 // groupPlan is the plan of one group.
 type groupPlan struct {
 	ops.GroupRecovery
-	// remains describes the replica at Source, for the comparison with the backup.
+	// remains describes the surviving replica at node Source, for the comparison with the backup.
 	remains ops.Remains
-	// err is why the group cannot be recovered in place.
+	// err is why the group cannot be recovered in place, or nil.
 	err error
 	// coveredFrom is the index that a backup must reach to contain every command that any survivor
 	// has, or 0 if that is unknown.
@@ -64,7 +68,7 @@ type groupPlan struct {
 	stalled error
 }
 
-// result returns the plan as a client gets it.
+// result returns the plan in the form that is sent to the client.
 func (p *groupPlan) result() ops.GroupRecovery {
 	r := p.GroupRecovery
 	if e, ok := errors.AsType[*wire.Error](p.err); ok && e.Detail != "" {
@@ -110,8 +114,8 @@ func (gs Groups) Plan(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, er
 	return reply, err
 }
 
-// PlanOne returns the plan of a group of kv whose majority was removed, or the reason why it cannot
-// be recovered. It never chooses the backup.
+// PlanOne returns the plan of one group of package kv, a majority of whose voters was removed. It
+// fails with the reason if the group cannot be recovered. It never chooses the backup.
 func (gs Groups) PlanOne(ctx context.Context, id wire.GroupID) (ops.GroupRecovery, error) {
 	switch g, found := gs.At.View().FindGroup(id); {
 	case id == wire.MetadataGroup:
@@ -140,6 +144,7 @@ func (gs Groups) PlanOne(ctx context.Context, id wire.GroupID) (ops.GroupRecover
 	return plans[0].GroupRecovery, inGroup(id, plans[0].err)
 }
 
+// inGroup sets the group id in err, if that is a *wire.Error, and returns err.
 func inGroup(id wire.GroupID, err error) error {
 	if e, ok := errors.AsType[*wire.Error](err); ok {
 		e.Group = id
@@ -153,6 +158,7 @@ func (gs Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan
 	v := gs.At.View()
 	gone := union(q.Gone, removedNodes(v))
 	nodes := remainingNodes(v, gone)
+	// With true, the reports on keyspaces also have their revisions and the state of their links.
 	for i, answers := range askReplicas(ctx, gs.At, nodes, replicasRequest{q.Groups, true}) {
 		var unanswered []wire.NodeID
 		for _, n := range nodes {
@@ -222,6 +228,8 @@ func planGroup(
 	})
 	source := answers[p.Source]
 	p.Revision = source.Revision
+	// source.Link is the state of the keyspace's link, by which it may follow a keyspace of another
+	// cluster.
 	p.Follows = linkwire.Link{State: source.Link}.Follows()
 	p.Switching = source.Link == linkwire.Switching
 	p.remains = ops.Remains{
@@ -323,17 +331,22 @@ func (gs Groups) compare(ctx context.Context, plans []*groupPlan, reply *ops.Gro
 	reply.OnlyInBackup = compared.OnlyInBackup
 }
 
-// minBump is a lower bound on how far a recovery raises the revision above that of the lost
-// replicas. The revision clock advances by this much per second.
+// minBump is the least amount by which a recovery raises a keyspace's revision above that of the
+// lost replicas. A recovery derives the new revision from the time, at this many revisions
+// per second.
 const minBump = 100_000
 
 // isNewerThanEarlierLife reports whether the survivors are newer than the backup's copy, although
-// that copy may have the longer log. This happens if a previous recovery did without the copy and
-// began a new life of the backup, and the keyspace has not been shipped to the new life since.
+// that copy may have the longer log.
+//
+// This can happen after a previous recovery that did not use the copy. That recovery began a new
+// life of the backup. If the keyspace has not been uploaded to the new life since, its only copy is
+// in the earlier life (Earlier), and is outdated.
 //
 // The sign of such a recovery is that the survivors' revision is more than minBump above the
 // copy's. The sign is not trusted if the copy is of another group, if an unreadable object may have
-// later changes (Doubt), or if the keyspace takes its revisions from a source that it follows.
+// later changes (Doubt), or if the keyspace takes its revisions from another keyspace that it
+// follows.
 func (p *groupPlan) isNewerThanEarlierLife() bool {
 	b := &p.Backup
 	return b.Earlier && b.Group == p.Group && b.Doubt == "" && !p.Follows && p.Revision > b.Revision+minBump
@@ -349,11 +362,13 @@ func (p *groupPlan) prefersBackup() bool {
 	if p.Backup.Ahead && (!p.faulty || covered || p.Backup.Group != p.Group) {
 		return true
 	}
-	// No survivor can be elected, and a restore loses nothing.
+	// The backup is also better for a keyspace that cannot be recovered in place (p.err), provided
+	// that it covers the commands of all survivors.
 	return covered && p.err != nil && p.Keyspace != ""
 }
 
-// choose decides what a group without a quorum comes back from.
+// choose sets p.From, which says what a group without a quorum is recovered from. FromNothing means
+// that it cannot be recovered, and p.err then says why.
 func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 	if p.isNewerThanEarlierLife() {
 		p.Backup = ops.BackupCopy{}

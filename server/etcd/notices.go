@@ -14,18 +14,23 @@ import (
 )
 
 // Some calls show that a client's access is set up wrongly, and the client cannot be told. This
-// file tells the operator, in the log and as a finding in status. There are three such notices:
+// file tells the operator instead, in the log and as a finding, which is a problem that the
+// cluster's status lists. A notice is this node's record of such a finding. There are three kinds:
 //
-//   - KeyspaceMismatch: a client dials one keyspace with the certificate of another.
+//   - KeyspaceMismatch: a client dials one keyspace with the certificate of another. To dial a
+//     keyspace is to connect under a host name that selects it, such as shop.etcd.example.com.
 //   - PasswordsLockedOut: clients with only a password cannot get into a keyspace.
 //   - UnsafeForProxy: a proxy seems to use a certificate that gives its callers rights without
 //     a login.
+//
+// "Auth" is etcd's authentication with users and passwords, which each keyspace turns on or off. A
+// keyspace is "open" if it admits callers that have no certificate.
 
 const (
 	// noticeTTL is how long a finding stays after the last call that caused it.
 	noticeTTL = time.Hour
-	// maxNotices bounds a node's findings of one code, and maxNoticesPerKeyspace those among them
-	// that concern one keyspace.
+	// maxNotices is the largest number of notices of one kind at a node. At most
+	// maxNoticesPerKeyspace of those may concern the same keyspace.
 	maxNotices, maxNoticesPerKeyspace = 16, 2
 )
 
@@ -38,20 +43,22 @@ type notice struct {
 	detail string
 }
 
+// recentNotice is a notice with the time of the last call that caused it.
 type recentNotice struct {
 	notice
 	last time.Time
 }
 
-// notices has the recent findings about clients at this node. The zero value is ready, and safe for
+// notices holds this node's recent notices. The zero value is ready to use, and safe for
 // concurrent use.
 type notices struct {
 	mu   sync.Mutex
 	list []recentNotice
 }
 
-// recordWrongHost records a notice if the call has dialled another keyspace than its certificate
-// names. The certificate wins, so the client's data goes where nobody looks for it.
+// recordWrongHost records a notice if the client has dialled one keyspace, and its certificate
+// names another. The certificate decides which keyspace is used, so the client's data ends up where
+// nobody looks for it.
 func (c *call) recordWrongHost() {
 	// The client has sent no host name in a TLS handshake.
 	if c.conn.serverName == "" {
@@ -76,21 +83,23 @@ func (c *call) recordWrongHost() {
 	}
 }
 
-// recordLockout is called for a login. It records a notice if a client with only a password cannot
-// get in: k has users but Auth is off, so that no login works, and k is not open to callers without
-// a certificate. The client gets the error of a wrong password, since an anonymous caller must not
-// learn that the keyspace exists.
+// recordLockout is called for each login to k. It records a notice if a client with only a password
+// cannot get in. That is so if k has users but Auth is off, so that no login works, and the caller
+// has no certificate although k is not open (needsAuth). The client only gets the error for a wrong
+// password, because an anonymous caller must not learn that the keyspace exists.
 func (c *call) recordLockout(k *keyspace, state authState) {
 	n := (notice{kind: findings.PasswordsLockedOut, keyspace: k.name})
 	if !state.Enabled && state.HasUsers && c.needsAuth(k) {
 		c.server.recordNotice(n)
 	} else if state.Enabled || c.conn.isAnonymous() {
-		// This login shows that clients with a password are not locked out.
+		// Auth is on, or k is open or has no users. So clients with a password are not locked out.
 		c.server.notices.forget(n)
 	}
 }
 
-// warnOfLockout logs whom an AuthDisable is about to lock out, if anybody.
+// warnOfLockout logs a warning if turning Auth off is about to lock out the clients that have only
+// a password. That is so if this node admits clients without a certificate, and the keyspace is
+// not open.
 func (c *call) warnOfLockout() {
 	s, k := c.server, c.keyspace
 	if (s.cfg.Passwords || s.cfg.UnsafePlain) && !s.host.View().IsOpen(k.id) {
@@ -110,7 +119,8 @@ func lockoutAdvice(keyspace string) string {
 // callers who do not log in then get all the certificate's rights.
 func (c *call) recordUnsafeProxy(k *keyspace) {
 	conn := c.conn
-	// grpc-proxy accepts only a certificate without a common name.
+	// An ownCertificate is one from the cluster's CA or from a keyspace's issuer. grpc-proxy accepts
+	// only a certificate without a common name.
 	if conn.credential.kind == ownCertificate && conn.leaf.Subject.CommonName == "" && conn.rights.MayRead(k.name) {
 		c.server.recordNotice(notice{findings.UnsafeForProxy, k.name, conn.leaf.SerialNumber.Text(16)})
 	}
@@ -124,13 +134,13 @@ func (s *Server) recordNotice(n notice) {
 	}
 }
 
-// add records n or renews it, and reports whether it has added it. A notice beyond the bounds is
-// dropped.
+// add records n, or updates its time if it is recorded already. It reports whether n was newly
+// recorded. A notice that would exceed maxNotices or maxNoticesPerKeyspace is dropped.
 func (m *notices) add(n notice) (isNew bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.expire()
-	ofCode, ofKeyspace := 0, 0
+	ofKind, ofKeyspace := 0, 0
 	for i, old := range m.list {
 		if old.notice == n {
 			m.list[i].last = time.Now()
@@ -139,13 +149,13 @@ func (m *notices) add(n notice) (isNew bool) {
 		if old.kind != n.kind {
 			continue
 		}
-		ofCode++
+		ofKind++
 		if old.keyspace == n.keyspace {
 			ofKeyspace++
 		}
 	}
 
-	isNew = ofCode < maxNotices && ofKeyspace < maxNoticesPerKeyspace
+	isNew = ofKind < maxNotices && ofKeyspace < maxNoticesPerKeyspace
 	if isNew {
 		m.list = append(m.list, recentNotice{n, time.Now()})
 	}

@@ -43,15 +43,16 @@ func unchangedSince(key []byte, revision int64) []*pb.Compare {
 // withdraw deletes the lock key that a failed request is known to have written. written is the key
 // as that write left it. The key must stay in two cases:
 //   - A later request has written the key again.
-//   - An earlier request has written it too and it is the oldest lock key, so that request may hold
-//     the lock.
+//   - An earlier request has written the key too, and no key of the lock is older. That request may
+//     then hold the lock.
 //
 // In those cases the key is deleted only if the other requests were cancelled as well.
 func (c *call) withdraw(lock lockKey, written *mvccpb.KeyValue) {
 	op := deleteOp(lock.key)
-	// An earlier request has written the key too, so delete it only if it does not hold the lock.
-	// The comparison is true if no key of the lock was created before this one, which means that
-	// this one holds the lock. So the delete goes in the branch for failure.
+	// A version above 1 means that an earlier request has written the key too. So delete the key
+	// only if it does not hold the lock. The comparison covers all keys of the lock, and is true if
+	// none was created before this key (lock.created), which means that this key holds the lock. So
+	// the delete goes in the transaction's Failure branch.
 	if written.Version > 1 {
 		all := oldestLockKey(lock.name)
 		oldest := &pb.Compare{
@@ -70,12 +71,12 @@ func (c *call) withdraw(lock lockKey, written *mvccpb.KeyValue) {
 	_ = c.cancelLockRequest(lock, written.ModRevision, op) // there is no caller left to report to
 }
 
-// withdrawUnknown deletes the lock key of a request whose write had an unknown outcome, if that
-// write commits.
+// withdrawUnknown cleans up after a request whose write may or may not commit, for example after a
+// timeout. It deletes the lock key if the write does commit.
 //
 // Once the log says that the request is cancelled, no leader admits its write. But a write that was
-// admitted just before may still follow in the log, so the key is checked again for as long as a
-// request may take.
+// admitted just before may still follow in the log. So the key is checked repeatedly, until the
+// request timeout has passed.
 func (c *call) withdrawUnknown(lock lockKey) {
 	// No key has this revision, so the delete below never runs. It is there to make the transaction
 	// a write, which goes through the log. cancelLockRequest itself deletes an abandoned key.
@@ -107,6 +108,8 @@ func (c *call) cancelLockRequest(lock lockKey, revision int64, op *pb.RequestOp)
 		return err
 	}
 
+	// The key still exists. Delete it if all requests that have written it are cancelled, unless it
+	// has been written again by then.
 	kv := left.found[0]
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.ElectionTimeout)
 	defer cancel()
@@ -126,8 +129,8 @@ func (c *call) cancelLockRequest(lock lockKey, revision int64, op *pb.RequestOp)
 }
 
 // retryUntilAnswered repeats a transaction until the keyspace has answered it or c.ctx ends. tag is
-// an encoded ClaimMark, or nil. A refusal under the alarm CORRUPT does not count as an answer,
-// because the alarm may be disarmed.
+// an encoded ClaimMark, or nil. While etcd's alarm CORRUPT is raised, the keyspace refuses the
+// transaction. That does not count as an answer, because the alarm may be cleared later.
 func (c *call) retryUntilAnswered(tag []byte, t *pb.TxnRequest) (txnResult, error) {
 	for {
 		out, err := c.transactTagged(tag, t)

@@ -15,13 +15,14 @@ import (
 )
 
 const (
-	// replyTimeout is the time for another node's response to arrive. It doubles after each
-	// timeout, up to maxDoublings times, because one revision can be large.
+	// replyTimeout is how long another node's response may take to arrive. It doubles after each
+	// timeout, up to maxDoublings times, because the events of one revision can be large.
 	replyTimeout = 2 * time.Second
 	maxDoublings = 6
-	// maxPolls bounds the calls of this node that wait at other nodes for a new revision, because
-	// the host limits the calls in progress of all services together. Once maxPolls are waiting,
-	// further sources do not wait there, but ask again every pollInterval.
+	// maxPolls is the largest number of this node's calls that may wait at other nodes for a new
+	// revision. It is needed because the host limits the calls in progress of all services
+	// together. Beyond maxPolls, a historySource asks without waiting, and asks again every
+	// pollInterval.
 	maxPolls     = 3072
 	pollInterval = time.Second
 	// localZoneRetryInterval is how often a historySource that gets its events from another zone
@@ -40,10 +41,10 @@ const (
 type historySource struct {
 	node  *Node
 	group flotilla.GroupID
-	// cursor picks the member to ask. It moves on when that member fails or has no new events, so a
-	// member that lags delays no watch.
+	// cursor is the index of the member to ask next. It advances when that member fails or has no
+	// new events, so that the watches do not stay with a member that lags.
 	cursor atomic.Uint32
-	// doublings is how often replyTimeout is currently doubled.
+	// doublings is the number of times that replyTimeout is currently doubled.
 	doublings atomic.Int32
 	// triedLocalZoneAt is when the cursor was last put back to this zone, in Unix seconds.
 	triedLocalZoneAt atomic.Int64
@@ -51,7 +52,8 @@ type historySource struct {
 	term atomic.Uint64
 }
 
-// position returns the current revision and the compact revision of some replica.
+// position returns the keyspace's current revision and compact revision, as the first available
+// replica has them.
 func (s *historySource) position(ctx context.Context) (watch.Position, error) {
 	if m, _ := s.node.servingMachine(s.group); m != nil {
 		return positionOf(m.Summary()), nil
@@ -65,10 +67,13 @@ func (s *historySource) position(ctx context.Context) (watch.Position, error) {
 	return watch.Position{Revision: h.revision, Compacted: h.Compacted}, err
 }
 
-// read returns the history that q asks for. It returns an empty batch only after a wait.
+// read returns the events from revision q.from on. If there are none yet, it waits for a while
+// before it returns an empty batch, so the caller may call it in a loop.
 func (s *historySource) read(ctx context.Context, q historyRequest) (history, error) {
 	q.group = s.group
 	s.node.awaitChange(ctx, q)
+	// Try the local replica. Aborted means that the read has panicked, which is not retried
+	// elsewhere.
 	if h, err := s.node.readHistory(ctx, q); err == nil || ctx.Err() != nil || guard.Aborted(err) {
 		return h, err
 	}
@@ -84,6 +89,7 @@ func (s *historySource) read(ctx context.Context, q historyRequest) (history, er
 // poll reads the history at the other members. Like read, it returns an empty batch only after
 // a wait.
 func (s *historySource) poll(ctx context.Context, q historyRequest) (history, error) {
+	// q.wait asks the member to hold the call until it has a new revision. polls counts such calls.
 	q.wait = s.node.polls.Add(1) <= maxPolls
 	if q.wait {
 		defer s.node.polls.Add(-1)
@@ -167,15 +173,16 @@ func (s *historySource) ask(ctx context.Context, member flotilla.NodeID, q histo
 	h, err := decodeHistory(q.from, reply)
 	syncutil.StoreMax(&s.term, uint64(h.term))
 	h.NoPrev = q.noPrev
-	// A large revision is read in slices, and q.skip is the number of its events that earlier
-	// slices have had. The response can be used as it is if the member has skipped those, or has no
-	// events for q.from.
+	// A large revision is read in several parts. q.skip is the number of its events that earlier
+	// parts have delivered, and h.skip is the number that the member has left out. The response can
+	// be used as it is if the two agree, or if it has no events for q.from.
 	if err != nil || h.skip == q.skip || h.Through < q.from {
 		return h, err
 	}
 
-	// Version 0.2 cannot continue within a revision, and sends all of it. Skip the first q.skip
-	// events here. That is only right if no compaction has removed any of them.
+	// The member runs version 0.2, which cannot continue within a revision, and has sent all of it.
+	// Skip the first q.skip events here. That is only right if no compaction has removed any
+	// of them.
 	events := h.firstRevision()
 	if h.Compacted >= q.from || int64(len(events)) < q.skip {
 		return history{}, notServing(s.group)

@@ -1,6 +1,10 @@
-// Package testenv keeps `go test ./...` quick: it puts test data in memory, overlaps tests that
-// wait, and sizes long searches. It also has the one way into simulated time, Bubble, and gives
-// tests ports of their own, PortBlock. A test that needs more than Go says so with Require.
+// Package testenv has helpers that keep `go test ./...` quick and reliable:
+//   - FastDir puts test data in memory.
+//   - Overlap runs more tests in parallel, for tests that mostly wait.
+//   - Quick and Rounds shorten long randomized tests.
+//   - Bubble runs a test in simulated time. All such tests use it.
+//   - PortBlock gives a test ports of its own.
+//   - Require declares that a test needs something besides Go.
 package testenv
 
 import (
@@ -19,7 +23,8 @@ import (
 
 const (
 	memoryDir = "/dev/shm"
-	// minFree rules out the small /dev/shm of a container.
+	// minFree is the free space that memoryDir must have. It rules out the small /dev/shm of a
+	// container.
 	minFree = 2 << 30
 )
 
@@ -81,11 +86,12 @@ func Race() bool {
 	return ok && slices.Contains(build.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
 }
 
-// Quick reports whether a long search should run at its small size. The build tag long selects the
-// full size, unless -short is given.
+// Quick reports whether a long randomized test should run at its small size. That is the default.
+// The build tag long selects the full size, unless -short is given.
 func Quick() bool { return testing.Short() || !long }
 
-// Rounds returns full, or a fifth of it if Quick.
+// Rounds returns how many rounds a randomized test should run: full, or a fifth of it if Quick
+// reports true.
 func Rounds(full int) int {
 	if Quick() {
 		return full / 5
@@ -97,7 +103,7 @@ func Rounds(full int) int {
 func LiveHeap() int64 {
 	var m runtime.MemStats
 	runtime.GC()
-	runtime.GC() // empties the pools
+	runtime.GC() // a sync.Pool keeps its objects through one collection
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapAlloc)
 }

@@ -19,11 +19,11 @@ import (
 	"google.golang.org/grpc/keepalive"
 )
 
-// StandardPort is where etcdctl looks by default.
+// StandardPort is the port to which etcdctl connects by default.
 const StandardPort = 2379
 
-// A watch notices within pingInterval + pingTimeout that its node has stopped responding. gRPC
-// allows no shorter interval.
+// The client pings its node, so that a watch notices within pingInterval + pingTimeout that the
+// node has stopped responding. gRPC allows no shorter interval.
 const (
 	pingInterval = 10 * time.Second
 	pingTimeout  = 5 * time.Second
@@ -32,21 +32,22 @@ const (
 // StreamTimeoutHelp is the help of --timeout for the commands that run until they are stopped.
 const StreamTimeoutHelp = "how long to try to connect, a `DURATION`; after that, the command reconnects whenever it loses its node"
 
-// Flags are common to the commands that talk to a keyspace. timeout is the help of --timeout.
-func Flags(timeout string, more ...cli.Flag) []cli.Flag {
+// Flags returns more, followed by the flags that all commands have that talk to a keyspace.
+// timeoutHelp is the help text of --timeout.
+func Flags(timeoutHelp string, more ...cli.Flag) []cli.Flag {
 	more = append(
 		more,
 		cmdline.Text("keyspace", "", "`NAME` of the keyspace (default: the certificate's keyspace, else 'default')"),
 	)
 	return append(
 		append(more, EndpointFlags()...),
-		cmdline.Text("timeout", "10s", timeout),
+		cmdline.Text("timeout", "10s", timeoutHelp),
 		shell.OutputFlag(),
 		cmdline.ConfigFlag(),
 	)
 }
 
-// EndpointFlags say how the etcd ports of the nodes are reached.
+// EndpointFlags returns the flags that say how to reach the nodes' etcd ports.
 func EndpointFlags() []cli.Flag {
 	return []cli.Flag{
 		cmdline.Text("etcd-endpoints", "",
@@ -63,12 +64,15 @@ func EndpointFlags() []cli.Flag {
 	}
 }
 
-// WithKeyspace runs fn with a client of the keyspace that the settings name. Errors that s has
-// collected earlier are reported first. SIGINT and SIGTERM end the context.
+// WithKeyspace runs fn with a client of the keyspace that the settings name. SIGINT and SIGTERM end
+// fn's context.
+//
+// s has the command's settings, whether they come from flags or from elsewhere. It collects the
+// errors of invalid values as they are read, and WithKeyspace returns those before it connects.
 //
 // The keyspace is the one that --keyspace names. Without that setting, it is the keyspace to which
 // the client's certificate is restricted (Nodes.OnlyKeyspace), or else the default keyspace.
-// WithKeyspace refuses to go on where the user seems to mean another keyspace than this rule gives.
+// WithKeyspace fails if the user seems to mean another keyspace than this rule gives.
 func WithKeyspace(
 	ctx context.Context,
 	sh *shell.Shell,
@@ -107,9 +111,9 @@ func WithKeyspace(
 		return err
 	}
 
-	// With etcdctl, the first label of a URL's host can select a keyspace. This command does not
-	// select by it. If neither --keyspace nor the certificate names the keyspace, refuse, rather
-	// than use the default keyspace by surprise.
+	// With etcdctl, a URL's host can select a keyspace: shop.etcd.example.com selects shop. This
+	// command does not select by host. So if a URL has such a host, and neither --keyspace nor the
+	// certificate names the keyspace, refuse, rather than use the default keyspace by surprise.
 	if host := nodes.namingHost(); host != "" && k.Name == "" && nodes.OnlyKeyspace == "" {
 		label, _, _ := strings.Cut(host, ".")
 		return cmdline.Usagef("add --keyspace %s, or --keyspace %s if that is the name of a node",

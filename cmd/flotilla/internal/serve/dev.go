@@ -30,10 +30,11 @@ import (
 // "flotilla dev".
 const DevHTTPOffset = 80
 
-// maxDevNodes bounds the nodes, so that their UDP ports stay below their HTTP ports.
+// maxDevNodes is the largest number of nodes. It keeps their UDP ports below their HTTP ports.
 const maxDevNodes = 9
 
-// DevCommand returns "flotilla dev".
+// DevCommand returns the command "flotilla dev", which runs a whole cluster in one process (see
+// devCluster).
 func DevCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name:  "dev",
@@ -73,6 +74,7 @@ func DevCommand(sh *shell.Shell) *cli.Command {
 			_ = level.UnmarshalText([]byte(s.OneOf("log-level", "debug", "info", "warn", "error")))
 			d.log, _ = sh.QueuedLogger("text", level)
 			if level > slog.LevelInfo {
+				// Hide the warnings about small UDP buffers, which matter little on loopback.
 				d.log = slog.New(withoutBufferWarnings{d.log.Handler()})
 			}
 
@@ -121,10 +123,11 @@ type devCluster struct {
 	screen liveScreen
 }
 
-// run starts the nodes, writes the file by which client commands find them, and serves until
-// a signal.
+// run starts the nodes, writes the dev file, and serves until a signal arrives. It then stops the
+// nodes. If d.dir is empty, it uses a temporary directory, and removes that at the end.
 func (d *devCluster) run(ctx context.Context) (err error) {
 	ignoreSIGPIPE()
+	// Send what libraries write through package log to d.log.
 	captureLibraries(d.log)
 	signals := make(chan os.Signal, 4)
 	// SIGHUP means that the terminal is gone.
@@ -154,6 +157,7 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 		return err
 	}
 
+	// The nodes are ready, so let etcd clients in.
 	d.beginEtcd(ctx)
 	stopControl, err := d.listenForControl(ctx)
 	if err != nil {
@@ -212,7 +216,8 @@ func (d *devCluster) start(ctx context.Context) (err error) {
 
 const devClusterName = "dev"
 
-// writeClientCertificate writes a client's certificate, and returns the CA that signed it.
+// writeClientCertificate writes a client certificate to d.tlsDir, and returns the CA that signed
+// it. markAsDev adds a file by which the directory can be told from that of a real cluster.
 func (d *devCluster) writeClientCertificate() (*pki.Authority, error) {
 	ca, err := d.loadOrCreateCA()
 	if err != nil {
@@ -252,8 +257,8 @@ func (d *devCluster) issueNode(id wire.NodeID) (*pki.Credentials, error) {
 	return bundle.Credentials()
 }
 
-// renewCertificates issues all certificates again, since a dev in a container may run for longer
-// than they last.
+// renewCertificates issues all certificates again, because a dev in a container may run for longer
+// than they are valid.
 func (d *devCluster) renewCertificates() error {
 	_, err := d.writeClientCertificate()
 	for _, n := range d.nodes {
@@ -306,6 +311,7 @@ func (d *devCluster) explain(i int, err error) error {
 	return fmt.Errorf("node %d: %w", i, err)
 }
 
+// endpoints returns the UDP addresses of all nodes, beginning with node 1.
 func (d *devCluster) endpoints() []string {
 	var list []string
 	for i := range d.size {
@@ -337,7 +343,8 @@ func (d *devCluster) awaitReady(signals <-chan os.Signal) (bool, error) {
 	return false, nil
 }
 
-// stop closes all nodes in parallel. A further signal ends the wait.
+// stop closes all nodes in parallel, and waits for them. If another signal arrives meanwhile, it
+// returns immediately.
 func (d *devCluster) stop(signals <-chan os.Signal) (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), d.drain)
 	defer cancel()

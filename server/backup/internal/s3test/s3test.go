@@ -1,5 +1,6 @@
-// Package s3test runs a server of S3 in memory, which fails when a test tells it to. It checks no
-// signatures.
+// Package s3test runs an in-memory S3 server for tests. The server works normally ("is healthy")
+// until a test passes a Fault to Server.Fail. The Fault then handles every request. The server does
+// not check the signatures of requests.
 package s3test
 
 import (
@@ -23,21 +24,24 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// The name of the server's bucket, and the key in the file of credentials.
+// Bucket is the name of the server's bucket. ID and Secret are the access key in the credentials
+// file that Server.Location names.
 const (
 	Bucket = "backups"
 	ID     = "TESTKEYID"
 	Secret = "test/secret+key"
 )
 
-// Server has one bucket.
+// Server is an S3 server with a single bucket.
 type Server struct {
-	// Location leads to a prefix in the bucket.
+	// Location is what a client needs to use the server: the URL of a prefix in the bucket, the
+	// endpoint, and a credentials file.
 	Location bucket.Location
 	fault    atomic.Pointer[Fault]
 }
 
-// Fault answers a request in the server's place. It may pass the request on to the healthy server.
+// Fault handles a request in the server's place. It may pass the request on to healthy, the
+// server's normal handler.
 type Fault func(w http.ResponseWriter, r *http.Request, healthy http.Handler)
 
 // Start returns a server on loopback that runs until the test ends.
@@ -50,8 +54,9 @@ func Start(t testing.TB) *Server {
 	return serve(t, l)
 }
 
-// Simulate is Start for a bubble of simulated time. Until the test ends, every new S3 client of the
-// process dials a simulated network, so the test must not be a parallel one.
+// Simulate is like Start, but for a test that runs in simulated time (a synctest bubble). Until the
+// test ends, every new S3 client of the process dials a simulated network, so the test must not run
+// in parallel with others.
 func Simulate(t testing.TB) *Server {
 	t.Helper()
 	network := simtcp.NewNetwork(time.Millisecond)
@@ -103,7 +108,7 @@ func serve(t testing.TB, l net.Listener) *Server {
 	server.Start()
 	t.Cleanup(func() {
 		s.Fail(nil)
-		server.CloseClientConnections() // it ends the requests that hang
+		server.CloseClientConnections() // this ends the requests that hang
 		server.Close()
 	})
 	s.Location = bucket.Location{
@@ -115,7 +120,7 @@ func serve(t testing.TB, l net.Listener) *Server {
 	return s
 }
 
-// Fail gives all further requests to f. If f is nil, the server is healthy again.
+// Fail makes f handle all further requests. If f is nil, the server is healthy again.
 func (s *Server) Fail(f Fault) { s.fault.Store(&f) }
 
 // These faults are the errors of a server that is busy, of one that has no space, and of one that
@@ -126,15 +131,16 @@ var (
 	Denied      = Refuse(http.StatusForbidden, "AccessDenied")
 )
 
-// Refuse answers with an error of S3.
+// Refuse returns a Fault that answers with an S3 error of the given HTTP status and code.
 func Refuse(status int, code string) Fault {
 	return Answer(status, fmt.Sprintf("<Error><Code>%s</Code><Message>a fault of the test</Message></Error>", code))
 }
 
-// Answer answers with a body.
+// Answer returns a Fault that answers with the given HTTP status and body.
 func Answer(status int, body string) Fault {
 	return func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
-		// otherwise the client may see a broken connection instead
+		// Read the whole request first, or the client may see a broken connection instead of
+		// the answer.
 		_, _ = io.Copy(io.Discard, r.Body)
 		w.WriteHeader(status)
 		_, _ = io.WriteString(w, body)
@@ -157,7 +163,7 @@ func LoseAnswer(w http.ResponseWriter, r *http.Request, healthy http.Handler) {
 	Cut(w, r, healthy)
 }
 
-// If limits f to the requests that match.
+// If returns a Fault that applies f to the requests that match, and serves all others normally.
 func (f Fault) If(matches func(*http.Request) bool) Fault {
 	return func(w http.ResponseWriter, r *http.Request, healthy http.Handler) {
 		if matches(r) {
@@ -168,7 +174,7 @@ func (f Fault) If(matches func(*http.Request) bool) Fault {
 	}
 }
 
-// Times limits f to the first n requests.
+// Times returns a Fault that applies f to the first n requests, and serves later ones normally.
 func (f Fault) Times(n int64) Fault {
 	var seen atomic.Int64
 	return f.If(func(*http.Request) bool { return seen.Add(1) <= n })

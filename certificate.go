@@ -19,15 +19,21 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// openCertificate returns the node's certificate from wherever the Config says. bootstrapping says
-// that this start creates a new cluster.
+// openCertificate returns the node's certificate, as a pki.Source that can reload it. bootstrapping
+// says that this start creates a new cluster. The certificate comes from the first of these that
+// the Config has:
+//  1. TLS, which the caller has loaded.
+//  2. CADir, a directory with the cluster's CA and its key. The node issues its own certificate.
+//  3. JoinToken. Unless tlsDir has a certificate already, the node gets one from a member of the
+//     cluster, and stores it there.
+//  4. The files in tlsDir.
 func (h *Host) openCertificate(ctx context.Context, bootstrapping bool) (*pki.Source, error) {
 	c := &h.cfg
 	switch {
 	case c.TLS != nil:
 		return c.TLS, nil
 	case c.CADir != "":
-		if bootstrapping { // not when joining: a node with a new CA of its own could reach nobody
+		if bootstrapping { // only a new cluster gets a new CA; no existing one would trust it
 			if err := pki.EnsureCA(c.CADir, c.Cluster); err != nil {
 				return nil, err
 			}
@@ -44,8 +50,8 @@ func (h *Host) openCertificate(ctx context.Context, bootstrapping bool) (*pki.So
 	return pki.OpenNode(h.tlsDir(), c.Cluster, c.NodeID)
 }
 
-// hosts returns the hosts in the node's addresses, for its certificate. Other nodes do not check
-// the hosts in a certificate, but clients of HTTPS and of etcd do.
+// hosts returns the host names and IP addresses in the node's addresses, to be listed in its
+// certificate. Other nodes do not check that list, but clients of HTTPS and of etcd do.
 func (c *Config) hosts() (hosts []string) {
 	addrs := []string{c.Advertise, c.InitialCluster[c.NodeID], c.Listen, c.HTTPAddr}
 	if etcd, err := url.Parse(c.EtcdAddr); err == nil {
@@ -60,8 +66,8 @@ func (c *Config) hosts() (hosts []string) {
 	return hosts
 }
 
-// resetKey returns the secret for QUIC's stateless resets, with which a restarted node notifies
-// peers and clients that their connections are gone. It must be the same at each start, and is
+// resetKey returns the secret for QUIC's stateless resets, with which a restarted node tells peers
+// and clients that their connections are gone. The secret must be the same at each start. It is
 // normally derived from the key of the node's certificate. A certificate from CADir has a new key
 // at each start, so the secret is then derived from the CA's key.
 func (h *Host) resetKey() ([32]byte, error) {
@@ -79,22 +85,23 @@ func (h *Host) TLS() *pki.Source { return h.tls }
 
 func (h *Host) tlsDir() string { return cmp.Or(h.cfg.TLSDir, filepath.Join(h.cfg.Dir, "tls")) }
 
-// loadCA loads the cluster's certificate authority. It fails unless the key is in CADir or beside
-// this node's certificate.
+// loadCA loads the cluster's certificate authority with its private key. That key must be in CADir
+// or, without a CADir, in the directory of this node's certificate.
 func (h *Host) loadCA() (*pki.Authority, error) {
 	return pki.LoadCA(cmp.Or(h.cfg.CADir, h.tlsDir()))
 }
 
-// Certificates can be reloaded and the clock can be set, so the expiry is checked every
-// expiryCheckInterval. An unchanged warning is repeated every expiryRepeat.
+// The expiry of the certificate is checked every expiryCheckInterval. A single timer would not do,
+// because the certificate can be reloaded and the clock can be set. An unchanged warning is
+// repeated every expiryRepeat.
 const (
 	expiryCheckInterval = time.Minute
 	expiryRepeat        = 24 * time.Hour
 )
 
-// A node with a CADir issues itself a new certificate when less than renewBefore is left, long
-// before warnings begin. If that fails, or gains nothing because the CA itself expires, it tries
-// again after renewRetry.
+// A node with a CADir issues itself a new certificate when the old one expires in less than
+// renewBefore, long before warnings begin. The renewal may fail, or not help because the CA itself
+// is about to expire. The node then tries again after renewRetry.
 const (
 	renewBefore = 2 * pki.WarnBefore
 	renewRetry  = time.Hour
@@ -111,6 +118,7 @@ func (h *Host) watchExpiry() {
 			time.Until(h.tls.Current().Expires()) < renewBefore &&
 			time.Since(renewedAt) >= renewRetry {
 			renewedAt = time.Now()
+			// With a CADir, Reload issues a new certificate.
 			if err := h.tls.Reload(); err != nil {
 				h.log.Warn("the node cannot renew its certificate", "error", err)
 			}
@@ -129,6 +137,7 @@ func (h *Host) watchExpiry() {
 		warning := expiry.Warning(now)
 		if warning != "" && (warning != logged || now.Sub(loggedAt) >= expiryRepeat) {
 			logged, loggedAt = warning, now
+			// "next" tells the operator what to do about it.
 			h.log.Log(h.ctx, level, warning, "next", expiry.Next())
 		}
 		if syncutil.Sleep(h.ctx, wait) != nil {

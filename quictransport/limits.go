@@ -5,25 +5,36 @@ import (
 	"time"
 )
 
-// The wire versions this build speaks. The range is negotiated per connection.
+// WireMin and WireMax are the oldest and newest versions of the wire protocol that this build
+// speaks. The two ends of a connection agree on a version in their ranges.
 const (
 	WireMin = 1
 	WireMax = 1
 )
 
 // Fixed limits. Frame sizes are in package framing, and configurable limits in Limits.
+//
+// A transport has three kinds of connections: with peers, which are the other nodes of the cluster,
+// with clients, and with joiners, which are nodes that ask to be admitted. A connection with a peer
+// has several one-way QUIC streams, called lanes:
+//   - The control lane carries small messages, such as votes and heartbeats.
+//   - The append lanes carry log entries.
+//   - The forward lane carries requests that one node passes to another, and their replies.
+//
+// Each snapshot travels on a two-way stream of its own.
 const (
-	// writeStep is how much is given to QUIC in one write; progress is checked after each.
+	// writeStep is the most that is passed to QUIC in one write. Larger data is written in steps,
+	// so that a stalled lane is noticed (stallTimeout).
 	writeStep = 256 << 10
-	// appendLanes is the number of append lanes: two let one decode while the other waits for a
-	// lost packet.
+	// appendLanes is the number of append lanes. With two, the receiver can decode one while the
+	// other waits for a lost packet.
 	appendLanes = 2
-	// maxUniStreams is how many one-way streams a peer may open: control, forward, the
-	// append lanes.
+	// maxUniStreams is how many one-way streams a peer may open: the control lane, the forward lane
+	// and the append lanes.
 	maxUniStreams = 2 + appendLanes
 	// maxBidiStreams is how many two-way streams a peer may open. It is twice the number of
-	// snapshots served, so that a refused or closing stream does not block a new one. Clients and
-	// joiners use one stream.
+	// snapshots that a peer may send concurrently, so that a refused or closing stream does not
+	// block a new one. Clients and joiners use one stream.
 	maxBidiStreams = 2 * maxSnapshotsOfPeer
 	// maxSnapshotsOfPeer and maxSnapshots bound the incoming snapshots per peer and in total. Each
 	// costs a goroutine, a chunk of memory and disk work.
@@ -39,75 +50,79 @@ const (
 	// contains the catalog, of up to 64 MiB.
 	maxJoinRequest = 64 << 10
 	maxJoinReply   = 65 << 20
-	// streamWindow and connWindow are the flow control windows. They are fixed, and the
-	// connection's is the sum of its streams', so that full append lanes and snapshots can never
-	// take the credit of the control lane.
+	// streamWindow and connWindow are QUIC's flow control windows: how much unread data one stream,
+	// and a whole connection, may have. The connection's window is the sum of those of its streams.
+	// So even if the append lanes and snapshots are all full, the control lane can still send.
 	streamWindow = 2 << 20
 	connWindow   = (maxUniStreams + maxBidiStreams) * streamWindow
-	// maxRemoved bounds the ids remembered as removed; a cluster has tens of nodes.
+	// maxRemoved bounds how many ids of removed nodes a transport remembers in order to refuse
+	// them. It is ample, since a cluster has tens of nodes.
 	maxRemoved = 4096
-	// maxReportedErrors is how many different errors of one peer are reported before
-	// errorReportInterval applies. The bound is needed because the peer chooses the text. An honest
-	// peer has one or two.
+	// maxReportedErrors is how many different errors of one peer are reported immediately. Further
+	// ones are reported at most once per errorReportInterval. The peer chooses the text of its
+	// errors, so it could otherwise flood the log. An honest peer has one or two.
 	maxReportedErrors = 8
-	// maxConnsPerNode bounds one node's connections as a peer, and also as a joiner. It allows an
-	// old one and its replacement.
+	// maxConnsPerNode bounds the connections that one node may have as a peer, and separately those
+	// as a joiner. Two allow for an old connection and its replacement.
 	maxConnsPerNode = 2
-	// probeRounds is how often a peer must answer to refute one report of a closed port. The first
-	// answers may be packets that it sent before it died, and a second report may never come,
-	// because machines limit their rate.
+	// When the network reports that a peer's port is closed, the transport probes the peer to see
+	// whether it is dead. probeRounds is how many probes the peer must answer to count as alive.
+	// One is not enough, because the first packets to arrive may have been sent before it died. Nor
+	// can the transport wait for a second report, because machines limit the rate of those.
 	probeRounds = 3
-	// firstPacket is the UDP payload that a connection begins with. It is the minimum that QUIC
-	// allows, and fits a path that carries 1,280 bytes in all, as tunnels do. Larger sizes are
-	// found by probing.
+	// firstPacket is the size of the UDP payloads with which a connection begins. It is the minimum
+	// that QUIC allows, and fits through tunnels whose MTU is 1,280 bytes. QUIC then probes for
+	// larger sizes.
 	firstPacket = 1200
-	// wantBuffer is the UDP buffer QUIC wants, in bytes; less drops datagrams before the wire.
+	// wantBuffer is the size in bytes that QUIC needs for the UDP socket's buffers. With less, the
+	// kernel drops datagrams.
 	wantBuffer = 7 << 20
 )
 
-// Fixed times, each with its reason. A longer Limits.Silence extends idleTimeout, stallTimeout and
+// Fixed timeouts and intervals. If Limits.Silence is long, it extends idleTimeout, stallTimeout and
 // refuseTimeout.
 const (
 	// handshakeIdle is how long an unauthenticated caller may keep a half-open handshake.
 	handshakeIdle = 2 * time.Second
 	// prefaceTimeout is how long an authenticated peer may take to say who it is.
 	prefaceTimeout = 2 * time.Second
-	// idleTimeout and keepAlive configure QUIC's own liveness check, a fallback for the beacons.
+	// idleTimeout and keepAlive configure QUIC's own check that a connection is alive. It is only a
+	// fallback for the transport's check (Limits.Beacon and Limits.Silence).
 	idleTimeout = 3 * time.Second
 	keepAlive   = time.Second
-	// anonymousJoinTimeout bounds a join without a certificate. joinTimeout bounds any other, and
-	// allows for several elections.
+	// anonymousJoinTimeout bounds a request of a joiner without a certificate. joinTimeout bounds
+	// that of any other joiner, and is long enough for several elections.
 	anonymousJoinTimeout = 10 * time.Second
 	joinTimeout          = 30 * time.Second
 	// stallTimeout is how long a lane may take to write one writeStep. That amounts to a minimum
 	// rate of about 50 KB/s.
 	stallTimeout = 5 * time.Second
-	// refuseTimeout is how long a peer may keep sending stale frames despite refusals. An honest
-	// peer stops after a round trip.
+	// refuseTimeout is how long a peer may keep sending frames with an outdated epoch (see package
+	// epoch) before its connection is closed. Each refusal tells the peer the current epoch, so an
+	// honest peer stops after a round trip.
 	refuseTimeout = 5 * time.Second
-	// dialTimeout is how long the node with the higher id waits for the other to dial, before it
-	// dials too. It must dial in networks in which only one direction can be dialled.
+	// Of two nodes, the one with the lower id normally dials. dialTimeout is how long the other
+	// waits before it dials too, which is needed in networks that allow only that direction.
 	dialTimeout = time.Second
 	// errorReportInterval is the minimum time between reports about a peer that has used up
 	// maxReportedErrors.
 	errorReportInterval = time.Minute
-	// minProbeTimeout is the minimum time, beyond the round trips, that a peer has to refute a
-	// report of a closed port. QUIC may delay an acknowledgement by 25 ms.
+	// minProbeTimeout is the least time, in addition to the round trips, that a peer has to answer
+	// a probe (see probeRounds). It exceeds the 25 ms by which QUIC may delay an acknowledgement.
 	minProbeTimeout = 40 * time.Millisecond
 	// goodbyeTimeout is how long Close waits for peers to disconnect.
 	goodbyeTimeout = 300 * time.Millisecond
 )
 
-// Limits are the bounds of a Transport that an embedder may change. A zero field means the default.
+// Limits are the bounds of a Transport that its user may change. A zero field means the default.
 type Limits struct {
 	// LaneBytes bounds the data that is queued in one connection's append lanes together, and
 	// separately that in its forward lane. Default 8 MiB.
 	LaneBytes int
-	// Forwards bounds the requests in flight to one peer, and those being served for it.
-	// Default 4096.
+	// Forwards bounds the forwarded requests that await a reply from one peer, and separately those
+	// from that peer that are being served. Default 4096.
 	Forwards int
-	// ForwardBytes bounds the total size of the requests in flight to one peer, and of those being
-	// served for it. Default 8 MiB.
+	// ForwardBytes bounds the total size of the requests that Forwards counts. Default 8 MiB.
 	ForwardBytes int
 	// Peers bounds the connections of nodes. Default 256.
 	Peers int
@@ -115,19 +130,20 @@ type Limits struct {
 	Clients int
 	// Handshakes bounds handshakes in flight from addresses that are not a peer's. Default 128.
 	Handshakes int
-	// UnvalidatedPerSecond is how many handshakes a second may begin from unvalidated addresses.
-	// Further ones must answer a QUIC Retry first. Default 50.
+	// UnvalidatedPerSecond is how many handshakes a second may begin from addresses that have not
+	// proved that they can receive packets. Further callers must prove that first, by answering a
+	// QUIC Retry. Default 50.
 	UnvalidatedPerSecond int
-	// Beacon is the interval of liveness frames on a control lane that carries nothing else.
-	// Default 100 ms.
+	// Beacon is the interval at which an idle control lane sends an empty frame, to show that it
+	// works. Default 100 ms.
 	Beacon time.Duration
 	// Silence is how long a peer may be silent before its connection is closed and dialled again.
 	// It should be about the election timeout. Default 1 s.
 	Silence time.Duration
-	// Dial bounds one attempt to connect; it must hold two round trips. Default 700 ms.
+	// Dial bounds one attempt to connect. It must be longer than two round trips. Default 700 ms.
 	Dial time.Duration
-	// BackoffMin and BackoffMax are the bounds of the jittered delay between attempts, far below
-	// the election timeout. Defaults 20 ms and 250 ms.
+	// BackoffMin and BackoffMax bound the random delay between attempts to connect. They should be
+	// far below the election timeout. Defaults 20 ms and 250 ms.
 	BackoffMin, BackoffMax time.Duration
 }
 

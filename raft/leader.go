@@ -15,19 +15,24 @@ const (
 )
 
 // leadership is the state that only a leader has. It is zero in other roles.
+//
+// A leader appends proposals to its log, and tracks how much of that log each follower holds. It
+// does no I/O itself. The host, which is the code that drives the Core, calls Tick at regular
+// intervals, and calls Ready to collect what must be written and sent. I1, I3 and I9 are invariants
+// that the package comment lists, and "thesis" is Ongaro's dissertation on Raft.
 type leadership struct {
-	// recentCommit is the commit index of a moment ago, as the host last gave it to SetRecent in
-	// this term. A learner that holds this index has caught up enough to be promoted.
+	// recentCommit is the commit index of a short while ago, as the host last gave it to SetRecent
+	// in this term. A learner that holds this index has caught up enough to be promoted.
 	recentCommit wire.Index
 	// termStart is the index of the empty entry that began the term. All entries from there on are
 	// of this term.
 	termStart wire.Index
-	// followers are all other members, by rising node id.
+	// followers are all other members, sorted by node id.
 	followers []progress.Follower
-	// removed lists the followers removed in this term, once per removal. How often a node is in
-	// the list is its incarnation in the group (Follower.Life). Appends and their replies carry
-	// that number, so that a late reply of a removed replica is not credited to a new replica on
-	// the same node.
+	// removed lists the followers removed in this term, once per removal. The number of times that
+	// a node is in the list is called its incarnation in the group, and is stored in Follower.Life.
+	// Appends and their replies carry that number. So if a node is removed and added again, a late
+	// reply of its old replica is not credited to the new one.
 	removed []wire.NodeID
 	// uncommitted is the sum of sizes of the entries from termStart on that are not committed.
 	uncommitted int
@@ -38,15 +43,16 @@ type leadership struct {
 	dirty bool
 	// snapshots lists the followers that need a snapshot, for the next Ready.NeedSnapshot.
 	snapshots []SnapshotNeed
-	transfer  transfer
+	// transfer is the leadership transfer in progress. Its target, to, is NoNode if there is none.
+	transfer transfer
 
 	quorumScratch []uint64 // reused by quorumValue
 }
 
-// end forgets a leadership and keeps its scratch memory.
+// end resets l when the leadership ends. It keeps only the scratch memory.
 func (l *leadership) end() { *l = leadership{quorumScratch: l.quorumScratch} }
 
-// follower returns what is known of n, nil if it is no member.
+// follower returns the progress of the follower n, or nil if n is no follower.
 func (l *leadership) follower(n wire.NodeID) *progress.Follower {
 	for i := range l.followers {
 		if l.followers[i].Node() == n {
@@ -74,22 +80,24 @@ func (l *leadership) releaseUncommitted(log *raftLog, from, to wire.Index) {
 		l.uncommitted -= log.tail[i-log.tailOffset-1].Size()
 	}
 	assert.That(
+		// Once the whole log is committed, the sum must be exactly 0.
 		l.uncommitted >= 0 && (to < log.last() || l.uncommitted == 0),
 		"I9: sizes of uncommitted entries do not add up",
 	)
 }
 
-// becomeLeader makes the winner of an election leader and appends an empty entry. Once that is
-// committed, so is everything before it, and reads and membership changes may begin (thesis
-// section 6.4).
+// becomeLeader makes this node, which has won an election, the leader, and appends an empty entry.
+// Once that entry is committed, so is everything before it, and reads and membership changes may
+// begin (thesis section 6.4).
 func (c *Core) becomeLeader() {
+	// ownVoteToken is 0 once the node's vote for itself is on disk.
 	assert.That(c.role == Candidate && c.vote == c.self && c.votes.ownVoteToken == 0, "I1: leader without an election")
 	c.setRole(Leader, c.self)
 	c.lead.termStart = c.log.last() + 1
 	c.syncFollowers()
-	// A rescue forces an election in a group that has lost its quorum (rescue.go). Its leader first
-	// appends the entry that the caller of the rescue gave. Nothing may be committed without
-	// that entry.
+	// A rescue forces an election in a group that has lost its quorum (rescue.go). Whoever starts
+	// the rescue supplies an entry, rescue.first. That entry is appended before any other, so that
+	// nothing can be committed without it.
 	if c.rescue != nil {
 		c.appendAsLeader(wire.EntryData, c.rescue.first)
 	}
@@ -141,8 +149,8 @@ func (c *Core) appendAsLeader(kind wire.EntryKind, data []byte) wire.Index {
 // committed if and only if Ready.Committed later holds an entry of that term at that index. The
 // caller must not modify data afterwards.
 //
-// A refusal is a *wire.Error and means that the proposal has no effect: CodeNotLeader with the
-// leader to ask, CodeNoLeader, CodeOverloaded, CodeTooLarge, CodeQuarantined.
+// An error is a *wire.Error, and means that the proposal has no effect. Its code is CodeNotLeader
+// (with the leader to ask), CodeNoLeader, CodeOverloaded, CodeTooLarge or CodeQuarantined.
 func (c *Core) Propose(data []byte) (wire.Index, wire.Term, error) {
 	if err := c.checkCanPropose(); err != nil {
 		return 0, 0, err
@@ -158,9 +166,9 @@ func (c *Core) Propose(data []byte) (wire.Index, wire.Term, error) {
 	return c.appendAsLeader(wire.EntryData, data), c.term, nil
 }
 
-// ProposeEmpty appends an empty entry. The appends that carry it also carry the current commit
-// index. So once the entry is committed, that index is on a majority's disks. Refusals are those of
-// Propose.
+// ProposeEmpty appends an empty entry. It serves to make the current commit index durable: the
+// appends that carry the entry also carry that index, so once the entry is committed, a majority
+// has the index on disk. The errors are those of Propose.
 func (c *Core) ProposeEmpty() (wire.Index, wire.Term, error) {
 	if err := c.checkCanPropose(); err != nil {
 		return 0, 0, err
@@ -168,7 +176,8 @@ func (c *Core) ProposeEmpty() (wire.Index, wire.Term, error) {
 	return c.appendAsLeader(wire.EntryEmpty, nil), c.term, nil
 }
 
-// checkCanPropose wakes the core and returns why it accepts no proposal now, or nil.
+// checkCanPropose returns an error if the core cannot accept a proposal now. It also wakes the
+// core, if the group was idle and has fallen asleep.
 func (c *Core) checkCanPropose() error {
 	c.Wake()
 	switch {
@@ -194,8 +203,8 @@ func (c *Core) notLeader() *wire.Error {
 	return &wire.Error{Code: wire.CodeNotLeader, Group: c.group, Leader: c.leader}
 }
 
-// handleSecondLeader handles a second node that claims to lead our term, which election safety
-// rules out.
+// handleSecondLeader handles a message from another node that claims to lead the term that this
+// node leads. Raft's elections rule that out, so the message is reported as a divergence.
 func (c *Core) handleSecondLeader(m wire.Message) error {
 	return diverged(&m, ErrTwoLeaders, "this node leads it")
 }
@@ -205,8 +214,8 @@ func (c *Core) tickLeader() {
 	for i := range c.lead.followers {
 		c.lead.followers[i].Tick()
 	}
-	// A leader that hears no majority may have been replaced (thesis section 6.2). A leader whose
-	// disk hangs cannot serve.
+	// Step down in two cases. A leader that hears from no majority may have been replaced (thesis
+	// section 6.2). And a leader whose disk hangs cannot serve.
 	if !c.quorumActive() || c.diskHangs() {
 		c.becomeFollower(c.term, wire.NoNode)
 		return
@@ -227,8 +236,9 @@ func (c *Core) tickLeader() {
 
 // quorumActive reports whether a majority of voters was heard within an election timeout.
 func (c *Core) quorumActive() bool {
-	// quorumValue returns the highest value that a majority has reached. Give an active node, such
-	// as this one, the value 1, and a silent node 0.
+	// quorumValue takes this node's value, and a function for the value of each follower. It
+	// returns the highest value that a majority has reached. Count an active node, such as this
+	// one, as 1 and a silent node as 0. The result is then 1 if a majority is active.
 	active := func(f *progress.Follower) uint64 {
 		if !c.isInactive(f) {
 			return 1
@@ -253,8 +263,11 @@ func (c *Core) sendHeartbeats() {
 }
 
 // handleHeartbeatReply handles a heartbeat reply, which may confirm reads, reveal lost appends or
-// show a lagging commit index. m.Index is the follower's commit index. m.Context is the read round
-// that it answers: the leader numbers its heartbeats to confirm linearizable reads (read.go).
+// show that the follower's commit index lags.
+//
+// m.Index is the follower's commit index. m.Context is the read round that the follower answers. To
+// serve a linearizable read, the leader begins a new numbered round of heartbeats, and waits until
+// a majority has answered that round (read.go).
 func (c *Core) handleHeartbeatReply(m wire.Message) error {
 	f := c.lead.follower(m.From)
 	if f == nil {
@@ -266,9 +279,9 @@ func (c *Core) handleHeartbeatReply(m wire.Message) error {
 
 	f.Heard()
 	if m.Context > f.Round() {
-		// This is the follower's first answer to this read round. It is late if a majority has
-		// answered the round before it. Core.Spare uses that to find heartbeats that are probably
-		// not needed.
+		// This is the follower's first answer to this read round. The follower is Late if a
+		// majority has already answered this round without it. Core.Spare treats heartbeats to late
+		// followers as probably not needed.
 		f.Late = m.Context <= c.quorumValue(m.Context, (*progress.Follower).Round)
 	}
 
@@ -277,12 +290,13 @@ func (c *Core) handleHeartbeatReply(m wire.Message) error {
 	c.confirmReads()
 	f.Unfit = m.DeclinesLeadership()
 	if f.Unfit && c.lead.transfer.to == m.From && !c.unfit {
-		// The target of the leadership transfer wants to avoid the leadership (Unfit), and will not
-		// campaign. Give the transfer up. If this leader is unfit too, the target campaigns all the
-		// same, so the transfer goes on.
+		// The target of the leadership transfer declines to lead (Unfit), and will not campaign.
+		// Give the transfer up. The exception is that this leader is unfit too: the target then
+		// campaigns all the same, so the transfer goes on.
 		c.lead.transfer = transfer{}
 	}
-	// The follower's commit index may show that its snapshot has arrived.
+	// If a snapshot is being sent to the follower, its commit index may show that the snapshot has
+	// arrived.
 	if f.State() == progress.Snapshot && m.Index <= c.commit {
 		c.leaveSnapshot(f, m.Index)
 		return nil

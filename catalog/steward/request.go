@@ -6,42 +6,44 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A node that joins a cluster (the joiner) sends its requests to a member. This file has their
-// encoding, and that of the replies. There are three requests:
+// A node that joins a cluster (the joiner) sends its requests to a member. This file encodes those
+// requests and their replies. There are three requests:
 //   - certify gets a certificate for a node that has only a join token.
 //   - admit makes a node a member, and returns the catalog that it begins with.
-//   - replace admits a new disk in place of a node's partly readable one.
+//   - replace admits a new disk for a member whose old disk is only partly readable.
 //
-// A request is an array of the version, the kind, and the fields of its struct. A reply has no
-// kind. A Generation identifies a node's data directory.
-//
-// joinVersion is that version. To add a field, add a new kind or version.
+// A request is encoded as an array: joinVersion, the kind of the request, and then the fields of
+// its struct. A reply is encoded likewise, but without a kind. To add a field, add a new kind or
+// version.
 const joinVersion = 1
 
-// The kinds of requests of a joiner. Values never change.
+// The kinds of requests. They are sent between nodes of different releases, so their values
+// never change.
 const (
 	kindAdmit   = 1
 	kindCertify = 2
 	kindReplace = 3
-	// kindAdmitWithKeyspaces is kindAdmit from a node that hosts keyspaces. Older members do not
-	// know this kind, so a joiner sends it only after a member has asked for it with
-	// errNeedsKeyspaces.
+	// kindAdmitWithKeyspaces is kindAdmit from a node whose program can host keyspaces. Members of
+	// older releases do not know this kind. So a joiner first sends kindAdmit, and uses this kind
+	// only after a member has refused that with errNeedsKeyspaces.
 	kindAdmitWithKeyspaces = 4
 )
 
 var codec = record.Codec{Limits: record.Limits{"text": maxText}}
 
-// admitRequest asks that a node with a certificate be admitted to the cluster.
+// admitRequest asks that a node with a certificate be admitted to the cluster. Generation
+// identifies the node's data directory, and Version is the release of its program.
 type admitRequest struct {
 	Node          wire.NodeID
 	Generation    wire.Generation
 	Addr, Version string `max:"text"`
-	// Keyspaces says that the node hosts keyspaces. It is not encoded as a field, but by the kind.
+	// Keyspaces says that the node can host keyspaces. It is not encoded as a field. It selects
+	// kindAdmitWithKeyspaces instead.
 	Keyspaces bool `record:"-"`
 }
 
-// replaceRequest asks that the disk with Generation replace a partly readable one. The reply comes
-// as soon as the disk is admitted.
+// replaceRequest asks that a node's new data directory, identified by Generation, replace its old
+// one, which is only partly readable. The reply comes as soon as the new one is admitted.
 type replaceRequest admitRequest
 
 // certifyRequest asks for a certificate for Node. Secret comes from a join token, and CSR is the
@@ -52,18 +54,20 @@ type certifyRequest struct {
 	CSR    []byte // DER
 }
 
-// admitReply is the reply to admitRequest: everything that the node begins with. View is its first
-// catalog, and Base says where its log of group 0 begins.
+// admitReply is the reply to admitRequest. It has all that the new node needs to start: the
+// cluster's id and name, its first copy of the catalog (View), and the position at which its log of
+// group 0 begins (Base).
 type admitReply struct {
 	ClusterID wire.ClusterID
 	Cluster   string `max:"text"`
 	Base
-	// Shared is the encoding of View, while the reply is written or read.
+	// Shared is View in encoded form. It is set only while the reply is being encoded or decoded.
 	Shared []byte
 	View   catalog.View `record:"-"`
 }
 
-// certifyReply is the reply to certifyRequest. Both fields are PEM.
+// certifyReply is the reply to certifyRequest. It has the node's certificate and that of the
+// cluster's CA, both as PEM.
 type certifyReply struct{ Certificate, Authority []byte }
 
 // replaceReply is the reply to replaceRequest: the address under which the node is registered.

@@ -18,21 +18,25 @@ import (
 
 // importCall imitates one call of Admin.ImportGroup in the simulation. Such a call makes a new
 // group from an export, which is the state of a group of another cluster. The export is first
-// staged, which means written to the node's disk. Then come these steps, with random delays
-// between them:
+// staged, which means written to the disk of the simulated node h. Then come these steps, with
+// random delays between them:
 //
 //  1. reserve has group 0 reserve a group id (BeginImport).
 //  2. assignSnapshot makes the staged export a snapshot of that group.
 //  3. createLog and create make the group's only replica.
-//  4. awaitLeadership waits until the replica commits.
+//  4. awaitLeadership waits until the replica leads and can commit.
 //  5. announce tells group 0 that the group exists (EndImport).
 //
-// A token identifies the import in group 0. The node's steward knows the tokens of the imports that
-// are running (h.steward.imports), and cancels any other import of its node. The call dies with its
-// process, and the next process does not know the token, so that import is cancelled.
+// The simulation has no goroutines, so each step schedules the next as a callback. h.stepper is the
+// node's Raft engine, with an API of callbacks.
 //
-// s.checks.imports is the checker that is told of each outcome, and failIf ends the run if it
-// objects. The second argument of chance is a probability in thousandths.
+// A token identifies the import in group 0. The node's steward knows the tokens of the calls that
+// are running (h.steward.imports), and cancels any other import that group 0 lists for this node.
+// So if the node crashes, the steward of its next process cancels the import.
+//
+// s.plan has the parameters of the run. s.checks.imports is a checker that is told of each outcome,
+// and failIf fails the run if a checker returns an error. The second argument of chance is a
+// probability in thousandths.
 type importCall struct {
 	s           *Sim
 	h           *host
@@ -40,22 +44,25 @@ type importCall struct {
 	token       uint64 // its position in Sim.imports, from 1
 	export      *export
 	staged      *snapshotstream.Staged
-	// answered tells the checker that the caller has got its answer.
+	// answered must be called when the import returns to its caller. A checker requires exactly one
+	// answer to each request.
 	answered func()
 	id       wire.GroupID // the group's id, or 0 until this process knows it
 	// at is the snapshot at which the new group's log begins.
 	at wire.Snapshot
-	// over is set once the caller has an answer or has left.
+	// over is set once the call has returned, whether with a result or because its caller gave up.
 	over bool
 	// announced is set once EndImport was proposed. It may be applied even after a restart.
 	announced bool
 	// first is the first index of the replica's log when EndImport was proposed, or 0.
 	first wire.Index
-	// reservedID is the id that group 0 reserved, or 0. The process may not know it yet.
+	// reservedID is the id that group 0 has really reserved, or 0. Unlike id, it is set even if the
+	// answer has not reached the process.
 	reservedID wire.GroupID
 }
 
-// importGroup begins an import at a random node, unless the run has had as many as its plan allows.
+// importGroup begins an import at a random node, unless the run has already had the s.plan.Imported
+// imports that it may have.
 func (s *Sim) importGroup() {
 	h := s.randomReadyMember()
 	if h == nil || len(s.imports) == s.plan.Imported {
@@ -70,8 +77,9 @@ func (s *Sim) importGroup() {
 		s.endIfPowerCut(h)
 		return
 	case exported.damaged && errors.Is(err, snapshotstream.ErrCorrupt), h.disk.full && errors.Is(err, wire.ErrNoSpace):
-		// Staging must fail if the export is damaged, may fail if the disk is full, and must
-		// succeed otherwise.
+		// These failures are expected. Staging must fail if the export is damaged, and may fail if
+		// the disk is full. The next case catches any other failure, and a damaged export that was
+		// accepted.
 		s.stats.Damaged++
 		s.traceAndHash("node %d does not import: %v", h.id, err)
 		return
@@ -120,9 +128,10 @@ func (im *importCall) next(step func()) {
 	im.after(between(s.rng, 0, s.plan.StepMax), step)
 }
 
-// retry runs the asynchronous step do, and repeats it after a pause for as long as
-// steward.ImportRetries accepts its error. It passes the final result to then, unless the import
-// has ended meanwhile.
+// retry runs the asynchronous step do, which reports its error to the callback that it is given. If
+// steward.ImportRetries says that the error is temporary and the node is not stopping, retry runs
+// do again after a pause. It passes the final result to the callback then, unless the import has
+// ended meanwhile.
 func (im *importCall) retry(do func(then func(error)), then func(error)) {
 	do(func(err error) {
 		switch {
@@ -135,7 +144,7 @@ func (im *importCall) retry(do func(then func(error)), then func(error)) {
 	})
 }
 
-// proposeUntilDone proposes c until it gets a result.
+// proposeUntilDone proposes the change c to group 0, and retries after temporary errors.
 func (im *importCall) proposeUntilDone(c catalog.Change, then func(catalog.Result, error)) {
 	var result catalog.Result
 	im.retry(func(then func(error)) {
@@ -146,7 +155,9 @@ func (im *importCall) proposeUntilDone(c catalog.Change, then func(catalog.Resul
 	}, func(err error) { then(result, err) })
 }
 
-// answer ends the import with err.
+// answer ends the call with the result err. It tells the checker whether the group must exist
+// (Acknowledged) or must never exist (Refused). It then lets the node's steward run, which cancels
+// the import in group 0 if it is unfinished.
 func (im *importCall) answer(err error) {
 	s, h := im.s, im.h
 	im.over = true
@@ -175,7 +186,8 @@ func (im *importCall) reserve() {
 			im.answer(err)
 			return
 		}
-		// This deliberate bug skips the steps that make the replica. The checkers must notice.
+		// A run can plant a bug on purpose, to test the checkers. This one announces the group
+		// without making its replica.
 		if im.s.plan.sabotage == earlyImport {
 			im.next(im.announce)
 			return
@@ -184,6 +196,7 @@ func (im *importCall) reserve() {
 	})
 }
 
+// assignSnapshot turns the staged export into the first snapshot of the new group.
 func (im *importCall) assignSnapshot() {
 	s, h := im.s, im.h
 	var err error
@@ -199,11 +212,13 @@ func (im *importCall) assignSnapshot() {
 	im.next(im.createLog)
 }
 
+// createLog creates the group's log, which begins after the snapshot. It starts no replica yet.
 func (im *importCall) createLog() {
 	lay := func(done func(error)) { im.h.stepper.LayGroup(im.id, im.at, done) }
 	im.s.callEngine(im.h, "lay a log", lay, im.onSuccess(im.create))
 }
 
+// create starts the replica. A replica that starts with an error in its status fails the import.
 func (im *importCall) create() {
 	s, h := im.s, im.h
 	create := func(done func(error)) { s.createGroup(h, im.id, im.at.Membership, done) }
@@ -229,6 +244,8 @@ func (im *importCall) onSuccess(step func()) func(error) {
 	}
 }
 
+// awaitLeadership waits until a barrier succeeds in the new group, which shows that the replica
+// leads it.
 func (im *importCall) awaitLeadership() {
 	s, h := im.s, im.h
 	if chance(s.rng, 500) {
@@ -258,10 +275,11 @@ func (im *importCall) proposeEarly() {
 
 func (im *importCall) announce() {
 	s, h := im.s, im.h
-	// The simulation may be in the middle of losing a node on purpose (s.loss), and a new group
-	// might not survive that. So give up in two cases. Either h is the node that is lost, and holds
-	// the group's only replica. Or a node is removed by force, and may become the second of the
-	// group's two voters.
+	// The simulation may be in the middle of destroying a node on purpose (s.loss). It does so only
+	// if all groups can survive, and a new group might not. So give up in two cases:
+	//   - h is the node that is destroyed, and it holds the new group's only replica.
+	//   - A node is being removed by force. It might first become one of the new group's two
+	//     voters, and the group would lose its majority with it.
 	if s.loss.victim == h || s.loss.forced {
 		im.answer(errDeadline)
 		return

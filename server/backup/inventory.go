@@ -18,28 +18,40 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// The folders of the keyspaces grow with the backup's age, but the newest state of a keyspace needs
-// only its last base and what follows. The inventory names those objects, so that a recovery need
-// not list the folders (ADR 0053). It is the union of the objects in inventoryFolder, its parts.
+// The inventory is a stored list of the objects that are needed to restore the newest state of each
+// keyspace. It saves a recovery from listing the keyspaces' folders, which grow with the backup's
+// age (ADR 0053). These words are used:
+//   - A base is a full copy of a keyspace. The newest state needs only the last base, and the
+//     changes after it.
+//   - A pack is an object with the recent data of many keyspaces. Sorting moves that data into the
+//     keyspaces' folders. It is done by one node, the coordinator.
+//   - An intent is a small object that announces a direct upload to a keyspace's folder.
+//   - An audit is a periodic check that lists all folders, and stores a new inventory.
+//   - A part is one object in inventoryFolder. The inventory is the union of its parts.
+//   - A life is one history of the cluster in the bucket, and names its top folder.
 //
-// Whatever a keyspace's folder has of the newest state is also in a pack, in an intent, or in a
-// part. These rules keep that true through crashes, and with several coordinators:
-//  1. Sorting adds a part with what it has stored before it deletes the packs.
-//  2. Any other upload to such a folder stores an intent first (see intents.go).
-//  3. A part is deleted only by a writer that has stored all of it again. A merge has read the
-//     part. An audit has listed the folders after it saw the part.
+// Every object of the newest state can be found through a pack, an intent or a part. These rules
+// keep that true through crashes, and with several coordinators:
+//  1. Sorting adds a part that lists the objects that it has stored. Only then does it delete
+//     the packs.
+//  2. Any other upload to a keyspace's folder stores an intent first (see intents.go).
+//  3. A part is deleted only after a new part has been stored that covers it. A merge ensures that
+//     by reading the old part. An audit does so by listing the folders after it has seen the
+//     old part.
 //  4. A reader looks at the packs and the intents first, and at the parts last.
 //
-// Version 0.5 follows none of these rules. So the inventory counts only if a part is complete,
-// which says that it goes back to a listing that began after the upgrade was finalized.
+// Nodes of version 0.5 follow none of these rules. So the inventory is used only if one of its
+// parts is marked complete. That mark says that the part derives from a listing of the folders that
+// began after all nodes were upgraded.
 //
-// The inventory does not notice that an object is lost until the next audit. So a reader that meets
-// any fault lists the folders after all.
+// The inventory still lists a lost object until the next audit. So a reader that meets any fault
+// falls back on listing the folders.
 
 // maxInventoryBytes bounds the content of a part. That is enough for six million objects.
 const maxInventoryBytes = 256 << 20
 
-// inventoryExtent is the extent of a part's only section.
+// inventoryExtent describes the only section of a part. An extent normally says which log indexes
+// of which group a section covers, and a part needs only the kind.
 var inventoryExtent = extent{Kind: kindInventory}
 
 func inventoryFolder(life wire.ClusterID) string { return life.String() + "/inventory/" }
@@ -48,8 +60,8 @@ func inventoryFolder(life wire.ClusterID) string { return life.String() + "/inve
 type scope bool
 
 const (
-	// wholeHistory lists the folders. newestState takes the inventory if there is one, and may then
-	// leave out all that precedes the last base of each group.
+	// With wholeHistory, a reader lists the folders. With newestState, it uses the inventory if
+	// that is complete, and then does not see what precedes the last base of each group.
 	wholeHistory scope = false
 	newestState  scope = true
 )
@@ -60,7 +72,8 @@ type historyID struct {
 	Group wire.GroupID
 }
 
-// inventoryEntry is an object in the folder of a history.
+// inventoryEntry describes one object in the folder of a history. It has the fields of the object's
+// extent, from which its key can be computed, and its size.
 type inventoryEntry struct {
 	Kind                        kind
 	From, To                    wire.Index
@@ -88,10 +101,13 @@ type inventory struct {
 
 func newInventory() *inventory { return &inventory{entries: map[historyID][]inventoryEntry{}} }
 
-// mayCompleteInventory reports whether every node that can write to the bucket keeps the inventory.
+// mayCompleteInventory reports whether a part may be marked complete. That requires an upgrade
+// level at which every node follows the rules above.
 func mayCompleteInventory(view *catalog.View) bool { return view.Level() >= level.Version06 }
 
-// add records those of the pieces that are objects in the folder of a keyspace.
+// add records those of the pieces that are objects in the folder of a keyspace. It skips sections
+// of packs, pieces of groups that are no keyspaces and so have no name, and the markers of
+// kindBegan.
 func (v *inventory) add(pieces ...piece) {
 	changed := map[historyID]bool{}
 	for _, p := range pieces {
@@ -105,14 +121,17 @@ func (v *inventory) add(pieces ...piece) {
 
 	for id := range changed {
 		v.entries[id] = newestEntries(v.entries[id])
-		if catalog.CheckKeyspaceName(id.Name) != nil { // Somebody else has made that folder.
+		// No keyspace can have this name, so flotilla has not made the folder.
+		if catalog.CheckKeyspaceName(id.Name) != nil {
 			delete(v.entries, id)
 		}
 	}
 }
 
-// newestEntries drops the duplicates, and all that ends before the last base. Changes that end at
-// that base stay, because they have the time of its last command.
+// newestEntries returns the entries that the newest state needs, sorted and without duplicates. It
+// drops all that end before the last base, except the marker of the keyspace's deletion
+// (kindEnded). Changes that end exactly at that base stay, because they have the time of its last
+// command.
 func newestEntries(entries []inventoryEntry) []inventoryEntry {
 	var lastBase wire.Index
 	for _, e := range entries {
@@ -132,7 +151,7 @@ func newestEntries(entries []inventoryEntry) []inventoryEntry {
 	return slices.Clone(slices.Compact(entries)) // The copy frees the space of the dropped ones.
 }
 
-// pieces returns what the inventory has of one history.
+// pieces returns the objects that the inventory lists for one history.
 func (v *inventory) pieces(life wire.ClusterID, id historyID) []piece {
 	pieces := make([]piece, len(v.entries[id]))
 	for i, x := range v.entries[id] {
@@ -149,6 +168,7 @@ func (v *inventory) put(ctx context.Context, b bucket.Bucket, life wire.ClusterI
 		stored.Histories = append(stored.Histories, storedHistory{id, entries})
 	}
 
+	// The name has the same form as that of a pack, so that packTime recognizes it.
 	key = fmt.Sprintf("%s%013d-0-%s", inventoryFolder(life), time.Now().UnixMilli(), strings.ToLower(rand.Text()[:8]))
 	unencrypted := objectWriter{index: index{Cluster: life}}
 	return key, putObject(ctx, verifyingBucket{retryingBucket{b}}, key, unencrypted, func(w *objectWriter) error {
@@ -190,9 +210,9 @@ func listInventory(ctx context.Context, b bucket.Bucket, life wire.ClusterID) (p
 // errInventoryUnusable says that a part is damaged, or that the parts keep changing.
 var errInventoryUnusable = errors.New("the inventory cannot be used until the next audit")
 
-// readInventory returns the union of the parts, which r keeps for the next call. It lists them
-// twice, because a listing is not atomic: during a merge it may miss both an old part and the
-// new one.
+// readInventory returns the union of the parts, and caches it in r for the next call. A listing is
+// not atomic: during a merge it may miss both an old part and the new one. So readInventory lists
+// the parts again after reading them, and starts over if they have changed, up to rereads times.
 func (r *Reader) readInventory(ctx context.Context) (*inventory, error) {
 	parts, err := listInventory(ctx, r.bucket, r.cluster)
 	if err != nil {
@@ -262,8 +282,10 @@ func (r *Reader) readParts(ctx context.Context, parts []bucket.Object) (*invento
 	return v, nil
 }
 
-// eachSorted visits what the folders have of a name, or of all keyspaces. The histories of one name
-// follow each other.
+// eachSorted calls visit for each history in the folders of the keyspaces, which excludes what is
+// still in packs. name selects one keyspace, or all if it is empty. Histories of the same name are
+// visited one after another. If the inventory was used instead of a listing, eachSorted sets
+// r.tookInventory.
 func (r *Reader) eachSorted(ctx context.Context, name string, need scope, visit func(*keyspaceHistory) error) error {
 	if need == newestState {
 		v, err := r.currentInventory(ctx, name)
@@ -277,8 +299,9 @@ func (r *Reader) eachSorted(ctx context.Context, name string, need scope, visit 
 	return eachHistory(ctx, r.bucket, r.cluster, keyspacesFolder(r.cluster, name), visit)
 }
 
-// currentInventory returns the inventory. If that is complete, it includes the objects that the
-// intents have announced for a name, or for all.
+// currentInventory returns the inventory. If it is complete, the objects that intents have
+// announced and that exist are added to it: those of the keyspace name, or of all keyspaces if name
+// is empty.
 func (r *Reader) currentInventory(ctx context.Context, name string) (*inventory, error) {
 	intents, err := listIntents(ctx, r.bucket, r.cluster, name)
 	if err != nil {
@@ -318,9 +341,10 @@ func (v *inventory) each(life wire.ClusterID, name string, visit func(*keyspaceH
 	return nil
 }
 
-// newestFirst calls read for the newest state. If that fails with what the inventory has said, it
-// calls read again for the whole history. Only that shows which objects are lost, and has the older
-// bases that lead around a damaged one.
+// newestFirst calls read with the scope newestState. If that call has used the inventory and fails,
+// newestFirst calls read again with wholeHistory. Only a listing shows which objects are lost, and
+// finds an older base to use in place of a damaged one. A cancelled ctx or a lack of temporary disk
+// space (ErrScratch) is not retried.
 func (r *Reader) newestFirst(ctx context.Context, read func(scope) error) error {
 	r.tookInventory = false
 	err := read(newestState)
@@ -330,8 +354,8 @@ func (r *Reader) newestFirst(ctx context.Context, read func(scope) error) error 
 	return read(wholeHistory)
 }
 
-// mergeInventory replaces the parts by one, which also has the objects that the intents have
-// announced. That bounds what a reader has to fetch.
+// mergeInventory replaces all parts by a single one, so that readers have few objects to fetch. The
+// new part also lists the objects that intents have announced, and those intents are then deleted.
 func (t *target) mergeInventory(ctx context.Context) error {
 	r := readerOf(t.bucket, t.cluster)
 	intents, err := listIntents(ctx, r.bucket, r.cluster, "")
@@ -356,12 +380,12 @@ func (t *target) mergeInventory(ctx context.Context) error {
 	return v.deleteFulfilled(ctx, t, intents)
 }
 
-// dropFromInventory removes purged groups from the inventory. No audit does that for an
-// earlier life.
+// dropFromInventory removes the groups ids, whose objects are purged from the backup, from the
+// inventory. That cannot be left to the next audit, because only the current life is audited.
 func (r *Reader) dropFromInventory(ctx context.Context, ids []wire.GroupID) error {
 	v, err := r.readInventory(ctx)
 	if errors.Is(err, errInventoryUnusable) {
-		return nil // No reader takes its word.
+		return nil // Readers ignore an unusable inventory, so it needs no update.
 	} else if err != nil {
 		return err
 	}
@@ -374,6 +398,8 @@ func (r *Reader) dropFromInventory(ctx context.Context, ids []wire.GroupID) erro
 
 	key, err := rest.put(ctx, r.bucket, r.cluster)
 	if err == nil {
+		// Keep the old parts if the nodes could not read the new one, because of its owner in the
+		// file system.
 		err = r.checkOwner(key)
 	}
 	if err != nil {

@@ -33,10 +33,12 @@ func isGRPC(r *http.Request) bool {
 // The etcd port serves both gRPC and JSON. A connection that can only carry gRPC goes to the gRPC
 // server. One that may carry both, such as a proxy's, goes to the HTTP server (see conn.onlyGRPC).
 // For a gRPC call there, this file does gRPC's part by hand: it reads the metadata from the
-// headers, frames the messages, and puts the status in the trailer.
+// headers, frames the messages, and puts the status in the trailer. The call itself is then served
+// by call.serve, like any other.
 //
-// It does not use grpc.Server.ServeHTTP, because that reads all that a client sends into memory,
-// whether or not the node's limits have admitted the call.
+// grpc.Server.ServeHTTP would do the same, but it reads all that a client sends into memory. Here
+// each message is read only after it has been admitted, which means that the node's limits and its
+// memory budget allow it.
 func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
 	m := s.methods[r.URL.Path]
 	if m == nil {
@@ -45,8 +47,11 @@ func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 
 	c := s.httpCall(r)
+	// etcd accepts the token of a login under either of two header names.
 	c.token = cmp.Or(r.Header.Get(rpctypes.TokenFieldNameGRPC), r.Header.Get(rpctypes.TokenFieldNameSwagger))
 	c.needsLeader = r.Header.Get(rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader
+	// A keyspace that follows this one identifies itself in this header. Handlers look for it in
+	// the gRPC metadata.
 	if value := r.Header.Get(source.LinkHeader); value != "" {
 		c.ctx = metadata.NewIncomingContext(c.ctx, metadata.Pairs(source.LinkHeader, value))
 	}
@@ -56,8 +61,8 @@ func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
 		c.ctx = ctx
 	}
 
-	// The reply flushes each message (true). t.window reserves memory for what HTTP/2 may buffer of
-	// the request.
+	// The argument true makes the reply flush after each message. t.window reserves memory for the
+	// bytes of the request that HTTP/2 may buffer before they are read.
 	t := &grpcOverHTTP{
 		httpReply:    newHTTPReply(w, true),
 		grpcReceiver: grpcReceiver{ctx: c.ctx, limit: s.cfg.messageBytes(), method: m},
@@ -68,15 +73,18 @@ func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
 	c.transport, c.window = t, &t.window
 	w.Header().Set("Content-Type", grpcContentType)
 	if m.isLongLived() {
+		// A call such as a watch lasts for as long as its client likes. Lift the read deadline, and
+		// count the call.
 		_ = t.control.SetReadDeadline(time.Time{})
 		defer c.conn.longLived.Add(-1)
 		if c.conn.longLived.Add(1) >= maxHTTP2Streams {
-			// Long-lived calls, such as watches, now take all streams that this connection may
-			// have. A gRPC library would queue further calls until one of those ends, which may be
-			// never. net/http turns this header into a GOAWAY, after which the open streams
-			// continue, and new calls take a new connection.
+			// Long-lived calls now occupy all streams that this connection may have. The client's
+			// gRPC library would queue further calls until one of those ends, which may be never.
+			// So ask the client for a new connection. net/http turns this header into an HTTP/2
+			// GOAWAY, after which the open streams continue, and new calls use a new connection.
 			w.Header().Set("Connection", "close")
-			// Send the header now. If the stream is broken, the call notices that itself.
+			// A write without data sends the response header now. Its error is ignored, because the
+			// call's next read or write fails too.
 			_ = t.write()
 		}
 	}
@@ -94,8 +102,8 @@ var grpcTimeUnits = map[string]time.Duration{
 	"n": time.Nanosecond,
 }
 
-// parseGRPCTimeout reads a timeout like "250m". One that is malformed or too long for a Duration
-// counts as none.
+// parseGRPCTimeout parses the value of a Grpc-Timeout header, such as "250m" for 250 milliseconds.
+// ok is false if the value is malformed, or too large for a Duration.
 func parseGRPCTimeout(text string) (_ time.Duration, ok bool) {
 	last := max(len(text)-1, 0)
 	n, err := strconv.ParseUint(text[:last], 10, 32)
@@ -103,8 +111,8 @@ func parseGRPCTimeout(text string) (_ time.Duration, ok bool) {
 	return time.Duration(n) * unit, err == nil && unit != 0 && time.Duration(n) <= math.MaxInt64/unit
 }
 
-// setGRPCStatus sets the outcome of a call: in the trailer if a message was sent, and otherwise in
-// the header.
+// setGRPCStatus sets the gRPC status for a call that has ended with err. sent says that the
+// response header has been sent, so that the status must go into the trailer.
 func setGRPCStatus(header http.Header, sent bool, err error) {
 	prefix, s := "", status.Convert(err)
 	if sent {
@@ -114,7 +122,8 @@ func setGRPCStatus(header http.Header, sent bool, err error) {
 	header.Set(prefix+"Grpc-Message", strings.ReplaceAll(url.PathEscape(s.Message()), "%20", " "))
 }
 
-// grpcOverHTTP is the transport of a gRPC stream that the HTTP server has received.
+// grpcOverHTTP receives and sends the messages of one gRPC call that has arrived at the
+// HTTP server.
 type grpcOverHTTP struct {
 	*httpReply
 	grpcReceiver
@@ -134,7 +143,8 @@ func (t *grpcOverHTTP) send(message encoded, released func()) error {
 	return t.write(append(encoded{header}, message...)...)
 }
 
-// grpcBody is the messageReader of an HTTP request.
+// grpcBody adapts the body of an HTTP request to messageReader, the interface through which
+// grpcReceiver reads a gRPC stream. The names of its methods come from the gRPC library.
 type grpcBody struct {
 	from        io.Reader
 	compression string

@@ -26,17 +26,19 @@ const (
 	// tokenPrefix begins every token, and names its format.
 	tokenPrefix = "flotilla1."
 	// signedPrefix begins the bytes that a node signs for a token. Nothing that TLS or X.509 sign
-	// with the same key begins like this.
+	// with the same key begins like this, so a token's signature cannot be mistaken for one
+	// of theirs.
 	signedPrefix = "flotilla etcd token 1\x00"
-	// tokenTTL is how long a node accepts a token after it was issued, or last used at any node. It
-	// is etcd's default.
+	// tokenTTL is how long a token stays valid after it was issued, or after its last use at any
+	// node. It is etcd's default.
 	tokenTTL = 5 * time.Minute
-	// tokenRecheck is how often a node asks the keyspace whether the login behind a token in use is
-	// still valid.
+	// tokenRecheck is how often a node asks the keyspace whether the login that produced a token is
+	// still valid, for as long as the token is in use.
 	tokenRecheck = time.Minute
 	// maxTokensInUse bounds the verified tokens that a node remembers for one keyspace, and
-	// maxNodeTokens those for all keyspaces. Tokens that it has not verified, but that other nodes
-	// have reported, have a second pair of limits of the same size.
+	// maxNodeTokens those for all keyspaces. Nodes also tell each other which tokens are in use, to
+	// keep them from expiring. Tokens that a node knows only from such reports have a second pair
+	// of limits of the same size.
 	maxTokensInUse, maxNodeTokens = 1 << 14, 1 << 17
 	// maxTokenChain bounds the certificates in a token.
 	maxTokenChain = 5
@@ -47,20 +49,20 @@ const (
 //
 // Its text is tokenPrefix, the claims, a dot and the proof. The claims are all fields but proof.
 //
-// The node that checked the password signs the claims with its TLS key and adds its certificate. So
-// every node can check the token against the cluster's CA, and there is no shared secret that an
-// export or a backup could reveal.
+// The node that checked the password signs the claims with its TLS key. The proof is that signature
+// and the node's certificate. So every node can check the token against the cluster's CA, and there
+// is no shared secret that an export or a backup could reveal.
 //
-// A login whose password was not checked gets a token without a proof. Such a token only says which
-// keyspace the client wants.
+// If a login is answered without a check of its password, the token has no proof. Such a token
+// grants nothing, and only says which keyspace the client wants.
 type token struct {
 	keyspace string
 	// clusterID is the cluster id in the keyspace's response headers. It distinguishes the keyspace
 	// from an earlier or later one of the same name.
 	clusterID uint64
 	user      string
-	// login is the Auth revision at which the password was checked. That revision counts the
-	// changes to the keyspace's users and roles.
+	// login is the keyspace's Auth revision at the time when the password was checked. The Auth
+	// revision counts the changes to the keyspace's users and roles.
 	login  uint64
 	issued time.Time
 	// proof is the signature and the signer's certificates, in base64.
@@ -94,7 +96,8 @@ func (t token) text() string {
 	return tokenPrefix + base64.RawURLEncoding.EncodeToString(t.claims()) + "." + t.proof
 }
 
-// parseToken reports false for text that is not a flotilla token.
+// parseToken decodes the text of a token, without verifying it. ok is false if the text is not a
+// flotilla token.
 func parseToken(text string) (_ token, ok bool) {
 	text, ok = strings.CutPrefix(text, tokenPrefix)
 	if !ok {
@@ -130,7 +133,8 @@ func (t token) signed(cluster wire.ClusterID, group flotilla.GroupID) []byte {
 	)
 }
 
-// sign gives t the proof that a node has issued it for this group of this cluster.
+// sign sets t.proof, using the key and the certificates in node. The signature is valid only for
+// this group of this cluster.
 func (t *token) sign(node *pki.Credentials, cluster wire.ClusterID, group flotilla.GroupID) error {
 	key, ok := node.Certificate.PrivateKey.(crypto.Signer)
 	if !ok {
@@ -157,8 +161,8 @@ func (t *token) sign(node *pki.Credentials, cluster wire.ClusterID, group flotil
 	return nil
 }
 
-// verify reports whether a node has issued t for this group of this cluster. own are the
-// credentials of the node that asks.
+// verify reports whether a node of this cluster has signed t for this group. own are the
+// credentials of the verifying node, which include the cluster's CAs. view is its catalog.
 func (t token) verify(own *pki.Credentials, view *catalog.View, group flotilla.GroupID) bool {
 	proof, err := base64.RawURLEncoding.DecodeString(t.proof)
 	var fields [proofCertificates + 1][]byte
@@ -182,8 +186,8 @@ func (t token) verify(own *pki.Credentials, view *catalog.View, group flotilla.G
 }
 
 // isNodeOf reports whether chain belongs to a node of the same cluster as own. It reports false for
-// a node that was removed, although its certificate is still valid. It accepts a certificate that
-// has expired, if that was valid at the time issued.
+// a node that was removed, even if its certificate is still valid. It accepts a certificate that
+// has expired since the token was issued, so that the token does not end with it.
 func isNodeOf(own *pki.Credentials, view *catalog.View, chain []*x509.Certificate, issued time.Time) bool {
 	name, err := pki.NameOf(chain[0])
 	if err != nil || name.Role != pki.RoleNode || name.Cluster != own.Name.Cluster {
@@ -218,7 +222,8 @@ type tokenDigest [sha256.Size]byte
 
 func digestOf(text string) tokenDigest { return sha256.Sum256([]byte(text)) }
 
-// presentedToken is the parsed token that a client has sent. Nothing in it is verified.
+// presentedToken is the parsed token that a client has sent, with header, the text from which it
+// was parsed. Nothing in it is verified.
 type presentedToken struct {
 	header string
 	token  token

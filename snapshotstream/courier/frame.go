@@ -14,20 +14,25 @@ import (
 const (
 	// version is the version of the greeting. Any other version is refused.
 	//
-	// The greeting is the first exchange of a transfer, in which sender and receiver agree on a
-	// snapshot. The sender's request has its Raft message, which announces a snapshot's index, and
-	// offers the snapshots that it can send. The receiver's reply chooses one offer or refuses.
-	// Each is one frame: a length, and then that many bytes. Each also has the epoch.Stamp of its
-	// node, by which the other node recognizes a peer with an outdated view of the cluster.
+	// The greeting is the first exchange of a snapshot transfer, in which the two nodes agree on a
+	// snapshot:
+	//  1. The sender's request has the Raft message that announces a snapshot at some index. It
+	//     also has offers, which name the snapshots that the sender has, up to that index.
+	//  2. The receiver's reply chooses one offer by its index, or refuses.
+	//
+	// The request and the reply are one frame each: a length, and then that many bytes. Both carry
+	// the epoch.Stamp of the node that sends them, by which the other node recognizes a peer with
+	// an outdated view of the cluster.
 	version = 1
-	// maxFrame bounds a frame of the greeting: a message without entries and a few offers, or
-	// an error.
+	// maxFrame bounds the bytes of a frame. A request has only a message without entries and a few
+	// offers, and a reply has at most an error.
 	maxFrame = 4 << 10
 	// maxOffers bounds the snapshots in one greeting. A Store keeps two snapshots per group, and
 	// older ones only while they are being read.
 	maxOffers = 8
 
-	// How many fields a request, an offer and a reply have.
+	// A request, an offer and a reply are each encoded as an array, with this many elements. A
+	// stamp takes two of them.
 	requestFields = 5
 	offerFields   = 2
 	replyFields   = 5
@@ -36,8 +41,8 @@ const (
 // errFrame reports a malformed greeting.
 var errFrame = errors.New("not a frame of the snapshot protocol")
 
-// greetingRequest is the sender's greeting: its epochs, its Raft message and the snapshots it can
-// send. docs/internals/format.md has the layout.
+// greetingRequest is the sender's half of the greeting. m is the MsgSnapshot that announces the
+// snapshot. docs/internals/format.md has the layout.
 type greetingRequest struct {
 	stamp  epoch.Stamp
 	m      wire.Message
@@ -50,7 +55,8 @@ type offer struct {
 	id    snapshotstream.ID
 }
 
-// greetingReply is the receiver's greeting: the snapshot it wants, or a refusal.
+// greetingReply is the receiver's half of the greeting: the index of the offer that it wants, or a
+// refusal.
 type greetingReply struct {
 	stamp   epoch.Stamp
 	index   wire.Index // 0 in a refusal
@@ -65,9 +71,9 @@ func readStamp(r *wire.Reader) epoch.Stamp {
 	return epoch.Stamp{Observed: epoch.Epoch(r.Uint()), Applied: epoch.Epoch(r.Uint())}
 }
 
-// readVersion reads the beginning of a request or a reply, which must be an array with that many
-// fields. It checks the version before the number of fields, so that another version with other
-// fields is reported as such.
+// readVersion reads the beginning of a request or a reply, which must be an array of fields
+// elements. It checks the version first. A peer of another version may well send another number of
+// fields, and the error should then name the version as the cause.
 func readVersion(r *wire.Reader, fields int) error {
 	n := r.ArrayLen(maxFrame)
 	if v := r.Uint(); r.Err() == nil && v != version {
@@ -121,8 +127,8 @@ func parseGreeting(b []byte) (request greetingRequest, err error) {
 
 	request.m = msgs[0]
 	for _, o := range request.offers {
-		// The receiver's Raft core checks only the index that the message announces. An offer that
-		// is newer than that would escape the check.
+		// The receiver's Raft core validates only the index in the message, and never sees the
+		// offers. So no offer may be newer than that index.
 		if o.index == 0 || o.index > request.m.Index {
 			return request, fmt.Errorf("snapshot %d was not announced, %d was: %w", o.index, request.m.Index, errFrame)
 		}
@@ -165,7 +171,7 @@ func parseReply(b []byte) (reply greetingReply, err error) {
 	if err := frameError(r.Done()); err != nil {
 		return reply, err
 	}
-	// A reply has either an index or a refusal, and never both.
+	// A reply must have exactly one of an index and a refusal.
 	if (reply.index == 0) != (reply.refusal != nil) {
 		return reply, fmt.Errorf("neither yes nor no: %w", errFrame)
 	}

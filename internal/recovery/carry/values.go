@@ -14,16 +14,23 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TenantValues returns the properties of a keyspace (its quota, trust, settings and so on) as a map
-// from name to text, so that two keyspaces can be compared. g is the keyspace's entry in the
-// catalog, and h is the head of its state. Properties that are unset, or are only internal
-// bookkeeping, are left out.
+// TenantValues returns the properties of a keyspace as a map from name to text, so that two
+// keyspaces can be compared.
+//
+// A property is something that a keyspace or a cluster has besides its keys, such as a quota or a
+// trusted CA. The tables property.Tenant and property.Cluster list them all, with the struct fields
+// that hold each. Property.Value formats those fields, and returns "" if they are unset.
+//
+// The properties of a keyspace are in two places: g is its entry in the catalog, and h has the
+// values in its own replicated state. Properties that are unset, or that no operator has chosen
+// (Bookkeeping), are left out.
 func TenantValues(g catalog.Group, h state.Head) map[string]string {
 	return values(property.Tenant, func(p *property.Property) string {
 		if p.Name != property.Trust {
 			return cmp.Or(p.Value(&g), headValue(p, &h))
 		}
-		// Trust is shown as the fingerprints of the trusted CAs.
+		// The property Trust is shown as the fingerprints of the trusted CAs. An issuer is the CA
+		// of another cluster, and is shown with that cluster's name.
 		var fingerprints []string
 		for _, ca := range g.Access.Authorities {
 			fingerprints = append(fingerprints, fmt.Sprintf("%.8x", ca.Fingerprint()))
@@ -35,9 +42,10 @@ func TenantValues(g catalog.Group, h state.Head) map[string]string {
 	})
 }
 
-// headValue returns the text of a property that is stored in the head of a keyspace's state. It
-// shows only what an operator has chosen. So it leaves out the alarms that the keyspace raised
-// automatically, the default quota, and the progress of a link.
+// headValue returns the text of a property that is stored in h. It shows only what an operator has
+// chosen. So it leaves out the alarms that the keyspace raised automatically, which have Member 0,
+// and the default quota. If the keyspace has a link to a source that it follows, the text has the
+// link's settings, but not its progress.
 func headValue(p *property.Property, h *state.Head) string {
 	chosen := *h
 	chosen.Alarms = slices.DeleteFunc(slices.Clone(h.Alarms), func(a state.Alarm) bool {
@@ -85,7 +93,8 @@ func values(t property.Table, value func(*property.Property) string) map[string]
 }
 
 // TenantNotes returns a note for the operator that lists the access and settings which the keyspace
-// g loses on path, a kind of restore or copy. It returns nil if nothing is lost.
+// g loses when it is restored or copied. path is the kind of restore or copy. TenantNotes returns
+// nil if nothing is lost.
 func TenantNotes(path property.Path, g catalog.Group) []string {
 	if dropped := property.Tenant.Dropped(path, &g); len(dropped) > 0 {
 		return []string{"not carried over from the original: " + dropped.Names()}
@@ -93,8 +102,9 @@ func TenantNotes(path property.Path, g catalog.Group) []string {
 	return nil
 }
 
-// ClusterNotes returns a note for each property that the cluster v loses on path, with the command
-// that brings the property back, if there is one.
+// ClusterNotes returns a note for each property that the cluster v loses in a restore of the kind
+// path. If a command brings the property back (Property.Back), the note has that command, with the
+// lost value filled in.
 func ClusterNotes(path property.Path, v *catalog.View) (notes []string) {
 	for _, p := range property.Cluster.Dropped(path, partsOf(v)...) {
 		note := "not carried over: the " + p.Name

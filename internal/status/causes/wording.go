@@ -16,9 +16,10 @@ import (
 // maxErrorBytes is the length to which a quoted error is shortened: about two lines of a terminal.
 const maxErrorBytes = 120
 
-// sentence has a format for one thing, and one for several.
+// sentence is a pair of format strings, in the singular and the plural. Each has one %s.
 type sentence struct{ one, many string }
 
+// about fills in things, a phrase that refers to count things, such as "nodes 1 and 2".
 func (s sentence) about(things string, count int) string {
 	if count == 1 {
 		return fmt.Sprintf(s.one, things)
@@ -26,14 +27,19 @@ func (s sentence) about(things string, count int) string {
 	return fmt.Sprintf(s.many, things)
 }
 
-// describe completes the texts of d, once it has all its nodes, groups and findings.
+// describe writes the texts of d, once it has all its nodes, groups and findings.
 //
 // A finding is one thing that status has found wrong, and a cause explains several findings. A
-// draft is a cause that is still being put together, and the folder assigns ("folds") the findings
-// to the drafts. d.fault is set if the cause is a fault of nodes. d.reports counts the findings
-// that report the cause itself, and d.groups has the groups that the cause has put into each state.
+// draft is a cause that is still being put together. The type folder has nothing to do with
+// directories: it assigns ("folds") the findings to the drafts. These fields of d are used:
+//   - d.fault is set if the cause is a fault of the nodes d.nodes. d.fault.says is the sentence
+//     that reports the fault, if it has one.
+//   - d.reports counts the findings that report the cause itself, and d.first is the first of them.
+//   - d.groups maps a state, such as leaderless, to the groups that the cause has put into it. The
+//     extra key affected lists all troubled groups that have a replica with this fault.
 //
-// The text has two parts: what is wrong, and its worst effect on groups.
+// d.Text has two parts: what is wrong, and its worst effect on groups. d.Detail adds a reason, and
+// d.Next tells the operator what to do.
 func (f *folder) describe(d *draft) {
 	slices.Sort(d.nodes)
 	if d.fault != nil && d.fault.says.one != "" && len(d.nodes) > 0 {
@@ -47,11 +53,14 @@ func (f *folder) describe(d *draft) {
 	}
 
 	if stopped := d.stopped(); len(stopped) > 0 {
+		// Some groups take no writes, which is an outage. If group 0 is among them, say what that
+		// means, unless all keyspaces have stopped too.
 		d.raise(protocol.LevelOutage)
 		if d.Detail == "" && slices.ContainsFunc(stopped, isMetadata) && !f.hasAllKeyspaces(stopped) {
 			d.Detail = "group 0 has no leader, so the cluster cannot be changed"
 		}
 	}
+	// If no group suffers from the nodes that are down, they may as well be removed.
 	if d.Code == findings.NodeDown.Code && len(d.nodes) > 0 && len(d.groups[affected]) == 0 {
 		d.Next = sentence{"start %s, or remove it", "start %s, or remove them"}.about(nodeList(d.nodes), len(d.nodes)) +
 			" with `flotilla member remove`"
@@ -59,8 +68,8 @@ func (f *folder) describe(d *draft) {
 	d.Text, d.Runbook = capitalize(d.Text), findings.Runbook(d.Code)
 }
 
-// detail returns the reason that the first finding gives, if any. A long chain of errors loses its
-// outer parts, because the innermost says most.
+// detail returns the reason that the first finding gives, if any. A long chain of wrapped errors is
+// shortened from the front, because the innermost error, at the end, is the most informative.
 func (d *draft) detail() string {
 	quoted := emit.Detail(d.first)
 	for len(quoted) > maxErrorBytes && strings.Contains(quoted, ": ") {
@@ -69,7 +78,8 @@ func (d *draft) detail() string {
 	return quoted
 }
 
-// effectOf returns the end of the sentence about d, which names its worst effect on groups.
+// effectOf returns the end of the sentence about d, which names its worst effect on groups. The
+// table effects has a phrase for each state of a group, the worst first.
 func (f *folder) effectOf(d *draft) string {
 	if stopped := d.stopped(); len(stopped) > 0 {
 		return noWrites.about(f.tenants(stopped))
@@ -90,12 +100,13 @@ func (f *folder) isKeyspace(g *protocol.GroupStatus) bool {
 	return g.Kind == catalog.KeyspaceKind || f.nameOf(g.ID) != ""
 }
 
-// isInUse reports whether g is a keyspace that no restore has replaced.
+// isInUse reports whether g is a keyspace in use. A keyspace is not in use if a restore has
+// replaced it with a new group.
 func (f *folder) isInUse(g *protocol.GroupStatus) bool {
 	return f.isKeyspace(g) && !catalog.IsReplaced(f.nameOf(g.ID), g.ID)
 }
 
-// hasAllKeyspaces reports whether groups has every keyspace that is in use.
+// hasAllKeyspaces reports whether groups includes every keyspace of the cluster that is in use.
 func (f *folder) hasAllKeyspaces(groups []*protocol.GroupStatus) bool {
 	all := f.st.KeyspaceTotals.Count
 	for i := range f.st.Keyspaces {
@@ -109,12 +120,12 @@ func (f *folder) hasAllKeyspaces(groups []*protocol.GroupStatus) bool {
 	return len(keyspaces) > 0 && int64(len(keyspaces)) >= all
 }
 
-// tenants returns a phrase for groups, and how many things the phrase refers to. It names the
-// keyspaces, and then counts the other groups. It leaves that count out if every keyspace is among
-// the groups, which says enough.
+// tenants returns a phrase for groups, and how many things the phrase refers to. The phrase names
+// the keyspaces and counts the rest, as in "keyspace a and 2 other groups". It omits the rest if
+// all keyspaces of the cluster are among the groups.
 //
-// A keyspace that a restore has replaced counts as an other group, as in the Overview, unless no
-// keyspace in use is among the groups.
+// A keyspace that a restore has replaced is counted with the rest, as in the Overview. It is named
+// only if no keyspace in use is among the groups.
 func (f *folder) tenants(groups []*protocol.GroupStatus) (text string, count int) {
 	isTenant := f.isKeyspace
 	if slices.ContainsFunc(groups, f.isInUse) {

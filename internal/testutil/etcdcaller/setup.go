@@ -31,8 +31,10 @@ func WithToken(ctx context.Context, token string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "token", token)
 }
 
-// AddUser proposes a user whose password is cheap to check. The etcd port would hash it at bcrypt's
-// default cost, which takes about a second under the race detector.
+// AddUser adds a user to a keyspace, with the password PasswordOf(user). It hashes the password at
+// bcrypt's lowest cost, and proposes the command directly to the keyspace's group. Through etcd's
+// API the password would be hashed at the default cost, which takes about a second under the race
+// detector.
 func AddUser(t testing.TB, n *etcdtest.Node, keyspace flotilla.GroupID, user string) {
 	hash := mustValue(bcrypt.GenerateFromPassword([]byte(PasswordOf(user)), bcrypt.MinCost))
 	request := mustValue(proto.Marshal(&pb.AuthUserAddRequest{
@@ -45,8 +47,9 @@ func AddUser(t testing.TB, n *etcdtest.Node, keyspace flotilla.GroupID, user str
 	mustValue(mvccwire.ReadAnswer(result.Value))
 }
 
-// EnableAuth adds root and the users, who may read and write below their names, and switches Auth
-// on. conn leads to the keyspace with all rights.
+// EnableAuth adds the user root and the given users to a keyspace, and turns its authentication on.
+// Each user gets a role of the same name, which may read and write the keys with the prefix
+// "USER/". conn must be a connection to that keyspace that has all rights.
 func EnableAuth(t testing.TB, n *etcdtest.Node, keyspace flotilla.GroupID, conn *grpc.ClientConn, users ...string) {
 	t.Helper()
 	ctx, auth := t.Context(), pb.NewAuthClient(conn)
@@ -59,6 +62,7 @@ func EnableAuth(t testing.TB, n *etcdtest.Node, keyspace flotilla.GroupID, conn 
 			Perm: &authpb.Permission{
 				PermType: authpb.Permission_READWRITE,
 				Key:      []byte(user + "/"),
+				// '0' is the byte after '/', so the range is exactly the prefix.
 				RangeEnd: []byte(user + "0"),
 			},
 		}))
@@ -67,7 +71,8 @@ func EnableAuth(t testing.TB, n *etcdtest.Node, keyspace flotilla.GroupID, conn 
 	mustValue(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
 }
 
-// awaitService waits for up to a minute until a keyspace answers.
+// awaitService waits until the keyspace behind auth answers a request. It fails the test after
+// a minute.
 func awaitService(t testing.TB, auth pb.AuthClient) {
 	t.Helper()
 	deadline := time.Now().Add(time.Minute)
@@ -83,8 +88,10 @@ func awaitService(t testing.TB, auth pb.AuthClient) {
 	}
 }
 
-// DropBinding removes the catalog's record that binds ca to a keyspace, which is stored among the
-// revocations. The trust in ca is then as version 0.3 stored it.
+// DropBinding removes the binding of ca, which is the catalog's record of the keyspace to which the
+// clients of that CA are routed if they name none. Version 0.3 stored no bindings, so this imitates
+// a CA that was trusted under that version. A binding is stored in the form of a revocation, which
+// is why Unrevoke removes it.
 func DropBinding(t *testing.T, c *etcdtest.Cluster, ca *etcdtest.Authority) {
 	for _, r := range c.Node(1).Host.View().Revocations() {
 		if strings.Contains(r.Name, string(certauth.IDOf(ca.Certificate))) {
@@ -93,7 +100,8 @@ func DropBinding(t *testing.T, c *etcdtest.Cluster, ca *etcdtest.Authority) {
 	}
 }
 
-// AddHostNames gives a node a certificate that lists further hosts.
+// AddHostNames gives the node id a new certificate, which lists hosts besides the node's address
+// and the usual test names.
 func AddHostNames(t *testing.T, c *etcdtest.Cluster, id flotilla.NodeID, hosts ...string) {
 	address, _, _ := net.SplitHostPort(c.Node(id).Addr)
 	bundle := mustValue(c.CA.IssueNode("test", id, append(hosts, address, "etcd.test", "*.etcd.test"), time.Hour))

@@ -14,14 +14,16 @@ import (
 
 // tableBucket is the bbolt bucket of the group table, which has one record for each group.
 //
-// The catalog's file has three buckets. The main bucket has one record for each other part of the
-// catalog. The group table is separate, so that a change of one group writes only that group.
-// pagesBucket does the same for the list of revocations, which is cut into pieces called pages.
+// The catalog is stored in a bbolt file with three buckets. The main bucket has one record for each
+// part of the catalog other than the groups. The groups have their own bucket, so that a change of
+// one group writes only that group. For the same reason, the list of revocations is cut into
+// pieces, called pages, which are stored in pagesBucket.
 //
-// Every record has a checksum, but that cannot expose a record that is missing or outdated. So the
-// table has a seal, which is the record keyGroups in the main bucket. The seal holds the number of
-// groups and the sum of their checksums, and load compares it with the table. A change subtracts
-// the group's old checksum and adds the new one, so it need not read the other groups.
+// A stored record is a checksum followed by a body (frame). The checksum cannot expose a record
+// that is missing or outdated. So the table has a seal, which is the record keyGroups in the main
+// bucket. The seal holds the number of groups and the sum of their checksums, and load compares it
+// with the table. A change subtracts the group's old checksum and adds the new one, so it need not
+// read the other groups.
 //
 // A deleted group stays in the table for a while as a tombstone. The group is called swept once
 // that tombstone has been garbage-collected.
@@ -35,7 +37,7 @@ func tableSeal(count int, sum uint64) []byte {
 	return wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), uint64(count)), sum)
 }
 
-// stored describes what the file holds.
+// stored is what the catalog remembers about its file, in order to compute the next update.
 type stored struct {
 	// records has the bodies of the records in the main bucket, by key.
 	records records
@@ -49,19 +51,20 @@ type update struct {
 	groups     records  // the records of the groups that changed
 	swept      []string // the keys of the groups that were garbage-collected
 	replaceAll bool     // groups has all groups, and replaces the table
-	pages      pageUpdate
+	// pages is the change to pagesBucket.
+	pages pageUpdate
 }
 
-// updateTo returns the update that takes the file from the view was to the view now. It has only
-// the groups that changed, unless the file has an older format and must be rewritten.
+// updateTo returns the update that changes the file from the state was to the state now. The update
+// has only the groups that changed, unless the file has an older format and must be rewritten.
 func (s stored) updateTo(was, now *View) update {
 	u := update{stored: s, groups: records{}}
 	// Treat a file of an older format as empty, so that every group is written.
 	if was.Format < currentFormat {
 		was, u.sum, u.replaceAll = &View{}, 0, true
 	}
-	// Spent is the watermark below which a missing group counts as deleted. It moves whenever
-	// tombstones are swept.
+	// All group ids below Spent have been used, so such an id needs no tombstone to count as
+	// deleted. Spent therefore changes whenever tombstones are swept.
 	if was.Spent != now.Spent {
 		u.removeSwept(was, now)
 	}
@@ -82,8 +85,9 @@ func (s stored) updateTo(was, now *View) update {
 		u.sum += uint64(checksum(key, u.groups[key]))
 	}
 
-	// The count is wrong if the new view comes from a snapshot and lacks a group of the old view
-	// that was not swept. Start again from an empty view then, which rewrites the whole table.
+	// The count can be wrong if now comes from a snapshot. now may then lack a group of was that
+	// does not count as swept. In that case start again from an empty view. Its Format is 0, so the
+	// whole table is rewritten.
 	if count != len(now.Groups) {
 		return s.updateTo(&View{}, now)
 	}
@@ -103,9 +107,9 @@ func (u *update) removeSwept(was, now *View) {
 	}
 }
 
-// size returns how many bytes of the file u may rewrite. Each changed record may lie on a bbolt
-// page of its own, so pageSize is added for each. That addition is limited to reserveBytes, the
-// free disk space that the catalog requires for any change.
+// size estimates how many bytes of the file u rewrites. Each changed record may lie on a bbolt page
+// of its own, so pageSize is added for each. The total of those additions is capped at
+// reserveBytes, the free disk space that the catalog requires for any change.
 func (u *update) size(pageSize int) (n int64) {
 	for _, body := range u.records {
 		n += int64(len(body))
@@ -117,7 +121,7 @@ func (u *update) size(pageSize int) (n int64) {
 		min(int64((len(u.groups)+len(u.swept)+len(u.pages.added))*pageSize), reserveBytes)
 }
 
-// store writes u within tx. old are the records that the file holds.
+// store writes u within tx. old are the records that the main bucket holds before.
 func (u *update) store(tx *bbolt.Tx, old records) error {
 	if u.replaceAll && tx.Bucket(tableBucket) != nil {
 		if err := tx.DeleteBucket(tableBucket); err != nil {
@@ -147,8 +151,8 @@ func (u *update) store(tx *bbolt.Tx, old records) error {
 	return u.records.store(tx, old)
 }
 
-// load reads and checks the main bucket and the group table. It also returns the records in the
-// form that parseState reads (whole), with all groups in one record.
+// load reads and checks the main bucket and the group table. whole has the same data in the form
+// that parseState reads, in which the record keyGroups holds all groups instead of the seal.
 func load(tx *bbolt.Tx) (s stored, whole records, err error) {
 	s.records, err = loadRecords(tx)
 	// There is no group table to read in a catalog that is not bootstrapped, or in an older format,
@@ -173,8 +177,8 @@ func load(tx *bbolt.Tx) (s stored, whole records, err error) {
 		if err != nil {
 			return s, nil, err
 		}
-		// If a branch page of bbolt is damaged, a lookup misses the record, and the next write
-		// would store the group twice.
+		// Check that a lookup finds the record that the cursor has found. If a branch page of bbolt
+		// is damaged, it does not, and the next write would store the group twice.
 		if !bytes.Equal(b.Get(k), v) {
 			return s, nil, &CorruptionError{Key: string(k), Reason: "the record is not found by its key"}
 		}

@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// errMoved says that a call was withdrawn from a node that did not answer, as another one leads its
-// group now.
+// errMoved ends a call that a node has not answered, when another node has become the leader of the
+// call's group.
 var errMoved = errors.New("no answer, and another node leads now")
 
 // watch is the goroutine that redirects unanswered calls. It has nothing to do with watching keys.
@@ -18,12 +18,13 @@ var errMoved = errors.New("no answer, and another node leads now")
 // QUIC takes seconds to notice a dead or unreachable leader, and the group may have elected another
 // one long before. So watch does this at each tick:
 //  1. It looks for calls that are slow, which means that they have waited for slowAfter.
-//  2. If there are any, it fetches the routes, which name each group's leader, from another node.
-//  3. It fails the slow calls whose group has a new leader with errMoved, and their callers
-//     retry there.
+//  2. If there are any, it fetches the routes, which name each group's leader, from another node
+//     (refresh).
+//  3. It ends each slow call whose group has a new leader with errMoved. The caller then retries at
+//     the new leader.
 //
-// A write keeps its session and sequence number in the retry, so it is not applied twice. A leader
-// that is only slow keeps its calls.
+// A write keeps its session and sequence number in the retry, so it is not applied twice. Calls to
+// a node that is slow but still leads are left alone.
 func (c *Client) watch() {
 	ticker := time.NewTicker(watchInterval)
 	defer ticker.Stop()
@@ -60,7 +61,8 @@ func (c *Client) watch() {
 	}
 }
 
-// slowConns returns the connections on which calls wait for too long.
+// slowConns returns the connections that have slow calls. It also tells the client to avoid those
+// peers for a while, so that it asks other nodes first.
 func (c *Client) slowConns(now time.Time) []*conn {
 	c.mu.Lock()
 	peers := slices.Collect(maps.Values(c.mu.peers))
@@ -75,13 +77,13 @@ func (c *Client) slowConns(now time.Time) []*conn {
 	return slow
 }
 
-// moveCalls fails the slow calls on cn with errMoved if their group is now led by another,
-// connected node. If cn is silent, which means that no reply at all has come for slowAfter while
-// calls were slow, even its recent calls count as slow.
+// moveCalls ends the slow calls on cn with errMoved if another node, to which the client is
+// connected, leads their group. If cn is silent (see conn.slow), it treats all calls on cn as slow,
+// even recent ones.
 func (c *Client) moveCalls(cn *conn) {
 	slowIfBefore := time.Now().Add(-slowAfter)
-	// cn.mu is taken before the locks in leaderPeer. That is safe, because their holders never lock
-	// a conn.
+	// leaderPeer takes further locks while cn.mu is held. That cannot deadlock, because no holder
+	// of those locks ever locks a conn.
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
 	for id, pending := range cn.mu.calls {
@@ -97,8 +99,8 @@ func (c *Client) moveCalls(cn *conn) {
 	}
 }
 
-// slow reports whether calls wait for too long, and records whether the node has been silent
-// meanwhile.
+// slow reports whether any call on c has waited for slowAfter. It also updates c.silent. A
+// connection is silent if it has had slow calls, and no reply to any call, for another slowAfter.
 func (c *conn) slow(now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -22,13 +22,14 @@ type Cluster struct {
 	*testbed.Cluster
 	bin   string  // the program that nodes and commands run
 	nodes []*node // node i is at index i-1
-	// extra are flags that each start of a node gets.
+	// extra are additional flags that each node gets whenever it is started.
 	extra []string
 	// crashpoints says that the nodes prepared from now on can be made to crash at a named point in
 	// their code (CrashAt).
 	crashpoints bool
 }
 
+// node is a testbed.Node with the settings that a test has made for its next start.
 type node struct {
 	*testbed.Node
 	bin  string // if set, the node runs this program instead of the cluster's
@@ -55,9 +56,9 @@ type Status struct {
 	} `json:"groups"`
 }
 
-// NewCluster prepares n founding nodes below dir, and does not start them. certDir may name the
-// directory of another cluster's certificates, to use those. serveFlags are passed to "flotilla
-// serve" at each start of a node.
+// NewCluster prepares n nodes that will found a cluster together, with their files below dir. It
+// does not start them. certDir may name the directory of another cluster's certificates, to use
+// those. serveFlags are passed to "flotilla serve" at each start of a node.
 func NewCluster(dir, certDir string, n int, serveFlags ...string) (*Cluster, error) {
 	bin, err := testbed.Flotilla.Path()
 	if err != nil {
@@ -102,7 +103,8 @@ func (c *Cluster) Command(args ...string) (string, error) {
 	return testbed.Output(testbed.Command(ctx, c.bin, c.ClientArgs(peers, waitTimeout, args...)...))
 }
 
-// Running lists the ids of the nodes that were started, and that the test has not seen end.
+// Running returns the ids of the nodes that were started and are not known to have ended. A node
+// that has crashed unnoticed is still listed.
 func (c *Cluster) Running() (ids []int) {
 	for _, n := range c.nodes {
 		if n.Started() {
@@ -123,7 +125,8 @@ func (c *Cluster) Size() int { return len(c.nodes) }
 // Endpoints lists the nodes' UDP addresses in the order of their ids.
 func (c *Cluster) Endpoints() []string { return c.Peers() }
 
-// Start runs node id with further environment variables, and returns at once.
+// Start starts node id with the additional environment variables env. It does not wait until the
+// node is ready.
 func (c *Cluster) Start(id int, env ...string) error {
 	n, flags := c.nodes[id-1], c.extra
 	if n.Started() {
@@ -135,7 +138,8 @@ func (c *Cluster) Start(id int, env ...string) error {
 	return n.StartWith(testbed.Launch{Bin: cmp.Or(n.bin, c.bin), Flags: flags, Env: env})
 }
 
-// Kill is testbed.Kill of the given nodes, or of all if none is given.
+// Kill sends SIGKILL to the given nodes, or to all if none is given, and waits until they
+// have ended.
 func (c *Cluster) Kill(ids ...int) {
 	testbed.Kill(slices.DeleteFunc(c.Members(), func(n *testbed.Node) bool {
 		return len(ids) > 0 && !slices.Contains(ids, n.ID)
@@ -151,12 +155,13 @@ func (c *Cluster) Get(id int, path string) (string, error) {
 	return string(body), err
 }
 
-// Metric is testbed.Node.Metric of node id.
+// Metric fetches the metrics of node id, and returns the sum of the samples that have the given
+// name and labels. A label is written as in `reason="full"`.
 func (c *Cluster) Metric(id int, name string, labels ...string) (float64, error) {
 	return c.nodes[id-1].Metric(context.Background(), name, labels...)
 }
 
-// Status returns what node id knows without asking its peers.
+// Status returns the cluster's status as node id knows it, without asking its peers.
 func (c *Cluster) Status(id int) (Status, error) {
 	var st Status
 	body, err := c.Get(id, "/v1/status?local")

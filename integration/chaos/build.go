@@ -19,8 +19,9 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// The names of files in a run's folder. The contents of workDir matter only while the run lasts, or
-// if it has failed.
+// The names of files in a run's folder. workDir is a directory whose contents matter only while the
+// run lasts, or if it has failed. programFile in it is the program under test, and releaseFile is
+// the older release from which a run upgrades.
 const (
 	workDir     = "work"
 	programFile = "program"
@@ -50,7 +51,7 @@ func build(ctx context.Context, o options, dir string) error {
 	commit := releases[o.from]
 	// A shallow clone may lack the release's commit.
 	if exec.CommandContext(ctx, "git", "-C", o.source, "cat-file", "-e", commit+"^{commit}").Run() != nil {
-		return ctx.Err() // The run will find no release, and report that it leaves out the upgrade.
+		return ctx.Err() // not a failure: the run notices, and reports that it skips the upgrade
 	}
 
 	release, err := buildRelease(ctx, o.source, commit)
@@ -101,8 +102,8 @@ func compile(ctx context.Context, source, out string, flags ...string) error {
 	return err
 }
 
-// linkEtcd builds etcd in the module integration/etcd, which has it as a tool, and makes link point
-// to the binary.
+// linkEtcd builds etcd, and creates link as a symbolic link to the binary. It builds in the module
+// integration/etcd, whose go.mod lists etcd as a tool.
 func linkEtcd(source, link string) error {
 	path, err := testbed.NewProgram("etcd", func() (string, error) {
 		return testbed.Build("go.etcd.io/etcd/server/v3", "-C", filepath.Join(source, "integration", "etcd"))
@@ -113,16 +114,17 @@ func linkEtcd(source, link string) error {
 	return os.Symlink(path, link)
 }
 
-// writeOverlay writes the patched source files for clock faults and for the planted fault. It
-// returns the path of their index, for go build's flag -overlay.
+// writeOverlay writes the patched source files for clock faults and for the planted fault into dir.
+// It also writes their index, a JSON file that maps each source file to its replacement. It returns
+// the path of the index, for go build's flag -overlay.
 func writeOverlay(ctx context.Context, o options, dir string) (string, error) {
 	overlay := struct{ Replace map[string]string }{map[string]string{}}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
 	if o.has(schedule.ClockJump) || o.has(schedule.ClockDrift) {
-		// The clock's patches come with an index of their own, which maps source files to their
-		// replacements. Read it, so that the planted fault can be added to it.
+		// clock.Overlay writes the clock's patches and an index of its own, and returns the flag
+		// that names that index. Read the index, so that the planted fault can be added to it.
 		flag, err := clock.Overlay(ctx, dir)
 		if err != nil {
 			return "", fmt.Errorf("%w; or add -clock to --faults", err)
@@ -161,7 +163,7 @@ func writeOverlay(ctx context.Context, o options, dir string) (string, error) {
 }
 
 // buildRelease returns the path of the program built from a commit. That program never changes, so
-// it is cached in the source's folder bin.
+// it is cached in the folder bin below source, the root of the repository.
 func buildRelease(ctx context.Context, source, commit string) (string, error) {
 	path := filepath.Join(source, "bin", "flotilla-"+commit)
 	if _, err := os.Stat(path); err == nil {

@@ -20,7 +20,9 @@ var errNoCatalog = fmt.Errorf("%w: the catalog is missing; restore single keyspa
 // savedCatalog is the cluster's catalog (the state of group 0), as read from a snapshot in the
 // backup. It says which groups existed, and has their names, access rules and settings.
 //
-// In this file, a piece is one stored snapshot, and its field Last is when it was taken.
+// The backup holds a series of such snapshots, and this file chooses the right one for a restore. A
+// piece is one stored snapshot, and its field Last is when it was taken. A pieceError says that a
+// piece is unusable. The retention is the job that deletes old objects from the backup.
 type savedCatalog struct {
 	*catalog.View
 	state snapshotstream.State
@@ -28,13 +30,16 @@ type savedCatalog struct {
 	saved int64
 }
 
-// deletions counts the groups that were ever deleted in a catalog, including the garbage-collected
-// ones below the id v.Spent. The count is stored as the Revision in the name of the catalog's
-// snapshot. The retention cannot decrypt snapshots, and uses the count to find the last catalog
-// that still has a deleted keyspace.
+// deletions returns how many groups were ever deleted in the catalog v. If two catalogs give the
+// same count, no group was deleted between them.
+//
+// The count is also stored in the name of the catalog's snapshot, in the field Revision. The
+// retention cannot decrypt snapshots, and uses the count to find the last catalog that still has a
+// deleted keyspace.
 func deletions(v *catalog.View) int64 {
-	// Begin by counting every id below v.Spent as deleted. Then add the deleted groups from v.Spent
-	// on, and take off the ids below it that are still in use, by a live group or by an import.
+	// The catalog forgets deleted groups whose ids are below v.Spent. So begin by counting every id
+	// below v.Spent as deleted. Then add the deleted groups from v.Spent on, and take off the ids
+	// below it that are still in use, by a live group or by an import.
 	n := int64(v.Spent)
 	for i := range v.Groups {
 		if g := &v.Groups[i]; g.Deleted && g.ID >= v.Spent {
@@ -107,14 +112,15 @@ func (r *Reader) lastCatalog(ctx context.Context, snapshots []piece) (c savedCat
 }
 
 // catalogAt returns a catalog that has every keyspace that existed at the given time, and perhaps
-// later ones.
+// later ones. Like lastCatalog, it also returns the errors of the snapshots that it had to skip.
 //
-// The retention thins the snapshots out, but keeps those on both sides of a deletion. So the first
-// snapshot after the time is suitable unless it shows a new deletion. In that case the snapshot
-// before it was the newest at that time.
+// It chooses between the two snapshots around that time. The later one is preferred, because the
+// earlier one may lack keyspaces that were created in between. But if a group was deleted in
+// between, the later one may lack a keyspace too, and the earlier one is used. The retention keeps
+// the snapshots on both sides of a deletion, so the earlier one was then the newest at that time.
 func (r *Reader) catalogAt(ctx context.Context, snapshots []piece, at time.Time) (savedCatalog, []error, error) {
-	// snapshots[i], if it exists, is the first one after the time. lastCatalog may fall back to an
-	// earlier one, which then needs no further check.
+	// snapshots[i], if it exists, is the first one after the time. If lastCatalog falls back to a
+	// snapshot from before the time, there is nothing to choose, and that one is returned.
 	i := savedBy(snapshots, at)
 	after, faults, err := r.lastCatalog(ctx, snapshots[:min(i+1, len(snapshots))])
 	if err != nil || i == 0 || after.saved <= at.UnixMilli() {
@@ -129,9 +135,11 @@ func (r *Reader) catalogAt(ctx context.Context, snapshots []piece, at time.Time)
 	return before, faults, err
 }
 
-// lostSuccessor detects that a name has passed to a group of which the backup has no base. It
-// returns the group that holds the name in the saved catalog, if that group is newer than all
-// groups with a base in histories. Otherwise it returns 0.
+// lostSuccessor detects that a keyspace was replaced by another of the same name, which cannot be
+// restored because the backup has no base (full copy) of it. histories are what the backup has of
+// the groups that have had the name, oldest first. lostSuccessor returns the group that holds the
+// name in the saved catalog, if that group is newer than all groups with a base. Otherwise it
+// returns 0.
 func (r *Reader) lostSuccessor(ctx context.Context, histories []*keyspaceHistory) (wire.GroupID, error) {
 	snapshots, err := r.allSnapshots(ctx)
 	if err != nil {

@@ -11,24 +11,25 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// propose has the keyspace apply a command, at most once. Errors are gRPC statuses.
+// propose has the keyspace apply a command, at most once, and returns its answer. The command is
+// the operation op with message, the client's encoded request. Errors are gRPC statuses.
 func (c *call) propose(op mvccwire.Op, message []byte) (mvccwire.Answer, error) {
 	return answerOf(c.write(mvccwire.Request(op, message)))
 }
 
-// write is the only way from a client into a keyspace's log. It proposes command on behalf of the
-// caller, and returns the machine's response when a majority has the command on disk and it has
-// been applied. These are the steps:
+// write proposes command on behalf of the client that has made the call c. Every write of a client
+// goes through it. It returns the state machine's response once a majority has the command on disk
+// and it has been applied. These are the steps:
 //
 //  1. mayWrite checks the caller's rights and the size, and withCaller adds the caller's identity
 //     to the command.
-//  2. retry repeats the rest only after failures that have had no effect, so the command is applied
-//     at most once.
-//  3. If the keyspace follows a source and forwards writes to it, writeOrForward sends the
-//     command there.
+//  2. retry runs steps 3 and 4. It repeats them only after a failure that has had no effect, so the
+//     command is applied at most once.
+//  3. If the keyspace follows another cluster, its source, and forwards writes to it,
+//     writeOrForward sends the command there.
 //  4. Otherwise the command is proposed here. Most writes first wait for a slot, which is the
-//     permission to be one of the keyspace's writes in progress. Those of leases, locks and
-//     compactions need none, so that they never wait behind a flood of puts.
+//     permission to be one of the keyspace's writes in progress. The writes of leases, locks and
+//     compactions need no slot, so that they never wait behind a flood of puts.
 //  5. The write is counted and audited, whatever its outcome.
 func (c *call) write(command []byte) ([]byte, error) {
 	if err := c.mayWrite(command); err != nil {
@@ -38,6 +39,7 @@ func (c *call) write(command []byte) ([]byte, error) {
 	command = c.withCaller(command)
 	began := time.Now()
 	timeout := c.server.cfg.requestTimeout()
+	// proposing counts the writes in progress. The call of proposed below takes this one off again.
 	c.keyspace.traffic.proposing.Add(1)
 	answer, err := retry(c, timeout, func(ctx context.Context) (_ []byte, err error) {
 		// Turn a panic into an error here, and not further up: the write may have committed, so it
@@ -59,9 +61,9 @@ func (c *call) write(command []byte) ([]byte, error) {
 	return answer, err
 }
 
-// mayWrite refuses a command that is too large, and a command of a caller who may only read. The
-// exception is a standby cluster: it may only read, apart from the few commands that it needs to
-// take over a keyspace.
+// mayWrite refuses a command that is too large, and a command of a caller who may only read. There
+// is one exception. A standby cluster, which copies this keyspace, connects as a reader, but may
+// send the few commands that it needs to take the keyspace over.
 func (c *call) mayWrite(command []byte) error {
 	switch {
 	case c.readOnly && !(c.conn.isStandby() && standbyMayWrite(command)):
@@ -73,8 +75,9 @@ func (c *call) mayWrite(command []byte) error {
 	return nil
 }
 
-// proposeNow proposes command without waiting for a slot. c.server.propose is
-// keyspaces.Node.Propose.
+// proposeNow proposes command without waiting for a slot. withResponseMemory charges the response
+// to the memory budget. c.server.propose, which is keyspaces.Node.Propose, gets the command to
+// the leader.
 func (c *call) proposeNow(ctx context.Context, command []byte) ([]byte, error) {
 	return c.withResponseMemory(ctx, func(ctx context.Context) ([]byte, error) {
 		result, err := c.server.propose(ctx, c.keyspace.group, command)
@@ -85,13 +88,16 @@ func (c *call) proposeNow(ctx context.Context, command []byte) ([]byte, error) {
 	})
 }
 
-// proposeInSlot waits for a slot, and then proposes command. ctx bounds that wait. The slot has two
-// parts: a place in the lane, which limits the keyspace to its fair share of the node, and a count
-// of the semaphore writes, which exists only if Limits.KeyspaceWrites is set.
+// proposeInSlot waits for a slot until ctx ends, and then proposes command. To get a slot, the
+// write must pass two limits:
+//   - The lane limits the keyspace to its fair share of the node. A larger command weighs
+//     more there.
+//   - The semaphore c.keyspace.writes limits the number of writes in progress. It exists only if
+//     Limits.KeyspaceWrites is set.
 //
 // A proposal continues after its client has given up, and must still count against
-// Limits.KeyspaceWrites. So under that limit, proposeInSlot ignores the end of ctx once it has the
-// slot. It keeps the slot until the proposal has an outcome, deadline passes or the
+// Limits.KeyspaceWrites. So if that limit is set, proposeInSlot ignores the end of ctx once it has
+// the slot. It keeps the slot until the proposal has an outcome, deadline passes or the
 // connection ends.
 func (c *call) proposeInSlot(ctx context.Context, command []byte, deadline time.Time) ([]byte, error) {
 	lane, weight := &c.keyspace.tenant.Share.Writes, fair.Weight(len(command))
@@ -111,7 +117,8 @@ func (c *call) proposeInSlot(ctx context.Context, command []byte, deadline time.
 	return c.proposeNow(ctx, command)
 }
 
-// waitedTooLong is the error of a request that has got no slot in time.
+// waitedTooLong returns the error for a request that has got no slot in time. That is the error of
+// the call's own context if the client has given up, and otherwise "too many requests".
 func (c *call) waitedTooLong() error {
 	return cmp.Or(c.ctx.Err(), rpctypes.ErrGRPCRequestTooManyRequests)
 }

@@ -16,12 +16,12 @@ import (
 )
 
 const (
-	// maxWriteLogBytes bounds the write log of one replica, and writeBytes is what a write takes in
-	// it besides its key.
+	// maxWriteLogBytes bounds the size of a writeLog. A write counts there as writeBytes plus the
+	// length of its key.
 	maxWriteLogBytes = 256 << 10
 	writeBytes       = 64
-	// maxRejected is how many cancelled requests a replica remembers, to keep their writes out of
-	// the Raft log. Each one beyond unmeteredRejected takes rejectedBytes of the keyspace's memory.
+	// maxRejected bounds the length of writeLog.rejected. The first unmeteredRejected entries are
+	// free. Each further one is charged rejectedBytes in the keyspace's memory budget.
 	maxRejected       = 4096
 	unmeteredRejected = 128
 	rejectedBytes     = 16
@@ -32,18 +32,19 @@ var errLockRequestCancelled = errors.New("the request for this claim was given u
 // lockWriteTracker tracks which Lock or Campaign request wrote a lock key, so that the key of a
 // cancelled request can be deleted safely.
 //
-// A request for a lock writes a key whose name is derived from the client's lease. If the request
-// is cancelled, that key must be deleted, or it would block the lock. But the client may have tried
-// again at another node, with the same lease, and so have written the same key. It may even hold
-// the lock by then. The key does not show which request wrote it.
+// A request for a lock writes a key whose name is derived from the client's lease. That key is also
+// called a claim. If the request is cancelled, the key must be deleted, or it would block the lock.
+// But the client may have tried again at another node, with the same lease, and so have written the
+// same key. It may even hold the lock by then. The key does not show which request wrote it.
 //
 // Therefore the commands carry a tag with the request's id (mvccwire.ClaimMark). Each replica
 // records in a write log which request wrote at which revision, and which requests were cancelled
 // since. A lock key counts as "abandoned" only if a write log shows that all of its writes were
 // cancelled.
 //
-// The write logs are in memory and no part of the replicated state, so they change nothing that a
-// command does. A write log may lack writes, but what it has is true.
+// The write logs are in memory and no part of the replicated state, so they do not affect the
+// result of any command. A write log may lack writes, for example after a restart. That is safe:
+// the key then does not count as abandoned.
 type lockWriteTracker struct {
 	writeLogs sync.Map // of *writeLog, by group
 }
@@ -57,12 +58,14 @@ type writeLog struct {
 	// covers the rest.
 	bytes, capacity int64
 	reservation     *budget.Reservation
-	// rejected has the requests that were cancelled before their write came, oldest first. Vet
-	// refuses such a write if it still comes.
+	// rejected has the ids of the requests whose cancellation was applied before their write,
+	// oldest first. If such a write still reaches the leader, Vet keeps it out of the Raft log.
+	// rejectedReservation covers the memory of the list.
 	rejected            []uint64
 	rejectedReservation *budget.Reservation
 }
 
+// lockWrite records that a request has written key at a revision.
 type lockWrite struct {
 	request   uint64
 	key       []byte
@@ -116,9 +119,11 @@ func (t *lockWriteTracker) forget(g flotilla.GroupID) {
 	}
 }
 
-// Vet validates a command before the leader appends it. Beyond mvcc.Vet, it refuses the write of a
-// request that was cancelled while the write was on its way to the leader, and a command above the
-// cluster's upgrade level.
+// Vet validates a command before the leader appends it to the Raft log. In addition to the checks
+// of mvcc.Vet, it refuses two things:
+//   - The write of a lock request that was cancelled while the write was on its way to the leader.
+//   - A command that needs a higher upgrade level than the cluster has, and that some nodes might
+//     therefore not understand.
 func (m machine) Vet(command []byte) error {
 	tag, _ := mvccwire.ReadClaimMark(command)
 	if len(tag.Key) > 0 && m.node.lockWrites.isRejected(m.group, tag.Request) {
@@ -128,7 +133,8 @@ func (m machine) Vet(command []byte) error {
 		return err
 	}
 	if err := m.node.requireLevel(command); err != nil {
-		// The proposer may learn of a higher upgrade level before this node does.
+		// The level may just have been raised, and the proposer may have learned of that before
+		// this node. So the refusal is only temporary.
 		return multiraft.NotYet(err.Error())
 	}
 	return nil
@@ -145,8 +151,8 @@ func (t *lockWriteTracker) isRejected(g flotilla.GroupID, request uint64) bool {
 	return slices.Contains(l.rejected, request)
 }
 
-// reject keeps the write of request out of the Raft log. If the list is full, or there is no memory
-// to make it longer, the oldest rejected request is forgotten.
+// reject adds request to l.rejected, so that Vet refuses its write. If the list is full, or there
+// is no memory to make it longer, the oldest rejected request is forgotten.
 func (l *writeLog) reject(request uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -208,8 +214,8 @@ func (l *writeLog) add(m *mvcc.Machine, w lockWrite) {
 	l.writes = slices.Clone(kept)
 }
 
-// keyExists reports whether the key that w wrote has not been deleted since. After an error it
-// reports true.
+// keyExists reports whether the key that w wrote has existed ever since. After an error it reports
+// true, so that the write is kept.
 func keyExists(m *mvcc.Machine, w lockWrite) bool {
 	query := mvccwire.AppendBytes([]byte{byte(mvccwire.OpRange)}, etcdfield.RangeRequestKey, w.key)
 	query = mvccwire.AppendBool(query, etcdfield.RangeRequestKeysOnly, true)
@@ -226,8 +232,8 @@ func keyExists(m *mvcc.Machine, w lockWrite) bool {
 		fields[etcdfield.RangeResponseKvs] != nil
 }
 
-// abandoned reports whether all writes that have made kv were cancelled. kv.Version is the number
-// of those writes, so the write log must have that many cancelled ones.
+// abandoned reports whether all writes to the key kv since its creation were cancelled. kv.Version
+// is the number of those writes, so the write log must have that many cancelled ones.
 func (l *writeLog) abandoned(kv mvccwire.KeyValue) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -241,8 +247,8 @@ func (l *writeLog) abandoned(kv mvccwire.KeyValue) bool {
 	return kv.Version > 0 && int64(len(revisions)) == kv.Version
 }
 
-// serve answers lockAbandonedService. The request has no field for the group, so kv.Lease holds the
-// group's id.
+// serve answers a peer's call of ClaimAbandoned from the local write log. The request is a KeyValue
+// and has no field for the group, so kv.Lease holds the group's id.
 func (t *lockWriteTracker) serve(_ context.Context, _ flotilla.NodeID, kv mvccwire.KeyValue) (abandoned bool, _ error) {
 	l, found := t.writeLogs.Load(flotilla.GroupID(kv.Lease))
 	return found && l.(*writeLog).abandoned(kv), nil

@@ -30,47 +30,57 @@ type Stream interface {
 type Config struct {
 	// Guard is notified of panics. It may be nil.
 	Guard *guard.Guard
+	// Store holds the snapshots that are sent, and takes those that are received.
 	Store *snapshotstream.Store
 	// Open opens a stream to a node; ctx bounds the opening.
 	Open func(ctx context.Context, to wire.NodeID) (Stream, error)
-	// Fence holds the node's epochs.
+	// Fence holds the node's epochs, which count the leaderships of group 0. Both sides of a
+	// transfer send their epochs, and refuse a peer whose epochs are out of date.
 	Fence *epoch.Holder
 	// Rate limits all outgoing transfers together, and separately all incoming ones, in bytes per
 	// second. 0 means 32 MiB/s; a negative rate means no limit.
 	Rate int64
-	// Yield, if it is not nil, takes the place of Rate for snapshots that are not urgent (see
-	// Hurry). Such a transfer runs at full speed, but sleeps for most of the time while Yield
-	// returns true. It is multiraft.Engine's Yielding.
+	// Yield reports whether transfers should give way to other work. If it is not nil, Rate does
+	// not apply to snapshots that are not urgent (see Hurry). Such a transfer runs at full speed
+	// while Yield returns false, and sleeps for most of the time while it returns true. A node
+	// passes multiraft.Engine.Yielding.
 	Yield func() bool
 	// Hurry reports whether a snapshot is urgent, because somebody waits for it. Urgent transfers
 	// share a limit of their own. It is 16 times Rate, and falls to Rate while the node is busy.
 	// Hurry may be nil.
 	Hurry func(wire.GroupID, wire.Index) bool
-	// Busy reports whether more urgent work waits, which halves the rate for a while. It may
-	// be nil.
+	// Busy reports whether more urgent work is waiting. If it returns true, the rate is halved for
+	// a while. It may be nil.
 	Busy func() bool
-	// Offer returns nil if the snapshot that m announces is wanted. Install hands over a snapshot
-	// that is complete and durable. They are multiraft.Engine's OfferSnapshot and InstallSnapshot,
-	// and must return soon after ctx ends.
+	// Offer and Install are called at the receiver. Offer returns nil if the group wants the
+	// snapshot that m announces. Install hands the group a snapshot that is complete and durable. A
+	// node passes multiraft.Engine's OfferSnapshot and InstallSnapshot. Both must return soon after
+	// ctx ends.
 	Offer   func(ctx context.Context, m wire.Message) error
 	Install func(ctx context.Context, g wire.GroupID, s wire.Snapshot) error
-	// Events is called from many goroutines and must not block. Failures before both sides have
-	// agreed on a snapshot are only counted, because a peer could flood the log with them.
+	// Events receives the events of transfers. It is called from many goroutines and must not
+	// block. A failure before both sides have agreed on a snapshot is only counted, and causes no
+	// event, because a peer could flood the log with such failures.
 	Events func(Event)
 	// Patience is how long a peer may take for one step of a transfer; 0 means 30 s.
 	Patience time.Duration
-	// Go runs f, a send or an install, in the background; nil starts a goroutine. A simulator puts
-	// its scheduler here.
+	// Go runs f, which sends or installs a snapshot, in the background. If Go is nil, f runs in a
+	// new goroutine. A simulator sets Go to its scheduler.
 	Go func(f func())
 }
 
-// defaultRate is low enough not to delay the control lane.
+// defaultRate is low enough not to delay the transport's control lane, which carries heartbeats
+// and votes.
 const defaultRate = 32 << 20
 
 // errClosed cancels all transfers when the Courier closes.
 var errClosed = errors.New("courier closed")
 
 // Courier sends and receives the snapshots of one node. It is safe for concurrent use.
+//
+// Each transfer has a Stream of its own. It begins with a greeting, in which the sender offers a
+// snapshot and the receiver accepts or refuses it. The snapshot's body follows. An interrupted
+// transfer can be resumed.
 type Courier struct {
 	cfg Config
 	// out and in limit the rates of the two directions. Without in, the rates of several senders
@@ -81,15 +91,16 @@ type Courier struct {
 	cancel  context.CancelCauseFunc
 	running sync.WaitGroup
 
-	mu         sync.Mutex // guards what follows
-	closed     bool
-	transfers  map[*activeTransfer]struct{}
+	mu        sync.Mutex // guards what follows
+	closed    bool
+	transfers map[*activeTransfer]struct{}
+	// installing has the groups for which a received snapshot is being installed.
 	installing map[wire.GroupID]bool
 
 	stats struct{ sent, received, resumed, refused atomic.Uint64 }
 }
 
-// Stats counts since New.
+// Stats has a Courier's totals since New.
 type Stats struct {
 	// SentBytes and ReceivedBytes count snapshot bodies, without framing.
 	SentBytes, ReceivedBytes uint64
@@ -116,9 +127,9 @@ func New(cfg Config) *Courier {
 	return c
 }
 
-// pacing returns how to slow down the reading or writing of group g's snapshot at an index. The
+// pacing returns how to slow down the reading or writing of group g's snapshot at index at. The
 // result is either a Pacer, which limits the rate, or a Duty, which sleeps while the node has other
-// work. The other result is nil.
+// work. The other result is nil. usual is the Pacer for the transfer's direction, c.out or c.in.
 func (c *Courier) pacing(usual *throttle.Pacer, g wire.GroupID, at wire.Index) (*throttle.Pacer, *throttle.Duty) {
 	if c.cfg.Hurry != nil && c.cfg.Hurry(g, at) {
 		return c.urgent, nil

@@ -1,16 +1,17 @@
-// Package property defines what makes up a tenant and a cluster besides their keys, and what each
-// way of recovery does to each part.
+// Package property lists what a tenant (a keyspace) and a cluster consist of besides their keys,
+// and says what happens to each of those parts in a recovery.
 //
 // A property is one such part, like a quota, a setting or the trusted CAs. A path is one way of
-// recovery, like a restore over an existing keyspace. A path can have two origins for a property:
-// the saved state that it brings back, and the live cluster. For each property and path, a rule
-// says which origin wins, or that the property is dropped.
+// recovery, like a restore over an existing keyspace. A recovery can take a property from two
+// places: the saved state that it brings back, and the live cluster. For each property and path, a
+// rule says which of the two wins, or that the property is dropped.
 //
 // table.go has those rules. It names every field of the catalog and of a keyspace's head, which is
-// the part of its state that is not keys, leases or users. The code of a path copies fields only
-// through Table.Carry, and tells the operator what Table.Dropped returns. To add a field, give it a
-// row in table.go: a test in internal/recovery/carry fails until it has one.
-// docs/reference/properties.md is generated from the table.
+// the part of its state that is not keys, leases or users. The code that carries out a recovery
+// copies fields only through Table.Carry. It warns the operator of the properties that
+// Table.Dropped returns. To add a field, give it a row in table.go: a test in
+// internal/recovery/carry fails until it has one. docs/reference/properties.md is generated from
+// the table.
 //
 // Fields are found by name, with reflection. So this package need not import package catalog, which
 // uses the table too.
@@ -23,7 +24,7 @@ import (
 	"strings"
 )
 
-// Path is a way in which a keyspace or a cluster comes back.
+// Path is a way in which a keyspace or a cluster is recovered.
 type Path int
 
 // The paths.
@@ -34,7 +35,7 @@ const (
 	FromBackup
 	// OverLive restores a saved state in the place of a keyspace that exists.
 	OverLive
-	// FreeName restores a keyspace under its own name, which no keyspace has.
+	// FreeName restores a keyspace under its own name, when no keyspace has that name any more.
 	FreeName
 	// Copy makes a keyspace beside the original, as `keyspace copy`, `import` and `restore
 	// --as` do.
@@ -42,26 +43,27 @@ const (
 	// WholeCluster makes a new cluster from an archive.
 	WholeCluster
 
-	// Paths is their number.
+	// Paths is the number of paths.
 	Paths
 )
 
 // Rule says where a path takes a property from.
 type Rule int
 
-// The rules. Zero is no rule.
+// The values of Rule. The zero value means that no rule was given.
 const (
 	// Live leaves the property as it is in the running cluster.
 	Live Rule = iota + 1
 	// Saved takes it from the state that is restored or copied.
 	Saved
-	// Newest is Live if the keyspace exists, and otherwise Saved.
+	// Newest takes the live value if the keyspace exists, and the saved value otherwise.
 	Newest
 	// Dropped leaves it unset.
 	Dropped
-	// Adjusted means that the path's own code derives the property, as its row in the table says.
+	// Adjusted means that the code of the recovery computes the value. The property's row in the
+	// table says how.
 	Adjusted
-	// Own means that the path gives the property a new value.
+	// Own means that the recovered keyspace or cluster gets a new value of its own.
 	Own
 )
 
@@ -76,12 +78,13 @@ type Property struct {
 	// of a field in it, such as "Group.Access.Open".
 	Fields []string
 	Rules  Rules
-	// Bookkeeping marks a property that no operator has chosen. A change of it is not announced,
-	// and docs/reference/properties.md leaves it out.
+	// Bookkeeping marks a property that flotilla maintains, and that no operator sets. The operator
+	// is not told when it changes, and docs/reference/properties.md leaves it out.
 	Bookkeeping bool
-	// Back is the command that brings the property back, and Dismiss the command that says it is
-	// not wanted. NAME stands for the keyspace. If a property has these commands, status reports a
-	// finding while it is missing.
+	// Back and Dismiss are commands for the operator after a recovery has dropped the property.
+	// Back sets the property again, and Dismiss declares that it is not wanted. NAME stands for the
+	// keyspace in both. If a property has these commands, `flotilla status` reports it for as long
+	// as it is missing.
 	Back, Dismiss string
 	// Remark explains the rules in docs/reference/properties.md.
 	Remark string
@@ -98,9 +101,10 @@ func (t Table) Find(name string) *Property {
 	return nil
 }
 
-// Carry sets the fields of to by the rules of a path. to, saved and live point to structs of one
-// type. saved and live may be nil, and the fields that would come from them then stay as they are.
-// Fields whose rule is Adjusted or Own stay as they are too.
+// Carry copies each property into the struct to, from saved or from live, as the property's rule
+// for path says. to, saved and live point to structs of one type. saved and live may be nil, and
+// the fields that would come from them then stay as they are. Fields whose rule is Adjusted or Own
+// stay as they are too.
 func (t Table) Carry(path Path, to, saved, live any) {
 	for _, p := range t {
 		for _, name := range p.Fields {
@@ -118,6 +122,7 @@ func (t Table) Carry(path Path, to, saved, live any) {
 			case rule == Saved, rule == Newest && !from.IsValid():
 				from = field(saved, name)
 			case rule != Live && rule != Newest:
+				// The rule is Adjusted or Own, so the caller sets the field.
 				continue
 			}
 			if from.IsValid() {
@@ -147,8 +152,8 @@ func (t Table) Names() string {
 	return strings.Join(names, ", ")
 }
 
-// Value returns the fields of p that are set in the given structs, as a text that is only good for
-// comparing. It is empty if none is set.
+// Value returns a text with those fields of p that are set in the given structs. It is empty if
+// none is set. The text is meant for comparing two values, not for display.
 func (p *Property) Value(structs ...any) string {
 	var set []string
 	for _, s := range structs {

@@ -1,6 +1,6 @@
 // Package record writes and reads Go structs as msgpack arrays, with
-// github.com/vmihailenco/msgpack/v5 ("the library"). It serves the records off the hot path.
-// Messages, entries and log blobs use package wire directly
+// github.com/vmihailenco/msgpack/v5 ("the library"). It uses reflection, and is meant for data that
+// is not on a hot path. Raft's messages, entries and log use package wire directly
 // (docs/internals/adr/0001-dependencies.md).
 //
 //	var codec = record.Codec{Limits: record.Limits{"text": 512, "tags": 16}}
@@ -14,15 +14,16 @@
 //	b := codec.Marshal(&node{ID: 1, Addr: "a:1"}) // [1, "a:1"]
 //	err := codec.Unmarshal(b, new(node))
 //
-// The library alone would not do. It allocates for any count that the input declares, truncates a
-// number that its field cannot hold, and cannot read an array that has grown by a field. So the
-// library sees bytes from outside only after one walk has checked them against the struct
-// (read.go). A second walk brings the library's output into the form that all versions read
-// (write.go).
+// The library alone is not safe enough. It allocates for any count that the input declares,
+// truncates a number that its field cannot hold, and cannot read an array that has grown by a
+// field. So this package adds two "walks", each of which goes through the encoded bytes field by
+// field. Before the library decodes any input, one walk checks it against the struct (read.go).
+// After the library has encoded a value, the other walk rewrites the output into the form that all
+// versions of flotilla read (write.go).
 //
 // The exported fields of a struct are the elements of its array, in order. So reordering them
-// changes the format. The fields of an embedded struct count as the outer one's, and a pointer,
-// which must not be nil, stands for what it points to. These tags apply:
+// changes the format. The fields of an embedded struct count as fields of the outer struct. A
+// pointer is encoded as the value that it points to, and must not be nil. These tags apply:
 //
 //	max:"name"          a reader refuses a number, a text or a list above Limits[name]
 //	cut:"name"          the same, and a writer cuts the text or list short to fit
@@ -32,12 +33,16 @@
 //	record:",optional"  the field is left out if it and all later ones are zero, which is
 //	                    how a record grows
 //
-// Without a limit, a text or a list is bounded by the bytes at hand, and a number by its type. Ids,
-// terms and indexes end at wire.MaxNumber, and max:"number" asks that of any other field. A
-// negative number is written as its 64 bits, and read only with max:"any". A wire.Membership must
-// be well formed, and a []wire.NodeID without a limit must be a set as wire.ReadNodes wants it. An
-// array with more elements than the struct has fields is refused, unless Codec.SkipUnknown is set:
-// a writer sends a new field only to readers that know it.
+// A reader also applies these rules:
+//   - Without a limit, a text or a list is bounded by the length of the input, and a number by
+//     its type.
+//   - Ids, terms and indexes must not exceed wire.MaxNumber. The tag max:"number" sets that limit
+//     for any other field.
+//   - A negative number is written as its 64 bits, and is accepted only with max:"any".
+//   - A wire.Membership must be well formed, and a []wire.NodeID without a limit must be a set that
+//     wire.ReadNodes accepts.
+//   - An array with more elements than the struct has fields is refused, unless Codec.SkipUnknown
+//     is set. So a writer must send a new field only to readers that know it.
 package record
 
 import (
@@ -50,15 +55,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Limits gives the values of the names that tags use.
+// Limits maps the names in the tags max, cut and binary to their limits.
 type Limits map[string]uint64
 
-// Codec writes and reads the records of one package. The zero value knows no limits. It is safe for
-// concurrent use.
+// Codec writes and reads the records of one package. The zero value works for types whose tags need
+// no Limits. It is safe for concurrent use.
 //
 // In every method, v is a pointer or the result of AtMost. The method panics if the type cannot be
-// a record, or if a tag names no limit. A variable that is read into must be zero before. What is
-// read never aliases the input, and an empty list is read as nil.
+// a record, or if a tag has a name that is not in Limits. Before a read, the variable that v points
+// to must be zero. The result never points into the input, and an empty list is read as nil.
 type Codec struct {
 	Limits Limits
 	// SkipUnknown makes a reader skip the elements that follow the last field of a struct. A value
@@ -70,7 +75,8 @@ type Codec struct {
 	shapes sync.Map
 }
 
-// AtMost gives a limit to a list that is a record by itself, and so has no tag.
+// AtMost wraps a list for the methods of Codec, and limits it to limit elements. It is for a list
+// that is not a field of a struct, and so cannot have a tag.
 func AtMost[T any](limit uint64, list *[]T) any { return boundedList{list, limit} }
 
 type boundedList struct {
@@ -78,8 +84,8 @@ type boundedList struct {
 	limit uint64
 }
 
-// Marshal returns the encoding of v. The numbers of head, such as a version and a kind, come before
-// the fields in a struct's array.
+// Marshal returns the encoding of v. head are optional numbers, such as a version and a kind. They
+// become the first elements of a struct's array, before its fields.
 func (c *Codec) Marshal(v any, head ...uint64) []byte { return c.Append(nil, v, head...) }
 
 // Append appends what Marshal returns.
@@ -109,8 +115,8 @@ func (c *Codec) AppendFields(dst []byte, v any) []byte {
 	return dst
 }
 
-// Unmarshal reads all of b into v. It refuses a struct whose array does not begin with head. Errors
-// are *wire.DecodeError.
+// Unmarshal decodes all of b into v. It refuses a struct whose array does not begin with the
+// numbers in head. An error is a *wire.DecodeError.
 func (c *Codec) Unmarshal(b []byte, v any, head ...uint64) error {
 	r := wire.NewReader(b)
 	if len(head) == 0 {
@@ -145,11 +151,12 @@ func (c *Codec) ReadFields(r *wire.Reader, v any, n int) {
 	decode(r, checked, v)
 }
 
-// buffers holds the *[]byte that pass between the library and the walks. A status of 10,000 groups
-// needs half a megabyte.
+// buffers holds the *[]byte that pass between the library and the walks. They are reused because
+// they can be large: the status of 10,000 groups takes half a megabyte.
 var buffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// decode has the library fill v from checked, unless r has failed. It returns checked to the pool.
+// decode has the library fill v from checked, the bytes that have passed the reader's walk. It does
+// nothing to v if r has failed. It returns checked to the pool.
 func decode(r *wire.Reader, checked *[]byte, v any) {
 	defer buffers.Put(checked)
 	if r.Err() != nil {
@@ -162,8 +169,8 @@ func decode(r *wire.Reader, checked *[]byte, v any) {
 	must(d.Decode(v))
 }
 
-// must panics on an error of the library. The library gets only its own bytes and checked ones, so
-// no input can cause one.
+// must panics if the library has returned an error. Such an error is a bug in this package and
+// cannot be caused by bad input, because all input is checked before the library sees it.
 func must(err error) {
 	if err != nil {
 		panic(fmt.Errorf("record: the library and the walk disagree on a type: %w", err))

@@ -13,30 +13,36 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// Kind names the cause of a failure.
+// Kind names the cause of a failed call to a source. A source is the cluster from which a keyspace
+// copies its writes. It runs etcd or flotilla, and its servers are called members.
+//
+// The source reports a failure as a gRPC status. classify turns that status into a Kind, mostly by
+// its text. The Kind decides whether another member is tried (memberFaults), and how the failure is
+// described to the operator (kindTexts).
 type Kind string
 
-// The kinds.
+// The values of Kind.
 const (
 	Unreachable Kind = "unreachable" // no connection, or no answer in time
 	NoLeader    Kind = "no_leader"   // the member answers, but has no quorum
-	// Credentials means that the files, either side's certificate, the password or the user's
-	// permissions do not work.
+	// Credentials means that authentication has failed. The cause may be the files with the
+	// credentials, either side's certificate, the password or the user's permissions.
 	Credentials Kind = "credentials"
 	// Suspended means that the operator of a flotilla cluster keeps all clients out of the
 	// keyspace.
 	Suspended Kind = "suspended"
 	Replaced  Kind = "replaced" // another cluster answers, or the keyspace is gone
-	// Unsupported means that the server is kine, a gRPC proxy, an etcd before 3.4, or no etcd
-	// at all.
+	// Unsupported means that the server cannot be followed. It is kine (an emulation of etcd), a
+	// gRPC proxy, an etcd before 3.4, or no etcd at all.
 	Unsupported    Kind = "unsupported"
 	Compacted      Kind = "compacted"       // the revision is no longer there
 	FutureRevision Kind = "future_revision" // the revision is not there yet
-	TooLarge       Kind = "too_large"       // the memory account can never hold the answer
-	Corrupt        Kind = "corrupt"         // refused under the alarm CORRUPT
+	TooLarge       Kind = "too_large"       // the answer exceeds the memory that may be used for it
+	Corrupt        Kind = "corrupt"         // the source has raised the alarm CORRUPT
 	Failed         Kind = "failed"          // anything else
 )
 
+// kindTexts has the first part of each kind's message. %s stands for " at URL", or for nothing.
 var kindTexts = map[Kind]string{
 	Unreachable:    "the source%s is unreachable",
 	NoLeader:       "the source%s has no leader",
@@ -61,12 +67,13 @@ type Error struct {
 	Kind Kind
 	// Endpoint is the member's URL, or empty if the failure is not that of one member.
 	Endpoint string
-	// Compacted is the source's compact revision, if a watch has ended because of it.
+	// Compacted is the source's compact revision, if a compaction has ended a watch.
 	Compacted int64
 	Err       error
 }
 
-// Error names the cause, and the next step if there is one.
+// Error returns the text of the kind, followed by that of Err. The latter may come from the source,
+// so unprintable characters are escaped.
 func (e *Error) Error() string {
 	at := ""
 	if e.Endpoint != "" {
@@ -91,23 +98,24 @@ func severity(err error) int { return slices.Index(memberFaults, KindOf(err)) }
 
 func isMemberFault(err error) bool { return severity(err) >= 0 }
 
-// refusal is a gRPC status, without gRPC's prefix in its text.
+// refusal is a gRPC status that the source has returned. Its text lacks gRPC's prefix "rpc error:
+// ...", and is cut to maxQuotedBytes.
 type refusal struct{ status *status.Status }
 
 func (r refusal) Error() string { return fmt.Sprintf("%.*s", maxQuotedBytes, r.status.Message()) }
 func (r refusal) Unwrap() error { return r.status.Err() }
 
-// statusIn returns the status in err's chain. Without one it returns nil, which has the code OK and
-// no message.
+// statusIn returns the status of the refusal in err's chain. If there is none it returns a nil
+// *Status, which has the code OK and no message.
 func statusIn(err error) *status.Status {
 	r, _ := errors.AsType[refusal](err)
 	return r.status
 }
 
-// etcd's API tells its errors apart only by their texts. Some calls of older versions of etcd
-// return the internal errors of its package auth, instead of the API's. So the lists have both
-// forms. loginTexts mean that a valid login is missing, and deniedTexts that the user lacks the
-// rights or does not exist.
+// etcd's API tells its errors apart only by their texts. loginTexts mean that a valid login is
+// missing, and deniedTexts that the user lacks the rights or does not exist. Both lists have each
+// error in two forms, because some calls of older versions of etcd return an internal error ("auth:
+// ...") instead of the API's.
 var (
 	loginTexts = []string{
 		rpctypes.ErrInvalidAuthToken.Error(), rpctypes.ErrAuthOldRevision.Error(), rpctypes.ErrUserEmpty.Error(),
@@ -143,7 +151,8 @@ const (
 	flotillaSuspended = " is suspended"
 )
 
-// classify returns the kind of a status, and the operator's next step.
+// classify returns the kind of failure that s reports. advice tells the operator what to do, and
+// may be empty.
 func classify(s *status.Status) (_ Kind, advice string) {
 	switch code, text := s.Code(), s.Message(); {
 	case slices.Contains(loginTexts, text):

@@ -26,7 +26,8 @@ type waitQueue struct {
 	newestUntil time.Time
 }
 
-// bound says what total weight may run at a time. It is called with waitQueue.mu held.
+// bound decides whether requests of a total weight may run at the same time. Its answer may change
+// over time. It is called with waitQueue.mu held.
 type bound interface{ allows(weight int64) bool }
 
 type waiter struct {
@@ -46,7 +47,8 @@ func (q *waitQueue) enter(ctx context.Context, b bound, weight int64) error {
 	w := &waiter{weight, make(chan struct{})}
 	began := time.Now()
 	element := q.waiting.PushBack(w)
-	// the bound may have widened, and no leave comes to notice that if the running requests hang
+	// The bound may have risen since the other waiters were refused. leave would notice that, but
+	// it is not called if the running requests hang. So try to admit the waiters here too.
 	q.admit(b)
 	q.mu.Unlock()
 	select {
@@ -93,8 +95,8 @@ func (q *waitQueue) leave(b bound, weight int64) {
 	q.admit(b)
 }
 
-// fits reports whether a request of that weight may begin now. One that exceeds the bound all alone
-// may run when nothing else does.
+// fits reports whether a request of that weight may begin now. A request that is heavier than the
+// bound may run when nothing else does.
 func (q *waitQueue) fits(b bound, weight int64) bool {
 	return q.running == 0 || b.allows(q.running+weight)
 }
@@ -117,9 +119,9 @@ func (q *waitQueue) admit(b bound) {
 	q.newestUntil = time.Time{}
 }
 
-// Gate is a semaphore for work whose callers may give up. It admits them in order, but the newest
-// first while the oldest leave unserved, so that under overload the work is done for callers who
-// are still there when it ends.
+// Gate is a weighted semaphore for work whose callers may give up. It normally admits them in
+// order. While the oldest callers are giving up, it admits the newest first. So under overload, the
+// work is done for callers who are still waiting when it ends.
 type Gate struct {
 	waitQueue
 	size int64
@@ -128,8 +130,8 @@ type Gate struct {
 // NewGate returns a gate that admits a total weight of size. A heavier request runs alone.
 func NewGate(size int64) *Gate { return &Gate{size: size} }
 
-// Acquire waits until a request of that weight may begin. Release must follow, unless it returns
-// the error of ctx.
+// Acquire waits until a request of that weight may begin, or returns the error of ctx. After a
+// successful Acquire, the caller must call Release with the same weight.
 func (g *Gate) Acquire(ctx context.Context, weight int64) error {
 	if err := ctx.Err(); err != nil {
 		return err

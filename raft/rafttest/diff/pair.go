@@ -8,23 +8,26 @@ import (
 // pair is one node of the simulated cluster. It has two halves, or sides: a core of ours, and a
 // RawNode of the reference, etcd's raft. Both get the same input at each step, and must then send
 // the same messages and reach the same state. The inputs come from a schedule, the list of steps of
-// one run. The other fields are the harness' own records, by which it tells a departure (an
-// intended difference) from a bug.
+// one run. Most fields are the harness' own records, by which it tells a departure (an intended
+// difference) from a bug.
 //
-// A leader confirms reads with heartbeats, which carry a number that the followers echo. The two
-// sides choose these numbers differently. Our number is called a round, and the reference's a
-// position. The harness records which belong together (roundMapping), so that it can translate
-// between them.
+// A follower forwards a linearizable read to the leader. The leader confirms with heartbeats that
+// it still leads, and answers with the read index, up to which the follower must apply before it
+// reads. Those heartbeats carry a number that the followers echo. The two sides choose these
+// numbers differently. Our number is called a round, and the reference's a position. The harness
+// records which belong together (roundMapping), so that it can translate between them.
 type pair struct {
-	id          wire.NodeID
-	ours        *ours
-	theirs      *theirs
-	alive       bool
+	id     wire.NodeID
+	ours   *ours
+	theirs *theirs
+	alive  bool
+	// incarnation counts the node's restarts.
 	incarnation int
 
 	now, before state                 // our state after and before the present step
-	unmatched   [2][]unmatchedMessage // by side: sent by this side, and not (yet) by the other one
-	out         [2]output
+	unmatched   [2][]unmatchedMessage // for each side, messages that only it has sent so far
+	// out is what each side has produced in the present step.
+	out [2]output
 
 	// verified is the index up to which the log is known to equal the current leader's. It mirrors
 	// the core's field of the same name, but is computed by the harness.
@@ -34,8 +37,9 @@ type pair struct {
 	reads   map[uint64]uint64
 	numbers map[uint64]uint64 // the inverse of reads
 	asked   map[uint64]*read  // reads asked here since the last restart
-	// arrivals has an entry for each read that a follower has forwarded to this leader, if that
-	// follower counts towards the read's quorum. The value is the latest round that this leader had
+	// arrivals has an entry for some of the reads that followers have forwarded to this leader.
+	// Those are the reads in which the asking follower counts as part of the majority that confirms
+	// the leader. The key is the read's number. The value is the latest round that this leader had
 	// begun when the request first arrived.
 	arrivals map[uint64]uint64
 	// answered holds, for each follower, the highest round that it has answered.
@@ -44,10 +48,10 @@ type pair struct {
 	readIndex wire.Index
 	heard     [maxNodes + 1]int // by peer, ticks since this leader last heard from it
 	acked     highestAck        // the last acknowledgement of ours
-	// noticed counts, by sender, the requests of an old term that our core has yet to answer with
-	// its own term.
+	// noticed counts, for each sender, the requests that carried an old term. Our core must still
+	// answer each of them with its current term.
 	noticed   [maxNodes + 1]notices
-	theirNext [maxNodes + 1]wire.Index // the reference's state.next
+	theirNext [maxNodes + 1]wire.Index // the reference's next index for each follower
 	// inStep marks the followers for which both halves had the same next index before this step.
 	inStep [maxNodes + 1]bool
 	// endedEarly holds the forwarded reads that our core ended before the reference did, and why.
@@ -64,8 +68,8 @@ type highestAck struct {
 	index wire.Index
 }
 
-// notices counts the vote requests and snapshots of old terms that our core has yet to answer. The
-// answers are to carry the term in the field term.
+// notices counts the vote requests and snapshots of old terms that our core has yet to answer. term
+// is the term that the answers must carry.
 type notices struct {
 	term  wire.Term
 	count int
@@ -81,10 +85,11 @@ type unmatchedMessage struct {
 // at the end of the step in which it began.
 type roundMapping struct{ round, position uint64 }
 
-// read is one read of the schedule at the node that asked.
+// read records the progress of one read of the schedule, at the node that has asked for it. index
+// and theirsIndex are the read indexes that our side and the reference have returned.
 type read struct {
-	floor         wire.Index // highest commit index anywhere when it was asked for
-	done, refused bool       // whether our core has ended the read, and how
+	floor         wire.Index // the highest commit index of any node when the read began
+	done, refused bool       // whether our core has ended the read, and whether by refusing it
 	index         wire.Index
 	theirsDone    bool
 	theirsIndex   wire.Index
@@ -135,7 +140,8 @@ func (p *pair) forget() {
 // pending reports whether either side has a write that is not durable yet.
 func (p *pair) pending() bool { return len(p.ours.pending) > 0 || len(p.theirs.pending) > 0 }
 
-// oldest returns the step of the oldest write that is in flight on either side.
+// oldest returns the step in which the oldest pending write of either side began. At least one side
+// must have a pending write.
 func (p *pair) oldest() int {
 	switch {
 	case len(p.ours.pending) == 0:
@@ -203,9 +209,9 @@ func (p *pair) round(term wire.Term, position uint64) uint64 {
 	return 0
 }
 
-// soleVoter reports whether the node's membership has one voter, that is, whether the set of voters
-// has at most one bit.
+// soleVoter reports whether the node's membership has only one voter. voting returns the voters as
+// a bit set, and x&(x-1) is 0 if x has at most one bit.
 func soleVoter(s *state) bool { return s.voting()&(s.voting()-1) == 0 }
 
-// leads reports whether s is a leader's.
+// leads reports whether s is the state of a leader.
 func leads(s *state) bool { return s.role == raft.Leader }

@@ -212,12 +212,12 @@ func TestNoCrashHidesAnObjectFromTheInventory(t *testing.T) {
 func TestInventoryThatCannotBeTrustedIsNotUsed(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
-		want := c.apply(g, put("k", "v", 0))
+		c.apply(g, put("k", "v", 0))
 		c.wait(shipInterval)
 		c.sort()
 		for _, harm := range []func(string) error{os.Remove, func(file string) error { return os.Truncate(file, 50) }} {
 			check(t, harm(c.files("inventory/*")[0]))
-			want = c.apply(g, put("k", "v", 0))
+			want := c.apply(g, put("k", "v", 0))
 			c.wait(shipInterval)
 			c.sort()
 			c.expectSameEnd(false)

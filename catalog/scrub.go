@@ -15,17 +15,18 @@ import (
 // would notice damage. It checks in two steps:
 //
 //  1. It reads the file normally, which means through the operating system's page cache. If that
-//     shows damage, it writes a new file from memory.
-//  2. Otherwise it compares the disk with the page cache, and writes the chunks that differ again.
+//     shows damage, it writes a new file from the catalog in memory.
+//  2. An intact page cache can hide damage on the disk. So if step 1 found nothing, Scrub compares
+//     the disk with the page cache, and rewrites the chunks that differ from the cache.
 //
 // wait is called with the size of each chunk that was read from the disk. It may sleep to limit the
-// rate, which does not delay changes of the catalog.
+// rate. No lock is held meanwhile, so that does not delay changes of the catalog.
 func (c *Catalog) Scrub(wait func(bytes int) error) (repaired bool, err error) {
 	repaired, err = c.replaceIfDamaged()
 	if err == nil && !repaired {
-		// This is step 2. RefreshFile calls the given function to keep changes out while it handles
-		// a chunk that seems to differ. The function takes c.mu, and returns the function that
-		// releases it.
+		// This is step 2. While RefreshFile handles a chunk that seems to differ, the catalog must
+		// not write to the file. So RefreshFile first calls the function below, which locks c.mu
+		// and returns the function that unlocks it.
 		repaired, err = pagecache.RefreshFile(c.path, maxFileBytes, func() func() {
 			c.mu.Lock()
 			return c.mu.Unlock
@@ -37,8 +38,9 @@ func (c *Catalog) Scrub(wait func(bytes int) error) (repaired bool, err error) {
 	return repaired, err
 }
 
-// replaceIfDamaged verifies the file as Open does, through the page cache, and writes a new one
-// from memory if that finds damage.
+// replaceIfDamaged is step 1 of Scrub. It verifies the file as Open does, and replaces the file if
+// it is damaged. It fails if the catalog is closed, or has halted, which means that it has
+// permanently stopped writing after a failure of the disk.
 func (c *Catalog) replaceIfDamaged() (replaced bool, _ error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -62,9 +64,10 @@ func (c *Catalog) replaceIfDamaged() (replaced bool, _ error) {
 	return true, nil
 }
 
-// replaceFile puts a new file with the present view in the place of the old one. The new file is
-// locked before it gets the name, so no other process can open the catalog in between. The caller
-// holds c.mu.
+// replaceFile writes the catalog's present state, c.View, to a new file, and renames that over the
+// old file. It writes the file by opening it as a second Catalog, fresh, whose database c then
+// takes over. Open locks the new file before the rename, so no other process can open the catalog
+// in between. The caller holds c.mu.
 func (c *Catalog) replaceFile() error {
 	path := c.path + tmpInfix + "mended" // the next Open removes it if it is left behind
 	if err := removeTempFiles(c.path); err != nil {
@@ -76,8 +79,8 @@ func (c *Catalog) replaceFile() error {
 		return err
 	}
 
-	// Fill the new file, verify it in the page cache and on the disk, and only then give it the
-	// catalog's name.
+	// Fill the new file, and verify it first in the page cache and then on the disk. Only then give
+	// it the catalog's name.
 	err = fresh.changeLocked(func(View) (View, error) { return *c.View(), nil })
 	if err == nil {
 		_, _, err = readFile(fresh.mu.db)
@@ -92,7 +95,8 @@ func (c *Catalog) replaceFile() error {
 		return errors.Join(err, fresh.Close(), os.Remove(path))
 	}
 
-	_ = abandon(c.mu.file) // bbolt may have panicked in the old file, and its Close would then hang
+	// Close the old file without going through bbolt.
+	_ = abandon(c.mu.file) // bbolt may have panicked in that file, and its Close would then hang
 	c.mu.db = fresh.mu.db
 	c.mu.file = fresh.mu.file
 	c.mu.stored = fresh.mu.stored

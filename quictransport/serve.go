@@ -16,16 +16,17 @@ import (
 // handleForwards handles the items of one frame of the forward lane.
 //
 // The forward lane is the stream of a connection that carries requests between two nodes, and their
-// replies. An item is a request or a cancellation of the peer, or its answer to a request of this
-// node. This file has the answering side:
+// replies. An item from the peer is one of its requests, the cancellation of such a request, or its
+// answer to a request of this node. This file has the side that answers requests:
 //
 //  1. serve counts a request against the limits, and lists it in forwardLane.serving.
 //  2. start passes it to the transport's Handler.
 //  3. finish takes it off the list, and respond queues the reply.
 //
-// The stamp of a frame has two epochs (counts of the leaderships of group 0): the highest that the
-// sender has heard of (observed), and the highest that it has applied. The caller has checked that
-// the observed one is not outdated.
+// An epoch counts the leaderships of group 0, and serves to refuse nodes whose view of the cluster
+// is outdated. The stamp of a frame has two epochs: the highest that the sender has heard of
+// (observed), and the highest that it has applied. The caller has checked that the observed one is
+// not outdated.
 func (l *laneReader) handleForwards(stamp epoch.Stamp) error {
 	r := &l.reader
 	// The reader keeps its first decoding error, which Done returns below.
@@ -44,7 +45,8 @@ func (l *laneReader) handleForwards(stamp epoch.Stamp) error {
 	return nil
 }
 
-// handleItem handles one item. It copies bodies, because the frame's buffer is reused.
+// handleItem handles one item. An answer goes to the local caller that waits for it (c.complete).
+// The body of an item must be copied if it is kept, because the frame's buffer is reused.
 func (c *conn) handleItem(item framing.Item, stamp epoch.Stamp) error {
 	switch item.Kind {
 	case framing.ItemRequest:
@@ -70,15 +72,17 @@ func (c *conn) handleItem(item framing.Item, stamp epoch.Stamp) error {
 	return nil
 }
 
-// ForwardStarter is a Handler that can serve some requests without a goroutine for each.
+// ForwardStarter is a Handler that can serve some requests asynchronously, so that the transport
+// need not start a goroutine for each.
 type ForwardStarter interface {
 	Handler
-	// StartForward begins to serve a request, and must not block. request is valid during the call.
-	// StartForward calls done once, now or later, with the result that HandleForward would return.
+	// StartForward begins to serve a request, and must not block. request is valid only during the
+	// call. StartForward calls done once, now or later, with the result that HandleForward
+	// would return.
 	//
 	// It returns a function that cancels the request and may be called repeatedly. When that
-	// function returns, done must have run. If StartForward returns nil, it has done nothing, and
-	// the request goes to HandleForward.
+	// function returns, done must have run. StartForward may also return nil to decline the
+	// request. It must then have done nothing, and the request goes to HandleForward.
 	StartForward(from wire.NodeID, request []byte, done func(reply []byte, err error)) (cancelRequest func(cause error))
 }
 
@@ -92,7 +96,7 @@ type inboundRequest struct {
 	c             *conn
 	id            uint64
 	bytes         int
-	cancelRequest func(cause error) // set by the lane's reader, before it sets expires
+	cancelRequest func(cause error) // set by start, before it sets expires
 	// expires is when expireInbound cancels a request that a ForwardStarter holds, as the time
 	// since the transport was created. It is 0 for other requests, which end with their contexts.
 	expires atomic.Int64
@@ -165,8 +169,8 @@ func (req *inboundRequest) finish(reply []byte, err error) {
 	req.c.respond(req.id, reply, err)
 }
 
-// expireInbound cancels those requests in a ForwardStarter that have expired at now. Other requests
-// end with their contexts.
+// expireInbound cancels the requests that a ForwardStarter holds and that have expired by now,
+// which is the time since the transport was created. Other requests end with their contexts.
 func (c *conn) expireInbound(now clock, cause error) {
 	var expired []*inboundRequest
 	c.forward.mu.Lock()
@@ -181,8 +185,9 @@ func (c *conn) expireInbound(now clock, cause error) {
 	}
 }
 
-// respond queues the reply to the peer's request id. If the reply does not fit, it sends
-// CodeUnknownOutcome instead, because the request may have been applied.
+// respond queues the reply to the peer's request id, or err if that is not nil. If the reply is too
+// large for a frame or for the queue, it sends the error CodeUnknownOutcome instead, because the
+// request may have been applied.
 func (c *conn) respond(id uint64, reply []byte, err error) {
 	item := framing.Item{Kind: framing.ItemReply, ID: id, Body: reply}
 	if err == nil && len(reply) > framing.MaxBody {

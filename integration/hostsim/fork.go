@@ -11,9 +11,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// firstRescueTerm tells the terms of rescue elections from ordinary ones. A rescue election is the
-// one by which a recovery lets the survivors lead a group that has lost its majority. Its term is
-// above this value, which ordinary elections never reach in a run.
+// firstRescueTerm tells the terms of rescue elections from ordinary ones. A recovery holds a rescue
+// election to let the surviving nodes lead a group that has lost its majority. The term of such an
+// election is at least firstRescueTerm, which ordinary elections never reach in a run.
 const firstRescueTerm = 1 << 19
 
 // dataHistory follows one data group through a disaster (see disaster.go). In a disaster, some
@@ -33,7 +33,8 @@ type dataHistory struct {
 	// checkers' models are rebuilt from those that the winner has.
 	commands []recorded
 	forked   bool
-	// givenOut is the highest revision of a keyspace that the lost nodes had reached at the fork.
+	// givenOut is the highest revision that the lost nodes had reached at the fork, and so may have
+	// given to clients. It is used only if the group is a keyspace.
 	givenOut int64
 	// bumped says that the bump has been applied.
 	bumped bool
@@ -48,19 +49,21 @@ func (h *host) forked(g wire.GroupID) bool {
 	return h.lost() && (g == wire.MetadataGroup || h.s.disaster.groups[g].forked)
 }
 
-// sameHistory returns a function that reports whether g's history is still the one of this call,
-// with no fork in between. The answer to a request from before a fork may show writes that the
-// recovery has discarded.
+// sameHistory returns a function that reports whether group g has not forked since sameHistory was
+// called. The answer to a request from before a fork may show writes that the recovery has
+// discarded.
 func (s *Sim) sameHistory(g wire.GroupID) func() bool {
 	was := s.disaster.groups[g].forked
 	return func() bool { return s.disaster.groups[g].forked == was }
 }
 
-// recordForDisaster keeps a command for a later fork. After the fork it checks the commands of a
-// keyspace instead. It does nothing in a run without a disaster.
+// recordForDisaster takes note of a command that group g has applied. Before the fork, it keeps the
+// command, so that the models can be rebuilt. After the fork, it checks the commands of a keyspace
+// with checkBumped instead.
 func (s *Sim) recordForDisaster(g wire.GroupID, c recorded) {
 	switch history := &s.disaster.groups[g]; {
 	case s.plan.Lost == 0:
+		// No nodes are to be lost, so this run has no disaster.
 	case !history.forked:
 		c.Data = bytes.Clone(c.Data)
 		c.result = bytes.Clone(c.result)
@@ -97,9 +100,10 @@ func (h *host) holds(g wire.GroupID) check.Holds {
 	}
 }
 
-// forkIfRescued forks the history of a data group if h is the first to win a rescue election. The
-// winner must have every committed entry that any survivor has. The checkers then require every
-// later leader and machine to keep those entries.
+// forkIfRescued is called when h has won an election of group g in term. If that is the group's
+// first rescue election, it forks the group's history. The winner must have every committed entry
+// that any survivor has. The checkers then require every later leader and machine to keep those
+// entries.
 func (s *Sim) forkIfRescued(h *host, g wire.GroupID, term wire.Term) {
 	history := &s.disaster.groups[g]
 	if g == wire.MetadataGroup || term < firstRescueTerm || history.forked {
@@ -126,15 +130,19 @@ func (s *Sim) forkIfRescued(h *host, g wire.GroupID, term wire.Term) {
 	s.checks.machines.Forget(g, kept)
 	s.checks.snapshots.Forget(g, h.holds(g))
 	s.rebuildModels(g, commands)
+	// Start the group's clients afresh. Clearing final makes each prove once more that the
+	// group works.
 	for _, c := range s.clients {
-		if c.group == g { // the client's session and pending operation may be lost
+		if c.group == g { // its session and its pending operation may be lost
 			c.op, c.session, c.final = nil, &session{}, false
 			s.scheduleNext(c)
 		}
 	}
 }
 
-// rebuildModels resets the checkers' models of group g, and replays the commands into them.
+// rebuildModels resets the checkers' models of group g, and replays the commands into them. Every
+// group has models of its sessions and registers. The run's keyspace, s.keyspace, also has models
+// of its revisions and leases.
 func (s *Sim) rebuildModels(g wire.GroupID, commands []recorded) {
 	stats := s.stats // restored below, because the replay must not count
 	k := s.keyspace
@@ -149,7 +157,8 @@ func (s *Sim) rebuildModels(g wire.GroupID, commands []recorded) {
 	}
 	s.stats = stats
 	if s.isKeyspace(g) {
-		// Revisions that were acknowledged to clients may have been given up too.
+		// k.acknowledged is the highest revision that was acknowledged to a client. That revision
+		// may have been given up too.
 		k.acknowledged = min(k.acknowledged, k.revisions.Now())
 	}
 }

@@ -9,17 +9,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// administerManaged draws a command that drains or reactivates a node. If it finds neither to do,
-// it returns a command that sets node 1 active.
-//
-// This file has the random actions of an operator, in a run whose groups are placed by stewards.
-// chance(rng, n) is true n times in a thousand.
+// This file simulates the random actions of an operator: draining and removing nodes, and creating,
+// deleting and placing groups. They are used in "managed" runs, in which stewards move the replicas
+// as they do in the product. chance(rng, n) is true n times in a thousand.
 //
 // The simulation also has a node lose its data now and then, and s.loss.active is set meanwhile.
 // The cluster must survive that, so the operator takes no nodes or replicas away during a loss.
 // Each action that may take some away notes its time in s.loss.lastShrink, and no loss happens soon
-// after. No node is drained either once the faults have ended and the cluster must heal
-// (s.heal.begun).
+// after. Once the faults have ended and the cluster must heal (s.heal.begun), no node is
+// drained either.
+//
+// administerManaged returns an encoded command that drains a random active node, or reactivates one
+// that is draining or leaving. If it chooses neither, the command sets node 1 active.
 func (s *Sim) administerManaged() []byte {
 	view := s.newestCatalog()
 	active := nodesIn(view, catalog.NodeActive)
@@ -35,7 +36,9 @@ func (s *Sim) administerManaged() []byte {
 	return c.Append(nil)
 }
 
-// removeNode asks a random active node to leave, if enough others remain.
+// removeNode asks a random active node to leave the cluster. It does nothing with fewer than three
+// active nodes, and usually nothing with exactly three. It also does nothing if the product's own
+// check, CanRemove, would refuse the removal.
 func (s *Sim) removeNode() {
 	member := s.randomReadyMember()
 	if member == nil || s.loss.active {
@@ -60,7 +63,8 @@ func (s *Sim) removeNode() {
 	s.propose(member, leave, func(catalog.Result, error) {})
 }
 
-// makeOrDelete creates or deletes a spare group, or deletes an import, finished or not.
+// makeOrDelete creates or deletes a random spare group, or deletes a group that comes from an
+// import, whether or not that import has finished.
 //
 // The ids up to s.plan.Groups belong to the groups that exist for the whole run. The next
 // s.plan.Spare ids are for the spare groups, which come and go. The s.plan.Imported ids after those
@@ -76,8 +80,8 @@ func (s *Sim) makeOrDelete() {
 		g = pick(s.rng, imports...).ID
 	}
 
-	// Delete the group if it exists, and sometimes if it is being imported. Otherwise try to
-	// create it.
+	// Delete the group if it exists, and sometimes if it is being imported. Otherwise try to create
+	// it, on the voters that the product would choose for a new group.
 	known, found := member.catalog.FindGroup(g)
 	_, importing := member.catalog.FindImport(g)
 	var c catalog.Change
@@ -86,7 +90,7 @@ func (s *Sim) makeOrDelete() {
 		c = catalog.DeleteGroup{ID: g}
 	case int(g) > s.plan.Groups+s.plan.Spare && !importing: // only imports get these ids
 		return
-	case len(voters) > 0: // even with a deleted or reserved id, to see it refused
+	case len(voters) > 0: // try even a deleted or reserved id, to test that it is refused
 		c = catalog.CreateGroup{ID: g, Voters: voters}
 	default:
 		return
@@ -99,8 +103,8 @@ func (s *Sim) makeOrDelete() {
 	})
 }
 
-// placeRandomly places a group on random nodes. The number of voters is random too, and the
-// product's planner must then correct it.
+// placeRandomly places a random group on random nodes. The number of voters is random too, so the
+// product's planner must then restore the configured number.
 func (s *Sim) placeRandomly() {
 	member := s.randomReadyMember()
 	if member == nil || s.loss.active {

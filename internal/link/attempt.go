@@ -15,32 +15,33 @@ import (
 )
 
 const (
-	// maxPause is how long an attempt may take before it is aborted. Forwarded writes wait during
-	// the attempt, so maxPause is below their timeout.
+	// maxPause is how long an attempt to switch may take before it is aborted. The clients' writes
+	// that the keyspace forwards to its source wait during the attempt, so maxPause is below their
+	// timeout.
 	maxPause = 3 * time.Second
 	// abortTimeout is how long an attempt tries to commit its abort, and abortRetry the wait
 	// between two tries.
 	abortTimeout = 2 * time.Second
 	abortRetry   = 100 * time.Millisecond
-	// lastCompactionTimeout is how much of the pause the copying of the source's compact revision
-	// may take.
+	// lastCompactionTimeout is how long an attempt may spend on compacting the keyspace as far as
+	// the source is compacted.
 	lastCompactionTimeout = 250 * time.Millisecond
 )
 
-// attempt is one try at a planned switch, in which a keyspace takes over from the source that it
-// follows. It runs in the link's runner, at the keyspace's leader. It fences the source, which
-// means that it raises etcd's alarm CORRUPT there so that the source refuses writes. Then it
+// attempt is one try at a planned switch, in which a keyspace (the copy) takes over from the source
+// that it follows. It runs in the link's runner, at the keyspace's leader. It fences the source,
+// which means that it raises etcd's alarm CORRUPT there so that the source refuses writes. Then it
 // replays the source's last revisions, and commits that the keyspace takes over. The time in which
 // neither side takes writes is the pause. If a step fails, the attempt is aborted and its alarm
 // is lifted.
 //
-// Begin, Commit, Abort and Lifted are commands in the keyspace's log, which change the link. An
-// aborted attempt stays in the link's list Unlifted until Lifted records that its alarm is gone.
-// Meanwhile the runner's watchFence looks for that alarm at the source.
+// Begin, Commit, Abort and Lifted are commands in the keyspace's log, which change the link.
+// a.change proposes them. An aborted attempt stays in the link's list Unlifted until Lifted records
+// that its alarm is gone. Meanwhile the runner's watchFence looks for that alarm at the source.
 //
 // The leader may fail or be deposed at any step, and any request may take effect after its sender
-// has given up. These invariants keep the two sides from both taking writes (ADR 0040,
-// model/switch.pml):
+// has given up. Each crashpoint.Here marks a place at which tests crash the node. These invariants
+// keep the two sides from both taking writes (ADR 0040, model/switch.pml):
 //
 //  1. The alarm is raised at most once, with the attempt's id, and after the keyspace's log has
 //     that id.
@@ -52,7 +53,7 @@ type attempt struct {
 	*runner
 	// id identifies the attempt in the keyspace's log, and is the member id of its alarm.
 	id uint64
-	// users is what the checks before the switch saw of the source's users and roles.
+	// users is the fingerprint of the source's users and roles, from the checks before the switch.
 	users sourceUsers
 	// oldEtcd says that the source has a member of etcd 3.4 or 3.5.
 	oldEtcd bool
@@ -68,7 +69,8 @@ type attempt struct {
 // run carries out the attempt, and undoes it if a step fails. It returns nil if the keyspace has
 // switched.
 func (a *attempt) run(ctx context.Context) error {
-	// Holding fencing tells the runner's other tasks that this attempt is alive, and not abandoned.
+	// a.fencing is a lock. While it is held, the runner's other tasks know that this attempt is
+	// alive, and not abandoned.
 	if err := a.fencing.Acquire(ctx, 1); err != nil {
 		return err
 	}
@@ -87,7 +89,9 @@ func (a *attempt) run(ctx context.Context) error {
 		if !time.Now().Before(deadline) {
 			err = fmt.Errorf("it took longer than %v or half the shortest TTL of a lease: %w", maxPause, err)
 		}
-		// The source must become writable also if the caller has gone, or the keyspace was deleted.
+		// Use a context that is never canceled. The source must become writable again even if the
+		// caller has gone, or the keyspace was deleted. If undo returns nil, the switch has
+		// succeeded after all.
 		if err := a.undo(context.WithoutCancel(ctx), err); err != nil {
 			a.log.Warn("a switch has failed", "attempt", a.id, "error", err)
 			return err
@@ -99,8 +103,8 @@ func (a *attempt) run(ctx context.Context) error {
 }
 
 // prepare renews the source's leases, and returns the deadline of the attempt, which lies well
-// before the first lease expires. A lease that expires under the alarm cannot be renewed, and would
-// be gone after an abort.
+// before the first lease expires. A lease that expires while the alarm is raised cannot be renewed,
+// so it would be lost even if the attempt is aborted.
 func (a *attempt) prepare(ctx context.Context) (deadline time.Time, err error) {
 	ctx, cancel := context.WithTimeout(ctx, outcomeTimeout)
 	defer cancel()
@@ -139,7 +143,8 @@ func (a *attempt) prepare(ctx context.Context) (deadline time.Time, err error) {
 	return began.Add(limit), nil
 }
 
-// takeOver runs the steps of the pause. None of them depends on the size of the data.
+// takeOver runs the steps of the switch in order, and stops at the first that fails. None of them
+// takes longer if there is more data.
 func (a *attempt) takeOver(ctx context.Context) error {
 	for _, step := range []struct {
 		what string
@@ -180,9 +185,9 @@ func (a *attempt) raiseAlarm(ctx context.Context) error {
 	return err
 }
 
-// drain waits until the copy has the source's final revision. It takes that revision from a
-// linearizable read, because etcd 3.4 answers an alarm without one. It also copies a compaction
-// that the source has made since the last poll.
+// drain waits until the copy has the source's final revision. catchUp takes that revision from a
+// linearizable read, because etcd 3.4's answer to an alarm has no revision. drain also repeats at
+// the copy any compaction that the source has made since it was last polled.
 func (a *attempt) drain(ctx context.Context) (err error) {
 	a.final, err = a.catchUp(ctx)
 	if err != nil {
@@ -308,10 +313,13 @@ func (a *attempt) abort(ctx context.Context) (switched bool, _ error) {
 }
 
 // sourceUsers is a fingerprint of the source's users and roles. The alarm does not keep those from
-// changing, so an attempt compares the fingerprints from before and after it.
+// changing, so an attempt compares the fingerprints from before and after it has raised the alarm.
+//
+// The fingerprint is normally the revision in auth, which rises with each change of users or roles.
+// Some sources cannot be asked for that revision, and auth.Known is then false.
 type sourceUsers struct {
 	auth source.Auth
-	// all users and roles; read only if the source's Auth revision is not known
+	// access has all users and roles. It is read only if auth.Known is false.
 	access source.Access
 }
 

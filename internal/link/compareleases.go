@@ -14,15 +14,17 @@ import (
 )
 
 // compareLeases compares the leases of the copy, which is the keyspace here, with those of the
-// source that it follows.
+// source that it follows. c.r is the runner, which keeps the copy up to date, and c.r.machine is
+// the copy's local replica.
 //
 // Leases are not in the source's stream of events, so the copy learns of them by polling. Leases
-// come and go between two polls, and an id can return with another TTL. So most differences are
-// normal, and are simply corrected: reconcileLeases adds and drops leases, and walkLeases
-// corrects TTLs.
+// come and go between two polls, and an id can be granted again with another TTL. So most
+// differences are normal, and are simply corrected: reconcileLeases adds and drops leases, and
+// walkLeases corrects TTLs.
 //
 // Only one kind of difference is reported: a lease that the source has lost while its keys still
-// exist there, called an orphan. confirmedWithRetry reports it only if it shows twice.
+// exist there, called an orphan. confirmedWithRetry repeats the comparison, and reports an orphan
+// only if it shows twice.
 func (c *comparer) compareLeases(ctx context.Context) (*Difference, error) {
 	return c.confirmedWithRetry(ctx, "leases", func(ctx context.Context) (d *Difference, err error) {
 		if err := c.r.reconcileLeases(ctx); err != nil {
@@ -72,6 +74,7 @@ func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Diff
 		if err := c.correctTTLs(ctx, member, common); err != nil {
 			return nil, err
 		}
+		// Wait as long as the source took to answer, so that a busy source is asked less often.
 		if err := throttleSource(ctx, asked); err != nil {
 			return nil, err
 		}
@@ -85,8 +88,8 @@ func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Diff
 
 // correctTTLs gives these leases of the copy the TTLs that they have at the source.
 func (c *comparer) correctTTLs(ctx context.Context, member *source.Client, ours []linkwire.Lease) error {
-	// The gate keeps out the regular poll of the leases, so that an older answer of the source
-	// never undoes a newer one.
+	// The gate is a lock that the regular poll of the leases takes too. Without it, an older answer
+	// of the source could be applied after a newer one, and undo it.
 	if err := c.r.leases.gate.Acquire(ctx, 1); err != nil {
 		return err
 	}

@@ -16,17 +16,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// gossipService takes a gossip, and answers with one that has the positions which were asked for.
+// gossipService is the call with which nodes exchange positions. The request is a gossip, and the
+// reply is a gossip with the positions that the request has asked for.
 var gossipService = peerrpc.NewService("backup.gossip", peerrpc.Record[gossip](&codec), peerrpc.Record[gossip](&codec))
 
 const (
-	// gossipTimeout is how long a node waits for the others, and perGossip how many groups fit
-	// one call.
+	// gossipTimeout is how long a node waits for the replies of the other nodes. perGossip is the
+	// greatest number of groups in one call.
 	gossipTimeout = time.Second
 	perGossip     = 4096
-	// positionsFile keeps the positions over a restart of all nodes. Without it, no node would know
-	// where to continue after such a restart, and every keyspace would need a new base (a full copy
-	// in the bucket).
+	// positionsFile is the name of the file in which a node stores the positions. Without it, no
+	// node would know where to continue after a restart of all nodes, and every keyspace would need
+	// a new base (a full copy in the bucket).
 	positionsFile = "backup-positions"
 	// storeInterval is how often that file is written while positions change.
 	storeInterval = 30 * time.Second
@@ -53,7 +54,9 @@ type gossip struct {
 	Wanted    []flotilla.GroupID
 }
 
-// announce records what this node has shipped, and passes it on.
+// announce records the positions that this node has reached by shipping to the destination t, and
+// sends them to the other nodes. s.shipments counts the uploads that this node knows of, whichever
+// node made them.
 func (s *Shipper) announce(ctx context.Context, t *target, positions []position) {
 	s.tracker.merge(t.settings.Series, positions)
 	s.shipments.Add(1)
@@ -70,7 +73,7 @@ func (s *Shipper) fetchPositions(ctx context.Context, t *target, groups []flotil
 	}
 }
 
-// fetchAllPositions learns the positions of all groups.
+// fetchAllPositions asks the other nodes for the positions of all groups.
 func (s *Shipper) fetchAllPositions(ctx context.Context, t *target) {
 	var all []flotilla.GroupID
 	for g := range s.host.View().Live() {
@@ -79,6 +82,8 @@ func (s *Shipper) fetchAllPositions(ctx context.Context, t *target) {
 	s.fetchPositions(ctx, t, all)
 }
 
+// gossip sends g to all other nodes that can be reached, and records the positions in their
+// replies.
 func (s *Shipper) gossip(ctx context.Context, g gossip) {
 	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
@@ -92,6 +97,9 @@ func (s *Shipper) gossip(ctx context.Context, g gossip) {
 	}
 }
 
+// serveGossip answers gossipService. It records the positions in g, and replies with those of the
+// groups in g.Wanted. It calls followSeries first, so that the tracker has the series of the
+// present settings.
 func (s *Shipper) serveGossip(_ context.Context, _ flotilla.NodeID, g gossip) (gossip, error) {
 	reply := gossip{Series: s.followSeries()}
 	s.tracker.merge(g.Series, g.Positions)
@@ -105,9 +113,10 @@ func (s *Shipper) serveGossip(_ context.Context, _ flotilla.NodeID, g gossip) (g
 			reply.Positions = append(reply.Positions, p)
 		}
 		if m := s.node.Store().Lookup(id); m != nil && known {
-			// The tracker normally hears of each command as the local replica applies it, but not
-			// of commands that arrived in a Raft snapshot. So if the replica is ahead of the
-			// position, call markOpen, which makes the next round of shipping check the group.
+			// m is the local replica of the keyspace. The tracker normally hears of each command as
+			// m applies it, and so knows when the group has something to ship. It does not hear of
+			// commands that arrived in a Raft snapshot. So if m is ahead of the position, call
+			// markOpen, which makes the next round of shipping check the group.
 			if index, _ := m.Latest(); index > p.Index {
 				s.tracker.markOpen(id, time.Now().UnixMilli())
 			}
@@ -148,6 +157,7 @@ func (s *Shipper) loadPositions() {
 	if err != nil {
 		s.log.Warn("the file with the backup's positions is not used", "file", positionsFile, "error", err)
 	} else if file.Cluster == s.cluster() {
+		// The file proves that this node has taken part in that series before its restart.
 		s.everFollowed.Store(g.Series, nil)
 		s.tracker.merge(g.Series, g.Positions)
 	}
@@ -160,9 +170,9 @@ type positionsFileState struct {
 	at              time.Time
 }
 
-// storePositions writes positionsFile if it is outdated, and returns the file's new state. was is
-// the result of the previous call. It writes at most once in storeInterval, unless the series has
-// changed or the caller says with last that it will not call again.
+// storePositions writes positionsFile if the positions have changed, and returns the file's new
+// state. was is the result of the previous call. It writes at most once in storeInterval, except if
+// the series has changed or if last is true. The caller sets last in its final call.
 func (s *Shipper) storePositions(was positionsFileState, last bool) positionsFileState {
 	now := positionsFileState{series: s.series.Load(), version: s.tracker.version(), at: time.Now()}
 	if now.version == was.version || !last && now.series == was.series && time.Since(was.at) < storeInterval {

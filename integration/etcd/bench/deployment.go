@@ -21,8 +21,8 @@ import (
 // deployment is one system, flotilla or etcd, set up for one cell of the benchmark scenario
 // "fleets". A cell is one combination of a load and a number of tenants, of which only the first
 // cell.Active get the load. Flotilla gets one cluster with a keyspace for each tenant, and etcd
-// gets one cluster for each tenant. site describes the machine's conditions, such as the time of
-// a sync.
+// gets one cluster for each tenant. site describes the machine's conditions, such as the time of a
+// sync. To "play" a load is to send its requests for some time.
 //
 // The systems are measured in turns. After start, each call of round measures once and adds a
 // sample. While the other system has its turn, this one is paused. finish checks the data at
@@ -37,7 +37,7 @@ type deployment struct {
 	clusters []*cluster
 	conns    []*grpc.ClientConn
 	load     *workload.Load // nil if no tenant has a load
-	warm     bool           // the load has played since the start or the last pause
+	warm     bool           // whether the load has played since the start or the last pause
 	samples  []sample
 }
 
@@ -50,6 +50,7 @@ func (dep *deployment) start(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	// If syncs cannot be counted on this machine, say so, and go on without that figure.
 	if _, err := dep.parent.Count(); err != nil {
 		fmt.Println("LEFT OUT:", err)
 	}
@@ -72,6 +73,9 @@ func (dep *deployment) start(ctx context.Context) (err error) {
 	return nil
 }
 
+// startClusters starts one cluster of etcd for each tenant, ten at a time, or one cluster of
+// flotilla with a keyspace for each tenant. If some fail to start, dep.clusters has the others, so
+// that close stops them.
 func (dep *deployment) startClusters(ctx context.Context) error {
 	started := make([]*cluster, 1)
 	if dep.system == rig.Etcd {
@@ -103,13 +107,14 @@ func (dep *deployment) members() (all []*rig.Member) {
 
 // prepareLoad connects the active tenants, and writes the keys that their load needs.
 func (dep *deployment) prepareLoad(ctx context.Context, mix workload.Mix) (err error) {
-	// A kube-apiserver pings every 30 seconds too. The timeout here is far longer than the
+	// Ping every 30 seconds, as a kube-apiserver does. The timeout here is far longer than the
 	// apiserver's, because the connections must outlast a pause of the nodes.
 	pings := grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 30 * time.Second, Timeout: 24 * time.Hour})
 	tenants := make([]workload.Tenant, dep.cell.Active)
 	for i := range tenants {
 		t, c := &tenants[i], dep.clusterOf(i)
 		t.Name = tenantName(i)
+		// Spread the connections over the cluster's members.
 		for k := range mix.Connections {
 			conn, err := c.Dial(t.Name, c.Members[(i+k)%c.Nodes].Addr, pings)
 			if err != nil {
@@ -130,6 +135,7 @@ func (dep *deployment) prepareLoad(ctx context.Context, mix workload.Mix) (err e
 	return dep.load.Prepare(ctx)
 }
 
+// play plays the load for the duration d. If no tenant has a load, it only waits that long.
 func (dep *deployment) play(ctx context.Context, d time.Duration) (workload.Result, error) {
 	dep.warm = true
 	if dep.load == nil {
@@ -151,9 +157,9 @@ func (dep *deployment) pause() error {
 	return dep.signal(syscall.SIGSTOP)
 }
 
-// resume lets paused nodes continue, and plays the load for the time of the flag -recover while
-// they connect to each other again. It plays for that time once more if requests have failed or
-// were slow.
+// resume lets paused nodes continue. While they connect to each other again, it plays the load
+// without measuring, for the duration of the flag -recover. If a request failed, or took more than
+// half of that duration, it plays the load once more.
 func (dep *deployment) resume(ctx context.Context) error {
 	if err := dep.signal(syscall.SIGCONT); err != nil {
 		return err
@@ -165,7 +171,9 @@ func (dep *deployment) resume(ctx context.Context) error {
 	return err
 }
 
-// round measures for -duration, and records the figures of all rounds so far.
+// round plays the load for the duration of the flag -duration, and adds a sample. The sample comes
+// from two readings of the counters, such as CPU time, one before and one after. round then saves
+// the samples of all rounds so far in the report.
 func (dep *deployment) round(ctx context.Context) error {
 	if !dep.warm {
 		if err := dep.resume(ctx); err != nil {
@@ -178,15 +186,16 @@ func (dep *deployment) round(ctx context.Context) error {
 		return err
 	}
 
-	// profile starts the profiles, if any are asked for, and profiled ends them.
-	profiled := dep.clusters[0].profile(fmt.Sprintf("fleets-%s-%d", dep.cell.Load, dep.cell.Tenants))
+	// profile starts the profiles that flags have asked for, if any. It returns the function that
+	// ends them.
+	endProfiles := dep.clusters[0].profile(fmt.Sprintf("fleets-%s-%d", dep.cell.Load, dep.cell.Tenants))
 	r, playErr := dep.play(ctx, *duration)
 	after, readErr := dep.read()
 	s := after.since(before, r)
 	s["probed sync ms"] = inMs(dep.site.syncTime)
 	s["probed round trip ms"] = inMs(dep.site.roundTrip)
 	s[proportionalName], err = proportionalMiB(dep.members())
-	if err := errors.Join(playErr, readErr, err, profiled()); err != nil {
+	if err := errors.Join(playErr, readErr, err, endProfiles()); err != nil {
 		return err
 	}
 

@@ -20,23 +20,27 @@ import (
 // has its replica write out its state at an agreed log entry. The hash of that state is the
 // member's "vote". The group's leader runs the round with four kinds of call to each member:
 //
-//  1. stepAsk asks whether the replica is due for a check (statusOf).
-//  2. stepBegin starts a session. Its sample is taken at the first entry without commands after the
-//     index in the field after.
-//  3. stepPoll is repeated until the member has its vote.
+//  1. stepAsk asks whether the replica needs a check (statusOf). The answer is due if it does, and
+//     checked if not.
+//  2. stepBegin starts a session. The leader sends an index, after, and the sample is taken at the
+//     first entry without commands that follows it. The answer is working, or busy if the node is
+//     in another round.
+//  3. stepPoll is repeated until the answer changes from working to hashed, and has the vote.
 //  4. stepEnd brings the votes of all members, and each judges its own replica (conclude).
+//
+// A member that takes no further part answers unable.
 //
 // A replica is "outvoted" if a majority agrees on another hash. If the hashes differ and none has a
 // majority, the state is "disputed". A replica that is outvoted in two rounds in a row is taken out
 // of service and rebuilt, after a copy of its state has been saved as "evidence". c.checkLog
-// remembers the last result of each group.
+// remembers the last result of each group, and the index at which it was checked.
 //
 // Checker.runSession carries a session out, and the leader's calls only read it and signal it. The
 // invariants:
 //
-//   - A node has one slot, so that it runs one session at a time. A session holds it from begin
-//     until its machine has stopped writing. If the machine hangs, the node takes no further part
-//     in any check, rather than pile up samples that never end.
+//   - A node runs one session at a time, which holds the semaphore c.slot from begin until its
+//     machine has stopped writing. If the machine hangs, the node takes no further part in any
+//     check, rather than pile up samples that never end.
 //   - The result concerns the replica that was sampled, never one that has taken its place.
 //     Sample.InService reports whether the sampled replica still runs.
 //   - A session ends automatically if the leader stops polling.
@@ -46,9 +50,9 @@ type session struct {
 	round  uint64
 	after  wire.Index
 
-	polled chan struct{} // capacity 1: the leader is still there
-	votes  chan []vote   // capacity 1: what stepEnd has brought
-	bytes  atomic.Uint64 // hashed so far
+	polled chan struct{} // capacity 1; notified at each poll by the leader
+	votes  chan []vote   // capacity 1; gets the votes from stepEnd
+	bytes  atomic.Uint64 // how many bytes have been hashed so far
 
 	waiting chan struct{} // closed once the sample waits for its entry
 	voted   chan struct{} // closed once own, this member's vote, is set
@@ -60,7 +64,7 @@ type session struct {
 // suspicion is a difference that one round has found, and that the next round must confirm.
 type suspicion struct {
 	sample   Sample
-	outvoted bool // otherwise there was no majority
+	outvoted bool // true if the replica was outvoted, false if no hash had a majority
 }
 
 // statusOf answers stepAsk: it says whether the replica of g is due for a check. It is due in
@@ -86,8 +90,8 @@ func (c *Checker) statusOf(g wire.GroupID) memberStatus {
 	return checked
 }
 
-// suspicionOf returns the unconfirmed difference of g, if the replica in which it was found
-// still runs.
+// suspicionOf returns the difference that the last round has found in group g. It reports false if
+// there is none, or if the replica in which it was found has stopped running.
 func (c *Checker) suspicionOf(g wire.GroupID) (suspicion, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -107,7 +111,8 @@ func (c *Checker) begin(ctx context.Context, leader wire.NodeID, q *request) mem
 	case c.slot <- struct{}{}:
 	case <-ctx.Done():
 		// If the same finished session has held the slot all this time, its machine or the disk
-		// hangs. Drop out of the round, so that the other members do not wait for this node.
+		// hangs. Drop out of the round, so that the other members do not wait for this node. Record
+		// the attempt, so that the replica is not due again until it changes.
 		if wasOver && c.current.Load() == holder {
 			replica, _ := c.cfg.Node.Replica(q.Group)
 			c.checkLog.recordAttempt(q.Group, replica.Applied)
@@ -130,6 +135,7 @@ func (c *Checker) begin(ctx context.Context, leader wire.NodeID, q *request) mem
 	c.current.Store(s)
 	select {
 	case c.begun <- s:
+		// Checker.Run has taken the session, and calls runSession.
 	case <-ctx.Done():
 		close(s.over)
 		<-c.slot
@@ -153,8 +159,8 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// poll answers stepPoll. It waits up to wait for the vote. A replica that has gone out of service
-// has none.
+// poll answers stepPoll. It waits for the session's vote, for at most the duration wait. If the
+// replica has gone out of service since it voted, the answer is unable.
 func (s *session) poll(ctx context.Context, wait time.Duration) reply {
 	syncutil.Notify(s.polled)
 	ctx, cancel := context.WithTimeout(ctx, wait)
@@ -173,7 +179,7 @@ func (s *session) poll(ctx context.Context, wait time.Duration) reply {
 	return reply{Status: working, Bytes: s.bytes.Load()}
 }
 
-// end answers stepEnd.
+// end answers stepEnd by passing the votes to runSession. It drops the votes of a repeated call.
 func (s *session) end(votes []vote) {
 	select {
 	case s.votes <- votes:
@@ -219,8 +225,9 @@ func (c *Checker) runSession(sessionCtx context.Context, s *session) {
 	}
 }
 
-// await sets the session's vote when the sample is done, and returns the votes of the round. It
-// returns none if the sample fails, or if the leader cancels the round or stops polling.
+// await waits for the sample, and sets the session's vote when it is done. It then waits for the
+// votes of all members, and returns them. It returns none if the sample fails, or if the leader
+// cancels the round or has not polled for timeoutElections election timeouts.
 func (c *Checker) await(ctx context.Context, s *session, sample Sample, w *hasher) []vote {
 	silence := time.NewTimer(c.elections(timeoutElections))
 	defer silence.Stop()
@@ -315,7 +322,7 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 	}
 }
 
-// ErrDiverged says why a replica is out of service that a majority has outvoted.
+// ErrDiverged is the reason that is given for taking an outvoted replica out of service.
 var ErrDiverged = errors.New("its state differs from that of a majority of its group")
 
 // quarantineIfSafe takes an outvoted replica out of service, provided that the group can do without
@@ -329,8 +336,8 @@ func (c *Checker) quarantineIfSafe(
 	members *wire.Membership,
 	state *stateCopy,
 ) {
-	// For the quorum, count only the replicas that agree with the majority. Another outvoted
-	// replica may be leaving at this very moment.
+	// Check that the group keeps a quorum without this replica. Count only the replicas that agree
+	// with the majority, because another outvoted replica may be leaving at this very moment.
 	var others []wire.NodeID
 	for _, v := range votes {
 		if evaluate(v, votes, members) == agreed {

@@ -21,19 +21,24 @@ import (
 // is damaged, the replica fetches the state from a peer. A keyspace's only voter cannot count on a
 // peer, so it needs a copy from which to rebuild the file. It must have that copy before the other
 // voters leave:
-//  1. The leader is about to propose a change that leaves one voter, and calls copyService at that
-//     voter (PrepareLastVoter).
+//  1. The steward at the leader, which changes the group's members, is about to propose a change
+//     that leaves one voter. It calls copyService at that voter (PrepareLastVoter).
 //  2. The voter runs a check (checkCopy). That writes a copy, or reads the existing one to
 //     verify it.
 //  3. A check can take longer than a call. So it runs in the background, and the steward repeats
 //     the call until it gets the result (serveCopy).
+//
+// r.ownCopy returns the log index of the replica's newest copy, or 0 if it has none. It also
+// reports whether the log continues from that index. Only then can copy and log together rebuild
+// the state.
 var copyService = peerrpc.NewService("flotilla.copy", peerrpc.GroupID, peerrpc.Empty)
 
 const (
 	// copyCheckTTL is how long the result of a successful check is reused for further calls. The
 	// steward repeats a call within a second.
 	copyCheckTTL = 10 * time.Second
-	// copyCheckChunk is how many bytes of a copy are read between two calls of the pacer.
+	// copyCheckChunk is how many bytes of a copy are read at a time. After each chunk, a pacer may
+	// sleep to limit the rate.
 	copyCheckChunk = 32 << 10
 )
 
@@ -43,7 +48,8 @@ const (
 // has met yet, and the damage must be found while peers can still repair it.
 func (r *Repairer) PrepareLastVoter(ctx context.Context, id wire.GroupID, set wire.ChangeSet) error {
 	s, _ := r.cfg.Replicas.GroupStatus(id)
-	// Work out the voters after the change.
+	// Work out the voters after the change. A node that a change names is a voter afterwards only
+	// if that change promotes it.
 	voters := slices.Clone(s.Members.Voters)
 	for _, c := range set.Changes {
 		voters = slices.DeleteFunc(voters, func(n wire.NodeID) bool { return n == c.Node })
@@ -57,9 +63,9 @@ func (r *Repairer) PrepareLastVoter(ctx context.Context, id wire.GroupID, set wi
 	}
 
 	view := r.cfg.Catalog.View()
-	// A node of version 0.2 always writes copies, so there is no need to ask it. The voter is such
-	// a node if the catalog has its data directory on record (Generation), and marks neither the
-	// node nor the whole cluster as Upgraded.
+	// A node of version 0.2 always writes copies, so there is no need to ask it. Upgraded marks a
+	// node, or a whole cluster, as later than 0.2. The lack of that mark counts only if the node
+	// has registered with the catalog, which gives it a Generation.
 	if last, _ := view.Topology.Find(voters[0]); last.Generation != 0 && !last.Upgraded && !view.Upgraded {
 		return nil
 	}
@@ -135,6 +141,7 @@ func (r *Repairer) beginCopyCheck(id wire.GroupID) *copyCheck {
 	check := &copyCheck{done: make(chan struct{})}
 	checks.of[id] = check
 	checks.running.Go(func() {
+		// Persist turns a panic into an error, and after one it fails further checks for a while.
 		check.err = r.cfg.Guard.Persist(id, "the check of a snapshot", func() (err error) {
 			check.index, err = r.checkCopy(r.ctx, id, checks.pacer)
 			return err
@@ -151,7 +158,8 @@ func (r *Repairer) beginCopyCheck(id wire.GroupID) *copyCheck {
 	return check
 }
 
-// close waits for the checks, and allows no further one. Repairer.ctx must have ended.
+// close waits for the running checks to end, and keeps new ones from beginning. Repairer.ctx must
+// have ended, so that the checks stop.
 func (c *copyChecks) close() {
 	c.mu.Lock()
 	c.closed = true

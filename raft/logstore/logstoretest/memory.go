@@ -13,16 +13,24 @@ import (
 // Fate says whether a failed commit reached the disk. The caller of Commit cannot tell.
 type Fate int
 
-// The fates.
+// These are the possible fates of a failed commit.
 const (
-	// Lost: nothing of the batch is there after a restart.
+	// Lost means that a restart finds nothing of the batch.
 	Lost Fate = iota
-	// Kept: all of it is.
+	// Kept means that a restart finds all of the batch.
 	Kept
 )
 
-// Memory is a multiraft.LogStore without a disk. A successful Commit survives Crash, unless
-// HoldSyncs is in effect. It is deterministic: it starts no goroutine and reads no clock.
+// Memory is a multiraft.LogStore for tests, which keeps the logs in memory. It is deterministic: it
+// starts no goroutine and reads no clock.
+//
+// It simulates these failures:
+//   - Crash returns the store that a restart would find. Normally that has every successful commit.
+//   - HoldSyncs makes the disk ignore syncs, so that a crash loses commits that have succeeded.
+//   - FailNext makes one commit fail. The store then halts: all later commits fail too.
+//
+// For the last two, Memory keeps two versions of the logs: the one that readers see, and the one
+// that is on the imagined disk.
 type Memory struct {
 	mu struct {
 		sync.RWMutex
@@ -35,18 +43,20 @@ type Memory struct {
 	}
 }
 
+// failure is the failure that FailNext has arranged for the next commit.
 type failure struct {
 	err  error
 	fate Fate
 }
 
-// logs are the groups of a store. A memLog is never changed in place, so copies of the map
-// share them.
+// logs has the log of each group in a store. A memLog is never changed in place, so copies of the
+// map can share them.
 type logs map[wire.GroupID]*memLog
 
+// memLog is the log of one group.
 type memLog struct {
 	state   wire.GroupState
-	entries []wire.Entry // those of [First, Last]
+	entries []wire.Entry // the entries from state.First to state.Last
 }
 
 // NewMemory returns an empty store.
@@ -94,7 +104,9 @@ func (m *Memory) fail(f *failure, batch []wire.LogUpdate) error {
 	return m.mu.halted
 }
 
-// check validates batch against the rules of wire.LogUpdate.
+// check validates batch against the rules of wire.LogUpdate, without changing l. A Shape tracks the
+// outline of a group's log, such as its bounds. So each update is checked against the log as the
+// earlier updates in the batch leave it.
 func (l logs) check(batch []wire.LogUpdate) error {
 	shapes := map[wire.GroupID]logstore.Shape{}
 	for i := range batch {
@@ -111,7 +123,7 @@ func (l logs) check(batch []wire.LogUpdate) error {
 	return nil
 }
 
-// apply changes l by a checked batch.
+// apply applies a batch that has passed check.
 func (l logs) apply(batch []wire.LogUpdate) {
 	for i := range batch {
 		u := &batch[i]
@@ -166,7 +178,7 @@ func (l *memLog) with(u *wire.LogUpdate) *memLog {
 	return next
 }
 
-// State returns what the store holds of group g, and whether it holds it.
+// State returns the state of group g's log, and whether the store has that group.
 func (m *Memory) State(g wire.GroupID) (wire.GroupState, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -177,7 +189,7 @@ func (m *Memory) State(g wire.GroupID) (wire.GroupState, bool) {
 	return l.state, true
 }
 
-// Groups returns the state of every group, by id.
+// Groups returns the state of every group, sorted by id.
 func (m *Memory) Groups() []wire.GroupState {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -188,7 +200,8 @@ func (m *Memory) Groups() []wire.GroupState {
 	return states
 }
 
-// Bounds returns the first and last index held, 0 and 0 for a group that is not.
+// Bounds returns the first and last index of group g's log. Both are 0 if the store lacks
+// the group.
 func (m *Memory) Bounds(g wire.GroupID) (first, last wire.Index) {
 	s, _ := m.State(g)
 	return s.First, s.Last
@@ -210,6 +223,7 @@ func (m *Memory) Term(g wire.GroupID, i wire.Index) (wire.Term, error) {
 	return l.entries[i-l.state.First].Term, nil
 }
 
+// readable returns the log of group g, or an error if the store is closed or lacks the group.
 func (m *Memory) readable(g wire.GroupID) (*memLog, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -246,7 +260,8 @@ func (m *Memory) Entries(g wire.GroupID, dst []wire.Entry, lo, hi wire.Index, ma
 	return dst, nil
 }
 
-// Close makes the store refuse everything. It may be called again.
+// Close makes later commits, and later reads of terms and entries, fail. It may be called
+// repeatedly.
 func (m *Memory) Close() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -254,8 +269,8 @@ func (m *Memory) Close() error {
 	return nil
 }
 
-// FailNext makes the next commit fail with err and halts the store; fate says what a restart will
-// find of it.
+// FailNext makes the next commit fail with err, which halts the store. fate says whether a restart
+// will find that commit.
 func (m *Memory) FailNext(err error, fate Fate) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

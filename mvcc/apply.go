@@ -11,15 +11,18 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// Limits on responses, in bytes. The text of mvccwire.ErrAnswerTooLarge names them.
+// Limits on the size of one response to a query or a command, in bytes. The text of
+// mvccwire.ErrAnswerTooLarge quotes them, and must change with them.
 const (
 	maxQueryResponse = 1 << 30
-	// Every replica must refuse the same commands, so changing this limit changes the format.
+	// Every replica must refuse the same commands, so this limit must be the same in all versions
+	// that can run together.
 	maxCommandResponse = 64 << 20
 
-	// maxBatchResponses bounds the responses of one batch together. Batches differ between
-	// replicas, so their size must not decide what is applied. Beyond the limit a command therefore
-	// still takes effect, but its response is dropped if it is longer than smallResponse.
+	// maxBatchResponses bounds the total size of the responses to one batch of commands. Replicas
+	// divide the log into batches differently, so the size of a batch must not decide what is
+	// applied. Beyond the limit a command therefore still takes effect, but its response is dropped
+	// if it is longer than smallResponse.
 	maxBatchResponses = 256 << 20
 	smallResponse     = 1 << 10
 )
@@ -74,10 +77,12 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 
 	before := d.Revision
 	d.meter, d.progress = meter, &m.progress
-	// Bound the memory that this batch may add to the recent layer, whose present size is base. At
-	// the limit, a large batch spills: it moves its changes to the file and goes on. Any other
-	// batch ends with errOverflow. Below minSpill bytes a batch stays in memory, even if the meter
-	// has none left.
+	// Bound the memory that this batch may add to the recent layer:
+	//   - base is the layer's present size, and limit the size that it may reach.
+	//   - At the limit, a batch with large set "spills": it moves its changes to a file of the
+	//     store in overflow.to, and goes on. Any other batch ends with errOverflow.
+	//   - The same happens earlier if the meter has no memory left, but not before the batch has
+	//     added minSpill bytes.
 	d.overflow.limit = d.data.Recent.Bytes + overfullShare*m.store.options.FlushBytes
 	d.overflow.base = d.data.Recent.Bytes
 	d.overflow.minSpill = m.store.options.FlushBytes / minSpillPart
@@ -98,7 +103,7 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 		return nil, err
 	}
 
-	// This wakes the watches; see Observer.
+	// Notify the observers, which wake the watches and time the leases.
 	m.store.notifyApplied(m.group, before, d.Revision, d.leaseEvents)
 	return results, nil
 }
@@ -108,7 +113,7 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 func (m *Machine) forgetDraft() {
 	v := *m.view.Load()
 	v.data.Recent.Trim()
-	_ = m.publish(&v) // a machine that has failed holds no changes
+	_ = m.publish(&v) // publish fails only if the machine has failed, and it then holds no changes
 }
 
 // applyAll applies the commands in order, and returns a response for each. maxResponses bounds the
@@ -125,9 +130,10 @@ func (d *draft) applyAll(batch []flotilla.Command, maxResponses int) [][]byte {
 			return nil
 		}
 
-		// In two cases the command keeps its effect, and only its response is replaced. A keyspace
-		// that is fenced, because another has taken over from it, must not confirm a lease renewal.
-		// And a response may not fit in memory.
+		// In two cases the command keeps its effect, and only its response is replaced by an error.
+		// The first is a client's lease renewal in a keyspace from which another has taken over:
+		// the client must not rely on that lease. The second is a response that does not fit
+		// in memory.
 		if err == nil && d.refusesRenewal(c.Data) {
 			err = mvccwire.ErrCorrupt
 		} else if err == nil && d.dropsResponse(maxResponses) {
@@ -148,8 +154,8 @@ func (d *draft) dropsResponse(maxResponses int) bool {
 	return d.skipped > 0 || overLimit && len(d.out) > smallResponse
 }
 
-// apply carries out all of a command or nothing. Its error is a mvccwire.Refusal, which becomes the
-// command's response.
+// apply carries out a command completely, or not at all. If the command has changed keys, the
+// revision rises by one. The error is a mvccwire.Refusal, which becomes the command's response.
 func (d *draft) apply(c flotilla.Command) error {
 	before, leaseEvents := d.head, len(d.leaseEvents)
 	err := d.command(c)
@@ -163,9 +169,9 @@ func (d *draft) apply(c flotilla.Command) error {
 		if d.data.Err == nil {
 			d.data = tree.Reader{Map: d.beforeCommand()}
 		}
-		// The command replayed a change from the source that this keyspace follows, and the change
-		// contradicts the keyspace's state. Record that in the link to the source, after the
-		// rollback so that the record stays.
+		// A divergence means that the command replayed a write from the source that this keyspace
+		// follows, and that the write contradicts the keyspace's state. Record that in the link to
+		// the source. This comes after the rollback, which would undo the record.
 		if reason, diverged := err.(divergence); diverged {
 			err = d.recordDivergence(reason, c.Data)
 		}
@@ -180,9 +186,10 @@ func (d *draft) apply(c flotilla.Command) error {
 	return err
 }
 
-// command checks whether the caller and the keyspace's condition allow c, and carries it out. A
-// keyspace refuses some commands while it is retired, while it follows a source (is linked), and
-// under the alarm CORRUPT. After an error command may leave changes behind, which apply reverts.
+// command checks that c is allowed, and carries it out. The caller must have the right to it.
+// Besides, a keyspace refuses some commands in three conditions: while it is retired, while it
+// follows a source (is linked), and under the alarm CORRUPT. After an error, command may leave
+// changes behind, which apply reverts.
 func (d *draft) command(c flotilla.Command) error {
 	op, message := split(c.Data)
 	if !isCommand(op) {
@@ -195,8 +202,9 @@ func (d *draft) command(c flotilla.Command) error {
 	if op == mvccwire.OpRecover {
 		return d.recover(message)
 	}
-	// A retired keyspace is one that a restore has replaced. It refuses clients' writes,
-	// unless the proposing node has marked the command to say that it knows of the retirement.
+	// A retired keyspace is one that a restore has replaced. It refuses clients' writes, because
+	// they come from nodes that have not yet heard of the replacement. A node that has heard of it,
+	// and still means the old keyspace, marks its command.
 	if d.Retired && isClientWrite(op, message) {
 		if _, marked := mvccwire.CutDespiteRetirement(message); !marked {
 			return mvccwire.ErrRetired
@@ -209,7 +217,8 @@ func (d *draft) command(c flotilla.Command) error {
 	if op == mvccwire.OpLink || op == mvccwire.OpReplay {
 		return d.linkCommand(c)
 	}
-	if op == mvccwire.OpAuth { // Neither an alarm nor the quota keeps anybody from changing rights.
+	// Users and roles can be changed under any alarm, and over the quota.
+	if op == mvccwire.OpAuth {
 		return d.serveAuth(message)
 	}
 	// Under the CORRUPT alarm, only these four kinds of command are still carried out.
@@ -249,11 +258,14 @@ func (d *draft) command(c flotilla.Command) error {
 	case mvccwire.OpLeaseRenew:
 		d.renew(fields[etcdfield.LeaseKeepAliveRequestID])
 	case mvccwire.OpLeaseExpire:
-		// An expiry counts only if it entered the log in the term of the leader that decided on it.
+		// A leader decides by its own clock that a lease has expired. The command is valid only if
+		// it entered the log in that leader's term. A command that names no term (0) is not
+		// checked.
 		if term := flotilla.Term(fields[ownfield.ExpireTerm]); term != 0 && term != c.Term {
 			return mvccwire.ErrLeaseNotFound
 		}
-		// The stamp identifies the lease's last renewal. A lease that was renewed since then stays.
+		// The stamp identifies the last renewal that the leader had seen. A lease that has been
+		// renewed since then does not expire.
 		return d.expire(fields[ownfield.ExpireLease], uint64(fields[ownfield.ExpireStamp]))
 	case mvccwire.OpAlarm:
 		a := state.Alarm{
@@ -307,6 +319,7 @@ func (d *draft) writeKeys(op mvccwire.Op, message []byte) error {
 	if err != nil {
 		return err
 	}
+	// Check the caller's rights, and then the quota.
 	if err := cmp.Or(d.permitTxn(&t), d.admit(t.cost)); err != nil {
 		return err
 	}

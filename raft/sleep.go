@@ -5,10 +5,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// An idle group can sleep: its replicas neither tick nor send. Instead of election timeouts, the
-// host, which is the program that drives the core, watches whole nodes and calls PeerLost. This
-// file has the rules of one replica; multiraft/sleep.go has the host's part and describes the whole
-// mechanism.
+// An idle group can sleep: its replicas neither tick nor send. They then have no election timeouts
+// to detect a failed leader. Instead the host, which is the program that drives the core, watches
+// whole nodes, and calls PeerLost when one fails. This file has the rules of one replica;
+// multiraft/sleep.go has the host's part and describes the whole mechanism.
 //
 // The leader may sleep once every member, learners included, has the whole log on disk and has
 // reported it as committed in this term. It sends MsgSleep and sleeps. A follower with the same
@@ -16,10 +16,12 @@ import (
 // an earlier term. Any other follower replies, which wakes the leader.
 //
 // A message, proposal, read or change wakes the replica that gets it. A follower that is woken by a
-// third node tells the leader, which avoids an election.
+// node other than its leader wakes the leader too. Otherwise it would miss the heartbeats, and
+// start an election.
 //
-// Safety does not depend on all replicas sleeping. If MsgSleep is lost, that follower's pre-vote
-// wakes the others. If it arrives late, the next heartbeat wakes the follower again.
+// Safety does not depend on all replicas sleeping. If MsgSleep is lost, the follower that stays
+// awake times out, and its pre-vote wakes the others. If MsgSleep arrives late, the next heartbeat
+// wakes the follower again.
 
 // Presence is what the host knows about a follower when its leader wants to sleep.
 type Presence uint8
@@ -27,7 +29,8 @@ type Presence uint8
 const (
 	// Doubtful says that the follower's state is uncertain, which keeps the group awake.
 	Doubtful Presence = iota
-	// Present says that the hosts of leader and follower watch each other.
+	// Present says that the hosts of leader and follower watch each other, so each would notice if
+	// the other failed.
 	Present
 	// Absent says that the follower's node is gone, and that the host will wake the leader when it
 	// is back.
@@ -40,8 +43,9 @@ func allPresent(wire.NodeID, int) Presence { return Present }
 // group must be idle first.
 func (c *Core) CanSleep() bool { return c.canSleep(allPresent) }
 
-// canSleep holds if this leader has nothing left to do, and nothing left to tell any follower that
-// it can reach.
+// canSleep reports whether this leader has nothing left to do, and nothing left to tell any
+// follower that it can reach. It must also have heard from a majority within an election timeout
+// (quorumActive).
 func (c *Core) canSleep(presence func(wire.NodeID, int) Presence) bool {
 	return c.isAwakeLeader() && c.allCommitted() && c.allDurable() && c.allHandedOut() && c.nothingInProgress() &&
 		c.followersCaughtUp(presence) && c.quorumActive()
@@ -55,15 +59,15 @@ func (c *Core) allCommitted() bool {
 	return c.commit >= c.lead.termStart && c.commit == c.log.last()
 }
 
-// allDurable reports whether no write is in flight, and no term, vote or compaction waits to be
-// written.
+// allDurable reports whether the last write that was issued is done, and no change of term or vote
+// (dirty) and no compaction waits to be written.
 func (c *Core) allDurable() bool {
 	p := &c.persist
 	return p.done == p.issued && !p.dirty && p.compact == 0
 }
 
-// allHandedOut reports whether the host has been given every committed entry and every message, and
-// no append is due.
+// allHandedOut reports whether the host has been given every committed entry and every outgoing
+// message, and nothing waits to be sent to the followers (lead.dirty).
 func (c *Core) allHandedOut() bool {
 	return c.apply.handedOut == c.commit && len(c.out) == 0 && !c.lead.dirty
 }
@@ -103,13 +107,13 @@ func (c *Core) followersCaughtUp(presence func(wire.NodeID, int) Presence) bool 
 // isInactive reports whether f was not heard for an election timeout.
 func (c *Core) isInactive(f *progress.Follower) bool { return f.Quiet() >= c.cfg.ElectionTicks }
 
-// Sleep puts the group to sleep if it may, and reports whether it does. From then on the core need
-// not be ticked, and a tick only frees its buffers.
+// Sleep puts the group to sleep if CanSleep allows it, and reports whether it has done so. From
+// then on the core need not be ticked, and a tick only frees its buffers.
 func (c *Core) Sleep() bool { return c.SleepAmong(allPresent) }
 
-// SleepAmong is Sleep for a host that knows which nodes are gone. presence gets each follower and
-// the ticks since it was heard. The group sleeps without an absent minority that has been silent
-// for an election timeout.
+// SleepAmong is like Sleep, for a host that knows which nodes are gone. presence is called with
+// each follower's node, and the number of ticks since that follower was last heard. The group may
+// sleep although a minority is Absent, once that minority has been silent for an election timeout.
 func (c *Core) SleepAmong(presence func(n wire.NodeID, quiet int) Presence) bool {
 	if !c.canSleep(presence) {
 		return false
@@ -121,8 +125,8 @@ func (c *Core) SleepAmong(presence func(n wire.NodeID, quiet int) Presence) bool
 		}
 		m := newMessage(f.Node(), wire.MsgSleep)
 		m.Commit = c.commit
-		// f.Unfit says that the follower has told us that it does not want to lead. Send that back,
-		// so that the follower can correct us before we sleep if it has changed its mind.
+		// f.Unfit says that the follower has told us that it does not want to lead. Echo that, so
+		// that the follower can wake us and correct it if it has changed its mind.
 		m.SetReceiverDeclined(f.Unfit)
 		c.send(m)
 	}
@@ -138,9 +142,10 @@ func (c *Core) Asleep() bool { return c.asleep }
 // leader or is about to ask it something. Any other follower needs Rouse, or it would get no
 // heartbeats and then campaign.
 //
-// The time asleep does not count as silence. A follower regards its leader as heard just now. A
-// leader regards its followers so too, except those that had been silent for an election timeout
-// before the sleep, or that PeerLost has reported since.
+// The time asleep does not count as silence. A follower acts as if it had just heard from its
+// leader, and a leader as if it had just heard from its followers. The exceptions are followers
+// that had been silent for an election timeout before the sleep, or that PeerLost has
+// reported since.
 func (c *Core) Wake() {
 	if !c.asleep {
 		return
@@ -151,7 +156,7 @@ func (c *Core) Wake() {
 			f.Heard()
 		}
 	}
-	c.lead.sinceHeartbeat = int32(c.cfg.HeartbeatTicks) // the next tick wakes the followers
+	c.lead.sinceHeartbeat = int32(c.cfg.HeartbeatTicks) // the next tick sends heartbeats
 }
 
 // Rouse wakes the whole group from any of its replicas. On a leader it is the same as Wake. A
@@ -207,8 +212,9 @@ func (c *Core) wakeFor(m *wire.Message) {
 }
 
 // wakingReply returns the message with which a follower wakes its leader: a heartbeat reply with
-// our commit index, and with Hint set to 1. The host may drop a late answer to a real heartbeat,
-// and the Hint tells it that this message is not one.
+// our commit index, and with Hint set to 1. The leader's host may drop a late reply to a real
+// heartbeat, so that it does not wake the group. The Hint tells the host that this message must be
+// delivered.
 func (c *Core) wakingReply() wire.Message {
 	m := newMessage(c.leader, wire.MsgHeartbeatReply)
 	m.Index, m.Hint = c.commit, 1
@@ -222,9 +228,9 @@ func (c *Core) wakingReply() wire.Message {
 // next tick.
 func (c *Core) PeerLost(n wire.NodeID) {
 	if c.expedite(n) {
-		// expedite reports true if n was our leader and the election timer has been restarted. The
-		// leader has been silent for a whole timeout already, so halve the timer: if the immediate
-		// election fails, the next one should follow soon.
+		// n was our leader. expedite has arranged the immediate election, and has restarted the
+		// election timer. The leader has been silent for a whole timeout already, so halve the
+		// timer: if the immediate election fails, the next one should follow soon.
 		c.electionTimeout /= 2
 	}
 	if f := c.lead.follower(n); f != nil && c.asleep && c.err == nil {

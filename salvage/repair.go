@@ -10,8 +10,19 @@ import (
 	"flotilla"
 )
 
-// maxLostShare decides between a newer state that lacks some data and an older one that is
-// complete. The newer state is used unless it lacks more than this share.
+// This file repairs damaged states during a salvage.
+//
+// A salvage puts each group's state together from the data directories of stopped nodes. The recipe
+// for one group is a history (h): a base, which is a saved state, and the log entries to apply to
+// it. The methods whose names begin with "startAt" try to set that base. A diskState is one
+// candidate for it: a file in which a state machine keeps its own state.
+//
+// If such a file is damaged, its Rescue function fills the gaps from the group's files in the other
+// directories. Where those are damaged too, the result is partial, and a Loss says what it lacks. A
+// partial state is the last resort, if no complete one reaches as far.
+//
+// maxLostShare decides between a newer state that is partial and an older one that is complete. The
+// newer state is used unless it lacks more than this share of its data.
 const maxLostShare = 0.5
 
 // Loss describes the data that Kept.Rescue could not find in any directory. It is zero if the state
@@ -26,19 +37,15 @@ type Loss struct {
 	// Finish has commands that are to be applied after the rest of the log. They clean up after the
 	// rescue, for example by deleting the placeholders that stand in for lost values.
 	Finish [][]byte
-	// Unread is the error of a read that the disk failed, if there was one. Another attempt may
+	// Unread is the error with which the disk has failed a read, if it has. Another attempt may
 	// then recover more.
 	Unread error
 }
 
-// repair rescues a damaged state on trial, with the help of the group's other states. It returns a
-// copy of state that has the size and the loss of the result, and whose Write repeats the rescue.
-//
-// A salvage puts each group's state together from the data directories of stopped nodes. The recipe
-// is a history: a base, which is a saved state, and the log entries to apply to it. The "startAt"
-// methods try to set that base. A diskState is one candidate: a file in which a machine keeps its
-// own state. This file deals with damaged ones. The trial only counts the rescued bytes, so that
-// the candidates can be compared before anything is written.
+// repair makes a trial run of rescuing a damaged state, with the help of the group's other states.
+// The trial only counts the rescued bytes, so that the candidates can be compared before anything
+// is written. repair returns a copy of state that has the size and the loss of the result, and
+// whose Write repeats the rescue.
 func (j *job) repair(ctx context.Context, state diskState) (_ diskState, err error) {
 	var others []string
 	for _, other := range j.diskStates[state.Group] {
@@ -47,6 +54,7 @@ func (j *job) repair(ctx context.Context, state diskState) (_ diskState, err err
 		}
 	}
 
+	// state.size is a writer that only counts. Try again if the disk has failed a read.
 	readErr := retryRead(ctx, func() error {
 		state.size = 0
 		state.loss, err = state.Rescue(&state.size, others)
@@ -68,10 +76,10 @@ func (j *job) repair(ctx context.Context, state diskState) (_ diskState, err err
 	return state, err
 }
 
-// startAtRepaired is startAtDiskState for damaged states. It considers those that lead further than
-// the present base of h. It makes the newest one that can be repaired completely the base, and
-// reports whether there is one. It saves the newest that can be repaired only in part in h.partial,
-// for startAtPartial.
+// startAtRepaired tries to repair the damaged states that are more recent than the present base of
+// h. The newest one that can be repaired completely becomes the base, and startAtRepaired reports
+// whether there is one. The newest that can be repaired only in part is saved in h.partial, for
+// startAtPartial.
 func (j *job) startAtRepaired(ctx context.Context, h *history) bool {
 	for _, state := range j.diskStates[h.group] {
 		if state.Rescue == nil || !j.leadsFurther(h, &state) {
@@ -105,9 +113,9 @@ func (j *job) startAtPartial(h *history) bool {
 		return false
 	}
 	if tail := h.bestTail(); tail != nil && !j.cfg.CommittedOnly {
-		// The tail is the uncommitted end of the best log that continues h. Here it reaches the
-		// entry at which the partial state ends. Applying it therefore gives the same state without
-		// a loss.
+		// The tail is the uncommitted end of the best log that continues h. If it contains the
+		// entry at which the partial state ends, then applying it gives the same state without a
+		// loss. The partial state is then not needed.
 		if term, known := tail.term(state.Index); known && term == state.Term {
 			return false
 		}
@@ -126,7 +134,8 @@ func (j *job) startAtPartial(h *history) bool {
 	return true
 }
 
-// finish applies Loss.Finish to a machine that is at the end of h.
+// finish applies the clean-up commands of a rescued base (Loss.Finish) to machine, which has
+// already applied all entries of h.
 func (h *history) finish(machine flotilla.StateMachine) error {
 	if h.diskState == nil {
 		return nil

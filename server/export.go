@@ -14,10 +14,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// export streams the group's snapshot as fast as the client reads, so that each side holds only a
-// few chunks. An export takes two slots: the only one of its connection, and one of the node's
-// limits.exports. The last chunk is returned instead of sent, so that both slots are free by the
-// time the client gets it and asks for the next snapshot.
+// export serves a client's request t for a snapshot of a group. It sends the snapshot as a series
+// of replies, called chunks, as fast as the client reads them. So each side holds only a few chunks
+// in memory.
+//
+// A connection may run one export at a time, and the node limits.exports of them. The last chunk is
+// returned for the caller to send. So this export has stopped counting against both limits by the
+// time the client gets that chunk and asks for the next snapshot.
 func (t *task) export() (protocol.Reply, *wire.Error) {
 	c := t.conn
 	if !c.exporting.CompareAndSwap(false, true) {
@@ -41,8 +44,9 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 	defer stop()
 	ctx := out.ctx
 	if t.group == ops.NewestReachableCatalog {
-		// This id is no real group. It asks for group 0 even if that has no leader: the newest
-		// catalog that the node can reach will do, or its own if it reaches no peer.
+		// This id is no real group. It asks for a snapshot of group 0, the catalog, that succeeds
+		// even if group 0 has no leader. EvenAlone makes the node export the newest catalog that it
+		// can reach, or its own if it reaches no peer.
 		ctx = catalogsync.EvenAlone(ctx)
 		t.group = wire.MetadataGroup
 	}
@@ -57,8 +61,8 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 	return protocol.Reply{Kind: protocol.ReplyExport, Value: out.buf}, nil
 }
 
-// startChunks returns the writer of t's chunks. The writer sends keep-alives until stop is called,
-// which also cancels the writer's context.
+// startChunks returns the writer that sends the chunks of t's answer. It also sends keep-alives
+// until stop is called, which cancels the writer's context.
 func (t *task) startChunks() (out *chunkWriter, stop func()) {
 	ctx, cancel := context.WithCancel(t.conn.ctx)
 	out = &chunkWriter{ctx: ctx, c: t.conn, id: t.id}
@@ -70,8 +74,8 @@ func (t *task) startChunks() (out *chunkWriter, stop func()) {
 	}
 }
 
-// chunkWriter is an io.Writer whose bytes reach the client as replies. One goroutine writes;
-// keepAlive runs beside it.
+// chunkWriter is an io.Writer that collects bytes in buf, and sends each full chunk to the client,
+// as a reply to the request id. One goroutine writes, and keepAlive runs in another.
 type chunkWriter struct {
 	ctx context.Context // ends with the export
 	c   *clientConn
@@ -94,7 +98,8 @@ func (w *chunkWriter) Write(b []byte) (n int, err error) {
 	return n, err
 }
 
-// awaitBufferSpace waits until the client has read enough of the earlier chunks.
+// awaitBufferSpace waits until the connection's output queue holds less than limits.exportBytes,
+// because the client has read the earlier chunks.
 func (w *chunkWriter) awaitBufferSpace() error {
 	if err := w.c.out.Below(w.ctx, w.c.server.limits.exportBytes); err != nil {
 		return &wire.Error{Code: wire.CodeStopped, Cause: err}
@@ -102,7 +107,7 @@ func (w *chunkWriter) awaitBufferSpace() error {
 	return nil
 }
 
-// push sends what has been written, as a chunk that is not the last reply.
+// push sends buf as one chunk, marked to say that more will follow.
 func (w *chunkWriter) push() error {
 	if err := w.awaitBufferSpace(); err != nil {
 		return err
@@ -126,7 +131,7 @@ func (w *chunkWriter) push() error {
 func (w *chunkWriter) keepAlive() {
 	for syncutil.Sleep(w.ctx, w.c.server.limits.exportKeepAlive) == nil {
 		if !w.sent.Swap(false) && w.awaitBufferSpace() == nil {
-			// On failure, reply closes the connection.
+			// The error can be ignored, because reply closes the connection if it fails.
 			_ = w.c.reply(&protocol.Reply{Kind: protocol.ReplyExport, ID: w.id, More: true})
 		}
 	}

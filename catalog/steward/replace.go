@@ -12,17 +12,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// replace admits a new disk for a node that has lost its log of group 0. The node keeps its id, but
-// starts over with an empty data directory. A generation identifies a data directory, so the
-// command replaces the generation that the catalog has registered for the node by the one in req.
+// replace handles the request of node from to start over with an empty data directory, because it
+// has lost its log of group 0. The node keeps its id. The catalog identifies each node's data
+// directory by a number, its generation. So replace proposes to group 0 that the node's registered
+// generation be replaced by the new one in req.
 //
 // The node asks for this itself (Joiner.Replace), so it may still be connected. All its replicas
 // are discarded, so every group needs a quorum without it. That is checked twice. canReplace checks
 // it here, against the nodes that are connected. Group 0 checks it when it applies the command,
 // against the replicas that the catalog lists as lost.
+//
+// A refusal with CodeOverloaded is one that may pass, so that the request is worth repeating.
 func (s *Steward) replace(ctx context.Context, from wire.NodeID, req *replaceRequest) ([]byte, error) {
 	view := s.cfg.Meta.View()
 	n, known := view.Topology.Find(req.Node)
+	// A node may ask only for its own replacement, and must ask another node. A generation of 0
+	// means none.
 	wellFormed := from != wire.NoNode && req.Node == from && req.Node != s.cfg.Self && req.Generation != 0
 	registered := known && n.Generation != 0
 	if !wellFormed || !registered {
@@ -31,6 +36,7 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, req *replaceReq
 			Detail: fmt.Sprintf("node %d cannot be replaced as node %d here", from, req.Node),
 		}
 	}
+	// Refuse a node whose version is too old for the cluster.
 	if view.Bars(req.Version) {
 		return nil, errNeedsUpgrade
 	}
@@ -93,16 +99,19 @@ func canReplace(
 	var endangered []wire.GroupID
 	for g := range v.Live() {
 		r, here := replica(g.ID)
-		// Trust r.Refusing only at a replica that is in service, and that leads or has no leader. A
-		// follower does not learn when a refusal has ended.
+		// r.Refusing lists the peers that have answered that they do not serve the group. Trust it
+		// only if the local replica is in service (not Out), and leads or has no leader. A follower
+		// of a leader does not talk to the other peers, and so does not learn when a refusal
+		// has ended.
 		knowsRefusals := !r.Out && (r.Leads || r.Leaderless)
 		serves := func(x wire.NodeID) bool {
 			brokenHere := x == self && (r.Damaged || r.Stateless)
 			refuses := knowsRefusals && slices.Contains(r.Refusing, x)
 			return alive(x) && !brokenHere && !refuses
 		}
-		// Only a group with a replica here can be judged. If n's replica is lost already, replacing
-		// n takes nothing more from the group.
+		// The group is endangered if the replicas that serve are no quorum without n. Only a group
+		// with a replica here can be judged. If n's replica is lost already, replacing n takes
+		// nothing more from the group.
 		if here && !slices.Contains(g.Lost, n) && !v.DecidesWithout(g, n, serves) {
 			endangered = append(endangered, g.ID)
 		}
@@ -114,10 +123,13 @@ func canReplace(
 	return nil
 }
 
-// Replace asks the members in view to admit j.Generation in place of the damaged directory dir. It
-// then marks dir, so that the next start empties it and joins. Nothing changes before the cluster
-// has agreed, and the call is safe to repeat. A running node sets j.Ask, because its transport owns
-// the socket.
+// Replace is the asking side of a replacement. It asks the members in view to admit a new data
+// directory, with the generation j.Generation, in place of the damaged directory dir. It then marks
+// dir, so that the next start empties it and joins. Nothing changes before the cluster has agreed,
+// and the call is safe to repeat.
+//
+// If j.Ask is nil, Replace sends its requests over a connection of its own. A node that is running
+// must set j.Ask, because its transport owns the socket.
 func (j *Joiner) Replace(ctx context.Context, tls *pki.Source, view *catalog.View, dir string) error {
 	self, _ := view.Topology.Find(view.Identity.NodeID)
 	j.Addr, j.Members = self.Addr, nil
@@ -150,8 +162,9 @@ func (j *Joiner) Replace(ctx context.Context, tls *pki.Source, view *catalog.Vie
 	return nil
 }
 
-// withAddressOf returns view with this node's address replaced by the registered address in reply,
-// if reply is a valid replaceReply. With a view from before a move, the node would join under its
+// withAddressOf returns view with this node's address replaced by the one in reply, which is the
+// address that the cluster has registered. If reply is not a valid replaceReply, it returns view
+// unchanged. The node's own view may be from before it has moved, and would make it join under its
 // old address.
 func withAddressOf(reply []byte, view *catalog.View) *catalog.View {
 	var answer replaceReply

@@ -10,13 +10,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Config configures an engine. An optional field left at zero gets the default that its
-// comment names.
+// Config configures an engine, which runs all Raft groups of one node. An optional field left at
+// zero gets the default that its comment names.
+//
+// A "machine" is the state machine of a group. Group 0 holds the cluster's catalog, and all others
+// are data groups. GroupConfig has the settings of a single group.
 type Config struct {
 	// Self is this node.
 	Self wire.NodeID
-	// Workers is the number of goroutines that run the groups' Raft cores, and ApplyWorkers of
-	// those that run their state machines. Default GOMAXPROCS, 8 at most.
+	// Workers is the number of goroutines that run the groups' Raft cores. ApplyWorkers is the
+	// number of goroutines that run their state machines. Both default to GOMAXPROCS, but at most
+	// 8. ApplyWorkers defaults to at least 2.
 	Workers      int
 	ApplyWorkers int
 	// MaxApplyWorkers bounds the goroutines that run the machines of data groups. While groups wait
@@ -24,10 +28,10 @@ type Config struct {
 	// bound applies to the goroutines that write snapshots. Default 256, or ApplyWorkers if that
 	// is more.
 	MaxApplyWorkers int
-	// Stamp may append up to 16 bytes to a command of a group with GroupConfig.Stamped. It is
-	// called after GroupConfig.Vet has checked the command, just before this node proposes it. A
-	// command that then goes on to another leader is stamped there again. Stamp must not block
-	// or panic.
+	// Stamp appends up to 16 bytes, such as a timestamp, to a command. It is called only for groups
+	// that set GroupConfig.Stamped, after GroupConfig.Vet has checked the command, and just before
+	// this node proposes it. A command that is then forwarded to another leader is stamped there
+	// again. Stamp must not block or panic.
 	Stamp func(command []byte) []byte
 	// NoGoexit promises that no machine and no GroupConfig.Vet calls runtime.Goexit. Otherwise the
 	// engine guards against that by making each call of Vet and of the snapshot methods in a
@@ -40,28 +44,30 @@ type Config struct {
 	// NoSleep keeps every group awake that has a replica on this node. By default idle groups
 	// sleep, except group 0.
 	NoSleep bool
-	// Seed feeds randomness. It must differ between the starts of a node, so mix in the
-	// incarnation, which counts them. Otherwise a late answer to a read of an earlier start could
-	// be taken for the answer to a new read.
+	// Seed is the seed of the engine's random numbers. It must differ between the starts of a node,
+	// for example by including a count of the starts. Otherwise the ids of reads would repeat, and
+	// a late answer to a read of an earlier start could be taken for the answer to a new read.
 	Seed uint64
 	// Log and Transport are required. The caller closes them after Close.
 	Log       LogStore
 	Transport Transport
-	// Snapshots and Courier are closed by the caller too. Without Snapshots no log is compacted;
-	// without a Courier no snapshot is sent.
+	// Snapshots stores snapshots, and Courier sends them to other nodes. Without Snapshots no log
+	// is compacted, and without a Courier no snapshot is sent. The caller closes these too.
 	Snapshots SnapshotStore
 	Courier   Courier
 	// SnapshotBytes is how much a group's log grows before a snapshot is made. Default 64 MiB. The
 	// engine allows more for a large state, and less on a node with many groups.
 	//
-	// TailBytes is how much log survives a compaction, for followers that lag a little. Default a
-	// quarter of SnapshotBytes, and less with many groups.
+	// TailBytes is how much of the log is kept after a compaction, for followers that lag a little.
+	// Default a quarter of SnapshotBytes, and less with many groups.
 	//
-	// A log that grows slowly gets a snapshot and a shorter tail earlier, once it is minutes old
-	// and much larger than its state. Setting either field above its default turns that off.
+	// A log that grows slowly is compacted before it reaches SnapshotBytes, and keeps a shorter
+	// tail. That happens once it is minutes old and much larger than the group's state. Setting
+	// either field above its default turns this early compaction off.
 	SnapshotBytes int64
 	TailBytes     int64
-	// SnapshotSends bounds the transfers from this node in progress at once. Default 2.
+	// SnapshotSends is the highest number of snapshots that this node sends at the same time.
+	// Default 2.
 	SnapshotSends int
 	// YieldInstalls makes the install of a data group's snapshot pause while Engine.Yielding is
 	// true, so that clients' requests go first.
@@ -69,33 +75,35 @@ type Config struct {
 	// MayRefer says whether the next snapshot of a group with GroupConfig.Referable may refer to
 	// the machine's file instead of copying it. It must not block. Nil allows it for no group.
 	MayRefer func(wire.GroupID) bool
-	// EpochBump makes the command that this node proposes to group 0 each time it becomes that
-	// group's leader. It may be nil.
+	// EpochBump returns the command that this node proposes to group 0 each time it becomes that
+	// group's leader. The command raises the cluster's epoch, which counts those leaderships.
+	// EpochBump may be nil.
 	EpochBump func(wire.Term) []byte
-	// Promote says whether a learner that has caught up is to become a voter of the group, because
-	// placement may want it to stay a learner. Workers call it often, so it must not block. Nil
-	// promotes all.
+	// Promote reports whether a learner that has caught up should become a voter of the group. The
+	// caller may want some replicas to stay learners. Workers call it often, so it must not block.
+	// If it is nil, all learners are promoted.
 	Promote func(wire.GroupID, wire.NodeID) bool
-	// NeededAfter returns the index after which somebody has yet to read a group's log, if there is
-	// such a reader. Compactions keep those entries within a bound. It must not block, and may
-	// be nil.
+	// NeededAfter reports whether something besides Raft, such as a backup, still has to read a
+	// group's log, and returns the index after which it does. Compactions keep those entries,
+	// unless they take too much space. It must not block, and may be nil.
 	NeededAfter func(wire.GroupID) (wire.Index, bool)
-	// NoteRestore durably replaces the record of a group's last restore. The next start passes it
-	// in GroupConfig.Restored. It may wait for the disk, is called concurrently for different
+	// NoteRestore durably stores a note about the snapshot from which a group's machine was last
+	// restored, in place of the previous note. At the next start, the caller passes that note in
+	// GroupConfig.Restored. NoteRestore may wait for the disk, is called concurrently for different
 	// groups, and may be nil.
 	NoteRestore func(wire.GroupID, RestoreNote) error
 	// Events receives the events, in the engine's goroutines. It must not block, and may be nil.
 	Events func(Event)
-	// Now is the clock that times turns, commits and divergences. Raft itself counts ticks. Default
-	// time.Now.
+	// Now is the clock with which the engine measures durations, such as that of a commit. Raft's
+	// timeouts do not use it, but count ticks. Default time.Now.
 	Now func() time.Time
-	// NodeBytes and GroupBytes bound the bytes of the commands and requests that wait here, in all
-	// and for one group. Defaults 64 MiB and 8 MiB.
+	// NodeBytes bounds the total size of the commands and requests that wait on this node, and
+	// GroupBytes the size of those for one group. Defaults 64 MiB and 8 MiB.
 	NodeBytes  int
 	GroupBytes int
 }
 
-// Validate reports all faults of c, joined, and changes nothing.
+// Validate returns an error that lists everything that is wrong with c, or nil.
 func (c Config) Validate() error {
 	var faults []error
 	fault := func(bad bool, format string, args ...any) {

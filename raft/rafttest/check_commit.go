@@ -7,9 +7,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The checkers in this file run after each event e, on a Model that already includes e. For each
-// replica the model has its state before and after the last change (Was and Now), the hard state
-// and the log on its disk (Hard and Durable), and its log including the pending writes (View).
+// The checkers in this file verify Raft's safety rules in a simulated cluster. They run after each
+// event e, on a Model that already includes e. For each replica r the model has:
+//
+//   - r.Was and r.Now: its role, term and commit index before and after their last change. An
+//     EventState reports such a change.
+//   - r.Hard: the term, vote and commit index on its disk.
+//   - r.Durable: the log on its disk.
+//   - r.View: its log including the writes that are not yet durable.
+//
+// "Thesis" refers to Diego Ongaro's dissertation on Raft.
 
 // termMonotonic checks that a replica's term never decreases while it runs, and is never below the
 // term on its disk.
@@ -73,17 +80,22 @@ func commitTerm(m *Model, e *Event) error {
 	return nil
 }
 
-// linearizableRead checks that every answer to a read belongs to a request, and that its index is
-// at least the highest commit index anywhere at the request (thesis section 6.4), and at most the
-// highest at the answer. It maps each open request to that lower bound.
+// linearizableRead checks the answers to reads (thesis section 6.4). An answer must belong to an
+// open request, and its index must lie between two bounds:
+//   - the highest commit index of any replica when the read was requested;
+//   - the highest commit index of any replica when it was answered.
+//
+// The map holds the lower bound of each open request.
 type linearizableRead map[readRequest]wire.Index
 
+// readRequest identifies a read by the node that has asked, and the number that it has chosen.
 type readRequest struct {
 	node    wire.NodeID
 	context uint64
 }
 
-// observe records a request or checks an answer.
+// observe records a request or checks an answer. When a node crashes, its open requests are
+// forgotten.
 func (asked linearizableRead) observe(m *Model, e *Event) error {
 	q := readRequest{e.Node, e.Context}
 	switch e.Kind {

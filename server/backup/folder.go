@@ -17,17 +17,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file decides which folder of the bucket a backup goes to. After a restore or a recovery, a
-// cluster can have the same id as before and yet another history. Two histories must never mix, so
-// each of them, called a life, has a folder of its own:
+// This file decides which folder of the bucket a backup goes to. The Shipper uploads ("ships") the
+// backup. A target (t) is the opened bucket together with the backup's settings.
+//
+// After a restore or a recovery, a cluster can have the same id as before, but a different history.
+// Two histories must never mix, so each of them, called a life, has a folder of its own:
 //
 //   - The folder of a cluster's first life is named after the cluster's id. For that life, the
 //     field Life of the backup's settings is empty.
-//   - A later life gets a new id of the same type, which Life then holds. In either case,
-//     target.cluster is the id that names the folder.
+//   - A later life gets a new id of the same type, which Life then holds. In either case, t.cluster
+//     is the id that names the folder, and s.cluster() is the cluster's real id.
 //   - A series is a run of the backup with one location and one set of keys. Each node remembers
 //     the series in which it has taken part (Followed).
-//   - Readers find a life by two small objects. Its marker says that the life exists. A series
+//   - A restore finds a life by two small objects. Its marker says that the life exists. A series
 //     entry says that a series is shipped to this life, and since when.
 
 // newLifeAdvice is the advice for a cluster that needs a new folder, but whose upgrade is not
@@ -43,12 +45,12 @@ func backupLocationOf(b catalog.Backup) backupLocation {
 	return backupLocation{b.To, b.Endpoint, b.Life}
 }
 
-// newSeries returns a random, nonzero id for a series: a run of the backup with one location and
-// one set of keys.
+// newSeries returns a random id for a series. The id has 63 bits, and its lowest is set so that it
+// is never 0.
 func newSeries() uint64 { return mathrand.Uint64()>>1 | 1 }
 
-// mayBeginLife reports whether the cluster's upgrade level ensures that all its nodes know about
-// later lives.
+// mayBeginLife reports whether all nodes of the cluster know about later lives. That is so from
+// upgrade level 4 on, whose name is Numbered.
 func (s *Shipper) mayBeginLife() bool { return s.host.View().Level() >= level.Numbered }
 
 // chooseFolder chooses the folder for a backup that starts, or moves to another location. In order
@@ -62,6 +64,7 @@ func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 		return err
 	}
 
+	// Ask the reachable nodes which series they remember.
 	peers := historyService.Gather(ctx, s.host, s.host.Reached(), historyState{})
 	// idInUse says that this cluster id has had a life in a folder that is not named after the id.
 	// own becomes the newest life that has a series which some node remembers. Its start time,
@@ -103,14 +106,14 @@ func newLifeID() (id wire.ClusterID) {
 }
 
 // generationByte is the position of a counter in the id of a life. When a recovery begins a life,
-// the new id shows which lives came before it:
+// it derives the new id from that of the previous life:
 //
 //	bytes 0 to 6   random
 //	byte 7         the predecessor's counter plus one
 //	the rest       the same as in the predecessor
 //
-// So the link is stored in the id itself. That works while the bucket is down, and at an upgrade
-// level whose catalog has no field for it.
+// So the ids alone show which lives came before which. Nothing has to be stored for that, which
+// matters while the bucket is down, and at an upgrade level whose catalog has no field for it.
 const generationByte = 7
 
 // nextLifeID returns the id of a life that follows another.
@@ -121,8 +124,8 @@ func nextLifeID(earlier wire.ClusterID) wire.ClusterID {
 	return id
 }
 
-// earlierLives returns those lives in found that have led to descendant through recoveries,
-// newest first.
+// earlierLives returns the ids of the lives in found from which the life descendant has arisen by
+// one or more recoveries, newest first.
 func earlierLives(found map[wire.ClusterID]foundLife, descendant wire.ClusterID) (ids []wire.ClusterID) {
 	// distance is the number of recoveries between the life id and descendant. The int8 keeps it
 	// right when the counter wraps.
@@ -168,10 +171,10 @@ func (s *Shipper) register(ctx context.Context, t *target) (missing bool, _ erro
 	return len(keys) > 0, err
 }
 
-// registerFirst registers a life other than the cluster's first, before anything is shipped to it.
-// beginLife tries that too, but the bucket may have been down then. Without the life's series
-// entry, readers would take the previous life for the latest. If the entry is lost afterwards, the
-// periodic audit of the bucket notices.
+// registerFirst calls register before anything is shipped to t's life. It does nothing for a
+// cluster's first life. beginLife also tries to register the life, but the bucket may have been
+// down then. Without the life's series entry, a restore would take the previous life for the
+// latest. If the entry is lost afterwards, the periodic audit of the bucket notices.
 func (s *Shipper) registerFirst(ctx context.Context, t *target) (err error) {
 	if t.registered || t.settings.Life == "" {
 		return nil
@@ -186,13 +189,14 @@ func (s *Shipper) registerFirst(ctx context.Context, t *target) (err error) {
 	return err
 }
 
-// beginLife continues the backup in a new life, whose id is next. It is for a cluster whose present
-// folder, that of t, may hold history that the cluster has lost. That history keeps the folder.
+// beginLife continues the backup in a new life, whose id is next. It is called when the present
+// folder, that of t, may hold writes that the cluster has lost. The old folder is kept, so those
+// writes are not overwritten.
 func (s *Shipper) beginLife(ctx context.Context, t target, next wire.ClusterID) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	// Bring the local catalog up to date, and do nothing if the backup's settings have changed
-	// meanwhile.
+	// Reading the settings brings the local catalog up to date. Do nothing if the backup's settings
+	// have changed meanwhile.
 	if _, err := s.host.Admin().Settings(ctx); err != nil || !s.host.View().Backup().Equal(t.settings) {
 		return err
 	}

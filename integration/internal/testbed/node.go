@@ -13,9 +13,9 @@ import (
 	"flotilla/internal/testutil/crashpoint"
 )
 
-// NodeConfig describes a node. Origin says how it finds its cluster, and Place in which network it
-// runs. The zero value is a node that founds the cluster, on loopback, with its data in the
-// cluster's directory.
+// NodeConfig describes a node of a test cluster. Origin says how it finds its cluster, Place in
+// which network it runs, and Disk on which file system it keeps its data. The zero value is a node
+// that bootstraps the cluster, runs on loopback, and has its data in the cluster's directory.
 type NodeConfig struct {
 	Origin Origin
 	Place  Place
@@ -24,27 +24,33 @@ type NodeConfig struct {
 	HostName string
 	// Bin, if set, is run instead of the cluster's program.
 	Bin string
-	// Crashpoints lets Node.CrashAt reach the node's processes.
+	// Crashpoints must be set for Node.CrashAt to work. It tells the node's processes which file
+	// names the point to crash at.
 	Crashpoints bool
 	// Exited, if set, is called when a process ends without Kill or Stop. Node.Running reports
 	// false only after that call.
 	Exited func(Exit)
 }
 
-// Launch is what one start of a node adds to its configuration.
+// Launch holds the program, flags and environment variables that apply to only one start of a node.
 type Launch struct {
 	// Bin, if set, is run instead of the node's program.
 	Bin        string
 	Flags, Env []string
 }
 
-// Node is a member of a cluster. It outlives its processes. Its methods are safe for
+// Node is a member of a test cluster, which runs flotilla or etcd as a child process. The Node
+// stays the same across restarts, and each start makes a new Process. Its methods are safe for
 // concurrent use.
+//
+// Running says whether the process is alive. Started says whether the test expects it to be: a node
+// that has crashed unnoticed is Started, but not Running. Pid, WaitReady, Wait and Stop must not be
+// called before the first start.
 type Node struct {
 	ID   int
-	Peer string // for other nodes and flotilla's own client
-	Addr string // of etcd's API
-	HTTP string // of health checks, metrics and profiles
+	Peer string // the address for other nodes and for flotilla's own client
+	Addr string // the address of etcd's API
+	HTTP string // the address for health checks, metrics and profiles
 	// Data and TLSDir are the directories of its data and its certificate.
 	Data, TLSDir string
 
@@ -60,12 +66,12 @@ type Node struct {
 	}
 }
 
-// Log is the file with the output of all the node's processes.
+// Log returns the path of the file with the output of all the node's processes.
 func (n *Node) Log() string {
 	return filepath.Join(n.cluster.LogDir, fmt.Sprintf("node-%d.log", n.ID))
 }
 
-// AddFlags adds to the end of the command line of the node's later starts.
+// AddFlags appends flags to the command line of all later starts of the node.
 func (n *Node) AddFlags(flags ...string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -89,7 +95,7 @@ func (n *Node) SetOrigin(origin Origin) {
 // Start starts the node unless it is running, and returns immediately.
 func (n *Node) Start() error { return n.StartWith(Launch{}) }
 
-// StartWith is Start with another program, more flags or more variables.
+// StartWith is like Start, but with the program, flags and environment variables in l.
 func (n *Node) StartWith(l Launch) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -112,6 +118,7 @@ func (n *Node) StartWith(l Launch) error {
 		cmd.Env = append(cmd.Env, crashpoint.FileVariable+"="+n.crashFile())
 	}
 
+	// Start the process from inside the node's network.
 	return n.config.Place.Do(func() error {
 		process, err := start(cmd, n.Log(), n.config.Exited)
 		if err == nil {
@@ -149,7 +156,7 @@ func (n *Node) Running() bool {
 	return p != nil && p.running()
 }
 
-// Pid returns the id of the latest process of a node that has been started.
+// Pid returns the id of the node's latest process.
 func (n *Node) Pid() int { return n.current().Pid() }
 
 // Signal sends sig to the node's process, if it has one. SIGSTOP pauses the node, and SIGCONT
@@ -161,10 +168,11 @@ func (n *Node) Signal(sig syscall.Signal) error {
 	return nil
 }
 
-// WaitReady blocks until a node of flotilla that has been started has printed its ready line.
+// WaitReady blocks until the node has printed that it is ready. It works only for flotilla, not
+// for etcd.
 func (n *Node) WaitReady(ctx context.Context) error { return n.current().WaitReady(ctx) }
 
-// Wait blocks until a node that has been started has ended.
+// Wait blocks until the node's latest process has ended.
 func (n *Node) Wait(ctx context.Context) (Exit, error) {
 	p := n.current()
 	exit, err := p.Wait(ctx)
@@ -174,8 +182,8 @@ func (n *Node) Wait(ctx context.Context) (Exit, error) {
 	return exit, err
 }
 
-// Stop sends SIGTERM to a node that has been started, and waits for it. Any end but a clean one is
-// an error.
+// Stop sends SIGTERM to the node, and waits for it to exit. It returns an error unless the exit
+// is clean.
 func (n *Node) Stop(ctx context.Context) error {
 	p := n.current()
 	exit, err := p.Stop(ctx)
@@ -183,28 +191,28 @@ func (n *Node) Stop(ctx context.Context) error {
 		return fmt.Errorf("node %d after SIGTERM: %w", n.ID, err)
 	}
 	n.collect(p)
-	// After SIGTERM, etcd cleans up and then raises the signal again. So for etcd, the code
-	// terminated is a clean end too.
+	// After SIGTERM, etcd cleans up and then raises the signal again. So for etcd, the exit code
+	// for "ended by SIGTERM" (terminated) is a clean exit too.
 	if exit.Code != 0 && (exit.Code != terminated || !n.cluster.IsEtcd()) {
 		return fmt.Errorf("node %d ended with code %d after SIGTERM: %s", n.ID, exit.Code, exit.LastLines)
 	}
 	return nil
 }
 
-// Kill is kill -9. It returns an error if the node had already exited, and neither Wait nor
-// NodeConfig.Exited has reported that.
+// Kill ends the node with SIGKILL. It returns an error if the node had already exited, and neither
+// Wait nor NodeConfig.Exited has reported that.
 func (n *Node) Kill() error {
 	p, started := n.current(), n.Started()
 	Kill(n)
-	// A process that a signal has ended has the code signaled plus the signal's number. A lower
-	// code means that the process had exited before the signal came.
+	// The exit code of a process that a signal has ended is 128 (signaled) plus the signal's
+	// number. A lower code means that the process had exited before the signal came.
 	if started && n.config.Exited == nil && p.exit.Code < signaled {
 		return fmt.Errorf("node %d had ended with code %d: see %s", n.ID, p.exit.Code, n.Log())
 	}
 	return nil
 }
 
-// Kill is kill -9 of the nodes that run. All get the signal before any is waited for.
+// Kill ends those of the nodes that run with SIGKILL. All get the signal before any is waited for.
 func Kill(nodes ...*Node) {
 	processes := Map(nodes, (*Node).current)
 	for _, p := range processes {
@@ -220,8 +228,9 @@ func Kill(nodes ...*Node) {
 	}
 }
 
-// CrashAt makes the running process kill itself when it next passes the point. An empty point or a
-// restart cancels the crash.
+// CrashAt makes the running process kill itself when it next passes point, a marked place in the
+// product's code. It writes the point to a file, and sends SIGUSR1 to make the process read it. An
+// empty point or a restart cancels the crash.
 func (n *Node) CrashAt(point crashpoint.Point) error {
 	if err := os.WriteFile(n.crashFile(), []byte(point), 0o600); err != nil {
 		return err

@@ -11,7 +11,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Cluster is the connection to the survivors. A *client.Client is one. It is used concurrently.
+// This file has the input and the result of a recovery, which makes a cluster go on after so many
+// nodes are lost that groups have no quorum. The remaining nodes are the survivors.
+//
+// A recovery first makes a plan, and has the operator confirm it. It then shuts the lost nodes out
+// and recovers group 0, which holds the catalog. Finally it brings back each other group, either
+// "in place" from a surviving replica, or from the backup.
+//
+// Cluster is the connection to the survivors. *client.Client implements it. It must be safe for
+// concurrent use.
 type Cluster interface {
 	ops.Sender
 	Status(context.Context) (client.Status, error)
@@ -20,36 +28,40 @@ type Cluster interface {
 
 // Request says which nodes are lost, and which losses the operator accepts.
 type Request struct {
-	// Gone may be empty if the nodes that lost their disks have rejoined. The caller must know that
-	// the old disks run nowhere.
-	Gone   []wire.NodeID
+	// Gone lists the lost nodes. It may be empty if the nodes that lost their disks have rejoined.
+	// The caller must be sure that no node still runs on one of the old disks.
+	Gone []wire.NodeID
+	// DryRun only makes the plan, and changes nothing.
 	DryRun bool
-	// AcceptEmpty replaces a group of kv that has no replica left, and that the backup cannot bring
-	// back, by an empty one.
+	// AcceptEmpty allows a group of package kv to be replaced by an empty one, if it has no replica
+	// left and the backup cannot bring it back.
 	AcceptEmpty bool
-	// WithoutBackup takes the survivors' state even if the backup has more, or cannot be read.
+	// WithoutBackup recovers from the survivors' state even if the backup has later writes, or
+	// cannot be read.
 	WithoutBackup bool
 	// Timeout bounds each request to the cluster. Zero means a minute.
 	Timeout time.Duration
-	// Confirm gets the plan before any change, unless there is nothing to do. Its error ends the
-	// recovery. Nil agrees.
+	// Confirm is called with the plan before any change, unless there is nothing to do. If it
+	// returns an error, the recovery ends. If Confirm is nil, the plan is accepted.
 	Confirm func(*Result) error
-	// Backup brings back the groups of which the backup has the newest state. If it is nil, they do
-	// not come back.
+	// Backup restores the groups whose newest state is in the backup. If it is nil, those groups
+	// are not recovered.
 	Backup Backup
 }
 
-// Backup is the part of a recovery that reads the backup. The notes are for the operator.
+// Backup is the part of a recovery that reads the backup. The notes that its methods return are
+// shown to the operator.
 type Backup interface {
-	// Check is part of each plan, and changes nothing. groups are those that come ops.FromBackup,
-	// and may be none. An error refuses the whole recovery. A group that cannot come back gets a
-	// Problem, and one that needs nothing gets Done.
+	// Check is called for each plan, and changes nothing in the cluster. groups are those that the
+	// plan restores from the backup, and may be empty. Check sets Problem in each that cannot be
+	// restored, and Done in each that needs nothing. An error refuses the whole recovery.
 	Check(ctx context.Context, groups []*ops.GroupRecovery) (BackupPlan, error)
-	// Restrict runs once group 0 is back, before any other group. Its error stops nothing, and is
-	// returned at the end.
+	// Restrict repeats the changes that keep clients out, such as revocations, if the backup has
+	// them and the recovered catalog has lost them. It runs once group 0 is back, before any other
+	// group. An error does not stop the recovery, but is returned at its end.
 	Restrict(ctx context.Context) (notes []string, _ error)
-	// Restore runs beside the recoveries in place, if there are groups without a Problem. It sets
-	// Done or Problem of each.
+	// Restore restores groups from the backup, and sets Done or Problem in each. It runs
+	// concurrently with the recoveries in place, and only if some of the groups have no Problem.
 	Restore(ctx context.Context, groups []*ops.GroupRecovery) (notes []string)
 	// Finish runs last, if all groups are back.
 	Finish(ctx context.Context) (notes []string, _ error)
@@ -61,15 +73,17 @@ type BackupPlan struct {
 	Notes []string
 	// Restricts says that Backup.Restrict would repeat a revocation or another restriction.
 	Restricts bool
-	// Failure says why that is not known, or is empty. It holds only until the next plan or
-	// Backup.Restrict, which try again.
+	// Failure says why Restricts could not be determined, or is empty. The next plan and
+	// Backup.Restrict try again, so the failure may pass.
 	Failure string
 }
 
-// Result is a plan, or what has become of it. Done says that group 0 works without the lost nodes.
+// Result is the plan of a recovery, or its outcome. The embedded ops.Recovery describes group 0,
+// and its Done says that group 0 works without the lost nodes.
 type Result struct {
 	ops.Recovery
-	// Groups are those that had no quorum, and the keyspaces that only the backup knew.
+	// Groups describes the other groups that had no quorum, and the keyspaces that the catalog has
+	// lost but the backup still has.
 	Groups []ops.GroupRecovery `json:"groups,omitzero"`
 	// BackupError says why the backup could not be compared with the survivors.
 	BackupError string   `json:"backup_error,omitzero"`
@@ -79,7 +93,8 @@ type Result struct {
 // ErrBackupUnreadable refuses a recovery, unless Request.WithoutBackup is set.
 var ErrBackupUnreadable = errors.New("the backup cannot be read, and may have writes that the survivors lack")
 
-// BegunError says that a step has failed after the lost nodes may have been shut out.
+// BegunError says that a step has failed when the recovery may already have changed the cluster, by
+// shutting the lost nodes out.
 type BegunError struct{ Err error }
 
 // Error returns the text of the step's error.
@@ -88,8 +103,8 @@ func (e *BegunError) Error() string { return e.Err.Error() }
 // Unwrap returns the step's error.
 func (e *BegunError) Unwrap() error { return e.Err }
 
-// IncompleteError says that a recovery has run, and that some groups are not back. Each has its
-// Problem.
+// IncompleteError says that a recovery has run, but that Groups are not recovered. The field
+// Problem of each says why.
 type IncompleteError struct{ Groups []ops.GroupRecovery }
 
 // Error names the first group.

@@ -19,13 +19,15 @@ import (
 	"flotilla/internal/sys/dnscache"
 )
 
-// maxPageBytes bounds a page of a listing, which has 1,000 keys of at most 1 KiB.
+// maxPageBytes is the most that is read of one page of a listing. It is ample for S3's pages, which
+// have at most 1,000 keys of 1 KiB each.
 const maxPageBytes = 16 << 20
 
-// transport carries the S3 client's requests. When a server's certificate is not trusted, it reads
-// the trusted CAs again, and replaces its http.Transport. So a CA that the operator adds takes
-// effect without a restart.
+// transport is the http.RoundTripper of the S3 client. When a server's certificate is not trusted,
+// it reads the trusted CAs again, and replaces its http.Transport. So a CA that the operator adds
+// takes effect at the next request, without a restart.
 type transport struct {
+	// secure says that the endpoint uses HTTPS.
 	secure  bool
 	current atomic.Pointer[http.Transport]
 	names   *dnscache.Cache
@@ -46,8 +48,9 @@ func (t *transport) renew() error {
 	next.Proxy = proxyFor
 	dial := next.DialContext
 	next.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		// Resolve the host through the cache of names. The first function dials one address, and
-		// the second closes a surplus connection.
+		// Resolve the host through the DNS cache. dnscache.Dial may try several addresses at the
+		// same time. It calls the first function to dial one of them, and the second to close a
+		// connection that has lost that race.
 		return dnscache.Dial(ctx, t.names, nil, addr,
 			func(ctx context.Context, to *net.UDPAddr) (net.Conn, error) {
 				return dial(ctx, network, to.String())
@@ -79,9 +82,10 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func untrusted(err error) bool { return errors.As(err, new(*tls.CertificateVerificationError)) }
 
-// proxyFor follows HTTPS_PROXY, HTTP_PROXY and NO_PROXY, but uses no proxy for a link-local
-// address. A cloud's metadata service, which hands out this machine's key for S3, has such an
-// address. A proxy would see the key, or would fetch the key of its own machine instead.
+// proxyFor returns the proxy for r, according to HTTPS_PROXY, HTTP_PROXY and NO_PROXY. It returns
+// none for a link-local address, because that is where a cloud's metadata service hands out this
+// machine's credentials for S3. A proxy would see the credentials, or would fetch those of its own
+// machine instead.
 func proxyFor(r *http.Request) (*url.URL, error) {
 	if host, err := netip.ParseAddr(r.URL.Hostname()); err == nil && host.IsLinkLocalUnicast() {
 		return nil, nil
@@ -101,6 +105,7 @@ type checkingTransport struct {
 func (c checkingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	c.requests.Add(1)
 	resp, err := c.RoundTripper.RoundTrip(r)
+	// Check only successful listings. S3's request for a listing has the parameter list-type.
 	if err != nil || resp.StatusCode != http.StatusOK || !r.URL.Query().Has("list-type") {
 		return resp, err
 	}

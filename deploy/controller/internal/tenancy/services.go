@@ -11,21 +11,30 @@ import (
 	kube "sigs.k8s.io/controller-runtime/pkg/client"
 )
 
-// A Kubernetes resource of this controller owns a main keyspace, and may own further ones, its
-// shards. It has a claim for each, and the main keyspace's claim has an empty Shard.
+// This file gives each keyspace of a tenant a host name.
+//
+// A Keyspace resource in Kubernetes owns a main keyspace, and may own further ones, called its
+// shards. The controller's record of the resource has a claim for each keyspace that it owns. The
+// main keyspace's claim has an empty Shard.
 //
 // A node chooses the keyspace by the first label of the host name that a client dials. So each
-// shard gets a Service with its keyspace's name, which is only a DNS alias of the Service of the
-// Helm release. The main keyspace needs no Service. The CA of the tenant's clients is bound to it,
-// so their certificates lead there by default.
+// shard gets a Service with its keyspace's name. That Service is only a DNS alias of the Service of
+// the Helm release, which leads to the nodes.
+//
+// The main keyspace needs no Service of its own. If the host name matches no keyspace, a node
+// chooses the one that first trusted the CA of the client's certificate, and that is the main
+// keyspace.
 
 // etcdPort is the etcd port of the release's Service.
 const etcdPort = ":2379"
 
+// mainAddress returns the address that the clients of a main keyspace dial: the configured one, or
+// else that of the release's Service.
 func (c *Config) mainAddress() string {
 	return cmp.Or(c.Address, c.Release.host(c.Release.Name)+etcdPort)
 }
 
+// addressOf returns the address that the clients of k's keyspace dial.
 func (c *Controller) addressOf(k *claim) string {
 	if k.Shard == "" {
 		return c.mainAddress()
@@ -40,6 +49,8 @@ func (p *reconciliation) syncServices(ctx context.Context) error {
 		s, err := p.readService(ctx, shard)
 		if apierrors.IsNotFound(err) {
 			s.Labels = p.Release.Labels()
+			// The annotation names the owning resource, for deleteService. labelAsOwn marks the
+			// Service as part of the Helm release.
 			s.Annotations = map[string]string{resourceAnnotation: p.record.Resource.String()}
 			p.Release.labelAsOwn(s)
 			s.Spec = corev1.ServiceSpec{
@@ -47,6 +58,7 @@ func (p *reconciliation) syncServices(ctx context.Context) error {
 				ExternalName: p.Release.host(p.Release.Name) + "." + p.Domain,
 			}
 			if err := p.API.Create(ctx, s); err != nil {
+				// Report that the shard's clients cannot connect without the Service.
 				return lockedOutBy(
 					reasonServiceMissing,
 					fmt.Errorf("create the Service of shard %s: %w", shard.Shard, err),
@@ -65,7 +77,8 @@ func (p *reconciliation) readService(ctx context.Context, c *claim) (*corev1.Ser
 	return s, p.API.Get(ctx, kube.ObjectKeyFromObject(s), s)
 }
 
-// deleteService deletes the Service of a shard, unless the operator has replaced it by another.
+// deleteService deletes the Service of a shard. It leaves a Service alone whose annotation does not
+// name this resource, because an operator has then put it there.
 func (p *reconciliation) deleteService(ctx context.Context, c *claim) error {
 	if c.Shard == "" {
 		return nil

@@ -19,31 +19,35 @@ import (
 
 const (
 	deviceName = "detour"
-	// deviceQueue is how many packets wait in the kernel while this process has no processor. More
-	// are lost.
+	// deviceQueue is how many packets the kernel queues while this process is not scheduled.
+	// Further packets are lost.
 	deviceQueue = 8192
-	// maxHeld bounds the delayed packets to 24 MiB. More are lost, as in a router whose buffer
-	// is full.
+	// maxHeld is the highest number of packets that are delayed at a time, about 24 MiB at 1,500
+	// bytes each. Further ones are lost, as in a router whose buffer is full.
 	maxHeld = 16384
 	// ipHeader is the minimum size of an IPv4 header. Its last eight bytes are the source and the
 	// destination.
 	ipHeader = 20
 )
 
-// detour applies the network's faults. The kernel routes the packets of faulty links to a TUN
-// device. The detour reads them there, drops, delays or doubles them, and writes back those that
-// are to arrive. The device announces no offloads, so the kernel cuts batches of TCP and UDP into
-// packets of the wire's size before they come here.
+// detour injects faults into the links between the nodes of a test. The kernel routes the packets
+// of faulty links to a TUN device, a virtual network interface whose packets this process reads and
+// writes. The detour reads them there, drops, delays or duplicates them, and writes back those that
+// are to arrive.
+//
+// The device announces no offloads. So the kernel splits batches of TCP and UDP data into ordinary
+// packets before they come here, and a fault hits single packets, as on a real wire.
 type detour struct {
 	device *os.File
-	// injections are the faults that are in force.
+	// injections lists the faults that are in force, each with the links that it acts on.
 	injections atomic.Pointer[[]*injection]
 
 	seen, dropped, delayed, duplicated atomic.Uint64
 
-	// The goroutine of run owns these. Others may read failure once done is closed.
+	// Only the goroutine that executes run uses the following fields. When run has returned, its
+	// error is in failure and done is closed. Other goroutines may then read failure.
 	random  *rand.Rand
-	held    []heldPacket // sorted by due, and then in the order of arrival
+	held    []heldPacket // the delayed packets, sorted by due, and then in the order of arrival
 	failure error
 	done    chan struct{}
 }
@@ -53,6 +57,7 @@ type heldPacket struct {
 	bytes []byte
 }
 
+// openDevice creates the TUN device. With IFF_NO_PI, each read returns a bare IP packet.
 func openDevice() (*os.File, error) {
 	request, err := unix.NewIfreq(deviceName)
 	if err != nil {
@@ -97,8 +102,8 @@ func (d *detour) stop() error {
 }
 
 // run passes packets on until the device fails or is closed. It waits for the next packet, but no
-// longer than until the next held one is due. The alarm makes that deadline precise to less than a
-// millisecond.
+// longer than until the next held one is due. Go's deadlines alone can be a millisecond late, so an
+// alarm wakes the runtime at the exact time.
 func (d *detour) run() error {
 	punctual, err := alarm.New()
 	if err != nil {
@@ -150,7 +155,7 @@ func (d *detour) receive(packet []byte, now time.Time) {
 	}
 	d.seen.Add(1)
 	// The source address is at offset 12 and the destination at 16. The last two bytes of a node's
-	// address are its number, so those are at 14 and 18.
+	// address are the node's number, so the numbers are at offsets 14 and 18.
 	link := Link{From: int(binary.BigEndian.Uint16(packet[14:])), To: int(binary.BigEndian.Uint16(packet[18:]))}
 	copies, delay := d.drawDelivery(link, len(packet), now)
 	switch {
@@ -175,7 +180,8 @@ func (d *detour) receive(packet []byte, now time.Time) {
 	}
 }
 
-// drawDelivery draws how often a packet arrives, and how late.
+// drawDelivery decides at random, by the faults on link, how many copies of a packet of size bytes
+// arrive, and how late. 0 copies means that the packet is lost.
 func (d *detour) drawDelivery(link Link, size int, now time.Time) (copies int, delay time.Duration) {
 	copies = 1
 	for _, i := range *d.injections.Load() {

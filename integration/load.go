@@ -14,8 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Store is the part of a key-value client that a test's load needs. outcomeOf classifies
-// its errors.
+// Store is a key-value client, reduced to the methods that a test's load needs. outcomeOf decides
+// which of its errors prove that a write has had no effect.
 type Store interface {
 	// Put writes a key and returns its revision. If expect is not nil, the key must have that
 	// revision, where 0 means that the key must not exist.
@@ -24,7 +24,7 @@ type Store interface {
 	Get(ctx context.Context, key string) (value []byte, revision uint64, found bool, err error)
 }
 
-// ErrPrecondition is what a Store answers to a write whose expected revision did not match.
+// ErrPrecondition is returned by Store.Put if the key does not have the expected revision.
 var ErrPrecondition = errors.New("revision does not match")
 
 // outcomeOf classifies the error of a write. The write counts as refused only if the error proves
@@ -43,7 +43,12 @@ func outcomeOf(err error) history.Outcome {
 	}
 }
 
-// WriteLoad puts new keys, each once, and records the outcomes.
+// WriteLoad checks that a cluster loses no acknowledged write, and applies no refused one. Fill
+// puts new keys, each once, usually while the test injects faults. It records each put in the
+// embedded WriteLog, with its outcome: acknowledged, refused or unknown. Afterwards, Verify reads
+// the keys back and compares them with that record.
+//
+// WriteLoad also measures how long the writes have stalled (TakeGap).
 type WriteLoad struct {
 	history.WriteLog
 
@@ -52,7 +57,8 @@ type WriteLoad struct {
 	gap     time.Duration
 }
 
-// TakeGap returns the longest time between two acknowledgements since the last call.
+// TakeGap returns the longest time that has passed between two consecutive acknowledgements, and
+// begins that measurement anew.
 func (l *WriteLoad) TakeGap() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -87,6 +93,7 @@ func (l *WriteLoad) Fill(ctx context.Context, stores []Store, clients int, prefi
 				}
 				key := fmt.Sprintf("%s-%06d", prefix, i)
 				attempt, cancel := context.WithTimeout(ctx, waitTimeout)
+				// l.Put only records that the put begins, and done records its outcome.
 				done := l.Put(key, "v-"+key)
 				revision, err := store.Put(attempt, key, []byte("v-"+key), nil)
 				cancel()

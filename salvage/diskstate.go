@@ -26,21 +26,23 @@ type Kept struct {
 	Doubtful bool
 	// Err, if not nil, says why the state cannot be used.
 	Err error
-	// Write writes the state as Frozen.WriteTo would, and fails if it is damaged. It may be called
-	// several times.
+	// Write writes the state in the format of a snapshot (flotilla.Frozen), and fails if the state
+	// is damaged. It may be called several times.
 	Write func(io.Writer) error
-	// Rescue, if not nil, repairs a state whose Write fails. It takes the damaged parts from the
-	// group's other states, at the paths in others. It writes a state even if parts are missing,
-	// and describes those in the Loss. It may be called several times.
+	// Rescue, if not nil, is used if Write fails. It writes the state to w, and takes the damaged
+	// parts from other states of the same group, whose paths are in others. It writes a state even
+	// if parts are missing, and describes those in the Loss. It may be called several times.
 	Rescue func(w io.Writer, others []string) (Loss, error)
 }
 
 // diskState is a Kept and the directory that holds it.
 //
-// A salvage reconstructs the state of each group from the data directories of nodes. It builds a
-// history for the group: a base, which is a state at some index, and the log entries that follow
-// it. A disk state is one possible base. It is worth using if it is ahead of what the snapshots and
-// the committed log entries reach.
+// A salvage, which is run by a job, reconstructs the state of each group from the data directories
+// of nodes. It builds a history h for the group: a base, which is a state at some index, and ranges
+// of log entries that follow it. h.index and h.term are those of the last entry that the history
+// reaches so far, and h.committed is the highest index that is known to be committed. A disk state
+// is one possible base. It is worth using if it is ahead of what the snapshots and the committed
+// log entries reach.
 //
 // A log continues a base if it has the base's last entry, with the same index and term. The entries
 // of such a log that are not known to be committed are its tail. A new leader would commit them, so
@@ -52,7 +54,8 @@ type diskState struct {
 	size byteCounter // the bytes that Write writes
 }
 
-// listDiskStates adds the machine states in d to j.diskStates, and notes those that cannot be used.
+// listDiskStates asks Config.Kept for the machine states in d, and adds them to j.diskStates. For a
+// state that cannot be used, it adds a note to the job's report instead.
 func (j *job) listDiskStates(ctx context.Context, d *directory, cluster wire.ClusterID) error {
 	if j.cfg.Kept == nil {
 		return nil
@@ -81,9 +84,9 @@ func (j *job) listDiskStates(ctx context.Context, d *directory, cluster wire.Clu
 	return err
 }
 
-// startAtDiskState looks for an intact disk state that is ahead of the committed entries in h. If
-// there are any, it makes the newest of them the base of h, and reports true. It considers only the
-// states whose Doubtful equals doubtful.
+// startAtDiskState looks for intact disk states that are ahead of the committed entries in h. If
+// there are any, it makes the newest of them the base of h, and returns true. If doubtful is true,
+// it considers only the states that are Doubtful, and otherwise only the others.
 func (j *job) startAtDiskState(ctx context.Context, h *history, doubtful bool) bool {
 	all := j.diskStates[h.group]
 	slices.SortStableFunc(all, func(a, b diskState) int { return cmp.Compare(b.Index, a.Index) })
@@ -119,7 +122,8 @@ func (j *job) leadsFurther(h *history, state *diskState) bool {
 
 // startAt makes state the base of h, and drops the ranges of log entries that h had.
 func (j *job) startAt(h *history, state diskState) {
-	// A terse job does not note where it has found a state, unless that state may be damaged.
+	// j.terse asks for a short report. It leaves out where a state was found, unless that state may
+	// be damaged.
 	if !j.terse || state.Doubtful {
 		j.addNote("group %d: the state up to entry %d is taken from %s", h.group, state.Index, state.Path)
 	}
@@ -134,12 +138,12 @@ func (j *job) startAt(h *history, state diskState) {
 			h.term = term
 		}
 	}
-	// cut says that a log may continue the history, but is not followed. Without the term, no log
-	// can be shown to continue the state.
+	// If the term is still unknown, no log can be shown to continue the state. h.cut records that
+	// later entries may exist, but are left out.
 	h.cut = h.term == 0
 }
 
-// restore gives the state to machine.
+// restore loads the state into machine.
 func (s *diskState) restore(machine flotilla.Snapshotter) error {
 	return byteio.Pipe(s.Write, func(state io.Reader) error {
 		return restoreWhole(machine, s.Index, state)

@@ -16,21 +16,27 @@ import (
 	"flotilla/raft/wire"
 )
 
-// adminFunc carries out a protocol.Admin, and returns the Group and Text of the reply.
+// adminFunc carries out one administrative operation, and returns the fields Group and Text of the
+// reply. All operations share the request type protocol.Admin, so the meaning of its field Text
+// depends on the operation. For example, it is an address for addNode and moveNode, and NAME=VALUE
+// for changeSetting.
 type adminFunc func(context.Context, *flotilla.Host, protocol.Admin) (wire.GroupID, string, error)
 
-// onNode returns the handler of an operation on nodes, groups or settings. Such an operation
-// arrives as a protocol.Admin, which identifies it by a number.
+// onNode returns the entry in the table handlers for an operation on nodes, groups or settings,
+// which do carries out. A request for it takes these steps:
 //
-// The handler does not call do directly. The server reaches its node through the interface Host,
-// which has other implementations too. So the request goes from administer to Host.Administer. For
-// a flotilla node that is node.Administer, which finds do in the table handlers and calls it.
+//  1. The server calls the entry's serve, which is the function administer.
+//  2. administer calls Host.Administer. Host is the interface through which the server reaches its
+//     node, and has several implementations.
+//  3. For a flotilla node that method is node.Administer. It looks the entry up again, by the
+//     operation's number, and calls do.
 func onNode(op *ops.Op, do adminFunc) handler {
 	return handler{op: op, serve: administer, administer: do}
 }
 
-// administer passes an administrative operation to the host. While there is no leader, as during an
-// election, it waits and retries.
+// administer passes the administrative operation of the task t to the host. While there is no
+// leader, as during an election, it waits and retries at this node (redirectsWaited), instead of
+// redirecting the client.
 func administer(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	s := t.conn.server
 	if t.revokesItself() {
@@ -45,6 +51,7 @@ func administer(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 		reply.Group, reply.Text, err = s.host.Administer(ctx, t.admin)
 		return nil, err
 	})
+	// A node refuses administration while it knows that its catalog is out of date.
 	if behind, ok := errors.AsType[*epoch.BehindError](err); ok {
 		return protocol.Reply{}, &wire.Error{Code: wire.CodeStaleEpoch, Detail: behind.Error()}
 	}
@@ -94,8 +101,8 @@ func createGroup(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wi
 	return g, "", err
 }
 
-// deleteGroup returns the operation that deletes a group with remove. It refuses to delete a
-// keyspace, so that a mistyped number destroys no data.
+// deleteGroup returns the operation that deletes a group by calling remove. It refuses a group that
+// is a keyspace, which must be deleted by its name, so that a mistyped group id destroys no data.
 func deleteGroup(remove func(*flotilla.Admin, context.Context, wire.GroupID) error) adminFunc {
 	return func(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
 		id := a.Group
@@ -121,8 +128,9 @@ func transferLeader(ctx context.Context, host *flotilla.Host, a protocol.Admin) 
 	return a.Group, "", host.Admin().TransferLeader(ctx, a.Group, a.Node)
 }
 
-// writeSnapshot has this node's replica write a snapshot, and returns its index as the text. The
-// client has found node a.Node by its address, so the request is refused if this is another node.
+// writeSnapshot makes this node's replica of a.Group write a snapshot, and returns the snapshot's
+// index as the text. The client means node a.Node, and has connected to the address that it knows
+// for it. If that address has led to another node, the request is refused.
 func writeSnapshot(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
 	if a.Node != host.NodeID() {
 		return 0, "", &wire.Error{
@@ -144,7 +152,7 @@ func changeSetting(ctx context.Context, host *flotilla.Host, a protocol.Admin) (
 	return 0, "", host.Admin().Set(ctx, name, value)
 }
 
-// settingsText turns the result of reading settings into the text of a reply.
+// settingsText formats settings as sorted lines of NAME=VALUE. It passes err through.
 func settingsText(settings map[string]string, err error) (string, error) {
 	var text strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(settings)) {

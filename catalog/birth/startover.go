@@ -23,13 +23,19 @@ import (
 //
 // The file has what the node needs in order to join once its catalog is gone. Its first line is the
 // node's own address, and the following lines are the addresses of the other members. The last line
-// has the node's id and the cluster's name, in the format markedNode.
+// has the node's id and the cluster's name, in the format markedNode. For example:
+//
+//	10.0.0.2:7000
+//	10.0.0.1:7000
+//	10.0.0.3:7000
+//	node=2@prod
 const (
 	markerFile = "superseded"
 	markedNode = "node=%d@%s"
 )
 
-// maxMarkerBytes bounds the file: an address for each of 64 nodes, several times over.
+// maxMarkerBytes is the size of the largest marker file that is read. It is several times what the
+// addresses of 64 nodes need.
 const maxMarkerBytes = 64 << 10
 
 // MarkSuperseded durably marks dir as a directory that must be emptied and rejoin at the next start
@@ -132,9 +138,10 @@ func Unmark(dir string) error {
 	return errors.Join(err, fileutil.SyncDir(dir))
 }
 
-// CreateBase creates the log of group 0 on a node that joins a cluster. The log begins after the
-// entry at index and term. CreateBase drops all existing logs, because the cluster has admitted
-// this directory as a new one.
+// CreateBase creates the log of group 0 on a node that joins a cluster. The log is empty, and
+// begins after its base: the entry with the given index and term, at which the group has the given
+// members. CreateBase drops all existing logs, because the cluster has admitted this directory as a
+// new one.
 func CreateBase(store Logs, index wire.Index, term wire.Term, members wire.Membership) error {
 	return replaceLogs(store, beginsAfter(Base{Group: wire.MetadataGroup, Index: index, Term: term}, members))
 }

@@ -8,12 +8,12 @@ import (
 )
 
 // FirstLeader returns the node whose replica of g should campaign as soon as it starts, or NoNode.
-// Normally that is the group's preferred leader, g.Leader, so that the leadership need not be
-// handed over to it later.
+// Normally that is g.Leader, the node that the catalog prefers as the group's leader, so that the
+// leadership need not be handed over to it later.
 //
 // The groups of a new cluster have no preferred leader yet. If that cluster has very many groups
-// (Large), the choice rotates through the voters from group to group, as it will in the
-// first plans.
+// (Large), group 1 gets its first voter, group 2 its second, and so on in rotation. The planner
+// will choose the preferred leaders in the same way.
 func FirstLeader(v *catalog.View, g *catalog.Group) wire.NodeID {
 	if g.Leader != wire.NoNode || len(g.Voters) == 0 || !Large(v) {
 		return g.Leader
@@ -27,9 +27,13 @@ func FirstLeader(v *catalog.View, g *catalog.Group) wire.NodeID {
 	return g.Voters[(g.ID-1)%wire.GroupID(len(g.Voters))]
 }
 
-// planLeaders gives each data group a preferred leader among its eligible voters, which are those
-// whose nodes may be given replicas. It skips a group that is moving, that is, whose members differ
-// from the wanted ones, unless this plan changes the group anyway.
+// planLeaders is the part of a plan that chooses a preferred leader for each data group, which is
+// any group but group 0. The plan is a list of commands that change the catalog. The stewards later
+// move each group's real leadership to its preferred leader.
+//
+// The leader is chosen among the group's eligible voters, which are those whose nodes may be given
+// replicas. planLeaders skips a group that is moving, that is, whose actual members differ from
+// those that the catalog wants, unless this plan changes the group anyway.
 //
 // A group without an eligible preferred leader always gets the best voter. A leader that is still
 // eligible is replaced in only two cases:
@@ -50,28 +54,29 @@ func (p *planner) planLeaders() {
 			continue
 		}
 
-		to := p.bestLeader(g)
-		if to == nil || g.leader == to.id {
+		candidate := p.bestLeader(g)
+		if candidate == nil || g.leader == candidate.id {
 			continue
 		}
 
 		current := p.nodeTable.find(g.leader)
 		if current != nil && current.eligible && slices.Contains(g.voters, g.leader) {
-			// to has the lowest penalty of all voters, so a different penalty is a lower one.
-			better := p.leaderPenalty(g, current) != p.leaderPenalty(g, to) ||
-				current.leadsMore(to) && p.keepsBalance(leaderWork, g, current, to)
+			// The candidate has the lowest penalty of all voters. So if the current leader's
+			// penalty differs, the candidate's is lower.
+			better := p.leaderPenalty(g, current) != p.leaderPenalty(g, candidate) ||
+				current.leadsMore(candidate) && p.keepsBalance(leaderWork, g, current, candidate)
 			if !better || moved == p.limits.leaders {
 				continue
 			}
 			moved++
 		}
-		p.setLeader(g, to)
+		p.setLeader(g, candidate)
 		p.change(g)
 	}
 }
 
-// wantsRemoved reports whether g is wanted on a node that has been removed. The catalog refuses the
-// command PlaceGroup for such a group.
+// wantsRemoved reports whether one of g's wanted voters or learners is a node that has been removed
+// from the cluster. The catalog refuses the command PlaceGroup for such a group.
 func (p *planner) wantsRemoved(g *plannedGroup) bool {
 	removed := func(n wire.NodeID) bool {
 		node := p.nodeTable.find(n)
@@ -102,7 +107,8 @@ func (p *planner) bestLeader(g *plannedGroup) (best *nodeLoad) {
 	return best
 }
 
-// setLeader makes to the preferred leader of g.
+// setLeader makes the node to the preferred leader of g. It moves the group, and its measured work,
+// from the old leader's counts to the new one's.
 func (p *planner) setLeader(g *plannedGroup, to *nodeLoad) {
 	p.nodeTable.countLeader(g.leader, -1, g.Weight)
 	g.leader = to.id

@@ -13,8 +13,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// KeyspaceAccess returns who may access a keyspace besides the holders of the cluster's
-// certificates. It sees every change that was acknowledged before the call.
+// KeyspaceAccess returns the settings that say who may access a keyspace, besides the holders of
+// the cluster's own certificates. The result includes every change that was acknowledged before
+// the call.
+//
+// There are two main ways to give others access. A keyspace can trust further CAs, and then accepts
+// the client certificates that they issue (TrustAuthorities). Or it can be open, and then accepts
+// callers without a certificate (SetKeyspaceOpen). The settings are stored in the catalog, so each
+// change is a command of group 0.
 func (a *Admin) KeyspaceAccess(ctx context.Context, name string) (catalog.Access, error) {
 	id, err := a.FindKeyspace(ctx, name)
 	if err != nil {
@@ -27,12 +33,12 @@ func (a *Admin) KeyspaceAccess(ctx context.Context, name string) (catalog.Access
 
 // TrustAuthorities makes a keyspace accept the client certificates of further CAs at the etcd port.
 // pki.ParseAuthorities reads the CAs from a file. The call is safe to repeat. It is refused with
-// CodeConflict while a node may run version 0.2 or older, and such nodes cannot take part
-// afterwards.
+// CodeConflict while a node may run version 0.2 or older, and after it such nodes cannot take part
+// in the cluster.
 //
-// A client need not name a keyspace. It is then served by the keyspace that its CA is bound to,
-// which is the first one that has trusted the CA. So this call takes no clients away from another
-// keyspace. MoveClients does.
+// Several keyspaces may trust one CA. A client that names no keyspace is served by the one that its
+// CA is bound to, which is the first that has trusted the CA. So this call takes no clients away
+// from another keyspace. To do that, use MoveClients.
 func (a *Admin) TrustAuthorities(ctx context.Context, name string, cas ...*x509.Certificate) error {
 	if len(cas) == 0 || len(cas) > catalog.MaxAuthorities {
 		return badRequest("%d CAs were given, but a keyspace can trust 1 to %d", len(cas), catalog.MaxAuthorities)
@@ -51,6 +57,8 @@ func (a *Admin) TrustAuthorities(ctx context.Context, name string, cas ...*x509.
 	}, property.Trust)
 }
 
+// validateCA returns an error if a keyspace may not trust c: if it is no valid CA, is too large, or
+// has the key of the cluster's own CA.
 func (a *Admin) validateCA(c *x509.Certificate) error {
 	sameKey := func(own *x509.Certificate) bool {
 		return bytes.Equal(own.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
@@ -76,8 +84,8 @@ func (a *Admin) DistrustAuthorities(ctx context.Context, name string, fingerprin
 		return badRequest("%d CAs: a keyspace trusts %d at most", len(fingerprints), catalog.MaxAuthorities)
 	}
 	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
-		// Issuers are the other clusters whose certificates the keyspace accepts. Distrust removes
-		// their CAs too.
+		// There is nothing to change if the keyspace trusts no CA and has no Issuers. Issuers are
+		// the other clusters whose certificates it accepts, and Distrust removes their CAs too.
 		if len(g.Access.Authorities)+len(g.Access.Issuers) == 0 {
 			return nil, nil
 		}
@@ -88,10 +96,11 @@ func (a *Admin) DistrustAuthorities(ctx context.Context, name string, fingerprin
 	}, property.Trust)
 }
 
-// SetKeyspaceOpen says whether callers without a certificate may use a keyspace while it has Auth
-// off. Only ports that accept such callers are concerned. Opening is refused with CodeConflict
-// while a node may run version 0.2 or older. After closing, each node drops the connections
-// concerned when it learns of the change.
+// SetKeyspaceOpen sets whether callers without a certificate may use a keyspace. The setting
+// applies only while the keyspace has etcd's authentication (Auth) turned off, and only at ports
+// that accept such callers. Opening a keyspace is refused with CodeConflict while a node may run
+// version 0.2 or older. When a keyspace stops being open, each node closes the connections of such
+// callers as soon as it learns of the change.
 func (a *Admin) SetKeyspaceOpen(ctx context.Context, name string, open bool) error {
 	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
 		if g.Access.Open == open {
@@ -101,19 +110,21 @@ func (a *Admin) SetKeyspaceOpen(ctx context.Context, name string, open bool) err
 	}, property.Open)
 }
 
-// changeAccess proposes the change that decide returns for a keyspace.
+// changeAccess calls decide with the catalog's entry of the named keyspace, and proposes the change
+// that it returns to group 0.
 //
 // decide returns nil if there is nothing to change, and nothing is proposed then. That matters
 // because even a change without effect would raise the cluster's upgrade level, which shuts out
 // older versions.
 //
-// settles names the properties that this call sets. If a restore has not brought such a property
-// back, the status reports it as missing (catalog.Missing). A successful call ends that report.
+// properties names the keyspace's properties that this call sets. If the keyspace was restored
+// without such a property, its status reports the property as missing (catalog.Missing). A
+// successful call ends that report, through SettleMissing.
 func (a *Admin) changeAccess(
 	ctx context.Context,
 	name string,
 	decide func(*catalog.Group) (catalog.Change, error),
-	settles ...string,
+	properties ...string,
 ) error {
 	if err := a.administersKeyspaces(); err != nil {
 		return err
@@ -134,7 +145,7 @@ func (a *Admin) changeAccess(
 	case err != nil:
 		return err
 	case change == nil || !r.Outcome.Refused():
-		return a.SettleMissing(ctx, name, settles...)
+		return a.SettleMissing(ctx, name, properties...)
 	case r.Outcome == catalog.RefusedUnknown:
 		return &wire.Error{Code: wire.CodeUnknownGroup, Detail: name, Cause: ErrNoKeyspace}
 	case r.Value == catalog.MaxAuthorities:

@@ -11,6 +11,14 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
+// This file has the faults that change the cluster's members or their disks. A chaos run proceeds
+// in steps, and each step injects one or more faults. The function for a fault gets an activeFault,
+// whose field nodes has the nodes that the fault is to hit.
+//
+// A judge is a named check that can reject the run. r.eventually repeats a function until it
+// succeeds, and has the named judge reject the run if that takes too long. r.exits judges the exits
+// of the nodes' processes, and must be told beforehand of those that a fault causes.
+//
 // join adds a new node to the cluster, and starts it.
 func (r *run) join(ctx context.Context, fault *activeFault) error {
 	n, err := r.cluster.Add(ctx)
@@ -21,7 +29,8 @@ func (r *run) join(ctx context.Context, fault *activeFault) error {
 	return n.Start()
 }
 
-// drain moves all replicas off a node, and lets them come back.
+// drain moves all replicas off a node, waits for the duration of the fault, and then lets them
+// come back.
 func (r *run) drain(ctx context.Context, fault *activeFault) error {
 	id := strconv.Itoa(fault.nodes[0].ID)
 	if err := r.retryCommand(ctx, "member", "drain", id, "--wait"); err != nil {
@@ -33,7 +42,9 @@ func (r *run) drain(ctx context.Context, fault *activeFault) error {
 	return r.retryCommand(ctx, "member", "drain", id, "--undo")
 }
 
-// leave removes a node from the cluster. Its process must then exit without being stopped.
+// leave removes a node from the cluster. Its process must then exit on its own, with the code
+// exitRemoved, and is not restarted. When all faults of the step have ended, leave's afterStep
+// waits for that exit, checks the node's log a last time, and releases its disk.
 func (r *run) leave(ctx context.Context, fault *activeFault) error {
 	n := fault.nodes[0]
 	r.exits.expect(n, fault, stayDown, exitRemoved)
@@ -66,24 +77,27 @@ func (r *run) loseDisk(ctx context.Context, fault *activeFault) error {
 	return r.restartLater(ctx, fault)
 }
 
-// wipe empties n's data directory, and tells the judges to expect that loss.
+// wipe empties n's data directory. It first tells the load, which checks the nodes' answers, and
+// r.exits, so that they do not reject the run for that loss of data.
 func (r *run) wipe(n *cluster.Node) error {
 	r.load.NewDisk(n.ID)
 	r.exits.recordDamage(n)
 	return n.Wipe()
 }
 
-// retryCommand repeats a command until it succeeds, as an operator would while other faults make it
-// fail. After a try with an unknown outcome, the exit code for a failed precondition ("exists
-// already", "not found") counts as success, because that try may have taken effect.
+// retryCommand repeats a flotilla command until it succeeds, as an operator would while other
+// faults make it fail. A try whose outcome is unknown may have taken effect. After such a try, the
+// exit code for a failed precondition ("exists already", "not found") therefore counts as success.
 func (r *run) retryCommand(ctx context.Context, args ...string) error {
 	return r.retryCommandAt(ctx, r.cluster, args...)
 }
 
-// retryCommandAt is retryCommand at the given site.
+// retryCommandAt is like retryCommand, but sends the command to site, which may be another cluster
+// than the run's main one.
 func (r *run) retryCommandAt(ctx context.Context, site *cluster.Cluster, args ...string) error {
 	unknown := false
 	return r.eventually(ctx, judgeHealing, "flotilla "+strings.Join(args, " "), func(ctx context.Context) error {
+		// First restart the nodes that are due to come back, since the command may need them.
 		if err := r.restartDue(); err != nil {
 			return err
 		}

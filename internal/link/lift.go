@@ -8,16 +8,21 @@ import (
 	"flotilla/internal/replica/guard"
 )
 
-// liftAborted cleans up after attempts to switch that have failed.
+// liftAborted cleans up after failed attempts to switch.
 //
-// In a switch, the keyspace takes over from the source that it has followed. Each attempt has an
-// id, under which it raises the alarm CORRUPT at the source. That alarm is the fence, which stops
-// the source's writes. If the attempt is aborted, its alarm must be lifted. The link l, which is
-// part of the keyspace's replicated state, lists such attempts in Unlifted.
+// A link makes a keyspace follow a source, and the runner does that work at the keyspace's leader.
+// In a switch, the keyspace takes over from the source. Each attempt to switch has an id, under
+// which it raises the alarm CORRUPT at the source. That alarm is the fence, which stops the
+// source's writes. If the attempt is aborted, its alarm must be lifted, that is, cleared again.
 //
-// liftAborted first aborts an attempt that was abandoned in the state Switching. Then it lifts the
-// alarms of all aborted attempts. If it does not find an attempt's alarm, the attempt stays in
-// Unlifted, because a paused leader's request to raise the alarm may still arrive.
+// The link l is part of the keyspace's replicated state, and r.change commits a change to it.
+// l.Attempt is the attempt in progress, and l.Unlifted lists the aborted attempts whose alarms may
+// still be raised.
+//
+// If the link is in the state Switching, that attempt has been interrupted, so liftAborted first
+// aborts it. Then it lifts the alarms of all aborted attempts. If it does not find an attempt's
+// alarm at the source, the attempt stays in Unlifted. A former leader may have been paused, and its
+// request to raise the alarm may still arrive.
 func (r *runner) liftAborted(ctx context.Context, l linkwire.Link) error {
 	if l.State == linkwire.Switching {
 		if _, err := r.change(ctx, linkwire.Change{Step: linkwire.Abort, Attempt: l.Attempt}); err != nil {
@@ -56,14 +61,14 @@ func (r *runner) liftAndRecord(ctx context.Context, aborted uint64) error {
 	return err
 }
 
-// awaitLift lifts the alarm of an attempt whose abort is committed. A leader that cannot reach the
-// source hands the leadership over, and the next leader then lifts the alarm. So awaitLift also
-// succeeds when the link shows that the alarm was lifted.
+// awaitLift lifts the alarm of an attempt whose abort is committed, or waits until another node has
+// done so. The latter happens if this leader cannot reach the source: it then hands the leadership
+// over, and the next leader lifts the alarm and records that in the link.
 func (r *runner) awaitLift(ctx context.Context, aborted uint64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	// Race this node's own call against the link's record. Whichever succeeds first cancels
-	// the other.
+	// Do two things at the same time: call the source, and wait for the link to record the lift.
+	// Whichever succeeds first cancels the other.
 	own := make(chan error, 1)
 	go func() {
 		err := guard.Catch(func() error { return r.source.Lift(ctx, aborted) })

@@ -8,33 +8,36 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The log writer writes the updates of all groups in batches. When the disk has no space for a
-// batch, the store refuses it, Engine.full is set, and the updates wait in the log writer. Work
-// that could free space must not wait behind them, so the store keeps a reserve of disk space.
-// These updates bypass the queue and use the reserve:
-//   - those of a group without waiting entries, such as votes, compactions and drops (a drop
-//     deletes a replica's log);
-//   - those of group 0, which decides on deletions;
-//   - those of a group whose waiting entries are all empty. A new leader answers no read before it
-//     has committed an empty entry;
-//   - those of a group that is being closed, which precedes its deletion. The entry that closes it
-//     can commit only after the entries before it.
+// The log writer writes the updates of all groups in batches. New updates collect in l.mu.queue,
+// and l.writing is the batch that is being written. When the disk has no space for a batch, the
+// store refuses it, Engine.full is set, and the updates wait in the log writer. Work that could
+// free space must not wait behind them, so the store keeps a reserve of disk space. These updates
+// bypass the queue and use the reserve:
+//   - Those of a group without waiting entries, such as votes, compactions and drops. A drop
+//     deletes a replica's log.
+//   - Those of group 0, which decides on the deletion of groups.
+//   - Those of a group whose waiting entries are all empty. A new leader answers no read before it
+//     has committed an empty entry, so this keeps reads working.
+//   - Those of a group that is being closed, which precedes its deletion. The entry that closes it
+//     can be written only after the entries before it.
 //
-// The updates of one group always stay in order. An update that is written leaves the queue:
-// writing it again later could lower a term, and the store would refuse that and halt.
+// The updates of one group always stay in order. An update that is written from the reserve is
+// removed from its batch. If it were written again with the rest of the batch, it could lower a
+// term, and the store would refuse that and halt.
 //
 // A logBatch has three lists. updates[i] is what to write, and notices[i] says whom to tell when it
 // is durable. turns divides the updates into runs, each of which a worker has submitted in one pass
 // of its loop. The worker is told when each of its turns is done, and judges by that whether the
 // disk keeps up.
 //
-// In this file, to commit means to write to the store durably. It is not Raft's commit.
+// In this file, to commit normally means to write to the store durably, and not Raft's commit.
 
 // closingElections is how long a group may use the reserve after a call of CloseGroup, in election
 // timeouts.
 const closingElections = 4
 
-// markClosing lets group id use the reserve for a while.
+// markClosing lets group id use the reserve for closingElections election timeouts, by storing the
+// tick at which that ends in l.closing. If the disk is full, it wakes the log writer to try again.
 func (l *logWriter) markClosing(id wire.GroupID) {
 	l.closing.Store(id, l.e.ticks.Load()+closingElections*int64(l.e.cfg.electionTicks()))
 	if l.e.full.Load() {
@@ -63,7 +66,9 @@ func (l *logWriter) commitFromReserve() error {
 	waiting.move(&l.mu.queue, len(l.mu.queue.turns))
 	l.mu.Unlock()
 	defer func() {
-		// Put the rest back, in front of the turns that were submitted meanwhile.
+		// Put the rest back, in front of the turns that were submitted meanwhile. b.move(other, n)
+		// takes n turns from other and appends them to b. So first append the new turns to the
+		// rest, and then move everything to the queue.
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		waiting.move(&l.mu.queue, len(l.mu.queue.turns))
@@ -123,8 +128,8 @@ func (l *logWriter) forgetDropped() {
 	}
 	if len(dropped) > 0 {
 		l.remove(func(i int) bool {
-			// Discard only the core's updates, which are those without a done function. The drop
-			// itself has a done function, and stays.
+			// Discard only the core's updates, which are those whose notice has no done function.
+			// The drop has one, because its caller waits for it, and so stays.
 			return dropped[b.updates[i].Group] && b.notices[i].done == nil
 		})
 	}
@@ -137,7 +142,8 @@ func (l *logWriter) commitPart(include func(wire.GroupID) bool) (refused bool, e
 	b := &l.writing
 	for i, u := range b.updates {
 		if include(u.Group) {
-			// Closing asks the store to let a data group's entries use the reserve. u is a copy.
+			// The field Closing asks the store to let entries use the reserve, which group 0 may do
+			// without asking. u is a copy, so the waiting update stays unchanged.
 			u.Closing = len(u.Entries) > 0 && u.Group != wire.MetadataGroup
 			part.updates = append(part.updates, u)
 			part.notices = append(part.notices, b.notices[i])
@@ -154,8 +160,8 @@ func (l *logWriter) commitPart(include func(wire.GroupID) bool) (refused bool, e
 	return false, nil
 }
 
-// remove takes update i out of the batch if gone(i) returns true. Its turn stays in the batch, so
-// the worker goes on seeing that the disk is behind.
+// remove takes each update i for which gone(i) is true out of l.writing. The update's turn stays in
+// the batch, even if it becomes empty, so that the worker goes on seeing that the disk is behind.
 func (l *logWriter) remove(gone func(i int) bool) {
 	b := &l.writing
 	from, to := 0, 0 // the updates that stay are moved to the front
@@ -183,9 +189,9 @@ func (l *logWriter) remove(gone func(i int) bool) {
 	b.mergeEmptyTurns()
 }
 
-// mergeEmptyTurns leaves at most one turn without updates for each worker. Otherwise turns would
-// pile up while the log is full. The turn that is kept counts the others in merged, because the
-// worker must still learn that each is done.
+// mergeEmptyTurns leaves at most one turn without updates for each worker. Otherwise such turns
+// would pile up while the log is full. The turn that is kept counts the others in its field merged,
+// because the worker must still learn that each is done.
 func (b *logBatch) mergeEmptyTurns() {
 	kept, emptyAt := b.turns[:0], map[*worker]int{}
 	for _, t := range b.turns {
@@ -201,9 +207,9 @@ func (b *logBatch) mergeEmptyTurns() {
 	b.turns = kept
 }
 
-// handleFullLog wakes the leaders of this worker at the moment when the log runs full. Those that
-// slept then tick again, notice that they cannot write, and hand the leadership to a follower
-// that can.
+// handleFullLog wakes the sleeping leaders among this worker's groups, if the log has become full
+// since the last call. They then tick again, notice that they cannot write, and hand the leadership
+// to a follower that can.
 func (w *worker) handleFullLog() {
 	wasFull := w.sawFull
 	w.sawFull = w.e.full.Load()
@@ -220,7 +226,8 @@ func (w *worker) handleFullLog() {
 	}
 }
 
-// outOfSpace refuses the commands of data groups until the commit that had no space goes through.
+// outOfSpace records that a commit has found no space. The engine then refuses the commands of all
+// groups but group 0, until that commit succeeds.
 func (e *Engine) outOfSpace(err error) {
 	if !e.full.Swap(true) {
 		e.emit(DiskFull{Err: err})

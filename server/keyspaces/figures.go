@@ -14,8 +14,9 @@ import (
 // rateSeconds is the number of whole seconds over which writes are averaged.
 const rateSeconds = 10
 
-// Figures returns what this node knows of every keyspace of the cluster, sorted by name. It is
-// meant for server.Config.Keyspaces. It wakes no group and opens no file.
+// Figures returns the status of every keyspace of the cluster as far as this node knows it, sorted
+// by name: its size, number of keys, rate of writes, and so on. It is meant to be assigned to
+// server.Config.Keyspaces. It wakes no group and opens no file.
 func (n *Node) Figures() []protocol.KeyspaceStatus {
 	if !n.hasHost.Load() { // the server may answer clients before Start has set the host
 		return nil
@@ -34,11 +35,14 @@ func (n *Node) Figures() []protocol.KeyspaceStatus {
 	return list
 }
 
-// addFigures fills in what this node knows of one keyspace. The figures of its contents need a
-// local replica, and status.Measured says that they are set.
+// addFigures fills in what this node knows of one keyspace. The size and the other figures about
+// its contents are known only if the node has a replica. addFigures sets status.Measured if it has
+// filled those in.
 func (n *Node) addFigures(status *protocol.KeyspaceStatus) {
 	defer n.guard.Recover(status.Group, "the status", nil)
 	status.Watches = int64(n.Watches(status.Group))
+	// This meter counts the resources that the tenant uses. It is unrelated to the type
+	// meter below.
 	if meter := n.tenants.meter(status.Group); meter != nil {
 		status.Usage = meter.Usage()
 	}
@@ -48,7 +52,8 @@ func (n *Node) addFigures(status *protocol.KeyspaceStatus) {
 		return
 	}
 
-	// A replica without its state has an empty machine, whose figures would mislead.
+	// A replica that has lost its state, or not received it yet, has an empty machine, whose
+	// figures would mislead.
 	if replica, _ := n.host.Replica(status.Group); errors.Is(replica.Err, multiraft.ErrNoState) {
 		return
 	}
@@ -62,8 +67,9 @@ func (n *Node) addFigures(status *protocol.KeyspaceStatus) {
 	status.Leases = summary.Leases
 	status.WritesPerSecond = n.meters.rate(status.Group)
 	status.Backup = n.backupOf(status.Group)
-	// A tenant can raise the alarm NOSPACE at will. So report it as an alarm only if the keyspace
-	// is really so near its quota that the largest command would not fit.
+	// A keyspace raises etcd's alarm NOSPACE when it reaches its quota, but a tenant can also raise
+	// it by hand. So set status.Alarm only if the keyspace is really so near its quota that the
+	// largest command would not fit.
 	if summary.NoSpace && summary.Quota-summary.Size < MaxCommand {
 		status.Alarm = protocol.AlarmNoSpace
 	}
@@ -71,8 +77,8 @@ func (n *Node) addFigures(status *protocol.KeyspaceStatus) {
 	switch {
 	case n.host.View().IsSuspended(status.Group):
 		// Report neither of the states below, because the operator has taken the keyspace out of
-		// use. For example, a failback to this site sets the site's old keyspace aside and suspends
-		// it, and that keyspace is still fenced.
+		// use. For example, when clients are moved back to this cluster after a failover, its
+		// outdated keyspace is suspended and still fenced, and needs no attention.
 	case machine.Fenced():
 		// Another keyspace has taken over from this one, which therefore refuses writes.
 		status.State = protocol.GroupFenced
@@ -97,17 +103,20 @@ func (n *Node) backupOf(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	return nil
 }
 
-// meters measure the rate of writes at each local replica, by counting its recent revisions. They
-// need no timer, because each use first clears the counts that have grown too old.
+// meters measures the rate of writes at each local replica. Each write raises the keyspace's
+// revision by one, so the rate is the number of revisions in the last rateSeconds whole seconds,
+// divided by rateSeconds. No timer is needed, because each use first clears the counts that have
+// grown too old.
 type meters struct {
 	createdAt time.Time
 	mu        sync.Mutex
 	byGroup   map[flotilla.GroupID]*meter
 }
 
-// meter counts the new revisions of one replica in each of the last seconds. revision is the last
-// revision that was counted. counts is a ring with one slot per second. second is the number of the
-// newest of those seconds, counted from meters.createdAt.
+// meter counts the new revisions of one replica in each of the last seconds. The field revision is
+// the last revision that was counted. The field second is the newest of those seconds, counted from
+// meters.createdAt. counts is a ring with a slot for each of the last rateSeconds whole seconds,
+// and one for the second in progress.
 type meter struct {
 	revision, second int64
 	counts           [rateSeconds + 1]uint32
@@ -117,8 +126,9 @@ func newMeters() *meters {
 	return &meters{createdAt: time.Now(), byGroup: map[flotilla.GroupID]*meter{}}
 }
 
-// observe feeds ms from store. The revisions that a snapshot or an import brings do not count
-// as writes.
+// observe makes store report its machines' revisions to ms. A replica's meter begins anew when its
+// machine is created or its state is replaced, so that the revisions that a snapshot or an import
+// brings do not count as writes.
 func (ms *meters) observe(store *mvcc.Store) {
 	store.Observe(mvcc.Observer{Advanced: ms.advance, Ended: ms.end, Replaced: func(g flotilla.GroupID) {
 		if machine := store.Lookup(g); machine != nil {
@@ -139,6 +149,7 @@ func (ms *meters) end(g flotilla.GroupID) {
 	delete(ms.byGroup, g)
 }
 
+// advance counts the revisions of g up to revision as written in the current second.
 func (ms *meters) advance(g flotilla.GroupID, revision int64) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()

@@ -1,6 +1,10 @@
-// Package cluster is the testbed of a chaos run: each node of flotilla or etcd has a network, a
-// disk and a clock of its own. It queries the nodes as an operator would. It injects no faults and
-// checks nothing.
+// Package cluster runs the nodes of a chaos run, a test that injects faults into a cluster of real
+// processes. It builds on package testbed, which starts and stops the processes. To that it adds a
+// network address, a disk and a clock for each node, so that each can be made to fail alone. The
+// nodes are flotilla's or etcd's.
+//
+// The package also queries the nodes as an operator would. It injects no faults itself, and checks
+// nothing.
 package cluster
 
 import (
@@ -23,45 +27,48 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Groups is the number of groups of kv. Their ids begin at 1.
+// Groups is the number of the cluster's groups whose state machine is that of package kv. Their ids
+// begin at 1.
 const Groups = 2
 
-// MemoryMiB is the memory of a node: the minimum that flotilla accepts. Its caches and batches
-// shrink with it.
+// MemoryMiB is the memory that each node is given. It is the minimum that flotilla accepts, so that
+// the node's caches and batches are small.
 const MemoryMiB = 128
 
 // Config describes a cluster.
 type Config struct {
 	// Dir holds the certificates, clocks and disks. LogDir holds the nodes' output.
 	Dir, LogDir string
-	// Program is the executable under test. Commands use it, and so do nodes, unless the initial
-	// nodes begin with an older one.
+	// Program is the executable under test. It runs the administrative commands, and the nodes that
+	// are added later.
 	Program Program
-	// InitialProgram is what the first nodes begin with.
+	// InitialProgram is the executable with which the initial nodes begin. It is Program, or an
+	// older release.
 	InitialProgram Program
-	// Env, if set, returns what is added to the environment of a node.
+	// Env, if set, returns the variables to add to the environment of a node.
 	Env                func(node int) []string
 	Nodes, Replication int
-	// Zones is the number of zones, or 0.
+	// Zones is the number of zones over which the nodes are spread, or 0 if they have none.
 	Zones   int
 	Network *network.Network
-	// Site is 0, or the number of a further cluster in the same Network.
+	// Site tells apart several clusters that share one Network. It is 0 for the first.
 	Site int
-	// HostName returns the name by which the others know the node at an address. If it is nil, they
-	// know the address.
+	// HostName, if set, returns the host name under which the other nodes reach the node at an
+	// address. Otherwise they use the address itself.
 	HostName func(netip.Addr) string
 	// Disk makes a node's disk: disk.Mount or disk.Plain.
 	Disk func(dir string, seed uint64) (*disk.Disk, error)
 	Seed uint64
-	// Exited is called when a node's process ends other than through Kill or Stop. The call comes
-	// before Node.Running turns false.
+	// Exited is called when a node's process ends other than through Kill or Stop. It is called
+	// before Node.Running begins to return false.
 	Exited func(*Node, testbed.Exit)
 }
 
 // Program is an executable that a node can run.
 type Program struct {
 	Path string
-	// Version is a released version of flotilla, Etcd, or empty for the working tree.
+	// Version is the number of a flotilla release, or the constant Etcd, or empty for a build of
+	// the working tree.
 	Version string
 }
 
@@ -73,8 +80,9 @@ const Etcd = "etcd"
 type Cluster struct {
 	Config
 	bed *testbed.Cluster
-	// NativeTLS, EtcdTLS and HTTP give a client all rights. If the nodes are etcd's, the first two
-	// are nil.
+	// NativeTLS and EtcdTLS have an administrator's certificate, for flotilla's own protocol and
+	// for etcd's API. Both are nil if the nodes are etcd's. HTTP is a client that sends the
+	// cluster's token.
 	NativeTLS, EtcdTLS *tls.Config
 	HTTP               *http.Client
 
@@ -132,6 +140,8 @@ func (c *Cluster) Add(ctx context.Context) (*Node, error) {
 	return c.add(ctx, testbed.Join, &c.Program)
 }
 
+// add prepares a member that runs program, with its address, clock and disk. origin says whether it
+// founds the cluster together with others, or joins it.
 func (c *Cluster) add(ctx context.Context, origin testbed.Origin, program *Program) (*Node, error) {
 	id := c.bed.NextID()
 	n := &Node{cluster: c}
@@ -178,6 +188,7 @@ func (c *Cluster) add(ctx context.Context, origin testbed.Origin, program *Progr
 // many nodes, so the ranges never overlap.
 const hostsPerSite = 1 << 15
 
+// host returns the number that the node with this id has in the network.
 func (c *Cluster) host(id int) int { return c.Site*hostsPerSite + id }
 
 // smallestZone returns the zone with the fewest members, or "" without zones. The caller
@@ -230,8 +241,8 @@ func Among(nodes []*Node, ids []wire.NodeID) []*Node {
 	})
 }
 
-// HaveMajority reports whether nodes are a majority of the voters of g. While g moves, they must
-// also be a majority of its wanted voters.
+// HaveMajority reports whether nodes include a majority of the voters of g. While g is moving to
+// other nodes, they must also include a majority of the voters that it is to have in the end.
 func HaveMajority(nodes []*Node, g protocol.GroupStatus) bool {
 	majorityOf := func(voters []wire.NodeID) bool { return 2*len(Among(nodes, voters)) > len(voters) }
 	return majorityOf(g.Voters) && (!g.Moving || majorityOf(g.WantedVoters))

@@ -13,6 +13,16 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
+// leaseLoads returns the rows about leases in the benchmark's table, which compares flotilla with
+// etcd. Each row is a load, and is measured in several rounds on each system. These helpers
+// are used:
+//
+//   - played(n, f) builds a load with f once, and sends about n of its requests in each round.
+//     unprepared(f) simply calls f for each round.
+//   - Such an f gets a meter m. Only what runs inside m.play, m.repeat or m.timed is measured.
+//   - A pool is a set of etcd clients. Its method separate returns a load with the given number of
+//     clients, each with its own keys and leases. A rate of 0 means as fast as possible.
+//   - scaled(n) and sized(n) adjust n by the flag -scale. sized never increases it.
 func leaseLoads() []tableLoad {
 	return []tableLoad{
 		{name: "keepalive", title: "keep-alive, 64 clients", prepare: played(15_000, keepAlives)},
@@ -34,8 +44,9 @@ func leaseLoads() []tableLoad {
 	}
 }
 
-// keepAlives returns a load that renews leases. Their TTL is long enough to outlast the other
-// systems' rounds, and short enough that a keyspace still renews them in memory.
+// keepAlives returns a load that renews leases. Their TTL is long enough that they do not expire
+// while the other systems are measured. It is short enough that flotilla renews them in memory,
+// without a write to its log.
 func keepAlives(_ context.Context, p pool) (*load, error) {
 	return p.separate(sized(64), 0, workload.Mix{Leases: 1}, workload.Request{
 		Kind: workload.KeepAlive,
@@ -43,6 +54,7 @@ func keepAlives(_ context.Context, p pool) (*load, error) {
 	}), nil
 }
 
+// longKeepAlives measures how one client at a follower renews a lease with a long TTL.
 func longKeepAlives(ctx context.Context, m *meter) error {
 	return m.at(ctx, aFollower, func(client *clientv3.Client) error {
 		l := pool{client}.separate(1, 0, workload.Mix{Leases: 1}, workload.Request{
@@ -56,7 +68,7 @@ func longKeepAlives(ctx context.Context, m *meter) error {
 	})
 }
 
-// putWithLease grants a lease, and gives it key i.
+// putWithLease grants a lease, and puts the key with the number i with that lease.
 func putWithLease(ctx context.Context, client *clientv3.Client, i int, ttl time.Duration) (clientv3.LeaseID, error) {
 	lease, err := client.Grant(ctx, int64(ttl.Seconds()))
 	if err != nil {
@@ -66,7 +78,8 @@ func putWithLease(ctx context.Context, client *clientv3.Client, i int, ttl time.
 	return lease.ID, err
 }
 
-// shortLeases measures granting a lease, putting a key with it, and revoking it.
+// shortLeases measures granting a lease, putting a key with it, and revoking it. It then checks
+// that no key is left.
 func shortLeases(ctx context.Context, m *meter) error {
 	err := m.repeat(16, scaled(400), func(client, i int) error {
 		id, err := putWithLease(ctx, m.pool.of(client), i, time.Minute)
@@ -78,9 +91,10 @@ func shortLeases(ctx context.Context, m *meter) error {
 	return errors.Join(err, wantKeys(ctx, m.root, 0))
 }
 
-// expiry lets many leases expire together. The latency is the delay from the end of a lease's TTL
-// to the event of its key's deletion. CPU time counts from just before the first lease is due. No
-// key may be deleted early.
+// expiry lets many leases expire together, and watches for the deletion of their keys. Each
+// measured latency is the delay from the end of a lease's TTL to the event of its key's deletion.
+// The measurement, which includes CPU time, begins just before the first lease is due. It is an
+// error if a key is deleted early.
 func expiry(ctx context.Context, m *meter) error {
 	const ttl = 2 * time.Second // Etcd grants no shorter lease.
 	events, err := watch(ctx, m.pool[0], keyPrefix, clientv3.WithPrefix(), clientv3.WithFilterPut())

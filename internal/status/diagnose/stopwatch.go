@@ -32,12 +32,18 @@ const (
 	Sending
 
 	phases
+	// phases, above, is the number of phases. phaseBits is the number of bits that a Phase needs.
 	phaseBits = 3
 )
 
 var phaseNames = [phases]string{"admission", "receiving", "quorum", "apply", "execution", "forwarded", "sending"}
 
-// Stopwatch divides the time of one request among the phases.
+// Stopwatch measures how long one request spends in each Phase, so that the report of a slow
+// request can say what it has waited for.
+//
+// The server calls Start when the request arrives, and Enter or AwaitQuorum whenever it moves on to
+// another phase. Each such call adds the time since the previous one to the phase that ends. At the
+// end, Timing returns the sums.
 //
 // A query runs in a goroutine of its own, which can outlive a request that has timed out. So all
 // methods but Start are safe for concurrent use. Enter does nothing on a Stopwatch that is nil or
@@ -77,7 +83,8 @@ func (s *Stopwatch) enterAt(p Phase, elapsed time.Duration) (was Phase) {
 	return was
 }
 
-// AwaitQuorum enters Quorum, and records the replica's clock so that Timing can tell Apply from it.
+// AwaitQuorum enters the phase Quorum. The first call also notes the reading of the local replica's
+// ApplyClock. Timing uses that to work out how much of the wait was the phase Apply.
 func (s *Stopwatch) AwaitQuorum(replica *ApplyClock) {
 	if s.began.IsZero() {
 		return
@@ -87,7 +94,7 @@ func (s *Stopwatch) AwaitQuorum(replica *ApplyClock) {
 	s.appliedBefore.CompareAndSwap(0, 1+replica.at(s.began.Add(elapsed)))
 }
 
-// Timing returns the time of each phase up to now.
+// Timing returns the time of each phase up to now. It ends the current phase by entering Sending.
 func (s *Stopwatch) Timing(replica *ApplyClock) (t Timing) {
 	elapsed := time.Since(s.began)
 	s.enterAt(Sending, elapsed)
@@ -117,7 +124,7 @@ func StopwatchOf(ctx context.Context) *Stopwatch {
 	return s
 }
 
-// Timing is the time of a request by Phase.
+// Timing holds the time that a request has spent in each Phase.
 type Timing [phases]time.Duration
 
 // Total returns the sum of all phases.
@@ -142,11 +149,14 @@ func (t *Timing) spans() (list []Span) {
 
 // ApplyClock measures the total time that a replica has spent applying writes. Writes are applied
 // in batches that know nothing of their requests, so a request reads this clock before and after
-// its wait instead. Only the applier calls Start and Stop. The zero value is ready.
+// its wait instead. Only the goroutine that applies the writes may call Start and Stop. The zero
+// value is a stopped clock.
 type ApplyClock struct {
 	// state packs two values, so that Start and Stop are one atomic addition each. The lowest bit
-	// is set while the clock runs. The other bits are the total in nanoseconds, minus the Unix time
-	// of Start while the clock runs.
+	// is set while the clock runs. The other bits hold the total in nanoseconds. Start subtracts
+	// the current Unix time from that total and Stop adds it, which together adds the time in
+	// between. For example, a total of 5 becomes -95 by a Start at time 100, and 8 by a Stop
+	// at 103.
 	state atomic.Int64
 }
 

@@ -14,57 +14,64 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Node is a test's access to one node. The test may set the first four fields before Open. If
-// Open succeeds, it has set the others.
+// Node is a test's access to one node. The test may set the first four fields before it calls Open,
+// to change how the node behaves. A successful Open sets the other fields, through which the test
+// can then act on the node.
 type Node struct {
-	// CatalogSpace tells the catalog how many bytes its disk has left. If it is nil, the catalog
-	// asks the operating system.
+	// CatalogSpace, if set, is called in place of the operating system to find out how many bytes
+	// are free on the disk of the catalog.
 	CatalogSpace func(dir string) (int64, error)
-	// TopLevel, if set, is the highest upgrade level that the node claims to know. It lets the node
-	// stand in for an older version.
+	// TopLevel, if set, is the highest upgrade level that the node claims to support. It makes the
+	// node look like one of an older version.
 	TopLevel level.Level
-	// ClientSocket opens the sockets from which package server asks the peers for their status. If
-	// it is nil, real sockets are used.
+	// ClientSocket, if set, opens the sockets from which package server asks the peers for their
+	// status. Otherwise real sockets are used.
 	ClientSocket func() net.PacketConn
-	// BeforeRecoveryCall, if set, sees each call of a recovery that reaches the node with the data
-	// directory dir. If it fails, so does the call, without any effect.
+	// BeforeRecoveryCall, if set, is called before the node serves a peer's call that belongs to
+	// the recovery of a lost quorum. dir is the node's data directory. If it returns an error, the
+	// peer's call fails without any effect.
 	BeforeRecoveryCall func(ctx context.Context, dir, service string, request []byte) error
 
-	// Steward is the node as its steward sees it.
+	// Steward is the interface through which the node's steward, which creates and moves replicas,
+	// acts on the node.
 	Steward steward.Engine
 	// MakeSnapshot writes a snapshot of any group, group 0 included.
 	MakeSnapshot func(context.Context, wire.GroupID) (wire.Snapshot, error)
-	// ProposeMeta proposes a command of group 0 without the checks of Admin.
+	// ProposeMeta proposes a command to group 0, without the checks that flotilla.Admin
+	// makes first.
 	ProposeMeta func(ctx context.Context, command []byte) ([]byte, error)
-	// RestoreMetadata replaces the state of group 0. Nothing else may happen in that group
-	// meanwhile.
+	// RestoreMetadata replaces the state of group 0. The test must make sure that nothing else
+	// happens in that group meanwhile.
 	RestoreMetadata func(at wire.Index, state io.Reader) error
-	// ScrubPass reads all files of the node once.
+	// ScrubPass reads all files of the node once, to look for damage.
 	ScrubPass func(context.Context)
-	// ResetKey returns the secret of the node's stateless resets.
+	// ResetKey returns the secret for QUIC's stateless resets, with which a restarted node tells
+	// its peers that their old connections are gone.
 	ResetKey func() ([32]byte, error)
-	// Quarantine takes a replica out of service for any cause, also one that the node does
-	// not repair.
+	// Quarantine takes a replica out of service, as if it had failed with cause. The cause may be
+	// one that the node would not repair.
 	Quarantine func(id wire.GroupID, cause error)
-	// FetchFailed reports whether the node remembers that no peer has served it the state of
-	// a group.
+	// FetchFailed reports whether the node remembers a failed attempt to fetch the group's state
+	// from its peers.
 	FetchFailed func(wire.GroupID) bool
-	// Paused has the node act as if its process had just woken from a long pause.
+	// Paused makes the node act as if its process had just woken from a long pause.
 	Paused func()
 }
 
-// RecoveryServer returns at, whose handlers are preceded by n.BeforeRecoveryCall if that is set.
-func (n *Node) RecoveryServer(at peerrpc.Server, dir string) peerrpc.Server {
+// RecoveryServer wraps server, so that n.BeforeRecoveryCall runs before each of its handlers. If
+// that field is nil, it returns server itself.
+func (n *Node) RecoveryServer(server peerrpc.Server, dir string) peerrpc.Server {
 	if n.BeforeRecoveryCall == nil {
-		return at
+		return server
 	}
-	return peerrpc.Intercept(at, func(ctx context.Context, service string, request []byte) error {
+	return peerrpc.Intercept(server, func(ctx context.Context, service string, request []byte) error {
 		return n.BeforeRecoveryCall(ctx, dir, service, request)
 	})
 }
 
-// SkipDecoyHashes makes an *etcd.Server refuse the logins of unknown users without the cost of a
-// hash. Call it before the server's first login. Package etcd sets the variable.
+// SkipDecoyHashes speeds up the failed logins at an *etcd.Server. The server normally computes a
+// password hash even for an unknown user, and this function makes it skip that. Call it before the
+// server's first login. Package etcd sets the variable.
 var SkipDecoyHashes func(server any)
 
 type key struct{}

@@ -12,12 +12,15 @@ import (
 )
 
 // simulation compares our Raft core with a reference, etcd's raft. It plays one schedule, a random
-// sequence of inputs and faults, to a cluster of pairs. A pair is a node with two halves, or sides:
-// our core (ours) and the reference (theirs).
+// sequence of inputs and faults, to a cluster of pairs. The schedule's parameters, such as the
+// number of nodes, are its plan. A pair is a node with two halves, or sides: our core (ours) and
+// the reference (theirs). A pair's fields before and now are our core's state before and after the
+// current step.
 //
 // In each step, act gives both halves of one node the same stimulus, and settle compares what they
-// do. Only the messages of one side, the carrier, go onto the network. A message that only one side
-// has sent so far is kept as "unmatched", because the other side may send it in a later step.
+// do. Only the messages of one side, the carrier, go onto the network, and each is delivered to
+// both halves of its receiver. A message that only one side has sent so far is kept as "unmatched",
+// because the other side may send it in a later step.
 //
 // In some ways our core differs from the reference on purpose. Such a difference is called a
 // departure. It is counted, and the reference is then aligned, which means brought into the same
@@ -30,12 +33,12 @@ type simulation struct {
 	plan plan
 	rng  *rand.Rand
 
-	nodes   [maxNodes + 1]*pair // 1..plan.nodes
+	nodes   [maxNodes + 1]*pair // by id, from 1 to plan.nodes
 	network []inFlightMessage
-	blocked [maxNodes + 1]nodeSet // blocked[a] has b: nothing gets from a to b
+	blocked [maxNodes + 1]nodeSet // if blocked[a] contains b, no message gets from a to b
 	safety  [2]*safety
 
-	steps int // compared so far
+	steps int // the number of steps so far
 	// total holds the statistics of the run, such as the count of each departure.
 	total *total
 	// reads and data count the reads and the proposals so far, which gives each a unique number.
@@ -76,7 +79,7 @@ func newSimulation(seed uint64, total *total, trace io.Writer) *simulation {
 	return w
 }
 
-// pairs are the nodes of the schedule.
+// pairs returns the nodes of the cluster.
 func (w *simulation) pairs() []*pair { return w.nodes[1 : w.plan.nodes+1] }
 
 func (w *simulation) countDeparture(d departure) {
@@ -90,7 +93,7 @@ func (w *simulation) tracef(format string, args ...any) {
 	}
 }
 
-// failf ends the run.
+// failf makes the run fail with a message about node p, unless it has failed already.
 func (w *simulation) failf(p *pair, format string, args ...any) {
 	if w.failure != nil {
 		return
@@ -100,7 +103,7 @@ func (w *simulation) failf(p *pair, format string, args ...any) {
 		w.seed, w.steps, p.id, w.action, what, p.report(), w.seed)
 }
 
-// report shows both halves of p.
+// report describes the state, the log and the unmatched messages of both halves of p.
 func (p *pair) report() string {
 	defer func() { _ = recover() }() // a core that broke an invariant may not even answer Status
 	const half = "  %-9s %s\n            log %s%s\n"
@@ -119,7 +122,7 @@ func unmatchedString(list []unmatchedMessage) string {
 	return s.String()
 }
 
-// tail is the end of a log.
+// tail describes the last entries of a log.
 func tail(log []wire.Entry) string {
 	const shown = 8
 	return fmt.Sprintf("%d entries, the last %s", len(log), entriesString(log[max(0, len(log)-shown):]))
@@ -137,7 +140,8 @@ func (w *simulation) settle(p *pair, stim *stimulus) {
 	// Where our core differs on purpose (a departure), bring the reference into the same state.
 	w.alignState(p, stim)
 	w.alignLeave(p)
-	// Count a leader's entry into a joint configuration. Only such a one has outgoing voters.
+	// For the statistics, count a leader that has just entered a joint configuration. Only a joint
+	// configuration has outgoing voters.
 	if leads(&p.now) && p.now.outgoing != 0 && p.before.outgoing == 0 {
 		w.total.joints++
 	}
@@ -162,9 +166,10 @@ func (w *simulation) settle(p *pair, stim *stimulus) {
 	p.out[sideTheirs].reset()
 }
 
-// translateReadIDs replaces our core's own read numbers, in its outgoing messages, by the numbers
-// that the reads have in the schedule. The node that asks for a read index records the mapping:
-// p.reads leads from the core's number to the schedule's, and p.numbers back.
+// translateReadIDs rewrites the read numbers in our core's outgoing messages. Our core numbers its
+// reads itself, but the messages are compared by the number that the schedule has given the read
+// (stim.read). The node that asks for a read index records the mapping: p.reads leads from the
+// core's number to the schedule's, and p.numbers back.
 func (w *simulation) translateReadIDs(p *pair, stim *stimulus) {
 	for i := range p.out[sideOurs].messages {
 		switch m := &p.out[sideOurs].messages[i]; m.typ {
@@ -269,7 +274,8 @@ func (w *simulation) sync(p *pair, maxWrites int) {
 // all makes sync complete every write.
 const all = -1
 
-// compareDisks compares what a crash would leave.
+// compareDisks compares the durable state of the two halves of p: the term, the vote and the length
+// of the log.
 func (w *simulation) compareDisks(p *pair) {
 	a, b := &p.ours.replicaLog, &p.theirs.replicaLog
 	if a.hard.Term != b.hard.Term || a.hard.Vote != b.hard.Vote || len(a.durable) != len(b.durable) {
@@ -288,7 +294,8 @@ func (w *simulation) guard(p *pair, f func()) {
 	f()
 }
 
-// must panics if either side reports an error. guard turns the panic into a failure of the run.
+// must panics if err, an error from either side, is not nil. guard turns the panic into a failure
+// of the run.
 func must(err error) {
 	if err != nil {
 		panic(err)
@@ -296,7 +303,7 @@ func must(err error) {
 }
 
 // act runs one step on p: f gives the stimulus to both halves, and settle compares the results.
-// Depending on the plan, p's writes then become durable.
+// Then, with the probability plan.sync, all of p's pending writes become durable.
 func (w *simulation) act(p *pair, stim *stimulus, f func()) {
 	if w.failure != nil || !p.alive {
 		return
@@ -310,7 +317,8 @@ func (w *simulation) act(p *pair, stim *stimulus, f func()) {
 	}
 }
 
-// crash stops p; what is not durable is lost.
+// crash stops p, which loses its pending writes. The other side can never match p's unmatched
+// messages any more, so each is counted as a departure.
 func (w *simulation) crash(p *pair) {
 	w.tracef("%5d crash %d\n", w.steps, p.id)
 	for side := range p.unmatched {

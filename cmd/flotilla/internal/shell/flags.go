@@ -15,7 +15,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ReadRequired reads a setting that has no default.
+// ReadRequired returns the value of the flag name, which must not be empty.
+//
+// Like the other Read functions, it returns no error. It records a wrong value in s, with s.Refuse
+// or s.Invalid, and returns anyway. The command must check s.Err after it has read all its flags,
+// and before it uses any result.
 func ReadRequired(s *cmdline.Settings, name string) string {
 	x := s.Find(name)
 	if x.Value == "" {
@@ -24,8 +28,8 @@ func ReadRequired(s *cmdline.Settings, name string) string {
 	return x.Value
 }
 
-// ReadHosts reads a list of names and addresses for a certificate. An entry that can match no host
-// is an error.
+// ReadHosts returns the host names and IP addresses, for a certificate, that the required flag name
+// lists. An entry that can match no host, such as one with a port, is an error.
 func ReadHosts(s *cmdline.Settings, name string) []string {
 	x := s.Find(name)
 	ReadRequired(s, name)
@@ -38,7 +42,7 @@ func ReadHosts(s *cmdline.Settings, name string) []string {
 	return list
 }
 
-// ReadClusterName reads a cluster's name.
+// ReadClusterName returns --cluster, which must be a valid name for a cluster.
 func ReadClusterName(s *cmdline.Settings) string {
 	x := s.Find("cluster")
 	if err := pki.ValidateCluster(x.Value); err != nil {
@@ -47,7 +51,8 @@ func ReadClusterName(s *cmdline.Settings) string {
 	return x.Value
 }
 
-// ReadKeyspaceNames returns the first n arguments, which name different keyspaces.
+// ReadKeyspaceNames returns the first n arguments, which must be valid and distinct names of
+// keyspaces.
 func ReadKeyspaceNames(s *cmdline.Settings, n int) []string {
 	for i, name := range s.Args[:n] {
 		if err := catalog.CheckKeyspaceName(name); err != nil {
@@ -67,16 +72,18 @@ func ReadQuota(s *cmdline.Settings) int64 {
 	return s.Bytes("quota", declared.MinQuota, declared.MaxQuota)
 }
 
-// ReadNodeID reads argument number arg as a node id.
+// ReadNodeID returns the argument with the index arg, which must be a node id.
 func ReadNodeID(s *cmdline.Settings, arg int) wire.NodeID {
 	return wire.NodeID(s.Argument(arg, "node", 1, uint64(wire.MaxNodeID)))
 }
 
-// MaxCAFileBytes bounds what is read of a file. It is above the limit of pki.ParseAuthorities,
-// which reports a file that is too large.
+// MaxCAFileBytes is how many bytes of a file with CA certificates a command reads at most. It is
+// above the limit of pki.ParseAuthorities, so that a file which is too large is reported by that
+// function, and is not silently cut short.
 const MaxCAFileBytes = 1 << 20
 
-// ReadInitialCluster parses 1=h:p,2=h:p.
+// ReadInitialCluster returns the nodes' addresses from --initial-cluster, whose value has the form
+// "1=HOST:PORT,2=HOST:PORT". It returns nil if the flag is empty.
 func ReadInitialCluster(s *cmdline.Settings) map[flotilla.NodeID]string {
 	x := s.Find("initial-cluster")
 	if x.Value == "" {

@@ -11,14 +11,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// RevokedNames holds the revocations of the kind RevokedKeyspace from upgrade level 5 on. Such a
-// revocation refuses the certificates of the keyspace with that Name. At is when it was made, and
-// Until when those certificates have expired anyway. Each tenant that leaves adds one, which stays
-// for years. So they are kept apart from the revocations of single certificates, in a compact
-// encoding (ADR 0025).
+// RevokedNames is a compact table of the keyspace names whose certificates are revoked. It is used
+// from upgrade level 5 on.
 //
-// Each element is a page: up to namesPerPage revocations, encoded by encodePage. The revocations
-// are sorted by name, within pages and across them. A change replaces one page, and views share the
+// Each entry is a Revocation of the kind RevokedKeyspace, which refuses the certificates of the
+// keyspace with that Name. At is when it was made, and Until is when those certificates have
+// expired anyway. Node, Origin and Note only say where it comes from. Each tenant that leaves adds
+// an entry, which stays for years. So the entries are kept apart from the revocations of single
+// certificates (ADR 0025).
+//
+// Each element of the slice is a page: up to namesPerPage revocations, encoded by encodePage. The
+// revocations are sorted by name, within pages and across them. A table is never modified. A change
+// makes a new table in which one page is replaced, so successive versions of the catalog share the
 // other pages. docs/internals/format.md has the layout. The methods are safe to call on
 // malformed pages.
 type RevokedNames []string
@@ -56,7 +60,8 @@ func (t RevokedNames) Bytes() (n int) {
 	return n
 }
 
-// Diff returns was and t without the pages that they have in common at either end.
+// Diff compares t with an earlier table, was. It leaves out the pages that both have in common at
+// their beginning and at their end. dropped is what remains of was, and added is what remains of t.
 func (t RevokedNames) Diff(was RevokedNames) (dropped, added RevokedNames) {
 	if equalLists(was, t) {
 		return nil, nil
@@ -71,7 +76,7 @@ func (t RevokedNames) Diff(was RevokedNames) (dropped, added RevokedNames) {
 }
 
 // find returns the revocation of the keyspace name. It reads one page and allocates nothing,
-// because every handshake calls it.
+// because every TLS handshake calls it.
 func (t RevokedNames) find(name string) (Revocation, bool) {
 	if len(t) == 0 {
 		return Revocation{}, false
@@ -85,8 +90,8 @@ func (t RevokedNames) find(name string) (Revocation, bool) {
 	return Revocation{}, false
 }
 
-// pageOf returns the index of the last page that begins with name or before it, and 0 if there
-// is none.
+// pageOf returns the index of the page in which name belongs: the last page whose first name is not
+// above name, or 0 if there is none.
 func (t RevokedNames) pageOf(name string) int {
 	return max(sort.Search(len(t), func(i int) bool { return firstName(t[i]) > name })-1, 0)
 }
@@ -110,7 +115,8 @@ func (t RevokedNames) without(name string) RevokedNames {
 	})
 }
 
-// edit returns a table in which change was applied to the page for name. An empty table is nil.
+// edit returns a new table in which the page for name is replaced. change gets the revocations of
+// that page, and returns the new ones. If no revocation is left, the table is nil.
 func (t RevokedNames) edit(name string, change func([]Revocation) []Revocation) RevokedNames {
 	// t[from:to] is that one page, or no page if the table is empty.
 	from := t.pageOf(name)
@@ -161,8 +167,8 @@ func (t RevokedNames) validate() error {
 	return nil
 }
 
-// packNames returns the fewest pages that hold a sorted list. They are equally full, so a page that
-// overflows splits in the middle.
+// packNames encodes a sorted list in as few pages as possible. The pages are about equally full, so
+// a page that overflows splits in the middle.
 func packNames(list []Revocation) (t RevokedNames) {
 	for pages := (len(list) + namesPerPage - 1) / namesPerPage; pages > 0; pages-- {
 		n := len(list) / pages

@@ -32,23 +32,26 @@ const (
 // result of each write, so that a repeated write is answered and not applied again.
 type Command struct {
 	Op Op
-	// Session, Sequence and Acked belong to OpPut and OpDelete, and OpClose uses Session only. The
-	// client will never repeat a write with a sequence below Acked, so the machine can forget the
-	// results of those.
+	// OpPut and OpDelete use Session, Sequence and Acked, and OpClose uses only Session. Acked is
+	// the client's promise never to repeat a write with a lower sequence, so the machine can forget
+	// the results of those writes.
 	Session  SessionID
 	Sequence Sequence
 	Acked    Sequence
-	// Require is the revision that OpPut or OpDelete requires of Key. The zero value requires
-	// nothing.
+	// Require makes an OpPut or OpDelete conditional on the revision of Key. The zero value sets no
+	// condition.
 	Require Precondition
 	Key     []byte
 	Value   []byte
 }
 
-// AppendCommand appends c's encoding to dst: docs/internals/format.md, "kv commands".
+// AppendCommand appends the encoding of c to dst. The section "kv commands" of
+// docs/internals/format.md describes the encoding.
 func AppendCommand(dst []byte, c *Command) []byte {
 	switch c.Op {
 	case OpPut, OpDelete:
+		// With nil fields, AppendEncodedWrite appends only the array's header, the version and the
+		// operation. The fields follow.
 		dst = kvwire.AppendWrite(AppendEncodedWrite(dst, c.Op, nil), c.Session, c.Sequence, c.Acked, c.Require, c.Key)
 		if c.Op == OpPut {
 			dst = wire.AppendBytes(dst, c.Value)
@@ -58,6 +61,7 @@ func AppendCommand(dst []byte, c *Command) []byte {
 		dst = appendHead(wire.AppendArray(dst, 3), c.Op)
 		return wire.AppendUint(dst, uint64(c.Session))
 	default:
+		// OpOpen has no fields.
 		return appendHead(wire.AppendArray(dst, 2), c.Op)
 	}
 }
@@ -77,15 +81,16 @@ func AppendEncodedWrite(dst []byte, op Op, fields []byte) []byte {
 	return append(appendHead(wire.AppendArray(dst, n), op), fields...)
 }
 
-// Vet returns an error for a command that Apply could not read. Call it before proposing: in the
-// log, such a command would take the group out of service on every node.
+// Vet returns an error for a command that Apply could not decode. Call it before proposing a
+// command, because such a command in the log would take the group out of service on every node.
 func Vet(command []byte) error {
 	_, err := DecodeCommand(command)
 	return err
 }
 
-// DecodeCommand reads one command; Key and Value alias b. Sizes are not checked here: a key over
-// its limit is a command that fails, not one that cannot be read. Errors are *wire.DecodeError.
+// DecodeCommand decodes one command. Key and Value point into b. Their sizes are not checked here:
+// a command whose key is too long is well-formed, and is refused when it is applied. Errors are
+// *wire.DecodeError.
 func DecodeCommand(b []byte) (Command, error) {
 	var r wire.Reader
 	r.Reset(b)
@@ -107,6 +112,7 @@ func DecodeCommand(b []byte) (Command, error) {
 	case c.Op == OpClose && n == 3:
 		c.Session = SessionID(r.Uint())
 	case c.Op == OpOpen && n == 2:
+		// There are no fields to read.
 	default:
 		r.Fail("command", wire.ErrInvalid)
 	}

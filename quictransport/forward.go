@@ -37,8 +37,8 @@ type forwardLane struct {
 	// next request soon, so the writer waits briefly (Gather) in order to put those requests into
 	// one frame.
 	callers syncutil.Coalescer
-	// idle holds call structs for reuse, once their result was read. That of an abandoned call is
-	// not reused, because its result may still come.
+	// idle holds call structs for reuse, once their result was read. The struct of an abandoned
+	// call is not reused, because its result may still arrive.
 	idle sync.Pool
 
 	mu sync.Mutex // guards everything below
@@ -117,7 +117,7 @@ func (c *conn) request(ctx context.Context, body []byte) (uint64, *call, error) 
 	return item.ID, pending, nil
 }
 
-// add appends one item; mu is held.
+// add queues one item, and wakes the writer. The caller holds l.mu.
 func (l *forwardLane) add(it framing.Item) {
 	before := l.box.Len()
 	l.box.AddItem(&it)
@@ -171,7 +171,8 @@ func (c *conn) complete(id uint64, r result) {
 	}
 }
 
-// abandon cancels a call and tells the peer, if the lane has space for that.
+// abandon forgets a call whose caller has stopped waiting. It also asks the peer to cancel the
+// request, if the lane has space for that item.
 func (c *conn) abandon(id uint64) {
 	l := &c.forward
 	l.mu.Lock()
@@ -233,6 +234,8 @@ func (c *conn) writeForwards() {
 		lane.items = 0
 		lane.mu.Unlock()
 		for i := range out.Frames() {
+			// frame is ready to be sent, with this node's current epoch. elements is its content
+			// alone, which consists of count items, and from which resend can make a new frame.
 			frame := out.Sealed(i, c.t.cfg.Fence.Stamp())
 			count, elements := out.Elements(i)
 			lane.mu.Lock()
@@ -270,15 +273,16 @@ func (c *conn) resend(seq uint64) {
 	syncutil.Notify(l.wake)
 }
 
-// Forward carries one request to node to and returns its reply. Errors are *wire.Error:
-// CodeUnreachable, CodeOverloaded, CodeTooLarge, CodeTimeout and CodeStopped before anything was
-// sent, CodeUnknownOutcome once the request may have left, and whatever the peer's handler
-// answered.
+// Forward sends one request to the node to, and returns its reply. Errors are *wire.Error:
+//   - With CodeUnreachable, CodeOverloaded, CodeTooLarge, CodeTimeout or CodeStopped, this node has
+//     sent nothing.
+//   - With CodeUnknownOutcome, the request may have reached the peer.
+//   - An error of the peer's handler is returned as it is.
 func (t *Transport) Forward(ctx context.Context, to wire.NodeID, request []byte) ([]byte, error) {
 	return t.ForwardUntil(ctx, context.Background(), to, request)
 }
 
-// ForwardUntil is Forward, and also stops waiting when until ends.
+// ForwardUntil is like Forward, but also stops waiting when the context until ends.
 func (t *Transport) ForwardUntil(ctx, until context.Context, to wire.NodeID, request []byte) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, &wire.Error{

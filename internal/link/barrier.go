@@ -11,15 +11,18 @@ import (
 	"flotilla/internal/link/linkwire"
 )
 
-// barrierService asks a keyspace's leader for a barrier.
+// barrierService asks a keyspace's leader for a barrier, which is a revision that a linearizable
+// read must wait for.
 //
 // A keyspace that follows a source (another etcd) is a copy that lags behind it. Its link is the
-// state of that following. While the link forwards, clients' writes go to the source, so a
-// linearizable read must see all that the source has acknowledged. To that end the leader reads the
-// source's revision, and waits until the copy has it. That revision is the barrier, and the read
-// may be answered by a replica that has reached it.
+// state of that following. A link may "forward", which means that clients' writes are passed on to
+// the source. A linearizable read of the copy must then see all that the source has acknowledged:
+//  1. The node that serves the read calls Forwarder.Barrier, which asks the keyspace's leader.
+//  2. The leader reads the source's revision, and waits until the copy has it (serveBarrier). That
+//     revision is the barrier.
+//  3. Any replica that has reached the barrier may answer the read.
 //
-// A switch ends the following: the source is fenced against writes, and the keyspace takes over. A
+// A switch ends the following: the source is made to refuse writes, and the keyspace takes over. A
 // request is blocked if it cannot be served at the moment, as during a switch. It has had no
 // effect, and is tried again.
 var barrierService = newLeaderService[struct{}, barrierReply]("link.barrier")
@@ -32,7 +35,8 @@ type barrierReply struct {
 }
 
 // Barrier returns a revision that includes every write which the source had acknowledged before the
-// call. The keyspace's leader has applied it. Deadline and errors are those of Send.
+// call. The keyspace's leader has applied that revision. Barrier tries again while it is blocked,
+// and has the same deadline and errors as Forwarder.Send.
 //
 // The leader that answers may have been deposed, and the keyspace may have switched long ago and
 // taken writes of its own. So the revision is only a lower bound, and the read that follows must
@@ -48,15 +52,16 @@ func (f *Forwarder) Barrier(ctx context.Context) (revision int64, err error) {
 // askBarrier asks the keyspace's leader once for a barrier.
 func (f *Forwarder) askBarrier(ctx context.Context) (int64, error) {
 	// Make sure that the link forwards, which it does if Refusal returns nil. Usually the local
-	// replica shows that, and the costly linearizable read of the link is skipped. It is needed if
-	// there is no local replica, or if that replica says otherwise and may be out of date.
+	// replica shows that. The costly linearizable read of the link, f.refusal, is needed only if
+	// there is no local replica, or if that replica shows a link that does not forward, because it
+	// may be out of date.
 	if l, here := f.m.node.LocalLink(f.group.ID()); !here || Refusal(l) != nil {
 		if err := f.refusal(ctx); err != nil {
 			return 0, err
 		}
 	}
 
-	// Wait a little longer than the leader tries (serveBarrier), so that its reason can arrive.
+	// The leader gives up after tryTimeout. Wait a little longer, so that its reason can arrive.
 	limited, cancel := context.WithTimeout(ctx, tryTimeout+maxRetryDelay)
 	defer cancel()
 	reply, err := barrierService.call(limited, f.m, f.group.ID(), struct{}{})
@@ -90,7 +95,8 @@ func (f *Forwarder) refusal(ctx context.Context) error {
 	return Refusal(l)
 }
 
-// serveBarrier answers barrierService at the keyspace's leader.
+// serveBarrier answers barrierService. The runner is the code that works on a link at the
+// keyspace's leader.
 func (r *runner) serveBarrier(ctx context.Context, _ struct{}) (barrierReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
 	defer cancel()
@@ -104,12 +110,13 @@ func (r *runner) serveBarrier(ctx context.Context, _ struct{}) (barrierReply, er
 	return barrierReply{Revision: revision}, nil
 }
 
-// sharedBarrier lets the reads at one node share their requests to the source. One request is under
-// way at a time. It may miss a write that was acknowledged after it began, so the reads that come
-// meanwhile wait, and share the next.
+// sharedBarrier lets the reads at one node share their requests for a barrier. Only one request is
+// under way at a time. A read that arrives meanwhile cannot use that request's answer, which may
+// miss a write that was acknowledged after the request began. So all such reads wait, and share the
+// next request.
 type sharedBarrier struct {
 	inFlight *semaphore.Weighted // a lock that can be waited for with a context
-	begun    atomic.Uint64       // counts the requests
+	begun    atomic.Uint64       // the number of requests that have begun
 
 	// Guarded by inFlight.
 	answered uint64 // the number of the request that gave revision and err
@@ -133,7 +140,7 @@ func (b *sharedBarrier) do(ctx context.Context, ask func(context.Context) (int64
 	}
 	number := b.begun.Add(1)
 	revision, err := ask(ctx)
-	if ctx.Err() == nil { // one client's short deadline must not fail the others
+	if ctx.Err() == nil { // do not share the failure that one client's short deadline has caused
 		b.answered, b.revision, b.err = number, revision, err
 	}
 	return revision, err

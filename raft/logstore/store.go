@@ -17,15 +17,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Options are what a Store is opened with. The zero value of everything but Dir is usable.
+// Options configures a Store. Only Dir is required.
 type Options struct {
-	// Dir holds the log's files and nothing else. It is created, mode 0700.
+	// Dir is the directory of the log's files, and must hold nothing else. If it does not exist, it
+	// is created with mode 0700.
 	Dir string
-	// RotateBytes is the size of a file at which the next one takes over. Default 256 MiB.
+	// RotateBytes is the size at which the log stops writing to a file and begins a new one.
+	// Default 256 MiB.
 	RotateBytes int64
-	// LockTimeout is how long to wait for a predecessor to release Dir. Default 2 s.
+	// LockTimeout is how long Open waits for another process to release Dir. Default 2 s.
 	LockTimeout time.Duration
-	// CacheBytes has no effect: the store holds only the journal's backlog in memory.
+	// CacheBytes has no effect, because the store has no cache. It holds in memory only the writes
+	// that are in the journal and not yet in the bbolt file.
 	CacheBytes int
 	// ReserveBytes is the free disk space below which entries are refused with wire.ErrNoSpace.
 	// Some writes may use a part of this reserve, and are refused only below a fraction of it:
@@ -44,7 +47,7 @@ type Options struct {
 	files fileSystem
 }
 
-// Validate reports every fault of o, joined.
+// Validate returns all problems of o, joined into one error.
 func (o *Options) Validate() error {
 	var errs []error
 	if o.Dir == "" {
@@ -76,19 +79,21 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// journalBytes is the size to which a journal grows.
+// journalBytes returns the size to which a journal grows: an eighth of RotateBytes, within
+// fixed bounds.
 func (o *Options) journalBytes() int64 {
 	return max(minJournalBytes, min(o.RotateBytes/8, maxJournalBytes))
 }
 
-// Store is the log of all groups of a node. Commit belongs to one goroutine, everything else is
-// safe for concurrent use.
+// Store is the log of all groups of a node. Only one goroutine may call Commit. All other methods
+// are safe for concurrent use.
 //
 // The log is a series of segments. Each is a bbolt file, with a journal file that takes the writes
-// first. The syncs of a commit must not grow with the groups that it serves, and readers must not
-// wait for them. So Commit appends all updates as one blob to the active segment, as a rule to its
-// journal. It then updates an index in memory that says where each entry is. Readers look an entry
-// up under the index's lock and read the file without it.
+// first. The number of syncs in a commit must not grow with the number of groups, and readers must
+// not wait for those syncs. So Commit appends the updates of all groups as one blob to the active
+// (newest) segment, normally to its journal. Blobs are numbered by a sequence. Commit then updates
+// an index in memory that says where each entry is. Readers look an entry up under the index's
+// lock, and read the file without it. A segment's open file is called its source.
 //
 // Invariants:
 //
@@ -102,8 +107,9 @@ type Store struct {
 	opts Options
 	lock *os.File // keeps other processes out of the directory
 
-	// writing is held by Commit, Reclaim and Close, and guards writer and housekeeper. committing
-	// detects concurrent Commits, which are a bug of the caller.
+	// writing is held by Commit, Reclaim and Close. It guards writer, and housekeeper, which
+	// prepares new files and removes old ones. committing detects concurrent Commits, which are a
+	// bug of the caller.
 	writing     sync.Mutex
 	committing  atomic.Bool
 	writer      writer
@@ -121,7 +127,8 @@ type Store struct {
 	halted  atomic.Pointer[error] // set once; every later Commit returns it
 	commits atomic.Uint64         // the sequence of the last durable blob
 	stats   counters
-	// unreadable says that the last scrub has ended with EIO.
+	// unreadable says that the last scrub, which rereads the files to find damage, has ended
+	// with EIO.
 	unreadable atomic.Bool
 }
 
@@ -149,12 +156,13 @@ type writer struct {
 	shapes map[wire.GroupID]Shape
 }
 
-// Open opens or creates the log in o.Dir and replays it. Damage to single groups is no error; their
-// GroupState.Err is set.
+// Open opens or creates the log in o.Dir, and reads it to build the index. Damage that concerns
+// only particular groups is no error. Those groups are quarantined, and their GroupState.Err
+// is set.
 //
-// Errors: ErrInUse, *FormatError, *CorruptionError. The last means that the newest file is
-// unreadable, or has lost a record of an unknown group. That record could have been any group's
-// creation or vote.
+// The errors include ErrInUse, *FormatError and *CorruptionError. A *CorruptionError means that the
+// newest file is unreadable, or has lost a record whose group is unknown. That record could have
+// been any group's creation or vote.
 func Open(o Options) (*Store, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -181,7 +189,7 @@ func Open(o Options) (*Store, error) {
 }
 
 // load reads all segments in the directory to rebuild the index (the replay). It then removes the
-// files that hold nothing of use, and has the file for the first commit prepared.
+// files that hold nothing of use, and starts to prepare the file for the first commit.
 func (s *Store) load() error {
 	r := newReplay(s.opts.files, func(c Corrupted) { s.opts.Events(c) })
 	last, err := r.replayDir(s.opts.Dir)
@@ -211,7 +219,7 @@ func (s *Store) load() error {
 		return err
 	}
 
-	for _, seg := range r.segments { // the one that was active may have an unused end
+	for _, seg := range r.segments { // the segment that was active may have unused space at its end
 		if err := cutToLength(seg.path, seg.source.file.Bytes()); err != nil {
 			return fmt.Errorf("cut to length: %w", err)
 		}
@@ -294,8 +302,8 @@ func (s *Store) emitOpened(r *replay) {
 	s.opts.Events(e)
 }
 
-// Commits returns how many commits are durable, counted since the log was made. It falls only if
-// files are put back or removed.
+// Commits returns the number of durable commits since the log was created. The number falls only if
+// somebody removes the log's files or replaces them by older copies.
 func (s *Store) Commits() uint64 { return s.commits.Load() }
 
 // Groups returns the state of every group, by id.

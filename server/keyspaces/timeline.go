@@ -9,13 +9,14 @@ import (
 )
 
 const (
-	// revisionStep is the time between two compactions if the retention is only a number of
-	// revisions. etcd uses the same interval.
+	// revisionStep is the time between two compactions if the retention, which says how much
+	// history to keep, is only a number of revisions. etcd uses the same interval.
 	revisionStep = 5 * time.Minute
 	// revisionGrace delays the first compaction under such a retention. A restore or `flotilla
 	// apply` may be about to give the keyspace a different retention of its own.
 	revisionGrace = 5 * time.Second
-	// maxSteps bounds the samples within one retention, and so the memory of a timeline.
+	// maxSteps is the largest number of samples within the age of a retention. It bounds the memory
+	// of a timeline.
 	maxSteps = 100
 )
 
@@ -25,8 +26,9 @@ func stepOf(p retention.Policy) time.Duration {
 	if p.Age <= 0 {
 		return revisionStep
 	}
-	// A tenth of the age and at most an hour, but never so short that there are more than maxSteps
-	// steps in one retention.
+	// The step is a tenth of the age, and at most an hour. But it grows again for long ages, so
+	// that there are at most maxSteps. Ages of 1 hour, 1 day and 200 hours give 6 minutes, 1 hour
+	// and 2 hours.
 	return max(min(p.Age/10, time.Hour), p.Age/maxSteps, time.Millisecond)
 }
 
@@ -58,8 +60,8 @@ type timeline struct {
 	// first seen.
 	policy retention.Policy
 	since  time.Time
-	// proposed has the revision and the time of the last compaction that this node has got into
-	// the log.
+	// proposed has the revision and the time of the last compaction that this node has proposed
+	// successfully.
 	proposed revisionSample
 	// inherited says that the other replicas have been asked for their samples.
 	inherited bool
@@ -72,7 +74,9 @@ func (t *timeline) newest() revisionSample {
 	return t.samples[len(t.samples)-1]
 }
 
-// record notes that the keyspace is at revision, and forgets the samples that p does not need.
+// record notes that the keyspace is at revision, and forgets the samples that p does not need. It
+// adds a sample only if there is none yet, or if the revision has risen and a step has passed since
+// the last sample.
 func (t *timeline) record(p retention.Policy, revision int64, now time.Time) {
 	if p != t.policy {
 		t.policy, t.since, t.proposed = p, now, revisionSample{}
@@ -124,6 +128,7 @@ type revisionAge struct {
 	Revision int64
 }
 
+// ages returns the samples in the form in which they are stored and sent.
 func (t *timeline) ages(now time.Time) []revisionAge {
 	ages := make([]revisionAge, len(t.samples))
 	for i, s := range t.samples {

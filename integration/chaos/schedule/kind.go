@@ -9,26 +9,30 @@ import (
 	"flotilla/internal/testutil/crashpoint"
 )
 
-// Kind names a fault, as the flag --faults does.
+// Kind names a kind of fault. The names are those that the flag --faults accepts.
 //
-// A run is a sequence of steps. Each step injects a few overlapping faults, and then lets the
+// A chaos run is a sequence of steps. Each step injects a few overlapping faults, and then lets the
 // cluster heal. A kind has:
-//   - a family, which names related kinds together in --faults;
+//   - a family, by which --faults can name related kinds together;
 //   - a class, which says with which other faults it may share a step;
 //   - possibly variants, such as the kind of file to damage.
 //
-// A fault names its nodes by rank, which is their position in an order that is chosen anew for
-// each step.
+// A fault names its nodes by rank, which is their position in an order that is chosen anew for each
+// step. Rank 0 is the node that the step aims at.
 type Kind string
 
-// The kinds. The table below gives each its family.
+// The kinds. The variable table gives each its family and its other traits.
 const (
 	Kill         Kind = "kill"
 	KillMajority Kind = "kill-majority"
 	KillAll      Kind = "kill-all"
 	Pause        Kind = "pause"
-	Upgrade      Kind = "upgrade"
+	// Upgrade replaces the program of one node, as in a rolling upgrade.
+	Upgrade Kind = "upgrade"
 
+	// Partition cuts the links between some nodes and the others. OneWay cuts them in one
+	// direction, so that those nodes are "deaf" or "mute". Bridge leaves one node that reaches both
+	// sides. Flap cuts and restores the links repeatedly.
 	Partition Kind = "partition"
 	OneWay    Kind = "one-way"
 	Bridge    Kind = "bridge"
@@ -48,12 +52,15 @@ const (
 	EIO         Kind = "eio"
 	FlipBit     Kind = "flip-bit"
 	CutFile     Kind = "cut-file"
-	// SlowSyncs makes a replica catch up under writes on slow disks. A run that has this kind also
-	// slows the syncs of some other steps.
+	// SlowSyncs makes a replica catch up while clients write and the disks are slow. A run that has
+	// this kind also slows the syncs in some other steps.
 	SlowSyncs Kind = "slow-syncs"
-	Rot       Kind = "rot"        // a bit flips below the page cache
+	// a bit flips on the disk, while the page cache has the intact one
+	Rot       Kind = "rot"
 	DamageAll Kind = "damage-all" // each replica of the large keyspace loses different records
 
+	// These make a node kill itself at a crash point, a named place in the middle of the operation
+	// that the kind names. The variant says which point.
 	CrashJournal Kind = "crash-journal"
 	CrashFlush   Kind = "crash-flush"
 	CrashSweep   Kind = "crash-sweep"
@@ -63,6 +70,8 @@ const (
 	ClockJump  Kind = "clock-jump"
 	ClockDrift Kind = "clock-drift"
 
+	// Join adds a node. Drain moves all replicas off a node, and lets them come back. Leave removes
+	// a node. LoseDisk restarts a node with an empty data directory.
 	Join     Kind = "join"
 	Drain    Kind = "drain"
 	Leave    Kind = "leave"
@@ -71,9 +80,10 @@ const (
 	KillZone Kind = "kill-zone" // kills all nodes in the zone of the node with rank 0
 	DeadNode Kind = "dead-node" // a node stays down until the cluster has replaced it
 
-	// CatalogDown takes the majority from group 0, while some keyspace keeps its own.
+	// CatalogDown makes group 0 lose its majority, while some keyspace keeps its own.
 	CatalogDown Kind = "catalog-down"
-	// In a run with DeadNameServer, the nodes know each other by name.
+	// DeadNameServer silences DNS servers. In a run with this kind, the nodes know each other
+	// by name.
 	DeadNameServer Kind = "dead-name-server"
 	CrashLoop      Kind = "crash-loop"  // a node is killed a few seconds after each start
 	ColdLogins     Kind = "cold-logins" // all nodes restart under many clients with passwords
@@ -81,8 +91,8 @@ const (
 	CreateKeyspace Kind = "create-keyspace"
 	DeleteKeyspace Kind = "delete-keyspace"
 	ImportKeyspace Kind = "import-keyspace"
-	// A run with BucketDown or BucketLoses keeps a continuous backup, and restores from it at
-	// the end.
+	// BucketDown makes the backup's bucket unavailable. A run with this kind or BucketLoses keeps a
+	// continuous backup, and restores from it at the end.
 	BucketDown  Kind = "bucket-down"
 	BucketLoses Kind = "bucket-loses" // the bucket loses objects
 	LargeWrite  Kind = "large-write"
@@ -104,7 +114,8 @@ const (
 	Sleep Kind = "sleep"
 )
 
-// ReplaceAfter is the cluster's setting of that name during DeadNode.
+// ReplaceAfter is how long a node must be down before the cluster replaces its replicas. The
+// cluster has this setting during DeadNode.
 const ReplaceAfter = 5 * time.Second
 
 // The kinds of file that FlipBit and CutFile damage.
@@ -114,7 +125,7 @@ const (
 	JournalFile  = "journal"
 	SnapshotFile = "snapshot"
 	KeyspaceFile = "keyspace"
-	RecordFile   = "record" // the small files beside the catalog, such as starts
+	RecordFile   = "record" // the small files beside the catalog, such as the record of starts
 )
 
 // The variants of DamageAll say in which state the nodes are when their files are damaged.
@@ -127,7 +138,7 @@ const (
 // The variants of BucketLoses.
 const (
 	AllObjects  = "all"
-	OldObjects  = "old" // the older half, as by a rule of the bucket
+	OldObjects  = "old" // the older half, as if a lifecycle rule had deleted it
 	SomeObjects = "some"
 )
 
@@ -173,11 +184,11 @@ const (
 type class int
 
 const (
-	mild    class = iota // goes with anything
-	cuts                 // cuts links; one in a step
-	stops                // stops a node, or may; no other such fault gets that node
-	destroy              // loses data: the docs let no other node be stopped until that is repaired
-	moves                // changes the members: one in a step
+	mild    class = iota // may be combined with any fault
+	cuts                 // cuts links; at most one in a step
+	stops                // stops or may stop a node; no other such fault hits that node
+	destroy              // loses data; no other node may be stopped until that is repaired
+	moves                // changes the members; at most one in a step
 )
 
 // traits are what the schedule knows of a kind.
@@ -185,9 +196,10 @@ type traits struct {
 	kind   Kind
 	family string
 	class  class
-	// weight is how often the kind is in the shuffled deck from which the planner draws.
+	// weight is the kind's relative frequency. The planner deals kinds from a shuffled deck, which
+	// has this many cards of the kind.
 	weight int
-	// shortest and longest bound Fault.For, in seconds.
+	// shortest and longest bound how long the fault lasts (Fault.For), in seconds.
 	shortest, longest float64
 	// variants are taken in turn, so that a long run has them all.
 	variants []string
@@ -266,6 +278,7 @@ var table = []traits{
 	{Sleep, "sleep", mild, 0, 0, 0, nil},
 }
 
+// points returns the names of crash points, for use as variants.
 func points(list ...crashpoint.Point) (names []string) {
 	for _, p := range list {
 		names = append(names, string(p))
@@ -277,7 +290,7 @@ func (k Kind) traits() traits {
 	return table[slices.IndexFunc(table, func(t traits) bool { return t.kind == k })]
 }
 
-// Family returns the name under which --faults takes k and its like.
+// Family returns the name of k's family.
 func (k Kind) Family() string { return k.traits().family }
 
 // IsOutage reports whether k is an outage. Such a fault stays in force until the run has checked
@@ -287,14 +300,14 @@ func (k Kind) IsOutage() bool { return k.Family() == "outage" }
 // Switches reports whether k makes the standby take over.
 func (k Kind) Switches() bool { return k.Family() == "standby" && k != CutSites }
 
-// losesSource reports whether k is a switch without the source.
+// losesSource reports whether k makes the standby take over while the source is unreachable.
 func (k Kind) losesSource() bool { return k == SourceKilled || k == SourceCutOff }
 
 // Destroys reports whether k loses data that the node had made durable.
 func (k Kind) Destroys() bool { return k.traits().class == destroy }
 
-// extra is the time that the schedule allows for a fault beyond Fault.For, and beyond the healing
-// that follows any step.
+// extra returns the time that the schedule allows for a fault of kind k, in addition to its
+// duration (Fault.For) and to the healing that follows every step.
 func (k Kind) extra() time.Duration {
 	if k == SlowSyncs || k == BucketLoses || k.losesSource() {
 		return 8 * time.Second

@@ -7,18 +7,26 @@ import (
 	"time"
 )
 
-// leaderGrace is the time that a new leader must leave a lease, unless the lease's TTL is shorter.
+// leaderGrace is how long a new leader must wait after its election before it expires a lease. For
+// a lease with a shorter TTL, it must wait only for that TTL.
 const leaderGrace = time.Minute
 
-// Leases checks the leases of one keyspace. None may expire early, and under a steady leader none
-// may stay long after it is due. All times are simulated ones, as durations since the start of
-// the run.
+// Leases checks the leases of one keyspace. No lease may expire early. While the leader stays the
+// same, none may remain long after it is due.
+//
+// The simulation calls a method for each event of a lease, and Leases keeps its own record of the
+// live leases. A method returns an error if the event breaks a rule. A keep-alive is a client's
+// request to renew a lease. It either goes through the log (Renewed), or the leader answers it from
+// memory (Extended).
+//
+// All times are simulated ones, as durations since the start of the run.
 type Leases struct {
 	live map[int64]lease
 	// expired has the time of each expiry.
 	expired map[int64]time.Duration
 }
 
+// lease is a live lease. renewed is the time of its last renewal, or else of its grant.
 type lease struct{ ttl, renewed time.Duration }
 
 // IsLive reports whether a lease was granted and has not ended.
@@ -48,7 +56,8 @@ func (l *Leases) Renewed(id int64, ttl, now time.Duration) error {
 }
 
 // Extended checks a keep-alive that a leader has acknowledged from memory, without a log entry.
-// asked is when the client sent it.
+// asked is when the client sent it. The answer has promised the lease until asked+ttl, so the lease
+// must not have expired before that time.
 func (l *Leases) Extended(id int64, ttl, asked time.Duration) error {
 	if at, expired := l.expired[id]; expired && at < asked+ttl {
 		return fmt.Errorf("lease %d has expired at %v, but a keep-alive of %v gets it %v", id, at, asked, ttl)
@@ -77,8 +86,9 @@ func (l *Leases) Expired(id int64, elected, now time.Duration) error {
 	return nil
 }
 
-// CheckNotOverdue checks that no lease is overdue by more than slack. The keyspace must have been
-// free of faults and elections since the time steady.
+// CheckNotOverdue checks that no lease is overdue by more than slack. steady is the time since
+// which the keyspace has had no faults and no elections. A lease's TTL is counted from then, or
+// from its last renewal if that is later.
 func (l *Leases) CheckNotOverdue(steady, slack, now time.Duration) error {
 	for _, id := range slices.Sorted(maps.Keys(l.live)) {
 		if was := l.live[id]; now > max(was.renewed, steady)+was.ttl+slack {

@@ -19,7 +19,8 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 )
 
-// readGroups reads --groups; nil means all.
+// readGroups returns the group ids in --groups, or nil if the flag says "all". An invalid value is
+// recorded as an error in s.
 func readGroups(s *cmdline.Settings) []uint64 {
 	x := s.Find("groups")
 	if slices.Contains(cmdline.SplitList(x.Value), "all") {
@@ -38,11 +39,20 @@ func readGroups(s *cmdline.Settings) []uint64 {
 	return ids
 }
 
-// kvBench is one run of "bench put", "bench get" or "bench mixed" against the plain store (kv).
+// kvBench is one run of "bench put", "bench get" or "bench mixed" against kv, the simple store that
+// is separate from the keyspaces.
+//
+// The run first writes all keys once (prepare). Those that lie in the chosen groups form the pool.
+// Then each client reads or writes random keys of the pool, one request at a time, until the
+// duration has passed (work). Finally report prints the rate and the latencies.
+//
+// name is the benchmark's name in the report, value is what each write stores, and keys is the
+// number of keys. groups is nil if all groups are chosen. ops and errors count the requests that
+// have succeeded and failed.
 type kvBench struct {
 	sh       *shell.Shell
 	name     string
-	reads    float64 // share of reads
+	reads    float64 // the fraction of requests that are reads, from 0 to 1
 	clients  int
 	value    []byte
 	duration time.Duration
@@ -72,6 +82,7 @@ func (b *kvBench) run(_ context.Context, c connect.Connection) error {
 	}
 	wg.Wait()
 	took := time.Since(began)
+	// c.BaseCtx ends only when the user sends a signal.
 	interrupted := c.BaseCtx.Err()
 	// After a signal, still print what was measured.
 	return cmp.Or(b.report(c, &all, took), interrupted)
@@ -80,8 +91,8 @@ func (b *kvBench) run(_ context.Context, c connect.Connection) error {
 // prepare writes every key once, so that reads find something and the keys' groups are known. It
 // returns the keys that lie in the chosen groups.
 func (b *kvBench) prepare(c connect.Connection) ([][]byte, error) {
-	// Allow at least a minute. The timeout applies to each key separately, because there may be a
-	// million keys.
+	// Raise the timeout to at least a minute. Each write below gets that timeout anew, because
+	// there may be a million keys.
 	c.Timeout = max(c.Timeout, time.Minute)
 	ctx, cancel := c.OperationContext()
 	defer cancel()
@@ -124,7 +135,7 @@ func (b *kvBench) prepare(c connect.Connection) ([][]byte, error) {
 	return pool, nil
 }
 
-// checkGroups refuses groups that the cluster does not have.
+// checkGroups returns an error if --groups names a group that the cluster does not have.
 func (b *kvBench) checkGroups(ctx context.Context, c connect.Connection) error {
 	if b.groups == nil {
 		return nil
@@ -141,7 +152,8 @@ func (b *kvBench) checkGroups(ctx context.Context, c connect.Connection) error {
 	return nil
 }
 
-// work is one of the --clients: it sends one request after the other.
+// work runs one client, which sends one request after the other until ctx ends. It adds the latency
+// of each successful request to times.
 func (b *kvBench) work(ctx context.Context, c connect.Connection, pool [][]byte, seed uint64, times *latencies) {
 	random := rand.New(rand.NewPCG(seed, uint64(time.Now().UnixNano())))
 	for ctx.Err() == nil {

@@ -10,7 +10,8 @@ import (
 
 var markdownEscaper = strings.NewReplacer("*", `\*`, "<", `\<`)
 
-// flagItem is a flag's name and its item in a Markdown list.
+// flagItem describes one flag in Markdown. name is the flag's name as code, and text is its whole
+// line in a list of flags.
 type flagItem struct{ name, text string }
 
 func flagItems(flags []cli.Flag) (items []flagItem) {
@@ -24,16 +25,21 @@ func flagItems(flags []cli.Flag) (items []flagItem) {
 	return items
 }
 
-// commandsPage writes the reference of commands. It keeps the page short by describing each flag
-// only once:
+// commandsPage builds the Markdown page that documents all commands.
+//
+// The page follows the layout of the help, which sorts commands into titled groups. A command's
+// path is its name with those of its parents, such as "keyspace create". eachInLayout visits a
+// command and all below it that can be run, in the help's order.
+//
+// The page is kept short by describing each flag only once:
 //   - Common flags, which most commands take, have a section of their own.
 //   - Shared flags, which all subcommands of one top-level command take, are listed with that
 //     command.
 //   - A command's own flags are the rest. They are described in the first section that has them,
 //     and later sections link to that one.
 //
-// A rare command is one that the help shows only on request. It gets no section, but one line in a
-// list at the end.
+// A rare command is one that the help shows only on request (OnRequest). It gets no section, but
+// one line in a list at the end.
 type commandsPage struct {
 	strings.Builder
 	app *cli.App
@@ -41,7 +47,7 @@ type commandsPage struct {
 	common []flagItem
 	// flagNotes maps the path of a command to a text that replaces its list of flags.
 	flagNotes   map[string]string
-	describedAt map[flagItem]string // a link to the section that has the item
+	describedAt map[flagItem]string // a link to the section that describes each item
 	// rare has a line for each command that the help shows only on request.
 	rare strings.Builder
 }
@@ -84,7 +90,8 @@ func MarkdownCommands(app *cli.App, common []cli.Flag, flagNotes map[string]stri
 		p.rare.String()
 }
 
-// writeIndex writes a line of links for each group.
+// writeIndex writes one line for each group, with links to its commands. path is the path of their
+// parent, or "" for top-level commands.
 func (p *commandsPage) writeIndex(path string, groups []filledGroup[*cli.Command]) {
 	p.WriteString("\n")
 	for _, group := range groups {
@@ -167,13 +174,14 @@ func (p *commandsPage) sharedItems(top *cli.Command) (shared []flagItem) {
 	})
 }
 
-// writeFlags describes the items that are new, and links to the descriptions of the others.
+// writeFlags lists items in the section of the command at path. An item that an earlier section has
+// described gets only a link to that section.
 func (p *commandsPage) writeFlags(path string, items []flagItem) {
 	if len(items) > 0 {
 		p.WriteString("\n")
 	}
-	// Flags that are described in the same section share one line. names has those flags by the
-	// link to the section, and links keeps the links in order.
+	// Flags that were described in the same section share one line. names maps the link to such a
+	// section to those flags, and links keeps the links in order.
 	var links []string
 	names := map[string][]string{}
 	for _, item := range items {
@@ -210,7 +218,8 @@ func flagList(items []flagItem) string {
 	return strings.Join(names, ", ")
 }
 
-// MarkdownFlags returns a section for each group of the flags of a command of the top level.
+// MarkdownFlags returns the flags of the top-level command name in Markdown, with a section for
+// each group of flags.
 func MarkdownFlags(app *cli.App, name string) string {
 	var b strings.Builder
 	for _, group := range flagGroups(app, name, app.Command(name)) {

@@ -24,7 +24,9 @@ func AddToScheme(s *runtime.Scheme) {
 	metav1.AddToGroupVersion(s, Kind.GroupVersion())
 }
 
-// Keyspace declares a keyspace, its shards and the Secrets of its clients.
+// Keyspace is the Kubernetes resource by which a tenant asks for a keyspace, which is an etcd of
+// its own within a flotilla cluster. The controller creates the keyspace and any additional ones
+// (shards), writes client certificates into Secrets, and reports the result in Status.
 type Keyspace struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitzero"`
@@ -41,7 +43,12 @@ type KeyspaceList struct {
 	Items []Keyspace `json:"items"`
 }
 
-// Spec is what a tenant asks for. Quota, Settings and Trust are the fields of `flotilla apply`.
+// Spec is what a tenant asks for. Quota, Settings and Trust mean the same as in the file of
+// `flotilla apply`. Trust lists further CAs whose client certificates the keyspace accepts.
+//
+// Cluster is NAMESPACE/NAME of the Helm release of flotilla to use, or empty for the default one.
+// ExistingKeyspace names a keyspace to adopt instead of creating one. DeletionPolicy says what
+// happens to the data when the resource is deleted.
 type Spec struct {
 	Cluster          string            `json:"cluster,omitempty"`
 	ExistingKeyspace string            `json:"existingKeyspace,omitempty"`
@@ -68,7 +75,8 @@ type Shard struct {
 	Quota Scalar `json:"quota,omitempty"`
 }
 
-// Secret asks for a client certificate, which the controller stores in a Kubernetes Secret.
+// Secret asks for a client certificate, which the controller stores in a Kubernetes Secret. Keys
+// renames the entries of that Secret, from the names that Format uses to the tenant's own.
 type Secret struct {
 	Name         string            `json:"name"`
 	Format       string            `json:"format,omitempty"`
@@ -96,7 +104,8 @@ type Status struct {
 	Conditions         []metav1.Condition `json:"conditions,omitempty"`
 }
 
-// KeyspaceStatus describes the main keyspace or a shard.
+// KeyspaceStatus describes the main keyspace or a shard. Keyspace is its name in flotilla. Endpoint
+// is the URL for clients, and Address is that URL without its scheme.
 type KeyspaceStatus struct {
 	Keyspace string `json:"keyspace,omitempty"`
 	Endpoint string `json:"endpoint,omitempty"`
@@ -116,8 +125,9 @@ type ShardStatus struct {
 type Scalar string
 
 // UnmarshalJSON accepts every JSON value, so that a wrong value is reported in the status and does
-// not make the whole resource unreadable. A value that is no string is kept as its JSON text.
-// kubectl turns an unquoted on or off into a boolean, which is turned back here.
+// not make the whole resource unreadable. A value that is not a string is kept as its JSON text.
+// The exceptions are true and false, which become "on" and "off", because kubectl turns those words
+// into booleans if they are not quoted.
 func (s *Scalar) UnmarshalJSON(value []byte) error {
 	switch text := string(value); {
 	case text == "true":

@@ -8,11 +8,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Group is a row of the group table. It holds the wanted placement of a group and its last reported
-// membership. The membership in effect is in the group's own log. A Group is immutable, like all of
-// a View.
+// Group is a row of the catalog's table of groups. It is immutable, like all of a View.
 //
-// A node's replica goes through these stages:
+// A group has two sets of members here. Voters and Learners are the members that it should have, as
+// planned by placement, which spreads the replicas over the nodes. Members is what it really has,
+// as its leader has last reported. The membership in effect is in the group's own log, and each
+// membership is identified by its index in that log.
+//
+// A node's replica goes through these stages. The names in brackets are catalog commands.
 //   - Placement wants it: the node is in Voters or Learners.
 //   - The group's leader adds the node and reports that (ReportMembers): the node is in Members,
 //     and Since has its join index.
@@ -36,24 +39,29 @@ type Group struct {
 	// Since has the join index of each member that was added after Origin: the index of the first
 	// reported membership that includes the node. It is sorted by node.
 	Since []Since `max:"members"`
-	// Lost are members whose disk is lost, sorted: they are removed before they are placed again.
+	// Lost lists the members whose disk is lost, sorted. Such a node is first removed from the
+	// group, and only then may get a new replica of it.
 	Lost []wire.NodeID
-	// Left are the nodes that were removed or reported corruption (ReplicaBroken) and may still
-	// hold their old replica, sorted by node. Index is that of the reported membership. A node is
-	// not added again before it has deleted that replica (ReplicaEnded). Otherwise it could hear of
-	// its removal late, delete a replica that has voted since its return, and vote again with a new
-	// one. Left is empty for group 0, whose replicas are never deleted.
+	// Left lists the nodes that may still hold an old replica which they must delete, sorted by
+	// node. These have been removed, or have reported damage (ReplicaBroken). Each has the index of
+	// the membership with which that was reported. Left is empty for group 0, whose replicas are
+	// never deleted.
+	//
+	// A node is not added again before it has deleted that replica (ReplicaEnded). Otherwise it
+	// could be added again, vote with the old replica, and only then hear of its earlier removal.
+	// It would delete the replica, and could vote a second time with a new one.
 	Left []Since `max:"nodes"`
 	// Deleted marks a tombstone, which keeps the id from being used again. All fields but ID are
 	// zero then.
 	Deleted bool
 	// Name is the name of a keyspace, and empty for other groups. The fields are stored in the
-	// order of this struct, which is why it comes so late.
+	// order of this struct, so Name cannot be moved to the top.
 	Name string `max:"name" record:",optional"`
-	// Spreading is set while an imported keyspace is copied, until it first has a majority of its
-	// voters. See View.AwaitsVoters.
+	// Spreading is set while an imported keyspace is copied to other nodes, until a majority of its
+	// wanted voters first has it. See View.AwaitsVoters.
 	Spreading bool `record:",optional"`
-	// Access is who else may access a keyspace or, in group 0, whose certificates are revoked.
+	// Access says who may use a keyspace besides the holders of the cluster's certificates. In
+	// group 0, it lists the revoked certificates instead.
 	Access Access `record:",optional"`
 	// Wishes are the operator's settings of a keyspace or, in group 0, of the whole cluster.
 	Wishes Wishes `record:",optional"`
@@ -68,12 +76,13 @@ type Group struct {
 	// Recovery records the recoveries after group 0 has lost its majority. It is set only in
 	// group 0.
 	Recovery Recovery `record:",optional"`
-	// Missing lists what restores have not brought back; see View.Missing. It is sorted, and set
-	// only in group 0.
+	// Missing lists the settings that restores have not brought back; see View.Missing. It is
+	// sorted, and set only in group 0.
 	Missing []Missing `max:"missing" record:",optional"`
 	// Tenant identifies a keyspace across restores, from upgrade level 5 on. See Group.TenantID.
 	Tenant uint64 `record:",optional"`
-	// Standby declares the cluster to be the standby of another. It is set only in group 0.
+	// Standby declares that this cluster keeps copies of another one's keyspaces. It is set only in
+	// group 0.
 	Standby Standby `record:",optional"`
 }
 
@@ -95,9 +104,11 @@ func (g *Group) Hosted(n wire.NodeID) bool {
 	return !g.Deleted && g.Members.Contains(n) && !slices.Contains(g.Lost, n)
 }
 
-// SinceOf returns n's join index, which its replica must reach before it may stand for election or
-// be counted; 0 for a member of Origin. For example, n is removed at index 10 and added again at
-// 20. At index 5 its new replica would take itself for a voter of the old membership (ADR 0006).
+// SinceOf returns n's join index, or 0 for a member of Origin. A replica must reach that index
+// before it may stand for election or be counted as a voter.
+//
+// For example, n is removed at index 10 and added again at 20. Its new replica replays the log from
+// the start. At index 5 it would take itself for a voter of the old membership (ADR 0006).
 func (g *Group) SinceOf(n wire.NodeID) wire.Index { return indexOf(g.Since, n) }
 
 // ReplicaSince returns raft.Config.Since for n's replica: the log index that the replica must reach
@@ -135,8 +146,8 @@ func indexOf(list []Since, n wire.NodeID) wire.Index {
 	return 0
 }
 
-// Settled reports whether the group has converged to the members that placement wants, as far as
-// is known.
+// Settled reports whether the group is deleted, or its reported members are those that placement
+// wants and none of them is lost.
 func (g *Group) Settled() bool {
 	return g.Deleted ||
 		len(g.Lost) == 0 && slices.Equal(g.Members.Voters, g.Voters) && slices.Equal(g.Members.Learners, g.Learners)
@@ -167,9 +178,9 @@ func (g Group) withMembers(members wire.Membership) Group {
 	return g
 }
 
-// withRemoved returns g with the nodes that members no longer includes added to Left. Lost nodes
-// are skipped, because they have no replica to delete or are in Left already. So is group 0, whose
-// replicas are never deleted.
+// withRemoved returns g with those nodes added to Left that are in g.Members but not in members. It
+// skips lost nodes, because they have no replica to delete or are in Left already. It does nothing
+// for group 0, whose replicas are never deleted.
 func (g Group) withRemoved(members wire.Membership) Group {
 	for _, n := range g.Members.Members() {
 		if g.ID != wire.MetadataGroup && !members.Contains(n) && !slices.Contains(g.Lost, n) && g.LeftAt(n) == 0 {
@@ -214,10 +225,12 @@ func (s *View) Live() iter.Seq[*Group] {
 	}
 }
 
-// Only returns s with only those of its groups that are among ids, which must be sorted.
+// Only returns a copy of s that has only the groups in ids, which must be sorted.
 func (s *View) Only(ids []wire.GroupID) *View {
 	v := *s
-	v.Spent = 0 // otherwise a group that is left out would count as deleted; see View.Spent
+	// An id below Spent that is not in Groups counts as deleted. That must not apply to the groups
+	// that are left out.
+	v.Spent = 0
 	v.Groups = make([]Group, 0, len(ids))
 	for _, id := range ids {
 		if g, found := s.FindGroup(id); found {

@@ -31,11 +31,13 @@ const movingName = "moving"
 // standby is the run's second site, with counts of the switches between the sites.
 //
 // The first site is the run's main cluster. The second is a cluster of one node with a CA of its
-// own. One keyspace, the moving tenant, exists at both. It is written at one site, its source, and
-// the other site follows it through a link. In a switch the following site takes over, and the
-// roles are swapped. So although the faults of the schedule hit only the main cluster, they hit it
-// both as source and as follower. Outside of this type, "standby" means the site that follows at
-// the moment.
+// own. One keyspace, the moving tenant, exists at both. One site, the source, takes its writes. The
+// other site follows: it copies those writes through a link. In a switch the following site takes
+// over, and the roles are swapped. The run injects faults only into the main cluster, but thanks to
+// the switches they hit it both as source and as follower.
+//
+// The word "standby" has two meanings here. This type and r.standby are always the second site.
+// Everywhere else it means the site that follows at the moment, which can be either.
 //
 // The checks in this file report to judges, each of which is a named property of the run.
 // r.eventually repeats a try until it succeeds, and fails the judge if that takes too long.
@@ -49,8 +51,9 @@ type standby struct {
 	// turns counts the calls of callSite, which uses the members of a site in turn.
 	turns atomic.Int64
 
-	// These count the planned switches, the switches without the source, the failed tries, and the
-	// copies that a new copy has replaced.
+	// planned counts the switches in which the source took part, and forced those without it.
+	// failed counts the tries to switch that have failed. replaced counts the old copies of the
+	// keyspace that discardCopies has deleted.
 	planned, forced, failed, replaced atomic.Int64
 }
 
@@ -97,7 +100,8 @@ func (r *run) startStandby(ctx context.Context) (err error) {
 	if r.oldVersion() != "" || !needed {
 		return nil
 	}
-	// The cluster began with an older program, and links need that upgrade to be finalized.
+	// If the cluster began with an older release, finalize the upgrade. Links cannot be made
+	// before that.
 	if r.cluster.InitialProgram != r.cluster.Program {
 		if err := r.retryCommand(ctx, "cluster", "upgrade", "--finalize"); err != nil {
 			return err
@@ -139,7 +143,8 @@ func (r *run) startStandby(ctx context.Context) (err error) {
 	return r.follow(ctx, r.standby.tenant, false)
 }
 
-// newMovingTenant creates a keyspace at source and starts its clients. Nothing follows it yet.
+// newMovingTenant creates a keyspace at source, and calls start to start its clients. Nothing
+// follows the keyspace yet.
 func (r *run) newMovingTenant(
 	ctx context.Context,
 	name string,
@@ -165,8 +170,8 @@ func (r *run) newMovingTenant(
 	return moving, nil
 }
 
-// follow makes the standby follow the present members of the source, and takes the clients to the
-// side where they can write.
+// follow makes the standby follow the present members of the source. It also moves the clients: to
+// the standby if forward is set, so that it forwards their writes, and otherwise to the source.
 func (r *run) follow(ctx context.Context, moving *movingTenant, forward bool) error {
 	return r.eventually(ctx, judgeStandby, "a standby follows "+moving.name, func(ctx context.Context) error {
 		return errors.Join(r.restartDue(), moving.tryFollow(ctx, forward))
@@ -179,8 +184,8 @@ func (moving *movingTenant) tryFollow(ctx context.Context, forward bool) error {
 	if from == moving.from && forward == moving.forward {
 		return nil
 	}
-	// Without forwarding the standby refuses writes, so the clients leave it before the command.
-	// With forwarding they go to it only after the command.
+	// Without forwarding the standby refuses writes, so the clients must leave it before the
+	// command below. With forwarding they may go to it only after that command.
 	if !forward {
 		moving.clients.MoveTo(loadNodes(moving.source))
 	}
@@ -203,7 +208,8 @@ func (moving *movingTenant) tryFollow(ctx context.Context, forward bool) error {
 	return nil
 }
 
-// callSite makes one try at a member of a site. The members take turns.
+// callSite runs call once, with a client of the keyspace name at one member of site. Successive
+// calls use the members in turn.
 func (r *run) callSite(
 	ctx context.Context,
 	site *cluster.Cluster,
@@ -218,7 +224,8 @@ func (r *run) callSite(
 }
 
 // tryWrite tests whether a site takes writes, by deleting a key that does not exist. That is a
-// write like any other, but it makes no revision, which the clients' judges could not account for.
+// write like any other, but it creates no revision. The judges of the clients' history would not
+// know where an extra revision came from.
 func (r *run) tryWrite(ctx context.Context, site *cluster.Cluster, name string) error {
 	return r.callSite(ctx, site, name, func(ctx context.Context, kv pb.KVClient) error {
 		_, err := kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("absent")})
@@ -229,9 +236,9 @@ func (r *run) tryWrite(ctx context.Context, site *cluster.Cluster, name string) 
 // errWritable is the result of tryRefusal at a site that has taken the write.
 var errWritable = errors.New("it takes writes")
 
-// tryRefusal returns nil if the site refuses a write, in the way of a standby or of a source that a
-// switch has fenced (closed for writes). A site that does not answer proves nothing, so that error
-// is returned.
+// tryRefusal returns nil if the site refuses a write as a standby does, or as a source does that a
+// switch has closed for writes. A site that does not answer proves nothing, so any other error is
+// returned.
 func (r *run) tryRefusal(ctx context.Context, site *cluster.Cluster, name string) error {
 	switch err := r.tryWrite(ctx, site, name); status.Code(err) {
 	case codes.OK:
@@ -244,7 +251,8 @@ func (r *run) tryRefusal(ctx context.Context, site *cluster.Cluster, name string
 	}
 }
 
-// checkRefusal judges a side that must not take a single write. role names that side.
+// checkRefusal checks that site refuses a write to the keyspace name. A single accepted write fails
+// the judge. role describes the site in messages.
 func (r *run) checkRefusal(ctx context.Context, site *cluster.Cluster, name, role string) error {
 	return r.eventually(
 		ctx,
@@ -301,9 +309,9 @@ func (r *run) checkStandby(ctx context.Context) error {
 }
 
 // compareKeys returns the standby's revision, or an error if the standby is behind the revision
-// that the source had at the call. It also compares the keys of both sides at the standby's
-// revision. It uses etcd's API for that, so that the verdict does not depend on the command
-// keyspace compare.
+// that the source had when compareKeys was called. It also compares the keys of both sites at the
+// standby's revision. It uses etcd's API for that, so that the verdict does not depend on `flotilla
+// keyspace compare`.
 func (r *run) compareKeys(ctx context.Context, moving *movingTenant) (revision int64, _ error) {
 	readAll := func(site *cluster.Cluster, request *pb.RangeRequest) (response *pb.RangeResponse, err error) {
 		// In etcd's API this range means all keys.
@@ -341,7 +349,8 @@ func (r *run) compareKeys(ctx context.Context, moving *movingTenant) (revision i
 	return revision, nil
 }
 
-// checkLinkStatus returns nil if the standby's status shows a link without a problem.
+// checkLinkStatus returns nil if the standby's status shows a link that is following, has been
+// reported on by a node (Measured), and has no problems.
 func (r *run) checkLinkStatus(ctx context.Context, moving *movingTenant) error {
 	link, err := r.linkOf(ctx, moving)
 	if err == nil && (link.State != "following" || !link.Measured || len(link.Problems) > 0) {

@@ -28,8 +28,10 @@ import (
 // needs, and by final flushes of the backup. A restore reads them (completeUntil).
 type watermark struct {
 	Group flotilla.GroupID
-	// To is a log index of the keyspace. The folder has, at some time, had all changes up to that
-	// index. Until is a time by which no command after To had been acknowledged to a client.
+	// To is a log index of the keyspace. All changes up to that index have been uploaded to the
+	// folder, although some may have been lost from it since. Until is a time by which no command
+	// after To had been acknowledged to a client. So the state at To was still the keyspace's state
+	// at Until.
 	To    flotilla.Index
 	Until int64
 	// Seen is when an audit last found every object that the keyspace's newest state needs. Until
@@ -37,13 +39,13 @@ type watermark struct {
 	Seen int64
 }
 
-// watermarks has the watermark of each keyspace. The bucket may have several objects with
-// watermarks, which a reader merges. An audit replaces them by one.
+// watermarks maps the group of each keyspace to its watermark. The bucket may have several objects
+// with watermarks, which a reader merges. An audit replaces them by a single object.
 type watermarks map[flotilla.GroupID]watermark
 
-// storedWatermarks is the content of an object of watermarks. In the object, the SHA-256 of the
-// content follows it. Life is the id of the cluster's history that the folder belongs to, and
-// Reaches are the watermarks.
+// storedWatermarks is the content of an object of watermarks. The object ends with the SHA-256 of
+// this content. Format is always 1. Life is the id of the history of the cluster that the folder
+// belongs to. Reaches is the list of watermarks.
 type storedWatermarks struct {
 	Format  uint8
 	Life    wire.ClusterID
@@ -52,6 +54,7 @@ type storedWatermarks struct {
 
 func watermarksFolder(c wire.ClusterID) string { return c.String() + "/whole/" }
 
+// add merges mark into marks, keeping the higher value of each field.
 func (marks watermarks) add(mark watermark) {
 	old := marks[mark.Group]
 	marks[mark.Group] = watermark{
@@ -62,8 +65,8 @@ func (marks watermarks) add(mark watermark) {
 	}
 }
 
-// asOf drops the times that are in the future. They come from a clock that was ahead, and would win
-// every merge with later, correct times.
+// asOf returns mark with each time that is in the future set to 0. Such a time comes from a clock
+// that was ahead, and would win every merge with later, correct times.
 func (mark watermark) asOf(now int64) watermark {
 	if isFuture(mark.Until, now) {
 		mark.Until = 0
@@ -87,12 +90,14 @@ func readWatermarks(
 		if err != nil {
 			return nil, nil, fmt.Errorf("list %s: %w", watermarksFolder(life), err)
 		}
-		// Skip foreign objects. Those with watermarks are named like packs (see putWatermarks).
+		// Skip objects that the backup has not written. Its own have a name that packTime can parse
+		// (see putWatermarks).
 		if _, ours := packTime(o.Key); !ours {
 			continue
 		}
 
 		keys = append(keys, o.Key)
+		// An object of such a size is damaged.
 		if o.Size <= sha256.Size || o.Size > maxIndexBytes {
 			continue
 		}
@@ -118,8 +123,8 @@ func readWatermarks(
 	return sum, keys, nil
 }
 
-// putWatermarks stores marks as a new object. It takes the name that a pack, an object with
-// changes, would get from this node at this time.
+// putWatermarks stores marks as a new object. Its name is made from this node's id and the time, in
+// the same way as the names of packs, the objects that hold changes.
 func (s *Shipper) putWatermarks(ctx context.Context, t *target, marks watermarks) error {
 	body := codec.Marshal(&storedWatermarks{Format: 1, Life: t.cluster, Reaches: slices.Collect(maps.Values(marks))})
 	sum := sha256.Sum256(body)
@@ -127,8 +132,9 @@ func (s *Shipper) putWatermarks(ctx context.Context, t *target, marks watermarks
 	return t.bucket.Put(ctx, watermarksFolder(t.cluster)+name, bytes.NewReader(append(body, sum[:]...)))
 }
 
-// loadWatermarks learns when the keyspaces were last found complete. If that fails, the next audit
-// finds out.
+// loadWatermarks reads from the bucket when an audit last found each keyspace's backup complete,
+// and records that as the latest result of an audit. It ignores errors, since the next audit gives
+// new results anyway.
 func (s *Shipper) loadWatermarks(ctx context.Context, t *target) {
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()

@@ -61,8 +61,8 @@ func translate(prototype protoreflect.Message, message []byte) ([]byte, error) {
 	return compact.Bytes(), err
 }
 
-// jsonObject writes the fields of one message as the members of a JSON object. kind is any message
-// of that type. After an error it writes nothing more.
+// jsonObject writes the fields of one message as the members of a JSON object. kind is a prototype:
+// any message of the same type. After an error, jsonObject writes nothing more.
 type jsonObject struct {
 	w       io.Writer
 	kind    protoreflect.Message
@@ -80,11 +80,11 @@ func (o *jsonObject) print(text string) {
 // field writes the first field of rest as JSON, and removes it from rest.
 func (o *jsonObject) field(rest *encoded) {
 	// A field begins with two varints: its tag, and then its value or the length of its content.
-	// The server's messages have no fields of fixed width. A negative count of bytes means a
-	// parse error.
-	head := rest.peek(2 * binary.MaxVarintLen64)
-	number, wireType, tagBytes := protowire.ConsumeTag(head)
-	value, valueBytes := protowire.ConsumeVarint(head[max(tagBytes, 0):])
+	// The server's messages have no fields of fixed width. tagBytes and valueBytes are the lengths
+	// of the varints, and negative if one cannot be parsed.
+	prefix := rest.peek(2 * binary.MaxVarintLen64)
+	number, wireType, tagBytes := protowire.ConsumeTag(prefix)
+	value, valueBytes := protowire.ConsumeVarint(prefix[max(tagBytes, 0):])
 	if tagBytes < 0 || valueBytes < 0 {
 		if rest.size() == 0 {
 			// Only empty slices were left, so the message has ended.

@@ -12,11 +12,11 @@ import (
 	"flotilla/server/internal/activity"
 )
 
-// traffic counts what the clients of one keyspace have asked of this node, for the keyspace's
-// /metrics. The zero value is ready.
+// traffic counts the calls that the clients of one keyspace have made to this node. The keyspace's
+// /metrics page shows the counts. The zero value is ready to use.
 type traffic struct {
-	// methods has a *methodCounts for each *method that was called, so a quiet keyspace takes next
-	// to no memory.
+	// methods maps each *method that has been called to its *methodCounts. Entries are made on
+	// first use, so a quiet keyspace takes next to no memory.
 	methods sync.Map
 	// proposing is the number of writes in progress. failed counts the writes that have ended
 	// without an answer from the keyspace, for example by a timeout.
@@ -31,18 +31,18 @@ type methodCounts struct {
 	took    latency.Histogram
 }
 
-// countingTransport wraps the transport of a call whose keyspace is known. The transport is what
-// carries the call's messages, over gRPC or HTTP. Messages count with their size as protobuf,
-// whatever the transport. The call is counted in three places:
-//
+// countingTransport wraps the transport of a call whose keyspace is known, and counts what passes
+// through it. The transport is what carries the call's messages, over gRPC or HTTP. Messages count
+// with their size as protobuf, whatever the transport. The call is counted in three places:
 //   - counts has the calls of this method, for the keyspace's /metrics.
 //   - meter has the keyspace's bytes, connections and refusals on this node.
 //   - The records of clients (clients.go) say who causes the load, and which requests were slow.
+//     For the latter, the call's stopwatch measures the time of each stage, such as Receiving.
 //
 // A method is long-lived if its calls can last for as long as the client likes, as every stream
 // can. It "blocks" if it also takes long by design, like a watch and unlike a streamed range. A
-// call that blocks is added to the records of clients as it goes. Any other is added once, at
-// its end.
+// call that blocks is added to the records of clients as it goes (recordMessage, recordProgress).
+// Any other is added once, at its end (recordEnd).
 type countingTransport struct {
 	transport
 	method *method
@@ -61,12 +61,13 @@ type countingTransport struct {
 	hasRequest atomic.Bool
 	// sent counts the bytes that were sent but not yet added to the client's record.
 	sent atomic.Int64
-	// download is set if a method that is not long-lived has sent a large response.
+	// download tracks a large response until it has been written, which may be after the call has
+	// ended. It is nil for small responses and for long-lived methods.
 	download *download
 }
 
-// count begins to count c as a call of m, and wraps c's transport for that. The caller must call
-// end on the result.
+// count begins to count c as a call of m, and replaces c's transport with a countingTransport. The
+// caller must call end on the result.
 func (c *call) count(m *method) *countingTransport {
 	all := &c.keyspace.traffic
 	counts, found := all.methods.Load(m)
@@ -88,6 +89,7 @@ func (c *call) count(m *method) *countingTransport {
 
 	t.counts.started.Add(1)
 	c.transport = t
+	// The connection counts as one of this keyspace's from here on.
 	c.conn.countIn(t.meter)
 	return t
 }
@@ -101,12 +103,14 @@ func (t *countingTransport) end(err error) {
 	}
 
 	t.counts.handled[code].Add(1)
+	// timing has the time that the call has spent in each stage.
 	timing := t.call.stopwatch.Timing(&t.meter.Applying)
 	t.counts.took.Observe(timing.Total())
 	switch {
 	case t.call.keyspace.group == nil:
 		// The call is a login to a keyspace that does not exist, so there is no record of clients.
 	case t.method.blocks():
+		// Only the bytes that were sent since the last record remain to be added.
 		t.recordProgress(diagnose.Counts{})
 	default:
 		t.recordEnd(&timing, err)
@@ -114,6 +118,7 @@ func (t *countingTransport) end(err error) {
 	if err == nil {
 		return
 	}
+	// If one of the server's limits has refused the call, count a refusal by that limit.
 	if by := t.call.refusingLimit(err); by != "" {
 		t.call.server.cfg.refused(t.meter, by)
 	}
@@ -158,7 +163,7 @@ func (t *countingTransport) send(message encoded, released func()) error {
 	return t.transport.send(message, released)
 }
 
-// proposed counts the end of a write.
+// proposed records the end of a write. The caller has added 1 to t.proposing at its start.
 func (t *traffic) proposed(err error) {
 	t.proposing.Add(-1)
 	if err != nil {

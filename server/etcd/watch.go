@@ -24,9 +24,9 @@ const (
 	// watchQueueBytes bounds the responses that wait to be sent on one stream. Beyond it, the
 	// stream's watches fall behind, and must later read their events from the history.
 	watchQueueBytes = 2 << 20
-	// A stream is stalled if its client takes no message for stallElections election timeouts. It
-	// then counts with stalledBytes in the keyspace's limit on stalled streams. That amount covers
-	// the message that it is sending, and its queue.
+	// A stream is stalled if its client takes no message for stallElections times the election
+	// timeout. The keyspace limits the memory of its stalled streams, and charges stalledBytes for
+	// each. That amount covers the message that the stream is sending, and its queue.
 	stallElections = 5
 	stalledBytes   = 2 * watchQueueBytes
 	// maxPostponedWeight decides what happens when the node has no capacity for a new watch (see
@@ -34,47 +34,56 @@ const (
 	// again. On a heavier stream, only the new watch is cancelled. A watch weighs 1, and more if
 	// its keys are long.
 	maxPostponedWeight = 1024
-	// positionTTL is how long the watches of a stream share one linearizable read.
+	// positionTTL is how long new watches of a stream may reuse the result of one linearizable read
+	// of the keyspace's revisions (see positionFor).
 	positionTTL = 100 * time.Millisecond
 )
 
-// errStalled has a code after which clients resume their watches.
+// errStalled ends a stalled stream. Its code, Unavailable, makes clients resume their watches.
 var errStalled = status.Error(codes.Unavailable, "flotilla: too many watch streams of this keyspace are not being read")
 
 // watchCall serves one Watch stream, on which a client creates and cancels any number of watches.
 //
 // The events come from the keyspace's feed (w.feed), which all its streams at this node share. The
 // feed puts them into the queue of w.stream, which also holds the watches, and calls wake. Both
-// fields are in meteredQueue. w.stream may be changed only under the feed's lock. A watch is behind
-// if it has to read older events from the history before it gets new ones from the feed.
+// fields come from the embedded meteredQueue, as does w.reservation, the memory of the queue.
+// w.stream may be changed only under the feed's lock.
 //
 // Two goroutines share the work:
-//
 //   - receive reads the client's requests. For each, prepare does what may have to wait, such as
-//     checking the rights and reading the keyspace's position: its current and compact revisions.
+//     checking the rights and reading the keyspace's position.
 //   - run carries out the prepared requests, and sends the queue. Since it does both, a client that
 //     does not read cannot pile up answers.
+//
+// The file uses these words:
+//   - A position is the keyspace's current revision, and the revision up to which it is compacted.
+//     Variables named now hold a position, not a time.
+//   - A watch is behind if it has to read older events from the history before it gets new ones
+//     from the feed.
+//   - A client resumes a watch by creating it again, with a start revision, on a new stream.
+//   - Auth is etcd's authentication with users and roles, which a keyspace can turn on or off.
 type watchCall struct {
 	*call
 	*meteredQueue
 	// requests carries the client's prepared requests to run, which passes each to change.
 	requests chan func()
 	woken    chan struct{}
-	// stall is a timer that runs during a send. If it fires, the stream counts as stalled, and
-	// stalled receives the bytes that were counted for it.
+	// stall is a timer that runs during a send. If it fires, countStalled charges the stream to the
+	// keyspace's limit, and sends the charged amount on the channel stalled.
 	stall   *time.Timer
 	stalled chan int
 	encoder watch.Encoder
 	// watches reserves the memory of the watches themselves.
 	watches *budget.Reservation
-	// weight is what the watches count in the keyspace's limit on watches.
+	// weight is the amount that this stream's watches have added to the keyspace's count of
+	// watches.
 	weight int
-	// lastPosition is the response to the last linearizable read, which came at lastPositionAt.
-	// Both belong to the goroutine that receives.
+	// lastPosition is the result of the last linearizable read, and lastPositionAt is when it came.
+	// Only the goroutine of receive uses them.
 	lastPosition   watch.Position
 	lastPositionAt time.Time
 	// authOffAt is when the keyspace last said that it has Auth off, so that no rights need to be
-	// checked. It belongs to the goroutine that receives, too.
+	// checked. Only the goroutine of receive uses it.
 	authOffAt time.Time
 }
 
@@ -85,7 +94,8 @@ func (c *call) watch() error {
 	if c.loginError != nil {
 		return c.refuseWatches()
 	}
-	// A keyspace that is the copy of another cluster serves watches only while that copy is good.
+	// If the keyspace is a copy of another cluster's, refuse the stream while that copy is
+	// incomplete or differs from its source.
 	if err := c.watchWhileCopyServes(); err != nil {
 		return err
 	}
@@ -111,10 +121,12 @@ func (c *call) watch() error {
 	w.watches = c.keyspace.tenant.Memory.ReservationFor(budget.Waiting)
 	defer w.watches.Close()
 	defer w.reservation.Close()
-	// Closing the stream normally takes its weight to 0. Some is left only after a panic.
+	// w.stream.Close, below, normally takes the weight to 0. Any weight that a panic has left is
+	// given back here.
 	defer func() { c.keyspace.watches.add(-w.weight) }()
 	defer w.change(w.stream.Close)
-	// If the feed fails, wake run, which then ends the stream.
+	// feed.Life is a context that ends if the feed fails. Wake run in that case, so that it ends
+	// the stream.
 	defer context.AfterFunc(feed.Life(), w.wake)()
 
 	c.server.running.Go(func() {
@@ -133,9 +145,9 @@ var errWatchNeedsLogin = status.Error(codes.Unavailable, "flotilla: this watch s
 // after a cancelled watch, but gives up after a failed stream. The responses say nothing about any
 // keyspace.
 //
-// The stream counts in the same limits as logins do, so it must not stay open. It ends after the
-// client's last request, or else after unassignedTimeout, with a code after which clients open a
-// new one.
+// The call is "unassigned", which means that it has no keyspace. Such calls share their limits with
+// logins, so the stream must not stay open. It ends after the client's last request. Otherwise it
+// ends after unassignedTimeout, with a code that makes clients open a new stream.
 func (c *call) refuseWatches() error {
 	c.auditRefusal("Watch", c.loginError)
 	c.logRefusal(c.loginError)
@@ -233,12 +245,12 @@ func (w *watchCall) prepare(request *pb.WatchRequest) func() {
 	return func() {}
 }
 
-// positionFor returns the keyspace's current and compact revisions for a new watch.
+// positionFor returns the keyspace's position for a new watch.
 //
 // A watch with Start 0 begins at the current revision, and needs a new linearizable read to find
-// it. A watch that names its start revision, as a resumed one does, misses nothing at a node that
-// lags. So it shares a recent read. That matters when a client resumes its watches one after the
-// other, since each would cost a round trip.
+// it. A watch that names its start revision, as a resumed one does, misses no event even if the
+// position is a little old. So it reuses a recent read. That matters when a client resumes its
+// watches one after the other, since each read would cost a round trip.
 func (w *watchCall) positionFor(r watch.Request) watch.Position {
 	if r.Start == 0 || time.Since(w.lastPositionAt) > positionTTL {
 		w.lastPosition = w.latestPosition()
@@ -252,16 +264,16 @@ func (w *watchCall) positionFor(r watch.Request) watch.Position {
 }
 
 // afterOwnWrites raises p to the revision of the latest write that this node has answered. The
-// replica that p was read from may have yet to apply that write, as under a new leader or
-// without one.
+// replica that p was read from may not have applied that write yet, for example just after a change
+// of leader.
 func (w *watchCall) afterOwnWrites(p watch.Position) watch.Position {
 	p.Revision = max(p.Revision, w.keyspace.writtenRevision.Load())
 	return p
 }
 
 // mayWatch fails unless the caller may read the keys of r. As in etcd, a watch is checked only when
-// it is created. While Auth is off, watches that are resumed share one check, as they share their
-// position.
+// it is created. While Auth is off, the watches that are resumed within positionTTL share
+// one check.
 func (w *watchCall) mayWatch(r watch.Request) error {
 	// Skip the check for a negative start, which Stream.Create refuses anyway. Also skip it for a
 	// resumed watch if Auth was off a moment ago.
@@ -275,6 +287,7 @@ func (w *watchCall) mayWatch(r watch.Request) error {
 	checked, err := w.permit(mvccwire.NeedRead, r.Key, r.End)
 	// Audit a refusal here, because the stream continues and may end without an error.
 	w.auditRefusal("Watch", err)
+	// The keyspace had nothing to check, so later watches may skip the question.
 	if !checked && err == nil {
 		w.authOffAt = time.Now()
 	}
@@ -297,6 +310,7 @@ func watchRequest(r *pb.WatchCreateRequest) watch.Request {
 	}
 }
 
+// create adds the watch r to the stream, if the limit on watches and the memory budget allow it.
 func (w *watchCall) create(r watch.Request, now watch.Position) {
 	if all := &w.keyspace.watches; !all.fits(r.Weight()) {
 		w.server.cfg.refused(w.keyspace.tenant.Meter, activity.Watches)
@@ -320,10 +334,13 @@ func (w *watchCall) create(r watch.Request, now watch.Position) {
 	w.stream.Create(r, now)
 }
 
-// postpone answers a watch for which the node has no capacity now. Clients take a cancelled watch
-// as final, so the stream ends instead, and they resume it later or at another node. But a stream
-// with very many watches is itself a cause of the shortage, and would create them all again and
-// again. Such a stream stays, and only its new watch is cancelled.
+// postpone answers a watch for which the node has no capacity now. It does not cancel the watch,
+// because clients take that as final. It ends the stream instead, so that the client resumes its
+// watches later or at another node.
+//
+// A stream with very many watches is the exception. It is itself a cause of the shortage, and its
+// client would create them all again and again. Such a stream stays open, and only its new watch is
+// cancelled.
 func (w *watchCall) postpone(r watch.Request, why string, now watch.Position) {
 	if w.stream.Weight()+r.Weight() > maxPostponedWeight {
 		w.stream.Refuse(why, now)
@@ -353,6 +370,7 @@ func (w *watchCall) run() error {
 			}
 			w.change(request)
 		case <-progress.C:
+			// Tick queues progress notifications for the idle watches that have asked for them.
 			w.change(w.stream.Tick)
 		case <-w.ctx.Done():
 			return w.ctx.Err()
@@ -371,9 +389,9 @@ func (w *watchCall) flush() error {
 	return w.feed.CatchUpSending(w.ctx, w.stream, from, w.sendEvents)
 }
 
-// sendEvents sends a part of a revision that is too large for the queue. The transport may still
-// hold the events after a send has returned, so it is given their memory reservation, to keep until
-// they are written.
+// sendEvents sends a part of a revision that is too large for the queue. more says that another
+// part follows. The transport may still hold the events after a send has returned, so it is given
+// their memory reservation, to keep until they are written.
 func (w *watchCall) sendEvents(
 	watched *watch.Selection,
 	events []byte,

@@ -13,18 +13,20 @@ import (
 )
 
 // A standby is a cluster that copies the keyspaces of another cluster, its source. The leader of
-// group 0 regularly reads a description of the source, and no other node does. If that leader lacks
-// the credentials or is behind a firewall, the standby stops working. So the leader asks the voters
-// of group 0 which of them can read the source, and hands over to one that can.
+// group 0 regularly reads a description of the source, to learn which keyspaces to copy. If that
+// leader lacks the credentials or is behind a firewall, the standby stops working. So the leader
+// asks the voters of group 0 which of them can read the source, and hands over to one that can.
 //
-// The cluster also moves leaderships for the sake of balance, which could undo that. So the new
-// leader limits such moves to the voters that can read the source (LimitLeaders).
+// The cluster also moves leaderships to balance the load, which could undo that handover. So the
+// leader calls LimitLeaders, which restricts such moves to the voters that can read the source.
+// LimitLeaders(nil) lifts the restriction.
 
-// readableRequest has the digest of the last description of the source that the leader has read. If
-// the description is unchanged, the source answers with only the digest.
+// readableRequest asks a node to try to read the source. Known is the digest (hash) of the last
+// description that the leader has read. The node passes it on, and the source then leaves out a
+// description that is unchanged.
 type readableRequest struct{ Known []byte }
 
-// readableService succeeds at a node that can read the standby's source.
+// readableService is a call between nodes. It succeeds if the called node can read the source.
 var readableService = peerrpc.NewService(
 	"standby.readable",
 	peerrpc.Record[readableRequest](&codec),
@@ -37,6 +39,7 @@ func (k *Keeper) serveReadable(ctx context.Context, _ flotilla.NodeID, q readabl
 		return none, err
 	}
 	defer r.source.Close()
+	// r.there is the source's description as it was last read. Only its digest is needed here.
 	r.there = &ops.Site{Digest: q.Known}
 	_, err = r.readSource(ctx)
 	return none, err
@@ -48,7 +51,7 @@ func (k *Keeper) serveReadable(ctx context.Context, _ flotilla.NodeID, q readabl
 func (k *Keeper) watchVoters(ctx context.Context) {
 	group := k.host.Group(wire.MetadataGroup)
 	self := k.host.NodeID()
-	group.LimitLeaders([]flotilla.NodeID{self}) // until it is known who else may lead
+	group.LimitLeaders([]flotilla.NodeID{self}) // Stay leader until it is known who else may lead.
 	defer group.LimitLeaders(nil)
 
 	for failures := 0; ; {
@@ -57,15 +60,19 @@ func (k *Keeper) watchVoters(ctx context.Context) {
 		interval := surveyInterval
 		switch {
 		case len(able) == 0 || len(unable) == 0:
-			// All voters are alike, so any may lead.
+			// Either no voter or every voter can read the source, so it does not matter which
+			// one leads.
 			failures = 0
 			group.LimitLeaders(nil)
 		case slices.Contains(able, self):
 			failures = 0
 			group.LimitLeaders(able)
-		case failures == 0: // ask again first: the source may have come back between two answers
+		case failures == 0:
+			// Only others can read the source. It may have come back just after this node's try, so
+			// ask again soon before handing over.
 			failures, interval = 1, pollInterval
 		default:
+			// This is at least the second such failure in a row.
 			to := able[failures%len(able)] // each try picks another voter
 			k.cfg.Logger.Warn("the leader of group 0 cannot read the standby's source, and hands over to a voter that can",
 				"to", to)
@@ -80,6 +87,8 @@ func (k *Keeper) watchVoters(ctx context.Context) {
 	}
 }
 
+// askVoters returns the voters that can read the source, sorted, and those that cannot or do not
+// answer. If there is only one voter, it asks nobody and returns nothing.
 func (k *Keeper) askVoters(ctx context.Context, voters []flotilla.NodeID) (able, unable []flotilla.NodeID) {
 	if len(voters) < 2 {
 		return nil, nil

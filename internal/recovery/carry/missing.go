@@ -13,22 +13,24 @@ import (
 )
 
 const (
-	// maxNamed is how many keyspaces a sentence names.
+	// maxNamed is the number of keyspaces that a message lists by name. The rest are only counted.
 	maxNamed = 5
-	// maxKeyBytes is the length up to which advice spells out the public keys of a backup.
+	// maxKeyBytes is the length up to which a suggested command includes the public keys with which
+	// a backup is encrypted.
 	maxKeyBytes = 200
 )
 
-// ClusterMissing returns the protections that the cluster v loses in the kind of restore that
-// path names.
+// ClusterMissing returns the protections that a cluster loses in a restore. v is the cluster's
+// catalog, and path is the kind of restore.
 //
-// A restore does not carry over every property, that is, everything that an operator has
-// configured. The tables property.Cluster and property.Tenant (for keyspaces) say which properties
-// each kind of restore drops. A protection is a property whose loss must not go unnoticed, such as
-// the backup. It is marked by having a Back: the command that brings the property back.
+// A property is something that an operator has configured, and a restore does not carry over all of
+// them. The tables property.Cluster and property.Tenant (for keyspaces) say which properties each
+// kind of restore drops. A protection is a property whose loss must not go unnoticed, such as the
+// backup. A property is a protection if its field Back, the command that brings it back, is
+// not empty.
 //
 // The caller records the result in the catalog. Reports turns those entries into messages, which
-// status shows until the operator brings the property back or dismisses the message.
+// `flotilla status` shows until the operator brings the property back or dismisses the message.
 func ClusterMissing(path property.Path, v *catalog.View) (missing []catalog.Missing) {
 	for _, p := range property.Cluster.Dropped(path, partsOf(v)...) {
 		if p.Back != "" {
@@ -66,7 +68,8 @@ func standbyHint(s catalog.Standby) string {
 	return text + "}"
 }
 
-// backupHint returns the location and the flags of a command that sets up the backup b again.
+// backupHint returns the arguments, a location and flags, of a command that sets up the backup
+// b again.
 func backupHint(b catalog.Backup) string {
 	keys := strings.Join(b.Recipients, ",")
 	// If the keys are too long to print, show a placeholder. Leaving out --encrypt-to instead would
@@ -87,8 +90,8 @@ func backupHint(b catalog.Backup) string {
 	return strings.Join(words, " ")
 }
 
-// withValue puts value in the place of the word VALUE in command. If value is empty, the
-// word stays.
+// withValue replaces the placeholder VALUE in command with value. If value is empty, the
+// placeholder stays.
 func withValue(command, value string) string {
 	return strings.Replace(command, "VALUE", cmp.Or(value, "VALUE"), 1)
 }
@@ -99,7 +102,7 @@ type Report struct {
 	Next phrase.Step
 }
 
-// Reports has a Report for each property that the cluster or any of its keyspaces is missing.
+// Reports returns a Report for each property that the cluster or any of its keyspaces is missing.
 func Reports(v *catalog.View) (reports []Report) {
 	// Report the cluster's own properties, and collect those of keyspaces by the name of the
 	// property.
@@ -135,8 +138,8 @@ func Reports(v *catalog.View) (reports []Report) {
 // keyspace and VALUE for m.Value.
 func report(p *property.Property, owner phrase.Phrase, m catalog.Missing) Report {
 	text := phrase.Of("missing since a restore: the %s of %s", p.Name, owner)
-	// targets are the arguments of the advice. A value that the command does not take is shown in
-	// the text instead.
+	// targets lists the names and values that the suggested commands mention. If the command p.Back
+	// takes no value, m.Value is shown in the text instead.
 	var targets []string
 	if m.Keyspace != "" {
 		targets = append(targets, m.Keyspace)
@@ -161,7 +164,7 @@ func keyspaceList(names []string) phrase.Phrase {
 	return p
 }
 
-// Keyspaces names the first few of some keyspaces, and counts the rest.
+// Keyspaces returns a text such as "keyspaces a, b, c, d, e and 2 more".
 func Keyspaces(names []string) string {
 	switch {
 	case len(names) == 1:

@@ -16,7 +16,17 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
+// A restore makes a new cluster from what is left of a lost one. Its sources are data directories,
+// archive files, and the continuous backup. This file adds the backup, after the other sources have
+// been opened.
+//
+// A backup can hold several lives, which are separate histories of a cluster. Log positions of
+// different lives cannot be compared, so all sources must belong to one life. The other lives
+// matter only for their revisions: clients may have seen those, so a restored keyspace must
+// continue above them. s.history collects the revisions, and s.notes the remarks for the operator.
+//
 // addNamedBackup adds the backup that is configured in the newest catalog of the other sources.
+// That configuration has the backup's location in its field To.
 func (s *sources) addNamedBackup(ctx context.Context, q *Request) error {
 	b := s.newest().Catalog.Backup()
 	if b.IsZero() {
@@ -25,17 +35,20 @@ func (s *sources) addNamedBackup(ctx context.Context, q *Request) error {
 		s.notes = append(s.notes, fmt.Sprintf("the backup at %s was not read, and may have later writes", b.To))
 		return nil
 	}
+	// Complete the request's description of the bucket from the catalog.
 	q.Backup = keyspacerestore.Locate(q.Backup, b)
 	err := s.addBackup(ctx, q, b.To)
+	// Any other error means that the backup cannot be read. ErrBackup tells the caller that it may
+	// restore without the backup.
 	if err == nil || errors.Is(err, ErrLives) || errors.Is(err, ErrMismatch) || ctx.Err() != nil {
 		return err
 	}
 	return fmt.Errorf("%w: %s: %w", ErrBackup, b.To, err)
 }
 
-// addBackup adds the backup at place as a source. A bucket can hold several lives, which are
-// separate histories of a cluster. Unless the request chooses a life, addBackup uses the one that
-// the other sources belong to, and refuses if a later life exists.
+// addBackup adds the backup at place, a URL or a directory, as a source. The request may choose a
+// life, through the field Life or Cluster of q.Backup. Otherwise addBackup uses the life that the
+// other sources belong to, and refuses if a later life exists.
 func (s *sources) addBackup(ctx context.Context, q *Request, place string) (err error) {
 	source := q.Backup
 	source.URL = place
@@ -70,6 +83,8 @@ func (s *sources) addBackup(ctx context.Context, q *Request, place string) (err 
 			ErrMismatch, r.Life(), own)
 	}
 
+	// c is the cluster as the backup has it at the time q.At, or its latest state if that is zero.
+	// On success, c takes over r. s.add passes an error on.
 	c, err := r.Saved(ctx, q.At)
 	if err != nil {
 		r.Close()
@@ -86,14 +101,15 @@ func (s *sources) addBackup(ctx context.Context, q *Request, place string) (err 
 	return s.addLaterHistory(ctx, source, laterLives(lives, s.life))
 }
 
-// ownLife returns the life that the sources so far were backed up in, or "" if their catalog names
-// no backup.
+// ownLife returns the id of the life that the sources opened so far were backed up in. It returns
+// "" if there are none, or their catalog names no backup.
 func (s *sources) ownLife() string {
 	if len(s.all) == 0 {
 		return ""
 	}
 	c := s.newest()
 	if b := c.Catalog.Backup(); !b.IsZero() {
+		// A life is named after the cluster's id, unless the catalog gives it another name.
 		return cmp.Or(b.Life, c.ID.String())
 	}
 	return ""
@@ -134,9 +150,9 @@ func (s *sources) noteOtherLives(lives []backup.Life) {
 	}
 }
 
-// addHistory records the revisions that r has for each keyspace name. A restored keyspace must
-// continue above them.
+// addHistory adds to s.history the last revisions that r has for each keyspace name.
 func (s *sources) addHistory(ctx context.Context, r *backup.Reader) error {
+	// The empty name selects all keyspaces.
 	last, err := r.LastRevisions(ctx, "")
 	for name, seen := range last {
 		s.history[name] = append(s.history[name], seen...)

@@ -16,12 +16,12 @@ import (
 	"flotilla/internal/util/phrase"
 )
 
-// The short form of the status fits a terminal of 80 by 24, with the prompt after it. Widths are
-// counted in bytes, which never underestimates them.
+// The short form of the status fits a terminal of 80 by 24, with one line left for the prompt.
+// Widths are counted in bytes, since a text never takes more columns than it has bytes.
 const (
 	screenWidth, screenLines = 80, 23
-	// nodeLines is how many lines are reserved for the table of nodes. The first cause may take
-	// them if it needs them.
+	// nodeLines is how many lines are reserved for the table of nodes. The first cause (see screen)
+	// is always shown in full, and may take these lines for that.
 	nodeLines = 5
 	// causeIndent is the width of the column that shows a cause's level, such as "warning".
 	causeIndent = len("warning  ")
@@ -29,7 +29,8 @@ const (
 
 // screen returns the short form of the cluster's status. From top to bottom it has:
 //   - the verdict on the cluster's health;
-//   - the causes, each of which is the common root of one or more findings;
+//   - the causes. A finding is one problem that a node has noticed, and a cause is the common root
+//     of one or more findings, such as a node that is down;
 //   - a table of as many nodes as fit;
 //   - a footer with totals.
 //
@@ -46,6 +47,8 @@ func screen(st *client.Status) string {
 	return strings.Join(slices.Concat(head, middle, []string{""}, foot), "\n")
 }
 
+// verdictLine returns the first line: the verdict, and how many nodes and keyspaces work. If no
+// keyspace is in use, it counts the groups that have a leader instead.
 func verdictLine(st *client.Status, o causes.Overview) string {
 	n, keyspaces := st.Summary, o.KeyspacesInUse
 	serve := fmt.Sprintf("%s of %s keyspaces available", phrase.Number(o.KeyspacesAvailable), phrase.Number(keyspaces))
@@ -86,8 +89,9 @@ func levelColumn(level string) string {
 	return fmt.Sprintf("%-*.*s", causeIndent, causeIndent-1, level)
 }
 
-// fullCause formats a cause in up to 15 lines. The next step gets enough lines for the longest text
-// that a node can send.
+// fullCause formats a cause in up to 15 lines: 3 for its text, 2 for the detail, 9 for the next
+// step that the operator should take, and 1 for a pointer to the runbook. Nine lines are enough for
+// the longest next step that a node can send.
 func fullCause(c causes.Cause) []string {
 	indent := levelColumn("")
 	text := c.Text
@@ -106,8 +110,8 @@ func fullCause(c causes.Cause) []string {
 // characters and so fits an indented line. It can then be copied in one piece.
 var wordOrCommand = regexp.MustCompile("(?:`[^`]{1,62}`|\\S)+")
 
-// wrap breaks text into up to limit lines. The first begins with first, and the others with indent.
-// What does not fit ends in three dots.
+// wrap breaks text into at most limit lines. The first line begins with the prefix first, and the
+// others with indent. If the text does not fit, the last line ends in three dots.
 func wrap(text, first, indent string, limit int) (lines []string) {
 	// empty says that line has only its prefix so far. The last allowed line is never broken, and
 	// is clipped at the end.
@@ -133,7 +137,7 @@ func wrap(text, first, indent string, limit int) (lines []string) {
 	return append(lines, clip(line, screenWidth))
 }
 
-// clip ends s with three dots if it is wider than width.
+// clip cuts s to at most width bytes. If it has to cut, the result ends in three dots.
 func clip(s string, width int) string {
 	if len(s) <= width {
 		return s
@@ -141,7 +145,7 @@ func clip(s string, width int) string {
 	return cutAt(s, width-len("...")) + "..."
 }
 
-// cutAt returns the whole characters among the first n bytes of s.
+// cutAt returns the first n bytes of s, without a character that the cut would split.
 func cutAt(s string, n int) string { return strings.ToValidUTF8(s[:n], "") }
 
 // shortNodeTable returns an empty line and the members, in up to limit lines. If not all fit, those
@@ -173,6 +177,8 @@ func shortNodeTable(nodes []client.NodeStatus, limit int) []string {
 		nodes = nodes[:rows]
 	}
 
+	// The column "zone" is shown only if a node has one. shell.Columns appends its last argument if
+	// its first is true.
 	zoned := slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Zone != "" })
 	headings := append(
 		shell.Columns(zoned, []string{"node", "address", "state"}, "zone"),
@@ -238,11 +244,11 @@ func footer(st *client.Status) (lines []string) {
 	)...)
 }
 
-// backupRemark says whether there is a backup. Only leaders report on the backup, so it returns ""
-// if no keyspace has a leader.
+// backupRemark returns the end of the footer's first line, which says whether there is a backup.
+// Only a keyspace's leader reports on the backup, so it returns "" if no keyspace has a leader.
 func backupRemark(st *client.Status) string {
-	// Count the keyspaces whose leader has reported, those with a report on their backup, and those
-	// among the latter of which nothing has reached the backup yet.
+	// led counts the keyspaces whose leader has reported. reported counts those that have a backup
+	// configured, and unsaved those among them of which nothing has been uploaded (Shipped) yet.
 	var led, reported, unsaved int
 	for _, k := range st.Keyspaces {
 		if serving.HasLeader(k.State) && k.Measured {

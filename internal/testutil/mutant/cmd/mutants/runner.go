@@ -27,7 +27,8 @@ import (
 //
 // A quick run uses only the named tests.
 type runner struct {
-	root    string // of the module
+	root string // the module's root directory
+	// scratch is a temporary directory for the patched source and the binaries.
 	scratch string
 	jobs    chan struct{} // a semaphore that limits concurrent builds and checks
 }
@@ -52,17 +53,19 @@ func (rn *runner) close() { _ = os.RemoveAll(rn.scratch) }
 
 // row is one line of the report.
 type row struct {
-	mutant  mutant.Mutant
-	Name    mutant.Name `json:"mutant"`
-	Breaks  string      `json:"breaks"`
-	Package string      `json:"package"`
-	// Killed names the first check that found the mutant, or is "".
+	mutant mutant.Mutant
+	Name   mutant.Name `json:"mutant"`
+	// Breaks describes the fault.
+	Breaks  string `json:"breaks"`
+	Package string `json:"package"`
+	// Killed is the name of the first check that found the mutant, or "". How is the first thing
+	// that failed in that check, and Seconds is how long it ran.
 	Killed  string  `json:"found_by"`
 	How     string  `json:"how"`
 	Seconds float64 `json:"seconds"`
 	// Broad has the outcome of each general search (mutant.Proof), by name.
 	Broad map[string]outcome `json:"broad,omitempty"`
-	// Missed are the checks named in the table that found nothing.
+	// Missed lists the checks that the table of mutants expects to find this one, and that did not.
 	Missed []string `json:"missed,omitempty"`
 }
 
@@ -72,6 +75,7 @@ func (rn *runner) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
 	named := make([]check, len(chosen))
 	var all []check
 	for i, m := range chosen {
+		// killer turns the name of a test into a check.
 		c, err := killer(m.Killer)
 		if err != nil {
 			return nil, fmt.Errorf("mutant %s: %w", m.Name, err)
@@ -111,7 +115,9 @@ func (rn *runner) others(m mutant.Mutant) []check {
 	return list
 }
 
-// build builds each binary once.
+// build builds the binaries of the checks, each only once. It passes an overlay to the go command,
+// which replaces source files by their patched copies. A check's source is a package, and the
+// suffix ".test" selects the package's tests.
 func (rn *runner) build(checks []check) error {
 	overlay, err := rn.writeOverlay()
 	if err != nil {
@@ -151,9 +157,10 @@ func distinct(checks []check, key func(check) string) []check {
 func (rn *runner) baseline(checks []check) error {
 	once := distinct(checks, func(c check) string { return c.name })
 	return rn.each(len(once), func(i int) error {
+		// The empty name activates no mutant.
 		o, err := rn.run(once[i], "")
-		// How describes a failure. It can be set without Killed, because a general search that runs
-		// out of time does not count as finding anything.
+		// A failed check normally has Killed set. A general search that runs out of time has only
+		// How, the description of the failure. Neither may happen without a mutant.
 		if err == nil && (o.Killed || o.How != "") {
 			err = fmt.Errorf("%s is red without a mutant (%s):\n%s", once[i].name, o.How, o.output)
 		}
@@ -203,7 +210,7 @@ func (rn *runner) tryMutant(m mutant.Mutant, named check, quick bool) (row, erro
 			return r, err
 		}
 		r.Broad[broad(p).name] = o
-		// m.Also has the searches that the table expects to find this mutant.
+		// m.Also is a bit set of the searches that the table expects to find this mutant.
 		if m.Also&p != 0 && !o.Killed {
 			r.Missed = append(r.Missed, broad(p).name)
 		}

@@ -10,30 +10,32 @@ import (
 	"flotilla/raft/wire"
 )
 
-// etcdPeersFile keeps the peers' addresses for etcd's clients over a restart.
+// etcdPeersFile is the name of the file in which a node stores, for each peer, the address at which
+// that peer serves etcd's clients.
 //
-// Each node sends its Config.EtcdAddr in its profile, when it connects to a peer. The transport
-// keeps profiles only in memory, so without the file a restarted node would not know the address of
-// a peer that is down. Host.etcdPeers is the content of the file at the start. If the file is lost,
-// each peer sends its address again when it connects.
+// Each node sends its Config.EtcdAddr when it connects to a peer, in a description of itself that
+// is called its profile. The transport keeps profiles only in memory. So without the file, a
+// restarted node would not know the address of a peer that is down.
+//
+// loadEtcdPeers reads the file into Host.etcdPeers when the node starts, and keepEtcdPeers keeps
+// the file up to date. If the file is lost, each peer sends its address again when it connects.
 const etcdPeersFile = "etcd-peers"
 
-// etcdPeer is an element of etcdPeersFile. Generation distinguishes the node from one with its id
-// in an earlier cluster.
+// etcdPeer is one entry of etcdPeersFile. Generation identifies the node's data directory. It tells
+// the node apart from an earlier one with the same id.
 type etcdPeer struct {
 	Node       NodeID          `json:"node"`
 	Generation wire.Generation `json:"generation"`
 	Addr       string          `json:"addr"`
 }
 
-// EtcdAddr returns the Config.EtcdAddr that a node last sent to this one, or "". If this node has
-// such an address itself, it remembers the others over a restart.
+// EtcdAddr returns the Config.EtcdAddr that node last sent to this one, or "". If this node's own
+// Config.EtcdAddr is set, it remembers the addresses of the other nodes across a restart.
 func (h *Host) EtcdAddr(node NodeID) string { return h.etcdPeer(node).Addr }
 
 // etcdPeer returns the address that node has sent since this process started. If it has sent
 // nothing, the transport reports generation 0, and the entry from etcdPeersFile is used. That entry
-// counts only if its generation, which identifies a data directory, is the one that the catalog has
-// for the node.
+// is used only if the catalog (h.meta) still has the same generation for the node.
 func (h *Host) etcdPeer(node NodeID) etcdPeer {
 	if profile, generation := h.transport.Profile(node); generation != 0 {
 		return etcdPeer{Node: node, Generation: generation, Addr: profile.EtcdAddr}
@@ -57,6 +59,7 @@ func (h *Host) loadEtcdPeers() {
 }
 
 // keepEtcdPeers rewrites etcdPeersFile when a peer has sent a new address, until the node closes.
+// h.peerConnected wakes it whenever a peer connects.
 func (h *Host) keepEtcdPeers() {
 	for stored := h.etcdPeers; ; {
 		select {

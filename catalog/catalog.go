@@ -17,13 +17,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Options of Open. The zero value is usable.
+// Options configures Open. The zero value is usable.
 type Options struct {
-	// LockTimeout is how long to wait for another process to let go of the file. Default 2 s.
+	// LockTimeout is how long Open waits for another process to release the file's lock. The
+	// default is 2 s.
 	LockTimeout time.Duration
 
-	// FreeBytes returns the free space of the file's directory. Default: what the operating
-	// system says.
+	// FreeBytes returns the free space of the file's directory. By default the operating system
+	// is asked.
 	FreeBytes func(dir string) (int64, error)
 
 	// beforeCommit is called within each transaction, before its commit; an error aborts it.
@@ -31,9 +32,18 @@ type Options struct {
 	beforeCommit func() error
 }
 
-// Catalog is an open catalog.db, the bbolt file with a node's identity and group 0's state. Readers
-// get an immutable View from memory. Each change computes the next View, commits the difference to
-// the file, and only then publishes that View. See also the package comment.
+// Catalog is an open catalog.db, the bbolt file with a node's identity and group 0's state. See
+// also the package comment.
+//
+// Readers get the content as an immutable View from memory. Each change takes these steps:
+//
+//  1. It computes the next View from the current one (change).
+//  2. It works out which records of the file differ between the two. The result is an update.
+//  3. It commits the update in one transaction (write).
+//  4. Only then does it publish the new View.
+//
+// bbolt may panic on a damaged file, so its transactions run inside guard, which turns a panic into
+// a *CorruptionError.
 type Catalog struct {
 	path string
 	opts Options
@@ -41,16 +51,18 @@ type Catalog struct {
 
 	mu struct { // serialises changes; reads rely on view
 		sync.Mutex
-		db     *bbolt.DB // nil after Close
-		file   *os.File  // the file of db
+		db   *bbolt.DB // nil after Close
+		file *os.File  // the file of db
+		// stored describes the records that the file holds now.
 		stored stored
-		table  []Group // the group table that the last Apply has worked on (pendingView.table)
-		halted error   // set by the first commit that failed
+		table  []Group // the list of groups, kept so that Apply can append without copying it
+		halted error   // the error of the first failed commit; it refuses all later changes
 	}
 }
 
-// Open opens the catalog at path, whose directory must exist, and creates an empty one where there
-// is none. Errors: *InUseError, *FormatError, *CorruptionError, or what the file system said.
+// Open opens the catalog at path, and creates an empty one if there is none. The directory must
+// exist. It returns an *InUseError, a *FormatError, a *CorruptionError, or an error of the
+// file system.
 func Open(path string, opts Options) (*Catalog, error) {
 	if err := fileutil.MakeAbs(&path); err != nil {
 		return nil, err
@@ -105,7 +117,9 @@ func withPath(err error, path string) error {
 	return err
 }
 
-// readFile returns the records of db and the state that they hold.
+// readFile reads all of db. It returns a description of the stored records, and the View that they
+// encode. The names of keyspaces whose certificates are revoked can be many, so they are stored
+// apart, in pieces called pages.
 func readFile(db *bbolt.DB) (onDisk stored, s *View, err error) {
 	var r records
 	var pages RevokedNames
@@ -128,8 +142,9 @@ func readFile(db *bbolt.DB) (onDisk stored, s *View, err error) {
 // works after Close.
 func (c *Catalog) View() *View { return c.view.Load() }
 
-// Bootstrap stores identity, settings, topology, groups and routing in one transaction. It refuses
-// with ErrBorn if the catalog already has an identity.
+// Bootstrap stores the first state of a new cluster, which b describes: the node's identity, the
+// settings, the topology, the groups and the routing. It uses one transaction. It returns ErrBorn
+// if the catalog already has an identity.
 func (c *Catalog) Bootstrap(b Birth) error {
 	if err := b.Validate(); err != nil {
 		return fmt.Errorf("bootstrap catalog: %w", err)
@@ -148,7 +163,8 @@ func (c *Catalog) begin(what string, s View) error {
 	})
 }
 
-// NextIncarnation counts a start of the node and returns its number, durable when it returns.
+// NextIncarnation increments the count of the node's starts, and returns the new count once it is
+// durable. It returns ErrUnborn if the catalog has no identity yet.
 func (c *Catalog) NextIncarnation() (wire.Incarnation, error) {
 	var n wire.Incarnation
 	err := c.change("count the start", func(s View) (View, error) {
@@ -175,7 +191,7 @@ func (c *Catalog) Close() error {
 	}
 	c.mu.db = nil
 	// On a corrupt file bbolt may have panicked (see guard), and is then not safe to call again.
-	// Release the file without it.
+	// abandon unlocks and closes the file without bbolt.
 	if errors.As(c.mu.halted, new(*CorruptionError)) {
 		return abandon(c.mu.file)
 	}
@@ -217,8 +233,8 @@ func (c *Catalog) changeLocked(step func(View) (View, error)) error {
 	}
 
 	assertRises(was, &now)
-	// From upgrade level 3 on, the level determines the file's format. Below that it is
-	// currentFormat.
+	// From upgrade level 3 on, the cluster's level determines the file's format. Below that level,
+	// formatOr returns currentFormat.
 	now.Format = now.formatOr(currentFormat)
 	// Write only the difference between the two views: the changed records and groups, and the
 	// changed pages of revoked names.
@@ -229,8 +245,8 @@ func (c *Catalog) changeLocked(step func(View) (View, error)) error {
 	return nil
 }
 
-// assertRises asserts that no version, epoch, index or incarnation falls, and that the
-// identity stays.
+// assertRises asserts that no version, epoch, index or incarnation is lower in now than in was, and
+// that the node's identity is unchanged.
 func assertRises(was, now *View) {
 	assert.That(now.Topology.Version >= was.Topology.Version && now.Routing.Version >= was.Routing.Version,
 		"catalog: topology %d to %d, routing %d to %d", was.Topology.Version, now.Topology.Version,
@@ -251,7 +267,8 @@ func assertRises(was, now *View) {
 	assert.That(!was.Born || now.Identity == was.Identity, "catalog: node %d changes its identity", was.Identity.NodeID)
 }
 
-// checkSpace returns wire.ErrNoSpace if the disk may be too full to write u.
+// checkSpace returns wire.ErrNoSpace if the disk may be too full to write u. bbolt may write the
+// records copiesPerCommit times, and reserveBytes must stay free after that.
 func (c *Catalog) checkSpace(u update) error {
 	need := reserveBytes + copiesPerCommit*u.size(os.Getpagesize())
 	if _, err := fileutil.CheckSpace(c.opts.FreeBytes, filepath.Dir(c.path), need); err != nil {

@@ -10,21 +10,24 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// DeleteCost estimates by how many bytes the file would grow, at most, if the ranges or the lease
-// that command deletes were deleted now. It stops counting above limit.
+// DeleteCost estimates by how many bytes, at most, the keyspace's file would grow if command were
+// applied now. It counts only the keys that command deletes by a range or by ending a lease. It
+// stops counting once the estimate exceeds limit.
 //
 // Deleting takes disk space, because the file is append-only and keeps the history: each deleted
 // key gets a new record, and the changed nodes of the file's tree are written again. So a short
 // command that deletes a large range can fill the disk. A committed command must be applied, so the
 // caller uses the estimate to keep such a command out of the log.
 //
-// DeleteCost finds the ranges or the lease in the command (deleteTargets), walks through their
-// keys, and adds each key to a tally (deletions).
+// DeleteCost finds the ranges or the lease in the command (deleteTargets), walks through their keys
+// in the current state d, and adds each key to a tally (deletions).
 func (m *Machine) DeleteCost(ctx context.Context, command []byte, limit int64) (cost int64, err error) {
 	tally := deletions{index: m.Footprint().Index, spill: overfullShare * m.store.options.FlushBytes}
 	err = m.read(func(d *draft) error {
-		// Bypass the cache, since these keys are read only once.
+		// Once makes the reads bypass the cache, since these keys are read only once.
 		d.data.Once = true
+		// count adds a key to the tally, and reports whether to go on. leased says that the key is
+		// attached to a lease.
 		count := func(key []byte, leased bool) bool {
 			tally.add(key, leased)
 			return tally.cost() <= limit && ctx.Err() == nil
@@ -43,7 +46,8 @@ func (m *Machine) DeleteCost(ctx context.Context, command []byte, limit int64) (
 	return tally.cost(), err
 }
 
-// deleteTargets returns the ranges that a command may delete, or the lease that it may end.
+// deleteTargets returns the key ranges (spans) that a command may delete, or the id of the lease
+// that it may end. The id is 0 if there is no such lease.
 func deleteTargets(command []byte) (spans []span, lease int64) {
 	switch op, message := split(command); op {
 	case mvccwire.OpDeleteRange:
@@ -86,11 +90,12 @@ func deletedRanges(spans []span, op any) []span {
 // key. The index is all tables that lead from keys to their records: that of the latest versions,
 // and that of the history.
 type deletions struct {
-	// index is the size of the file's index in bytes. A large delete merges its changes into the
-	// file each time that they reach spill bytes in memory (largebatch.go).
+	// index is the size of the file's index in bytes. A large delete collects its changes in
+	// memory, and merges them into the file each time that they reach spill bytes (largebatch.go).
 	index, spill int64
 
-	// keys counts the keys, and hashed the long ones, whose history is stored under a hash.
+	// keys counts the deleted keys. hashed counts those that are so long that their history is
+	// stored under a hash of the key.
 	keys, hashed int64
 	latest       int64 // bytes of the keys' entries in the index
 	added        int64 // bytes of the keys' new records and history entries
@@ -98,6 +103,7 @@ type deletions struct {
 }
 
 func (d *deletions) add(key []byte, leased bool) {
+	// layerOverhead is the estimated memory for one deletion, apart from the bytes of its key.
 	const layerOverhead = 256
 	d.keys++
 	d.hashed += boolToInt(len(key) > maxHistoryKey)
@@ -120,11 +126,12 @@ func (d *deletions) cost() int64 {
 
 	// History entries under a hash are scattered over their table. So each merge writes again the
 	// leaves with the entries of the earlier merges, which on average are half of all such entries.
-	// The cost for each key thus grows with the number of merges, up to a cap of one and a
+	// One entry takes 2*filesize.Entry bytes, so each merge costs about filesize.Entry for each
+	// key. The estimate adds a quarter to that, and caps the sum for a key at one and a
 	// half leaves.
 	scattered := d.hashed * min(merges*filesize.Entry*5/4, filesize.Leaf*3/2)
-	// Each merge also writes the branches above its changes. To be safe, take the depth of a
-	// binary tree.
+	// Each merge also writes the branches on the path from the root to its changes. To be safe,
+	// assume that the tree is as deep as a binary tree.
 	depth := int64(bits.Len64(uint64(d.keys)))
 	nodeBytes := max(filesize.Leaf, d.latest/max(d.keys, 1))
 	paths := merges * depth * nodeBytes

@@ -14,9 +14,15 @@ import (
 	"flotilla/quictransport/framing"
 )
 
-// Close says goodbye to the peers and waits briefly for them to disconnect. It then closes the
-// remaining connections with ReasonShutdown, joins every goroutine and closes the socket. ctx
-// bounds only the wait for the peers. Close is idempotent.
+// Close shuts the transport down in an orderly way:
+//
+//  1. It sends each connected peer a goodbye, which is a notice that this node is stopping. A peer
+//     answers by closing the connection.
+//  2. It waits for that, until goodbyeTimeout has passed or ctx ends.
+//  3. It closes the remaining connections with ReasonShutdown.
+//  4. It waits for all its goroutines to end, and closes the socket.
+//
+// ctx limits only the second step. Close is idempotent.
 func (t *Transport) Close(ctx context.Context) error {
 	if !t.beginClosing() {
 		<-t.done
@@ -25,8 +31,8 @@ func (t *Transport) Close(ctx context.Context) error {
 
 	graceCtx, cancel := context.WithTimeout(ctx, goodbyeTimeout)
 	defer cancel()
-	// Reset the snapshot streams first, because a peer that receives the goodbye closes the
-	// connection.
+	// Reset the snapshot streams first. After the goodbye, the peer may close the connection before
+	// a reset has reached it.
 	for _, s := range t.allStreams() {
 		s.Reset(ReasonShutdown)
 	}
@@ -34,12 +40,13 @@ func (t *Transport) Close(ctx context.Context) error {
 	conns := t.allConns()
 	for _, c := range conns {
 		if c.isEstablished() {
-			// A failure is harmless: the reason with which the connection closes says goodbye too.
+			// A failure is harmless. The connection is then closed with ReasonShutdown, which tells
+			// the peer the same.
 			_ = c.sendNotice(framing.Notice{Kind: framing.NoticeGoodbye})
 		}
 	}
 
-	// Give the peers time to close their connections.
+	// Give the peers time to close their connections. c.ctx ends when c is closed.
 	for _, c := range conns {
 		if !c.isEstablished() {
 			continue
@@ -64,8 +71,8 @@ func (t *Transport) Close(ctx context.Context) error {
 	return t.finish()
 }
 
-// Kill stops without telling the peers, as kill -9 would. It joins every goroutine and closes
-// the socket.
+// Kill stops the transport without telling the peers, as kill -9 would. It waits for all goroutines
+// to end, and closes the socket.
 func (t *Transport) Kill() {
 	if !t.beginClosing() {
 		<-t.done
@@ -115,14 +122,14 @@ func (t *Transport) allConns() []*conn {
 	return all
 }
 
-// allClients returns the connections of clients and of joiners.
+// allClients returns the connections of clients, and those of nodes that ask to join the cluster.
 func (t *Transport) allClients() []*quic.Conn {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.AppendSeq(slices.Collect(maps.Keys(t.clients)), maps.Keys(t.joiners))
 }
 
-// isEstablished reports whether the connection has been put to use.
+// isEstablished reports whether the connection is fully set up, so that it can carry messages.
 func (c *conn) isEstablished() bool {
 	select {
 	case <-c.ready:

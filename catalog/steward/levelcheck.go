@@ -8,24 +8,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-// errNeedsUpgrade refuses a joiner, or a new disk, of a version that would misread the
-// cluster's logs.
+// errNeedsUpgrade refuses a node that joins the cluster, or returns with a new disk, if its version
+// is too old to read the cluster's logs.
 var errNeedsUpgrade = &wire.Error{
 	Code:   wire.CodeConflict,
 	Detail: "the cluster is at an upgrade level that this version does not know: upgrade this node's program, then join",
 }
 
-// reachLevelFor makes sure that the cluster has the upgrade level that c needs. Every command that
-// the steward proposes passes through here.
+// reachLevelFor makes sure that the cluster has the upgrade level that the command c needs. Every
+// command that the steward proposes passes through here.
 //
 // The upgrade level says which features the cluster may use, and so which older versions can no
-// longer take part. The levels up to level.LastAutomatic, which is 3, are reached automatically by
-// the first use of one of their features. A higher one is reached only when the operator finalizes
-// an upgrade, and a command that needs it fails until then.
+// longer take part. The levels up to 3 are reached automatically, by the first use of one of their
+// features. Level 3 has the names level.Tenants and level.LastAutomatic, and View.Upgraded is true
+// from that level on. A higher level is reached only when the operator finalizes an upgrade. A
+// command that needs one fails until then. RequireLevel does both: it raises the level if that is
+// automatic, and fails otherwise.
 //
 // Raising the level cannot be undone, so a command that would fail or change nothing must not raise
-// it. For such a command, reachLevelFor returns what group 0 would answer, and the caller must not
-// propose it. If the caller may go on, the result is zero.
+// it. For such a command, reachLevelFor returns the result that group 0 would give, and the caller
+// must not propose it. A zero result with a nil error means that the caller may propose c.
 func (s *Steward) reachLevelFor(ctx context.Context, c catalog.Change) (catalog.Result, error) {
 	if deletion, ok := c.(catalog.DeleteGroup); ok {
 		s.raiseLevelForDelete(ctx, deletion.ID)
@@ -49,10 +51,12 @@ func (s *Steward) reachLevelFor(ctx context.Context, c catalog.Change) (catalog.
 	return catalog.Result{}, s.Admin().RequireLevel(ctx, needed, what)
 }
 
-// raiseLevelForDelete tries to take the cluster to level 3 before a keyspace is deleted, because
-// only from that level on does the catalog remember the deleted name. It skips a cluster that
-// version 0.2 has bootstrapped, whose operator may want to downgrade, and a group without a name,
-// which is no keyspace. The deletion goes ahead even if raising the level fails.
+// raiseLevelForDelete tries to take the cluster to level 3 before a keyspace is deleted. The
+// catalog remembers the names of deleted keyspaces only from that level on. The deletion goes ahead
+// even if the level cannot be raised within the peer timeout (cfg.Silence).
+//
+// It does nothing for a group without a name, which is no keyspace. It also does nothing in a
+// cluster that version 0.2 has bootstrapped, because its operator may still want to downgrade.
 func (s *Steward) raiseLevelForDelete(ctx context.Context, id wire.GroupID) {
 	if v := s.cfg.Meta.View(); v.AfterVersion02() && v.NameOf(id) != "" {
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.Silence)
@@ -67,6 +71,7 @@ func tryOn(v *catalog.View, c catalog.Change) (catalog.Result, error) {
 	if err != nil {
 		return catalog.Result{}, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
+	// After computes the effect of applying the command as the next entry of group 0's log.
 	_, results, err := v.After(v.Applied+1, []catalog.Command{{Index: v.Applied + 1, Term: v.EpochTerm, Data: command}})
 	if err != nil {
 		return catalog.Result{}, &wire.Error{Code: wire.CodeInternal, Cause: err}
@@ -84,8 +89,8 @@ func (s *Steward) validateLevel(c catalog.Change) error {
 	return nil
 }
 
-// requireSetting refuses a setting that is available only after the operator has finalized an
-// upgrade.
+// requireSetting returns an error if the setting name needs a higher upgrade level than the
+// cluster has.
 func requireSetting(v *catalog.View, name string) error {
 	needed, _ := level.OfSetting(name)
 	return v.Require(needed, "the setting "+name)

@@ -10,12 +10,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// InPlaceCode is the code that ExploreInPlace drives. Tests plant faults in it.
+// InPlaceCode is the product's code that the model checker ExploreInPlace calls. Tests can put
+// faulty functions here, to show that the checker finds the faults.
 //
 // A recovery in place brings back a keyspace that has lost the majority of its replicas. It starts
-// from a surviving replica, and has these steps:
+// from the surviving replicas, and has these steps:
 //
-//  1. Each survivor shuts the lost nodes out, and reports how far its log reaches.
+//  1. Each survivor shuts the lost nodes out, which means that it refuses their messages. It then
+//     reports how far its log reaches.
 //  2. A plan chooses one survivor (plan.Source), which becomes the leader.
 //  3. That leader commits a "bump". The lost nodes may have given out revisions that no survivor
 //     has seen, and the bump is an entry that raises the revision beyond those.
@@ -26,8 +28,8 @@ type InPlaceCode struct {
 	// Revisions applies a log to a new keyspace, and returns the revision after each of its writes
 	// and bumps.
 	Revisions func([]LogEntry) []int64
-	// BumpProposed makes the bump an ordinary proposal of the new leader, and not the first entry
-	// of its term.
+	// BumpProposed is a fault. It makes the bump an ordinary proposal of the new leader, so that it
+	// need not be the first entry of that leader's term.
 	BumpProposed bool
 }
 
@@ -43,9 +45,12 @@ const (
 	NewVoters
 )
 
-// The bounds of docs/internals/model/inplace.pml. Nodes 1 and 2 survive, and nodes 3 to 5 are lost.
+// These constants limit the model: how many writes the lost nodes have made, how many new writes
+// follow, and how many elections take place. They are the same as in
+// docs/internals/model/inplace.pml.
 const lostWrites, newWrites, elections = 2, 2, 3
 
+// Nodes 1 and 2 survive, and nodes 3 to 5 are lost.
 var survivingNodes, lostNodes = []wire.NodeID{1, 2}, []wire.NodeID{3, 4, 5}
 
 // keyspaceLog is a replica's log. It has a fixed size, so that states are comparable.
@@ -53,7 +58,7 @@ type keyspaceLog struct {
 	// Besides the writes, each election can add one Bump and one NewVoters.
 	entries [lostWrites + newWrites + 2*elections]LogEntry
 	size    int
-	term    wire.Term // of the last entry; the writes of the lost nodes have the term 0
+	term    wire.Term // the term of the last entry; the writes of the lost nodes have term 0
 }
 
 func (l *keyspaceLog) add(e LogEntry, term wire.Term) {
@@ -72,9 +77,9 @@ func (l *keyspaceLog) count(e LogEntry) (n int) {
 }
 
 // inPlaceState is one state of the model. It follows docs/internals/model/inplace.pml, but leaves
-// out the backup's bucket. The lost nodes have already made all their writes, which may still reach
-// a survivor. logs has the log of each survivor, and committed is the log that the new leaders have
-// committed.
+// out the backup. The lost nodes have already made all their writes, which may still reach a
+// survivor. logs has the log of each survivor, and committed is the log that the leaders of the
+// recovery have committed.
 type inPlaceState struct {
 	logs      [2]keyspaceLog
 	committed keyspaceLog
@@ -87,16 +92,21 @@ type inPlaceState struct {
 	leader       wire.NodeID
 }
 
-// ExploreInPlace visits every order in which two survivors of a keyspace can hear its lost
-// majority, crash, and take the steps of a recovery. The survivor that the plan chooses wins the
-// election, so a wrong choice breaks a property. ExploreInPlace returns the number of states, and
-// the first property of docs/internals/model/inplace.pml that is broken:
-//   - NothingLost: the committed log has every lost write that a survivor had received.
+// ExploreInPlace tries every order of the events in a recovery with two survivors. A survivor can
+// receive a write of the lost nodes, crash as the leader, or take a step of the recovery. The
+// survivor that the plan chooses always wins the election, so a wrong choice shows as a broken
+// property.
+//
+// ExploreInPlace returns the number of states, and the first of these properties that is broken:
+//   - NothingLost: the committed log has every write of the lost nodes that a survivor had
+//     received.
 //   - BumpFirst: no new write is committed before a bump.
 //   - OneContent: no revision is given out twice.
 func ExploreInPlace(code InPlaceCode) (states int, violation *Violation) {
 	// Many states share a committed log, so each log is judged only once.
 	verdicts := map[keyspaceLog]string{}
+	// search visits all states that the first function leads to. The second function returns the
+	// name of the property that a state breaks, or "".
 	return search(func(s inPlaceState) []inPlaceState { return s.successors(&code) }, func(s inPlaceState) string {
 		if s.committed.size > 0 && s.committed.count(LostWrite) < s.had {
 			return "NothingLost"
@@ -110,7 +120,7 @@ func ExploreInPlace(code InPlaceCode) (states int, violation *Violation) {
 
 // successors returns the states that one step can lead to.
 func (s inPlaceState) successors(code *InPlaceCode) (all []inPlaceState) {
-	// step adds the successor that change makes of a copy of s, if the step is possible.
+	// step adds a successor if possible is true. The successor is a copy of s, modified by change.
 	step := func(possible bool, change func(*inPlaceState)) {
 		next := s
 		if possible {

@@ -19,13 +19,16 @@ import (
 // coroutines, called routines: one at a time, and only when the simulation's event queue
 // resumes them.
 //
-//   1. The courier starts a goroutine through spawn, which queues an event to run it as a routine.
-//   2. When the routine has to wait, as for the engine's answer, it calls await or block. That
-//      returns control to the event queue.
-//   3. The event that brings the answer resumes the routine.
+//  1. The courier starts a goroutine through spawn, which queues an event to run it as a routine.
+//  2. When the routine has to wait, as for the answer of the Raft engine, it calls await or block.
+//     That returns control to the event queue.
+//  3. The event that brings the answer resumes the routine.
 //
-// The streams are imitated (stream.go). Pacing (Rate) and deadlines are off, because they follow
-// the real clock.
+// The network streams are simulated (stream.go). The courier's rate limit and its deadlines are
+// turned off, because they follow the real clock.
+//
+// s.failIf ends the run with a violation if its error is not nil. s.later and h.afterInEngine queue
+// an event for a host, and drop it if the host's process dies first.
 
 // hostCourier is the courier of one incarnation of a host, which lasts from a start of its process
 // until the next crash.
@@ -44,9 +47,9 @@ type routine struct {
 	next  func() (struct{}, bool)
 	stop  func()
 	yield func(struct{}) bool
-	// stale is set when the routine has read a frame from an old epoch, and is the violation to
-	// report if the routine carries on. The product must refuse such a frame, and end the transfer.
-	// spawn and await report stale, because a call of either shows that the routine has carried on.
+	// stale is set when the routine has read a frame from an outdated epoch. The courier must
+	// refuse such a frame, and end the transfer. If the routine later calls spawn or await, it has
+	// carried on instead, and those methods report stale as a violation.
 	stale error
 }
 
@@ -138,18 +141,21 @@ func (c *hostCourier) await(d time.Duration, start func(done func(error))) (err 
 	return err
 }
 
-// courierPort is the multiraft.Courier of a host.
+// courierPort implements multiraft.Courier, through which the engine of the host p.h sends
+// snapshots.
 type courierPort port
 
-// sendContext is the key under which Send stores its context in that context itself. The courier
-// passes open a derived context, and open finds there the context of the whole transfer.
+// sendContext is a context key. Send stores the transfer's context under it, in the context that it
+// passes to the courier. The courier calls open with a derived context, and open uses the key to
+// get the transfer's context back.
 type sendContext struct{}
 
 // Send implements multiraft.Courier.
-func (p *courierPort) Send(ctx context.Context, m wire.Message, minTime wire.Index, moved func(), done func(error)) {
+func (p *courierPort) Send(ctx context.Context, m wire.Message, minIndex wire.Index, moved func(), done func(error)) {
 	c := p.h.s.courierOf(p.h)
-	c.Send(context.WithValue(ctx, sendContext{}, ctx), m, minTime, moved, func(err error) {
-		// The simulator never damages answers, so the peer cannot have broken the protocol.
+	c.Send(context.WithValue(ctx, sendContext{}, ctx), m, minIndex, moved, func(err error) {
+		// ErrPeer says that the peer has broken the protocol. The simulator never damages answers,
+		// so that would be a bug.
 		if errors.Is(err, courier.ErrPeer) {
 			c.s.failIf("courier", err)
 		}
@@ -166,7 +172,8 @@ func (c *hostCourier) offer(_ context.Context, m wire.Message) error {
 	})
 }
 
-// install implements courier.Config.Install. Sometimes the host crashes instead.
+// install implements courier.Config.Install: it has the engine install a snapshot that has arrived.
+// Sometimes it crashes the host instead, as an injected fault.
 func (c *hostCourier) install(_ context.Context, g wire.GroupID, at wire.Snapshot) error {
 	s, h := c.s, c.h
 	return c.await(s.plan.TurnMax, func(then func(error)) {
@@ -194,6 +201,7 @@ func (c *hostCourier) event(e courier.Event) {
 	case courier.TransferEnded:
 		s.tracef("node %d ends the transfer of snapshot %d of group %d with node %d: %v",
 			h.id, e.Index, e.Group, e.Peer, e.Err)
+		// After a simulated power cut the disk fails, so any error is expected.
 		if e.Direction == courier.In && !h.snapDisk.PowerIsCut() {
 			c.received(&e)
 		}
@@ -215,10 +223,13 @@ func (c *hostCourier) received(e *courier.TransferEnded) {
 	case errors.Is(err, snapshotstream.ErrCorrupt):
 		s.stats.Corrupt++
 	case errors.Is(err, snapshotstream.ErrTakenOver):
+		// Another transfer has taken this one over, or the group has left the node.
 		s.stats.Superseded++
 	case errors.As(err, new(*epoch.StaleError)):
 		s.stats.Refused++
 	case errors.Is(err, snapshotstream.ErrOvertaken), errors.As(err, new(*fileutil.LowSpaceError)):
+		// The receiver has a newer snapshot, or a full disk. Both are expected, and are not
+		// counted.
 	case errors.Is(err, errStream), errors.Is(err, io.EOF):
 		// The connection or the sender has ended.
 	default:
@@ -226,8 +237,8 @@ func (c *hostCourier) received(e *courier.TransferEnded) {
 	}
 }
 
-// callEngine makes a request of h's engine, checks that it is answered exactly once, and passes the
-// answer to the callback then in a task of its own.
+// callEngine makes a request of h's engine by calling ask, and checks that it is answered exactly
+// once. It passes the answer to the callback then, in a later event.
 func (s *Sim) callEngine(h *host, what string, ask func(done func(error)), then func(error)) {
 	answered := s.expect(h, what)
 	ask(func(err error) {

@@ -14,17 +14,20 @@ import (
 )
 
 const (
-	// maxSwitchLag is the longest time that the keyspace may need to catch up with its source. The
-	// pause of the switch, in which neither side takes writes, would be at least as long.
+	// maxSwitchLag is the longest time that the keyspace may need to catch up with its source.
+	// During a switch neither side takes writes, and that pause lasts at least as long as
+	// catching up.
 	maxSwitchLag = 500 * time.Millisecond
-	// lagSamples is how often the lag is measured. One good sample suffices, so that a single slow
-	// sync refuses no switch.
+	// lagSamples is the most times that the lag is measured. One good sample suffices, so that a
+	// single slow disk sync does not prevent a switch.
 	lagSamples = 3
-	// rehearsalLasts is how long the comparison of a dry run stays valid. It leaves time to compare
-	// all other keyspaces of the cluster, before they are switched together.
+	// rehearsalLasts is how long the result of comparing both sides in a dry run (a rehearsal)
+	// stays valid. It leaves time to compare all other keyspaces of the cluster, before they are
+	// switched together.
 	rehearsalLasts = time.Hour
-	// safeTTL is the shortest lease TTL, in seconds, that is safe if the leader fails during a
-	// switch. The source then stays fenced until the next leader lifts the fence.
+	// safeTTL is the shortest lease TTL, in seconds, that is safe if the keyspace's leader fails
+	// during a switch. The source then stays fenced until the next leader lifts the fence, and a
+	// shorter lease may expire meanwhile.
 	safeTTL = 10
 )
 
@@ -39,7 +42,8 @@ const (
 	Skipped CheckResult = "skipped"
 )
 
-// Check is one condition of a switch. Detail says what was found, and what to do about it.
+// Check is the result of testing one precondition of a switch. Detail says what was found, and what
+// to do about it.
 type Check struct {
 	Name    string
 	Verdict CheckResult
@@ -55,21 +59,30 @@ func (c Check) named(name string) Check {
 	return c
 }
 
-// preflight runs the checks before a planned switch, in which a keyspace takes over from the source
-// that it follows. It runs in the link's runner, at the keyspace's leader. Everything slow happens
-// here, while the source still takes writes. So some checks also do work: they wait for the
-// keyspace to catch up, compare all keys, and copy the source's users and leases.
+// preflight runs the checks before a planned switch.
+//
+// A keyspace can follow a source, which is an etcd or a keyspace of another cluster, by copying all
+// its changes. In a switch, the keyspace takes over from the source. It first fences the source,
+// which stops the source's writes, and then copies the last changes.
+//
+// Clients cannot write during that time, so everything slow is done beforehand, in these checks.
+// Some of them therefore also do work: they wait for the keyspace to catch up (catchUp), compare
+// all keys, and copy the source's users and leases (reconcileUsers, reconcileLeases).
+//
+// The embedded runner does the following, at the keyspace's leader. p.link returns the stored state
+// of the link to the source.
 type preflight struct {
 	*runner
-	// These are the options of the switch; see SwitchOptions. quiet concerns the check for clients
-	// that still write to the source directly, and failover says that those clients move only after
-	// the switch. rehearsed allows the comparison of an earlier dry run to be reused.
+	// These are the options of the switch; see SwitchOptions. quiet is how long no client may have
+	// written to the source directly. failover says that such clients move to the keyspace only
+	// after the switch. rehearsed allows the comparison of an earlier dry run to be reused.
 	quiet                       time.Duration
 	dryRun, failover, rehearsed bool
 
 	oldEtcd bool        // the source has a member of etcd 3.4 or 3.5
 	users   sourceUsers // the source's users, read before checkUsers has copied them
-	leases  int
+	// leases is the number of leases that checkLeases has found.
+	leases int
 }
 
 // run returns a result for every check, so that an operator sees all failures at once.
@@ -110,6 +123,7 @@ func (p *preflight) run(ctx context.Context) (checks []Check) {
 	return checks
 }
 
+// checkReplicas warns if the keyspace has fewer voters than it should have (VotersDue).
 func (r *runner) checkReplicas(context.Context) Check {
 	view := r.m.host.View()
 	g, _ := view.FindGroup(r.id)
@@ -120,6 +134,8 @@ func (r *runner) checkReplicas(context.Context) Check {
 	return passed("the keyspace has %d of %d voters", voters, due)
 }
 
+// checkOwnAlarms fails if the keyspace has no quorum, or has an alarm that would refuse writes
+// after the switch.
 func (r *runner) checkOwnAlarms(ctx context.Context) Check {
 	encoded, err := r.group.Query(ctx, mvccwire.Request(mvccwire.OpAlarm, nil))
 	if err != nil {
@@ -157,6 +173,9 @@ func (p *preflight) checkState(context.Context) Check {
 	return failed("another switch is under way: see `flotilla keyspace show`")
 }
 
+// checkSource fails unless the keyspace can get every write that the source has acknowledged. The
+// source must not have been restored or replaced (checkSourceUnchanged), and must answer. No other
+// place may be taking writes that the source lacks (checkSoleWriter).
 func (p *preflight) checkSource(ctx context.Context) Check {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
@@ -182,9 +201,11 @@ func (p *preflight) checkSource(ctx context.Context) Check {
 	return passed("the source answers, and the keyspace has its revision %d", revision)
 }
 
+// checkEqual compares the keys of the keyspace with those of the source.
 func (p *preflight) checkEqual(ctx context.Context) Check {
 	l := p.link()
-	// The link stores the revision and the time of the last comparison that found no difference.
+	// l.Compared and l.ComparedAt are the revision and the time of the last comparison that found
+	// no difference.
 	if p.rehearsed && l.Compared > 0 && time.Since(time.UnixMilli(l.ComparedAt)) < rehearsalLasts {
 		return passed("both sides were equal at revision %d", l.Compared)
 	}

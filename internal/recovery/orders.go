@@ -7,20 +7,29 @@ import (
 	"flotilla/raft/wire"
 )
 
+// A recovery brings back a group that has lost its quorum, with the nodes that are left (the
+// survivors). It works in rounds: it collects a Report from each survivor, plans a step, and sends
+// the survivors orders that carry the step out. This file has those orders.
+//
 // An order can arrive at any time after it was planned, and more than once. By then the group may
 // have new members that commit without the order's survivors, or the lost nodes may have returned.
-// So each order names the state of its receiver that it was planned for, and the receiver ignores
-// it in any other. The sender needs no answer to that: the next reports show what is left to do.
+// Such an order is late, and must have no effect. So each order names the state of its receiver
+// that it was planned for, and the receiver ignores it in any other state (isLate). The sender need
+// not be told: the next reports show what is left to do.
 //
-// Versions 0.4 and 0.5 name no state, and skip the fields that do. Their orders are checked against
-// what the receiver knows. A barrier names none either, because an empty entry is right in every
-// state.
+// Versions 0.4 and 0.5 name no state in their orders, and skip the fields that name one. For their
+// orders, the receiver judges from its own membership whether the recovery is over. An order to
+// commit a barrier names no state either, because a barrier is an empty entry, which is harmless in
+// every state.
 
-// LogEnd is the state that an election is planned for: the end of the candidate's log. The
-// survivors can stop being the group's only voters only by further entries. Unlike the membership
-// in effect, the log does not go back in a crash. The zero value names no state.
+// LogEnd is the end of a survivor's log. An order to become the leader names it as the state that
+// the order was planned for.
+//
+// The end of the log suits that purpose for two reasons. The group can get other voters than the
+// survivors only through further entries, which move the end. And the log is durable, while the
+// membership in effect can go back in a crash. The zero value names no state.
 type LogEnd struct {
-	// Term is that of the last entry, and Next the index after it.
+	// Term is the term of the last entry, and Next is the index after that entry.
 	Term wire.Term
 	Next wire.Index
 }
@@ -28,8 +37,9 @@ type LogEnd struct {
 // LogEnd returns the end of the log that r describes.
 func (r *Report) LogEnd() LogEnd { return LogEnd{r.LastTerm, r.Last + 1} }
 
-// isLate reports whether the candidate that r describes has left the state e. If e names none,
-// isOver decides.
+// isLate reports whether an order that was planned for e is late at the survivor that r describes.
+// That is so if the survivor's log ends elsewhere. If e is zero, the result is isOver, the caller's
+// own judgment of whether the recovery is over.
 func (e LogEnd) isLate(r *Report, isOver bool) bool {
 	if e == (LogEnd{}) {
 		return isOver
@@ -37,21 +47,27 @@ func (e LogEnd) isLate(r *Report, isOver bool) bool {
 	return e != r.LogEnd()
 }
 
-// Order instructs a survivor to become the leader of group 0. All Survivors have shut out the nodes
-// that Command names.
+// Order instructs a survivor to become the leader of group 0, and to commit Command. Command.Gone
+// lists the lost nodes. All Survivors have shut those out, which means that they refuse their
+// connections. For is the state that the order was planned for.
 type Order struct {
 	Survivors []wire.NodeID
 	Command   catalog.Recover
 	For       LogEnd `record:",optional"`
 }
 
+// isLate reports whether the survivor that r describes must ignore o.
 func (o *Order) isLate(r *Report) bool {
+	// These conditions matter only if o names no state. hasGrown says that the lost nodes are
+	// removed, and that the survivors and the nodes that should be running (r.Expected) form a
+	// majority. An epoch above Command.Observed shows that group 0 has had a new leader since o was
+	// planned.
 	hasGrown := r.isRecovered(o.Command.Gone, union(o.Survivors, r.Expected))
 	return o.For.isLate(r, hasGrown || r.Epoch > o.Command.Observed)
 }
 
 // GroupOrder instructs a survivor to become the leader of a data group, and to begin its term with
-// the command First.
+// the command First. For is the state that the order was planned for.
 type GroupOrder struct {
 	Group     wire.GroupID
 	Survivors []wire.NodeID
@@ -59,19 +75,24 @@ type GroupOrder struct {
 	For       LogEnd `record:",optional"`
 }
 
+// isLate reports whether the survivor that r describes must ignore o. If o names no state, it is
+// late if the group g has a quorum without the removed nodes.
 func (o *GroupOrder) isLate(r *Report, g *catalog.Group) bool {
 	return o.For.isLate(r, keepsQuorum(g, &r.Members, r.Removed))
 }
 
-// NodesOrder instructs a survivor to shut out the lost nodes, or to remove them. Its state is the
-// epoch and not the log, which grows all the time in a group 0 that has kept its quorum.
+// NodesOrder instructs a survivor to shut out the lost nodes, or to remove them from the cluster.
+// The state that it names is the epoch. The end of the log would not do, because the log grows all
+// the time in a group 0 that has kept its quorum.
 type NodesOrder struct {
 	ops.LostNodes
-	// Expires is the first epoch in which the order is ignored. 0 names no state.
+	// Expires is the first epoch in which the order is ignored. If it is 0, the order never
+	// expires.
 	Expires epoch.Epoch `record:",optional"`
 }
 
-// NodesOrder returns the order for s.ShutOutAt and s.Remove.
+// NodesOrder returns the order with which step s has the lost nodes, gone, shut out (s.ShutOutAt)
+// or removed (s.Remove). It is valid up to the epoch for which s was planned.
 func (s *Step) NodesOrder(gone []wire.NodeID) NodesOrder {
 	return NodesOrder{ops.LostNodes{Nodes: gone}, s.Epoch + 1}
 }

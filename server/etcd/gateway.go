@@ -25,26 +25,29 @@ import (
 )
 
 const (
-	// bodyTimeout bounds the reading of a unary request.
+	// bodyTimeout is the time that a client has to send the body of a unary request.
 	bodyTimeout = 30 * time.Second
-	// A request takes jsonCopies times the length of its JSON text in memory, while it is turned
-	// into a command.
+	// jsonCopies estimates the memory that a request takes while it is turned into a command, as a
+	// multiple of the length of its JSON text.
 	jsonCopies = 4
-	// jsonFlushBytes is the amount of text that is written at a time. maxJSONChunk bounds the
-	// buffer for a stream's message.
+	// jsonFlushBytes is how much of a response's text is collected before it is written. A message
+	// of a stream may be collected up to maxJSONChunk bytes; see jsonOutput.
 	jsonFlushBytes = 64 << 10
 	maxJSONChunk   = 32 << 20
 )
 
-// serveJSON serves the method m as etcd's JSON gateway does.
+// serveJSON serves one HTTP request for m, a method of etcd's API, as etcd's JSON gateway does. It
+// makes a call with a jsonTransport, and runs the same handler as for gRPC. m.stream is nil if the
+// method is unary, which means that it has one request and one response.
 func (s *Server) serveJSON(m *method, w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodPost {
 		writeStatus(w, status.Error(codes.Unimplemented, http.StatusText(http.StatusMethodNotAllowed)))
 		return
 	}
 
-	// A stream flushes each message. Over HTTP/2 a single response is flushed too. Otherwise it
-	// would be sent after the call has ended, when no limit counts its memory; see limitUnread.
+	// A stream flushes each message to the client. Over HTTP/2 a unary response is flushed too.
+	// Otherwise it would stay in a buffer after the call has ended, when no limit counts its memory
+	// any more; see limitUnread.
 	flushes := m.stream != nil || r.ProtoMajor == 2
 	t := &jsonTransport{method: m, httpReply: newHTTPReply(w, flushes), limit: s.cfg.messageBytes()}
 	// The request's body is read through two readers: t.arriving reserves memory, and t.body limits
@@ -70,6 +73,7 @@ func (s *Server) serveJSON(m *method, w http.ResponseWriter, r *http.Request) {
 // httpCall begins a call for r.
 func (s *Server) httpCall(r *http.Request) *call {
 	conn := r.Context().Value(http.LocalAddrContextKey).(connAddr).conn
+	// Record the client's user agent for diagnostics, if this is the connection's first call.
 	s.peerOf(conn, r.UserAgent())
 	requireLeader := r.Header.Get(gateway.MetadataHeaderPrefix + rpctypes.MetadataRequireLeaderKey)
 	return &call{
@@ -86,16 +90,17 @@ func (s *Server) httpCall(r *http.Request) *call {
 	}
 }
 
-// jsonTransport is the transport of one HTTP request. The handlers of etcd's API know only
-// protobuf, so recv translates each JSON message of the client, and send translates each response.
-// A unary call has one message each way. On a stream the messages follow each other in the body,
-// and each response is wrapped as {"result": ...}.
+// jsonTransport reads and writes the messages of one call that has arrived as an HTTP request. The
+// handlers of etcd's API know only protobuf, so recv translates each JSON message of the client,
+// and send translates each response. A unary call has one message each way. On a stream the
+// messages follow each other in the body, and each response is wrapped as {"result": ...}.
 //
-// Memory must be reserved before it is used. recv does that through the function admit, which gets
-// the size of a message and the memory that the next step takes, and may refuse.
+// Memory must be reserved before it is used. recv does that through the function admit, which may
+// refuse. admit gets the size of the message, and the memory that the next step takes. recv calls
+// it before reading a long message, and again, with size 0, before parsing any message.
 //
-// The embedded httpReply writes to the client. Its field sent says that the response has begun, and
-// finished that the handler has returned.
+// The embedded httpReply writes to the client. Its field sent says that the response has begun,
+// finished says that the handler has returned, and control is the http.ResponseController.
 type jsonTransport struct {
 	call   *call
 	method *method
@@ -105,13 +110,15 @@ type jsonTransport struct {
 	// window reserves memory for what HTTP/2 may buffer of the body, until the body has been read.
 	window window
 
+	// reading is held while the body is read, so that finish can wait for the read to end.
 	reading  sync.Mutex
 	body     io.LimitedReader
 	arriving admittedReader // the reader that body wraps
 	// declared is the body's Content-Length, or -1 if it has none.
 	declared int64
 	// decoder splits the body of a stream into messages.
-	decoder  *json.Decoder
+	decoder *json.Decoder
+	// received says that recv has already read from the body.
 	received bool
 }
 
@@ -138,8 +145,8 @@ func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 	first := !t.received
 	t.received = true
 	switch {
-	// t.body.N is what is left of the size limit, so the message is too long.
 	case t.body.N == 0:
+		// t.body.N is what is left of the size limit, so the message is too long.
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	case errors.Is(err, io.EOF) && first: // an empty body is an empty message
 		return nil, nil
@@ -147,14 +154,15 @@ func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 		return nil, io.EOF
 	}
 
-	// Decoding allocates a struct for each JSON object, so count partMemory for each opening brace.
+	// Decoding allocates a struct for each JSON object, so reserve partMemory bytes for each
+	// opening brace.
 	if err := admit(0, int64(bytes.Count(text, []byte("{")))*partMemory); err != nil {
 		return nil, err
 	}
 	m := t.method.request.ProtoReflect().New().Interface()
 	err = cmp.Or(err, protojson.UnmarshalOptions{DiscardUnknown: true, RecursionLimit: maxDepth}.Unmarshal(text, m))
 	if err != nil {
-		if t.method.secret { // the error could quote a password
+		if t.method.secret { // the request holds a password, which the error could quote
 			err = errors.New("flotilla: the body is not the JSON of this request")
 		}
 		return nil, status.Error(codes.InvalidArgument, err.Error())
@@ -166,7 +174,8 @@ func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 }
 
 // admittedReader reads a request's body. It reads the first minCounted bytes of each message
-// freely, and calls admit for memory before it reads more.
+// without reserving memory. Before it reads more, it calls admit. If that fails, refusal holds
+// the error.
 type admittedReader struct {
 	from    io.Reader
 	free    int          // bytes that may still be read without asking
@@ -176,7 +185,7 @@ type admittedReader struct {
 	ended atomic.Bool
 }
 
-// begin is called before each message.
+// begin prepares r for the next message.
 func (r *admittedReader) begin(admit func() error) { r.free, r.admit = minCounted, admit }
 
 func (r *admittedReader) Read(p []byte) (int, error) {
@@ -211,6 +220,7 @@ func (t *jsonTransport) read() (text json.RawMessage, err error) {
 	return text, err
 }
 
+// send writes a protobuf message to the client as JSON. It then calls released, unless that is nil.
 func (t *jsonTransport) send(message encoded, released func()) error {
 	if released != nil {
 		defer released()
@@ -229,9 +239,9 @@ func (t *jsonTransport) send(message encoded, released func()) error {
 	return t.write(out.text)
 }
 
-// jsonOutput gathers the text of one message, and passes it on in chunks of about jsonFlushBytes.
-// Some clients of streams expect each chunk to be a whole message, so a stream's message stays in
-// one piece as long as there is memory for it.
+// jsonOutput collects the JSON text of one message, and writes it to the client in chunks of about
+// jsonFlushBytes. Some clients of streams expect each chunk to be a whole message. So for a stream
+// the buffer grows instead, as long as the keyspace's memory budget allows.
 type jsonOutput struct {
 	t           *jsonTransport
 	text        []byte
@@ -267,11 +277,12 @@ func (o *jsonOutput) grow(size int) bool {
 	return true
 }
 
-// finish ends blocked reads and writes, and tells the client of err.
+// finish is called when the handler has returned err. It ends blocked reads and writes, and sends
+// err to the client unless it is nil.
 func (t *jsonTransport) finish(err error) {
 	t.finished.Store(true)
-	// A long-lived call may still have a goroutine blocked in reading the body. A deadline in the
-	// past wakes it.
+	// A long-lived call, such as a stream, may still have a goroutine blocked in reading the body.
+	// A deadline in the past wakes it.
 	unread := t.method.isLongLived() && !t.arriving.ended.Load()
 	if unread {
 		_ = t.control.SetReadDeadline(time.Now())
@@ -321,7 +332,7 @@ func errorBodyOf(err error) errorBody {
 }
 
 // streamError is the last message of a stream that fails. Clients that were written for etcd 3.4 or
-// 3.5 decide by the added fields whether to try again.
+// 3.5 use the fields besides errorBody to decide whether to try again.
 type streamError struct {
 	errorBody
 	GRPCCode   codes.Code `json:"grpc_code"`

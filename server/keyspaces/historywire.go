@@ -7,32 +7,33 @@ import (
 	"flotilla/mvcc/watch"
 )
 
-// historyRequest asks a replica for a keyspace's events from the revision from on, to feed watches.
-// The replica may be at another node, so this file has the encoding of the request and of its
-// response, history. Both are protobuf messages, written by hand.
+// historyRequest asks a replica for a keyspace's events, to feed watches. The replica may be at
+// another node, so this file has the encoding of the request and of its response, the type history.
+// Both are protobuf messages, encoded by hand.
 //
 // A response normally has whole revisions. A revision that does not fit in maxBytes is called
-// large, and is read in slices. For example, a response has its first 100 changes and sets rest to
-// 100. The next request then has the same from, and a skip of 100.
-//
-// With wait, the replica waits a while for the revision from. With noPrev, it leaves out the
-// previous record of each event.
+// large, and is read in several responses, called slices. For example, a response has the
+// revision's first 100 changes and sets history.rest to 100. The next request then has the same
+// from, and a skip of 100.
 type historyRequest struct {
-	group  flotilla.GroupID
-	from   int64
-	wait   bool
+	group flotilla.GroupID
+	// from is the first revision to return.
+	from int64
+	// wait makes the replica wait a while if it has not reached that revision yet.
+	wait bool
+	// noPrev leaves out of each event the key's previous version.
 	noPrev bool
-	// maxBytes bounds the response. skip is how many changes of the first revision to leave out.
-	// Version 0.2 knows neither field, and sends whole revisions.
+	// maxBytes limits the size of the response. skip is how many changes of the first revision to
+	// leave out. Version 0.2 knows neither field, and sends whole revisions.
 	maxBytes int
 	skip     int64
-	// ranges are the keys that are watched. If there are any, the response may leave out the events
-	// of other keys, which is called a leap. Versions before 0.5 ignore them. They are kept as
-	// encodeRanges returns them, so that requests can be compared.
+	// ranges are the key ranges that are watched. If there are any, the response may leave out the
+	// events of other keys, which is called a leap. Versions before 0.5 ignore the ranges. They are
+	// kept as the string that encodeRanges returns, so that requests can be compared with ==.
 	ranges string
 }
 
-// The fields of an encoded historyRequest.
+// The protobuf field numbers of an encoded historyRequest.
 const (
 	requestGroup = iota + 1
 	requestFrom
@@ -80,16 +81,17 @@ func decodeHistoryRequest(b []byte) (historyRequest, error) {
 	}, nil
 }
 
-// The fields of encoded ranges. Each range begins with its key.
+// The protobuf field numbers of encoded ranges. A rangeKey begins a new range, and the fields after
+// it belong to that range.
 const (
 	rangeKey = iota + 1
 	rangeEnd
 	rangeFrom
 )
 
-// encodeRanges encodes the key ranges of a request that begins at revision from. It leaves out a
-// range's revision if that equals from. So streams that watch the same keys have the same encoding,
-// and can share one read (leap.go).
+// encodeRanges encodes the key ranges of a request that begins at revision from. Each range has its
+// own first revision, r.From, which is left out if it equals from. So watch streams that watch the
+// same keys have the same encoding, and can share one read (leap.go).
 func encodeRanges(ranges []watch.Range, from int64) string {
 	var b []byte
 	for _, r := range ranges {
@@ -119,17 +121,21 @@ func decodeRanges(encoded string) (ranges []mvcc.KeyRange, err error) {
 	return ranges, f.Err
 }
 
-// history answers a historyRequest. Its Batch has the events of the revisions From to Through.
+// history is the response to a historyRequest. Its Batch has the events of the revisions From to
+// Through, and the replica's compact revision.
 type history struct {
 	watch.Batch
 	// revision and term are the replica's current ones. The term is set only in responses to other
 	// nodes, and version 0.2 does not send it.
 	revision int64
 	term     flotilla.Term
-	// skip is copied from the request. If rest is not 0, the response ends within revision From,
-	// and the next slice begins after that many changes of the revision. If need is not 0, the
-	// first event alone takes that many bytes, which is more than maxBytes. leapt says that the
-	// response has only the events of the request's ranges.
+	// These fields describe a response that does not have all events:
+	//   - skip is copied from the request.
+	//   - rest is not 0 if the response ends within revision From. It is the skip for the next
+	//     request.
+	//   - need is not 0 if the first event alone exceeds maxBytes. It is the size of that event
+	//     in bytes.
+	//   - leapt says that the response has only the events of the request's ranges.
 	skip, rest int64
 	need       int
 	leapt      bool
@@ -150,8 +156,9 @@ func (h history) firstRevision() []watch.Event {
 	return h.Events[:n]
 }
 
-// The fields of an encoded history. historyPut, historyDelete and historyPrev may occur many times.
-// A historyPrev has the previous record of the event before it.
+// The protobuf field numbers of an encoded history. historyPut, historyDelete and historyPrev may
+// occur many times. A historyPrev belongs to the event before it, and holds the previous version of
+// that event's key.
 const (
 	historyThrough = iota + 1
 	historyCompacted
@@ -188,8 +195,8 @@ func (h history) encode() []byte {
 	return b
 }
 
-// decodeHistory decodes the response to a request for the revisions from from on. It refuses events
-// that are out of order or outside the batch. The events point into b.
+// decodeHistory decodes a response. from is the first revision that the request has asked for. It
+// refuses events that are out of order or outside the batch. The events point into b.
 func decodeHistory(from int64, b []byte) (history, error) {
 	var ints [historyLeapt + 1]int64
 	if err := mvccwire.Decode(b, ints[:], nil); err != nil {

@@ -10,7 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Arg is one argument of a command: a word, or a key with values.
+// Arg is one argument of a command. It is either a plain word, which is in Key while Vals is empty,
+// or a key with values.
 type Arg struct {
 	Key  string
 	Vals []string
@@ -22,7 +23,8 @@ type Arg struct {
 // malformed.
 type arguments []Arg
 
-// words returns the arguments that have no values, except the flags that set the output level.
+// words returns the arguments that have no values. It leaves out the words that choose how much a
+// command prints.
 func (a arguments) words() []string {
 	var w []string
 	for _, arg := range a {
@@ -33,6 +35,7 @@ func (a arguments) words() []string {
 	return w
 }
 
+// flag reports whether name is among the arguments, as a word without values.
 func (a arguments) flag(name string) bool {
 	return slices.ContainsFunc(a, func(arg Arg) bool {
 		return arg.Key == name && len(arg.Vals) == 0
@@ -48,7 +51,7 @@ func (a arguments) values(key string) ([]string, bool) {
 	return nil, false
 }
 
-// text returns the value of key, or def.
+// text returns the value of key, or def if key is not given.
 func (a arguments) text(key, def string) string {
 	if v, ok := a.values(key); ok {
 		return v[0]
@@ -56,8 +59,8 @@ func (a arguments) text(key, def string) string {
 	return def
 }
 
-// number returns the value of key, or def. It panics if the value is not a number, and the panic
-// shows in the transcript's output.
+// number returns the value of key as a number, or def if key is not given. It panics if the value
+// is not a number. The script prints such a panic as the command's output.
 func (a arguments) number(key string, def uint64) uint64 {
 	v, ok := a.values(key)
 	if !ok {
@@ -66,7 +69,7 @@ func (a arguments) number(key string, def uint64) uint64 {
 	return parseNumber(v[0])
 }
 
-// nodes returns the node ids of key.
+// nodes returns the values of key as node ids.
 func (a arguments) nodes(key string) []wire.NodeID {
 	vals, _ := a.values(key)
 	var ids []wire.NodeID
@@ -105,8 +108,12 @@ func parseNumber(s string) uint64 {
 	return n
 }
 
-// matcher returns a predicate for the packets that the arguments select. A selection consists of
-// words like 1->2, and of the keys from, to, type, term, index, id and context.
+// matcher returns a predicate for the packets that the arguments select. A packet is a Raft
+// message, p.m, on its way through the simulated network.
+//
+// A word like 1->2 selects the messages from node 1 to node 2. The keys from, to, type, term, index
+// and context select by that field of the message, and id selects by the packet's number. A packet
+// must match all that is given.
 func (a arguments) matcher() func(*packet) bool {
 	return func(p *packet) bool {
 		m := &p.m
@@ -128,7 +135,8 @@ func (a arguments) is(key string, v uint64) bool {
 }
 
 // changes parses a set of membership changes from pairs of words, such as "promote 4 remove 2". The
-// pair "if INDEX" sets the base, the index of the membership for which the set is meant.
+// pair "if INDEX" makes the set conditional: it then applies only to the membership with that log
+// index, its base.
 func changes(words []string) (wire.ChangeSet, error) {
 	var set wire.ChangeSet
 	for i := 0; i+1 < len(words); i += 2 {
@@ -165,7 +173,9 @@ func (a arguments) message() wire.Message {
 	}
 	entries, _ := a.values("entries")
 	for _, text := range entries {
-		// An entry is index@term:data, or index@term:+kind/node/kind/node for a membership change.
+		// An entry is written index@term:data, as in 5@2:hello. Without data it is an empty entry.
+		// A membership change has a plus sign and the words of changes, as in
+		// 5@2:+promote/4/remove/2.
 		position, data, _ := strings.Cut(text, ":")
 		index, term, _ := strings.Cut(position, "@")
 		e := wire.Entry{

@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	// catchUpLimit is how long a new replica may be behind without a warning. The alert
-	// FlotillaReplicaBehind waits as long.
+	// catchUpLimit is how long a new replica may be behind without a warning. The monitoring alert
+	// FlotillaReplicaBehind uses the same duration.
 	catchUpLimit = 20 * time.Minute
-	// catchUpCheck is how often a node looks for such replicas, whether or not anybody asks for
-	// a status.
+	// catchUpCheck is how often a node looks for new replicas that are behind, whether or not
+	// anybody asks for a status.
 	catchUpCheck = time.Minute
 )
 
@@ -43,7 +43,8 @@ type newReplicas struct {
 	behindSince map[replicaID]time.Time
 }
 
-// run keeps c up to date until ctx ends. It wakes no group.
+// run updates c periodically until ctx ends. It looks only at the replicas that are awake, and
+// wakes no sleeping group.
 func (c *newReplicas) run(ctx context.Context, host *flotilla.Host) {
 	for syncutil.Sleep(ctx, catchUpCheck) == nil {
 		view := host.View()
@@ -54,7 +55,8 @@ func (c *newReplicas) run(ctx context.Context, host *flotilla.Host) {
 	}
 }
 
-// update notes the new replicas that are behind, and forgets all others.
+// update records the new replicas that are behind, and forgets all others. local has the status of
+// this node's replicas. wantedVoters returns the voters that the catalog has planned for a group.
 func (c *newReplicas) update(
 	local []flotilla.GroupStatus,
 	wantedVoters func(wire.GroupID) []wire.NodeID,
@@ -79,8 +81,9 @@ func (c *newReplicas) update(
 	c.behindSince = behind
 }
 
-// findings returns a warning for each node whose new replicas are overdue. It leaves out the nodes
-// that are not in reached, because another finding already reports them as unreachable.
+// findings returns a warning for each node with new replicas that have been behind for
+// catchUpLimit. It leaves out the nodes that are not in reached, because another finding already
+// reports them as unreachable. nameOf returns the name of a group, for the warning's text.
 func (c *newReplicas) findings(
 	reached []wire.NodeID,
 	now time.Time,

@@ -28,7 +28,7 @@ type activeFault struct {
 	// nodes are the members that the fault strikes, and others are the remaining members.
 	nodes, others []*cluster.Node
 	rand          *rand.Rand
-	// awaitReport makes the fault last until status and health report it.
+	// awaitReport makes the fault last until the cluster's status and health checks report it.
 	awaitReport bool
 	// detail says what the fault did, for the report. noEffect is set if it found nothing to act
 	// on, and then it is not counted.
@@ -36,8 +36,8 @@ type activeFault struct {
 	noEffect bool
 	// ended is set when the fault has ended.
 	ended atomic.Bool
-	// tenants is for a switch, in which keyspaces move from one cluster (site) to another. It has
-	// those keyspaces.
+	// tenants is set if the step begins with a switch, a fault that moves keyspaces from one
+	// cluster (site) to another. It has those keyspaces.
 	tenants []*movingTenant
 	// afterStep, if set, runs when all faults of the step have ended.
 	afterStep func(context.Context) error
@@ -45,8 +45,8 @@ type activeFault struct {
 	onHealed []func()
 }
 
-// injectors has, for each kind of fault, the method that injects it, holds it and ends it. An error
-// from such a method ends the run.
+// injectors has, for each kind of fault, the method that injects the fault, waits for its duration,
+// and ends it. An error from such a method ends the run.
 var injectors = map[schedule.Kind]func(*run, context.Context, *activeFault) error{
 	schedule.Kill:         (*run).kill,
 	schedule.KillMajority: (*run).kill,
@@ -112,14 +112,16 @@ var injectors = map[schedule.Kind]func(*run, context.Context, *activeFault) erro
 	schedule.CutSites:     (*run).cutSites,
 }
 
-// runStep does one step, and returns when the cluster has healed from it.
+// runStep carries out one step, and returns when the cluster has healed from it.
 func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 	rng := rand.New(rand.NewPCG(s.Seed, 0))
+	// A switch is always the first fault of its step. For any other fault, moving is empty.
 	moving, err := r.prepareSwitch(ctx, s.Faults[0], rng)
 	if err != nil {
 		return err
 	}
 
+	// If the faults are to meet sleeping groups, pause the client load. wake resumes it.
 	wake := func() {}
 	if s.Asleep {
 		wake = r.idleUntilAsleep(ctx, time.Duration(rng.IntN(5000))*time.Millisecond)
@@ -180,11 +182,12 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 	r.exits.forget()
 	r.record.healed(time.Since(ended))
 	r.logf("healed after %.1f s", time.Since(ended).Seconds())
+	// Check that the keyspaces which faults have created or deleted are as they should be.
 	return r.checkTenants(ctx, onlyChanged)
 }
 
 // rank orders the members for one step. Rank 0 is the node that the step aims at. With --spare, the
-// node whose id is r.Nodes is protected, and comes last.
+// last of the initial nodes, whose id is r.Nodes, must never be killed, and comes last.
 func (r *run) rank(s schedule.Step, rng *rand.Rand) []*cluster.Node {
 	nodes := r.cluster.Members()
 	rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
@@ -202,9 +205,9 @@ func (r *run) rank(s schedule.Step, rng *rand.Rand) []*cluster.Node {
 			nodes[0], nodes[i] = nodes[i], nodes[0]
 		}
 	}
-	// The step's first fault decides whom to aim at: a node that is not upgraded yet, a replica of
-	// the keyspace that the fault needs, or a leader. Of two calls of prefer, the second wins if it
-	// finds a node.
+	// The step's first fault decides which node to aim at: one that still runs a released version
+	// (its Version is set), a replica of the keyspace that the fault needs, or a leader. Of two
+	// calls of prefer, the second wins if it finds a node.
 	//
 	// churnName is the keyspace that is overwritten and compacted all the time, bulkName is the
 	// large one, and movingName is the one that switches between the sites.
@@ -227,8 +230,9 @@ func (r *run) rank(s schedule.Step, rng *rand.Rand) []*cluster.Node {
 		})
 	case s.AtLeader:
 		groups := r.observer.targetGroups()
-		// With --alone, the run is there to measure gaps in service. Leave out the last group, the
-		// catalog's, whose gaps are not measured.
+		// With --alone, the run's purpose is to measure how long each fault interrupts writes.
+		// Leave out the last of the groups, which is group 0, because its interruptions are not
+		// measured.
 		if r.Alone && len(groups) > 1 {
 			groups = groups[:len(groups)-1]
 		}
@@ -244,6 +248,8 @@ func (r *run) inject(ctx context.Context, fault *activeFault) error {
 		return ctx.Err()
 	}
 	ids := cluster.IDs(fault.nodes)
+	// For the report, note whether the fault strikes the leader of a group that is written to
+	// constantly.
 	leads := slices.ContainsFunc(ids, r.observer.leadsSteadyGroup)
 	line := fault.Name()
 	if len(ids) > 0 {
@@ -284,6 +290,7 @@ const sleepTimeout = 8 * time.Second
 // duration quiet, or when wake is called.
 func (r *run) idleUntilAsleep(ctx context.Context, quiet time.Duration) (wake func()) {
 	r.load.Quiet()
+	// churn is the separate writer of the keyspace churnName.
 	r.churn.quiet.Store(true)
 	err := retry(ctx, sleepTimeout, func(ctx context.Context) error {
 		for _, n := range r.cluster.Members() {

@@ -38,8 +38,8 @@ var entriesService = peerrpc.NewService(
 	"backup.entries", peerrpc.Record[logEntries](&codec), peerrpc.Record[logEntries](&codec),
 )
 
-// logEntries is the request and the reply of entriesService. A reply leaves out the groups without
-// a replica.
+// logEntries is the request and the reply of entriesService. A reply leaves out the groups of which
+// the node has no replica.
 type logEntries struct{ Of []logEntry }
 
 // logEntry describes the entry at Index in a group's log, and the end of that log. A request sets
@@ -50,12 +50,14 @@ type logEntry struct {
 
 	Commit, Last flotilla.Index
 	LastTerm     flotilla.Term
-	// Hash and Time are those of the entry's last command, if it has one and is not known to be
-	// committed.
+	// Hash is the parentHash of the entry's last command, and Time is the time in that command.
+	// Both are zero if the entry has no command. They are also zero if the entry is known to be
+	// committed, in which case they are not needed.
 	Hash [16]byte
 	Time int64
 }
 
+// serveEntries answers entriesService from this node's logs.
 func (s *Shipper) serveEntries(_ context.Context, _ flotilla.NodeID, q logEntries) (reply logEntries, _ error) {
 	for _, e := range q.Of {
 		r, here := s.host.Replica(e.Group)
@@ -85,7 +87,9 @@ func (s *Shipper) serveEntries(_ context.Context, _ flotilla.NodeID, q logEntrie
 }
 
 // claim is the end of one group's history in the backup, to be checked against the group's
-// survivors. Unless one of them holds that end, the backup is ahead of them.
+// surviving replicas. The embedded survivors names the group and the nodes of those replicas, and
+// from reads the backup. Unless a survivor's log holds that end, the backup is ahead of the
+// survivors.
 type claim struct {
 	survivors
 	from *Reader
@@ -99,8 +103,8 @@ type claim struct {
 	held bool
 }
 
-// checkClaims sets held in each claim that a survivor holds. It asks each node about all its groups
-// together.
+// checkClaims sets held in each claim whose end some survivor's log holds. It asks each node about
+// many groups in one call, up to perGossip of them.
 func (s *Shipper) checkClaims(ctx context.Context, claims []*claim) error {
 	asked := map[flotilla.NodeID][]logEntry{}
 	byGroup := map[flotilla.GroupID]*claim{}
@@ -118,9 +122,9 @@ func (s *Shipper) checkClaims(ctx context.Context, claims []*claim) error {
 			for flotilla.CodeOf(err) == wire.CodeStaleEpoch && syncutil.Sleep(ctx, pollInterval) == nil {
 				reply, err = entriesService.Call(ctx, s.host, node, logEntries{some})
 			}
-			// A node may be unable to describe its log, as before version 0.5. If the caller has
-			// set keptUpTo, assume that the log is committed up to that index. The highest possible
-			// term passes any comparison of terms.
+			// A node may be unable to describe its log, for example if it runs a version before
+			// 0.5. If the caller has set keptUpTo, assume that the log is committed up to that
+			// index. Give the log the highest possible term, which passes any comparison of terms.
 			if c := byGroup[some[0].Group]; err != nil && c.keptUpTo != 0 {
 				reply.Of = []logEntry{{Group: c.group, Commit: c.keptUpTo, Last: c.keptUpTo, LastTerm: wire.MaxNumber}}
 			} else if err != nil {
@@ -172,9 +176,10 @@ func (c *claim) isHeldBy(ctx context.Context, log logEntry) bool {
 		// The survivor's entry at that index has no command, or could not be read.
 		return false
 	case log.Commit+1 == c.last.To:
-		// Both entries are commands, and follow the same committed entry. A new term begins with an
-		// empty entry, so both have the term of that committed entry. Entries with the same index
-		// and term are the same.
+		// The backup's last entry and the survivor's entry at that index both hold commands, and
+		// follow the same committed entry. A new term begins with an empty entry, so neither begins
+		// a term, and both have the term of that committed entry. Entries with the same index and
+		// term are the same.
 		return true
 	}
 
@@ -200,11 +205,12 @@ func (r *Reader) peek(ctx context.Context, p piece, use func(io.Reader)) error {
 	return err
 }
 
-// hashAtEnd returns the parent hash at the end of a piece, or zero if that cannot be read.
+// hashAtEnd returns the parentHash of the last entry that a piece covers, or zero if that cannot
+// be read.
 func (r *Reader) hashAtEnd(ctx context.Context, p piece) (hash parentHash) {
 	switch {
 	case p.packed != nil && p.packed.Encrypted:
-		// A node has no private key, so the hash stays zero.
+		// The piece is encrypted, and nodes have no private key, so the hash stays zero.
 	case p.Kind == kindBase:
 		// After an error the hash stays zero.
 		_ = r.peek(ctx, p, func(content io.Reader) { hash = parentHashIn(content) })

@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// reported are the faults that status and health must report.
+// reported lists the kinds of fault that the cluster's status and health checks must report.
 var reported = []Kind{Kill, Pause, Partition, HungDisk, FullDisk}
 
-// runAlone are the faults that get a step of their own. Their judges wait for the cluster's own
-// repair, which another fault could delay or make unnecessary.
+// runAlone lists the kinds of fault that get a step of their own. The checks of such a fault wait
+// for the cluster to repair itself, which another fault could delay or make unnecessary.
 var runAlone = []Kind{SlowSyncs, Rot, DamageAll, BucketLoses, CatalogDown, DeadNameServer, CrashLoop, ColdLogins}
 
 // planner makes the steps of a schedule, one after the other. A step is a set of faults that strike
@@ -33,8 +33,8 @@ type planner struct {
 	Config
 	rand *rand.Rand
 	deck []Kind
-	// members is the size of the cluster after the steps so far, and old how many of them run the
-	// released version.
+	// members is the size of the cluster after the steps so far. old is the number of members that
+	// still run an earlier release, and are yet to be upgraded.
 	members, old int
 	// away says that the steps so far leave the tenant at the second site.
 	away bool
@@ -60,7 +60,7 @@ func (p *planner) step() (Step, bool) {
 	switch {
 	case p.Alone:
 		// Each fault gets a step of its own.
-	case p.deck[0].Switches(): // A switch is a useful test only together with other faults.
+	case p.deck[0].Switches(): // a switch is a useful test only together with other faults
 		want = maxFaults
 	case p.chance(3, 4):
 		want = 3 + p.rand.IntN(maxFaults-2)
@@ -121,14 +121,14 @@ func (p *planner) shuffle() {
 		p.deck = append(p.deck, slices.Repeat([]Kind{k}, weight)...)
 	}
 	p.rand.Shuffle(len(p.deck), func(i, j int) { p.deck[i], p.deck[j] = p.deck[j], p.deck[i] })
-	// The first switch goes to the top, so that even a short run has one.
+	// Until a Switch has been dealt, one goes to the top, so that even a short run has it.
 	if i := slices.Index(p.deck, Switch); i >= 0 && p.turns[Switch] == 0 {
 		p.deck[0], p.deck[i] = p.deck[i], p.deck[0]
 	}
 }
 
-// add adds a fault of kind k to s, and reports whether that fits with the faults that s has
-// already. The first fault of a step always fits.
+// add adds a fault of kind k to s if it fits with the faults that s already has, and reports
+// whether it did. The first fault of a step always fits.
 func (p *planner) add(s *Step, k Kind) bool {
 	k = p.possible(k)
 	if slices.ContainsFunc(s.Faults, func(f Fault) bool { return clash(f.Kind, k) }) {
@@ -148,8 +148,9 @@ func (p *planner) add(s *Step, k Kind) bool {
 		return false
 	}
 
-	// Every fault but the step's first begins with a delay. A switch is first, but is delayed too,
-	// because it is over so soon that it would otherwise miss the other faults.
+	// Every fault but the step's first begins after a delay. A Switch is always first, but is
+	// delayed too, because it takes so little time that it would otherwise end before the other
+	// faults begin.
 	if len(s.Faults) > 0 || k == Switch && !p.Alone {
 		f.After = p.between(0, stagger.Seconds())
 	}
@@ -170,9 +171,9 @@ func (p *planner) add(s *Step, k Kind) bool {
 }
 
 // possible returns k, unless k is a change of members that the size of the cluster does not allow.
-// It then returns the join or leave that makes k possible later. The cluster has p.Nodes members,
-// or one more. Drain and DeadNode need a member beyond the replication factor, to which replicas
-// can move.
+// It then returns the Join or Leave that makes k possible later. The cluster must always have
+// p.Nodes members, or one more. Drain and DeadNode need more members than the replication factor,
+// so that there is a node to which replicas can move.
 func (p *planner) possible(k Kind) Kind {
 	switch {
 	case k == Join && p.members > p.Nodes:
@@ -188,13 +189,14 @@ func clash(a, b Kind) bool {
 	classA, classB := a.traits().class, b.traits().class
 	switch {
 	case b.Family() == "crash":
-		// A crash must come first, because rank 0 is chosen to reach its crash point.
+		// A crash must be the step's first fault, because the first fault chooses rank 0, and that
+		// must be a node that reaches the crash point.
 		return true
-	case b.Switches(): // A switch must come first, because rank 0 is chosen to lead its tenant.
+	case b.Switches(): // likewise, a switch must be first, so that rank 0 can lead its tenant
 		return true
 	case a.losesSource() && classB == moves:
-		// This switch takes all members of the source away, and the standby's link must name them
-		// all. So the members must not change in the same step.
+		// a is a switch that kills or cuts off all members of the source. The standby must know all
+		// of those members, so they must not change in the same step.
 		return true
 	case a == PauseCut, b == PauseCut:
 		// PauseCut tests something only if the other nodes can replace the leader meanwhile.
@@ -224,7 +226,8 @@ func clash(a, b Kind) bool {
 	return classA == moves && classB == moves
 }
 
-// ranks chooses the nodes of f. It reports false if the other faults of s have left too few.
+// ranks chooses the nodes that f strikes, as ranks. It reports false if the other faults of s have
+// left too few.
 func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 	all := make([]int, s.Members)
 	for i := range all {
@@ -242,7 +245,8 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 		// These need no node, or the driver chooses their nodes.
 		return nil, true
 	case f.Kind == Switch, f.Kind == SourceCutOff, f.Kind == SourceKilled && p.away, f.Kind == CrashSwitch && !p.away:
-		return nil, true // If these stop a node, it is at the other site.
+		// if these stop a node, it is at the second site, whose nodes have no ranks
+		return nil, true
 	case f.Kind == CutSites && f.Variant != SomeNodes:
 		return all, true
 	case f.Kind == Bridge:
@@ -272,9 +276,9 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 	case KillAll, PowerCutAll, SourceKilled, DeadNameServer, ColdLogins:
 		n = killable
 	case FlipBit, CutFile:
-		// Damage may strike two nodes if they are a minority of every group, which takes five
-		// voters. Damage to a keyspace's file always may, because a node rebuilds that file from
-		// its own log.
+		// Sometimes damage two nodes. That is allowed if two are a minority of every group, which
+		// takes five voters. It is always allowed for a keyspace's file, because a node rebuilds
+		// that file from its own log.
 		if (p.Replication >= 5 || f.Variant == KeyspaceFile) && p.chance(1, 2) {
 			n = 2
 		}

@@ -18,16 +18,16 @@ var (
 	withAuth    = flag.Bool("auth", false, "table: switch Auth on, and measure as a user who may read and write one prefix")
 )
 
-// With -auth, the load runs as loadUser, whose keys are those below loadPrefix. Root has the same
-// password.
+// With -auth, etcd's authentication is on, and the clients of a load log in as loadUser, who may
+// use the keys below loadPrefix. The user root has the same password.
 const loadUser, loadPassword, loadPrefix = "load", "not a secret", "/registry/"
 
-// errLeaderMoved says that a round has not measured what it should, because a follower and the
-// leader have changed places.
+// errLeaderMoved says that the leader has changed during a measurement. The result is then useless,
+// because a client that should talk to the leader may have talked to a follower, or the reverse.
 var errLeaderMoved = errors.New("the leader changed during the round")
 
-// setting describes the conditions of a measurement: the given words, followed by those flags that
-// change the table's loads.
+// setting returns a label for the conditions of a measurement. It consists of the given words,
+// followed by one for each of the flags -tls, -auth and -scale that is in effect.
 func setting(words ...string) string {
 	if *withTLS {
 		words = append(words, "TLS")
@@ -41,9 +41,13 @@ func setting(words ...string) string {
 	return strings.Join(words, ", ")
 }
 
-// connectLoad makes the cluster's clients: c.root has all rights, c.pool is shared by the clients
-// of a load, and c.direct has one client for each member, which talks only to that member. With
-// -auth it first makes the users and switches Auth on.
+// connectLoad creates the clients of the cluster under test:
+//   - c.root has all rights.
+//   - c.pool has the connections that the simulated clients of a load share.
+//   - c.direct has one client for each member, which talks only to that member.
+//
+// With -auth it first creates the users and switches authentication on. rig.Default is the name of
+// the keyspace that is measured.
 func (c *cluster) connectLoad(ctx context.Context) error {
 	if *withAuth {
 		first, err := c.connect(rig.Default)
@@ -79,7 +83,8 @@ func (c *cluster) connectLoad(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// connectAs returns a client that logs in only with -auth. The caller closes it.
+// connectAs returns a client of the given endpoints. It logs in as user if -auth is set, and is
+// anonymous otherwise. The caller closes it.
 func (c *cluster) connectAs(user string, endpoints ...string) (*clientv3.Client, error) {
 	if !*withAuth {
 		return c.Connect("", "", rig.Default, endpoints...)
@@ -87,7 +92,8 @@ func (c *cluster) connectAs(user string, endpoints ...string) (*clientv3.Client,
 	return c.Connect(user, loadPassword, rig.Default, endpoints...)
 }
 
-// leader returns the index of the member that leads the keyspace Default.
+// leader returns the index in c.Members of the member that leads the keyspace rig.Default. It tries
+// again while a member does not answer or none leads.
 func (c *cluster) leader(ctx context.Context) (index int, err error) {
 	err = rig.Eventually(ctx, func(ctx context.Context) error {
 		for i, m := range c.Members {
@@ -101,7 +107,8 @@ func (c *cluster) leader(ctx context.Context) (index int, err error) {
 	return index, err
 }
 
-// stillLeads returns errLeaderMoved if another member leads.
+// stillLeads returns nil if the given member is still the leader, and errLeaderMoved if another
+// one is.
 func (c *cluster) stillLeads(ctx context.Context, member int) error {
 	now, err := c.leader(ctx)
 	if err == nil && now != member {
@@ -110,7 +117,8 @@ func (c *cluster) stillLeads(ctx context.Context, member int) error {
 	return err
 }
 
-// role selects a member by its offset from the leader in the list of members.
+// role selects a member by its offset from the leader in the list of members. So aFollower is the
+// member after the leader, or the first one if the leader is last.
 type role int
 
 const (

@@ -1,6 +1,7 @@
 // Package filesize estimates the size of the file that package mvcc builds from the state of a
-// keyspace. A state is the stream of leases and records that a snapshot consists of. Its length is
-// a poor guide: the state has each key once, while the file has a long key four times or more.
+// keyspace. A state is the stream of leases and records that a snapshot consists of, and a record
+// is one change of a key. The length of a state is a poor guide: the state has a record's key once,
+// while the file may have a long key four times or more.
 //
 // The file is made of B-trees, called tables. These matter for its size:
 //   - the records, each with its key and value;
@@ -32,14 +33,15 @@ const (
 	// maxHistoryKey is the length of the longest key that the history table stores in full. It
 	// stores a hash of a longer key.
 	maxHistoryKey = 128
-	// pipeBufferBytes is buffered at each end of the pipe, so that writing and measuring go on at
-	// the same time.
+	// pipeBufferBytes is the size of the buffer at each end of the pipe in OfState. The buffers let
+	// writing and measuring go on at the same time.
 	pipeBufferBytes = 256 << 10
 )
 
-// OfState estimates the size of the file for the state that write writes, and returns the error of
-// write. The state is measured in another goroutine while it is written. If the state is not valid,
-// OfState counts its valid beginning, and leaves the error to whoever restores it.
+// OfState calls write, which must write a state, and estimates the size of the file for that state.
+// It returns the error of write. The state is not stored, but piped to a goroutine that measures
+// it. If the state is not valid, OfState counts its valid beginning, and leaves it to the restore
+// to report the error.
 func OfState(write func(io.Writer) error) (fileBytes int64, err error) {
 	from, to := io.Pipe()
 	defer to.Close() // in case write panics
@@ -77,10 +79,11 @@ func measure(from io.Reader) (fileBytes int64) {
 		fileBytes += int64(len(record.KV)) + Entry
 		switch {
 		case kv.Version != 1 && record.Revision > compacted:
-			// The record is not the first of its key (Version 1), so it replaces an earlier
-			// version. The key's entry in the index was counted with that version. The replaced
-			// version adds an entry to the history. This does not hold up to the compact revision,
-			// where only the last record of each key is left, and counts as its first.
+			// The record replaces an earlier version of its key, because only a key's first record
+			// has Version 1. The key's entry in the index was counted with the first record, so
+			// only an entry in the history is added. Up to the compact revision, only the last
+			// record of each key is left. Such a record counts as the key's first, whatever its
+			// Version.
 			fileBytes += OfHistory(kv.Key)
 		case kv.Lease != 0:
 			// The first record of a key with a lease: one entry in the index, and one among the
@@ -95,8 +98,9 @@ func measure(from io.Reader) (fileBytes int64) {
 	return fileBytes
 }
 
-// OfKey estimates the bytes of a B-tree entry under key, with its share of the branch nodes. The
-// longer the keys, the fewer fit in a node, and the more of them are repeated in branches.
+// OfKey estimates the bytes of a B-tree entry under key, including its share of the branch nodes,
+// the inner nodes of the tree. The longer the keys, the fewer fit in a node, and the more of them
+// are repeated in branches.
 func OfKey(key []byte) int64 {
 	entry := int64(len(key)) + Entry
 	perLeaf := max(Leaf/entry, 1)

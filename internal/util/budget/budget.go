@@ -41,7 +41,8 @@ const (
 	reservePart = 8
 	// An account counts as small while it holds at most 1/smallAccountPart of the reserve.
 	smallAccountPart = 64
-	// An account may be overdrawn by 1/overdraftPart of Account.MaxReservation.
+	// An overdraft is memory that Reservation.Overdraw grants beyond an account's share. An
+	// account's overdrafts may add up to 1/overdraftPart of Account.MaxReservation.
 	overdraftPart = 8
 )
 
@@ -76,9 +77,12 @@ func (b *Budget) Used() int64 {
 // shared returns the size of the budget without the reserve.
 func (b *Budget) shared() int64 { return b.limit - b.limit/reservePart }
 
-// smallAccountLimit returns the size up to which an account may use the reserve. On a small node
-// 1/smallAccountPart of the reserve would be too little for a few calls. So the limit is at least
-// Small, or 1/128 of the budget if that is less. b.parts(n) is n/32 of the budget.
+// smallAccountLimit returns the size up to which an account counts as small, and may use the
+// reserve. That is normally 1/smallAccountPart of the reserve. On a node with little memory, this
+// would not suffice for a few calls. So the limit is at least Small, or 1/128 of the budget if that
+// is less. For budgets of 1 GiB, 64 MiB and 16 MiB, it is 2 MiB, 256 KiB and 128 KiB.
+//
+// b.parts(n) is n/32 of the budget.
 func (b *Budget) smallAccountLimit() int64 {
 	return max(b.limit/reservePart/smallAccountPart, min(Small, b.parts(1)/4))
 }
@@ -96,8 +100,8 @@ type Account struct {
 	// queued counts the account's large reservations that are waiting. Later large ones line up
 	// behind them, because otherwise the largest would never be served.
 	queued int
-	// blocked says that the running call of grant could not serve one of those large reservations,
-	// and so must skip the ones behind it.
+	// blocked is used only during a call of grant. It says that one of those large reservations did
+	// not fit, so that grant must skip the ones behind it.
 	blocked bool
 }
 
@@ -132,8 +136,11 @@ func (a *Account) StarvesOthers() bool {
 // fits reports whether the rules in the package comment let r grow by n bytes. The caller holds
 // the lock.
 //
-// b.parts(beforeCallParts) is 31/32 of the budget. The last 1/32 is only for the purpose Call, the
-// fixed cost of serving a call.
+// Each reservation has a purpose. Work is the bytes of requests, answers and events, and Call is
+// the fixed cost of serving a call. The other purposes are long-lived. One of them, Operator, is
+// for connections with rights to the whole cluster.
+//
+// b.parts(beforeCallParts) is 31/32 of the budget. The last 1/32 is only for the purpose Call.
 func (r *Reservation) fits(n int64) bool {
 	a, b := r.account, r.account.budget
 	own := a.inFlight() + n         // what the account's requests (Work and Call) would hold
@@ -142,7 +149,8 @@ func (r *Reservation) fits(n int64) bool {
 	case p.isLongLived():
 		// Long-lived memory is counted by purpose, apart from the account's requests. It must fit
 		// under the limit of its purpose (fitsLongLived). In addition, one of these must hold:
-		//   - The account holds at most smallFactor times what remains free, for this purpose.
+		//   - What the account holds for this purpose is at most smallFactor times what
+		//     remains free.
 		//   - The account holds little for this purpose, or the purpose is Operator. It may then
 		//     use the reserve.
 		own = a.usedFor[p] + n
@@ -164,7 +172,7 @@ func (r *Reservation) fits(n int64) bool {
 // mayOverdraw reports whether a may take n bytes beyond its share. The rules of the package comment
 // are applied to the overdrawn bytes (the debt) alone, as if they were an account of their own. In
 // addition, the account's requests may never hold more than three quarters of the shared budget,
-// and the debt has the limit overdraftPart. The caller holds the lock.
+// and the debt may not exceed 1/overdraftPart of MaxReservation. The caller holds the lock.
 func (a *Account) mayOverdraw(n int64) bool {
 	b, debt := a.budget, a.overdrawn+n
 	switch {
@@ -238,6 +246,7 @@ func (b *Budget) grant() {
 	}
 }
 
+// leave wakes the waiting call, and takes w out of its account's count of queued reservations.
 func (w *waiter) leave() {
 	if w.large {
 		w.reservation.account.queued--
@@ -258,7 +267,7 @@ type Error struct {
 // Final reports whether the request can never be served at this node.
 func (e *Error) Final() bool { return e.Needed > e.Max }
 
-// Error names the limit.
+// Error returns a message that names the limit which was reached, and says what the client can do.
 func (e *Error) Error() string {
 	const mib = 1 << 20
 	if e.Final() {

@@ -14,8 +14,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// theirs is one RawNode of the reference, etcd's raft, with its simulated disk. It is also the
-// RawNode's Storage.
+// theirs is one node of the reference implementation, etcd's raft, with its simulated disk. The
+// program runs our core and the reference through the same steps, and compares the two "sides".
+// theirs wraps the reference's RawNode, and is also that RawNode's Storage.
 //
 // It uses asynchronous storage writes, since our core works that way. The RawNode asks for a write
 // with a MsgStorageAppend, which carries the responses to send once the write is durable. write
@@ -23,7 +24,9 @@ import (
 // durable, and sends the responses. A crash loses the pending writes.
 //
 // The embedded replicaLog holds the log in our types, both as written (log) and as on disk
-// (durable). A "reset" is the replacement of the log by a snapshot.
+// (durable). There and in disk, entry i is at [i-1]. Compacted entries stay in the slices, and
+// first is the lowest index that may be read. hard is the term, vote and commit index on disk. A
+// "reset" is the replacement of the log by a snapshot.
 //
 // A departure is a deliberate difference between our core and the reference (see departures.go).
 // This file makes the reference behave like our core in two of them, and counts each use with
@@ -47,8 +50,9 @@ type theirWrite struct {
 	stepNum int
 	message *pb.Message
 	entries []wire.Entry // the message's entries, in our types
-	// held are vote requests that wait for this write, as ours wait until the candidate's own vote
-	// is durable (departure vote-request-held).
+	// held has the vote requests that wait for this write. Our core holds its requests back until
+	// the candidate's own vote is durable, so the reference is made to do the same
+	// (depVoteRequestHeld).
 	held []*pb.Message
 }
 
@@ -67,7 +71,8 @@ func newTheirs(
 	}
 }
 
-// start makes a RawNode from what is durable, with a commit index that is durable on both sides.
+// start creates a RawNode from the durable state. commit is a commit index that is durable both
+// here and at our core, so that the two sides start alike.
 func (t *theirs) start(commit wire.Index) {
 	t.hard.Commit = max(commit, t.applied)
 	node, err := etcd.NewRawNode(&etcd.Config{
@@ -90,6 +95,7 @@ func (t *theirs) start(commit wire.Index) {
 	t.node = node
 }
 
+// crash drops all writes that are not durable.
 func (t *theirs) crash() {
 	if t.pendingResets > 0 {
 		t.conf = t.confBefore
@@ -209,6 +215,7 @@ func (t *theirs) write(stepNum int, m *pb.Message, out *output) {
 
 	entries := entriesFromTheirs(m.GetEntries())
 	t.replicaLog.write(entries)
+	// kept starts empty and without capacity, so appending to it does not overwrite m.Responses.
 	kept := m.Responses[:0:0]
 	for _, r := range m.GetResponses() {
 		if r.GetType() == pb.MsgPreVoteResp {
@@ -221,6 +228,7 @@ func (t *theirs) write(stepNum int, m *pb.Message, out *output) {
 	t.pending = append(t.pending, theirWrite{stepNum: stepNum, message: m, entries: entries})
 }
 
+// apply handles a MsgStorageApply: it applies the entries, and tells the node that it has.
 func (t *theirs) apply(m *pb.Message) {
 	for _, e := range m.GetEntries() {
 		if e.GetType() == pb.EntryConfChangeV2 {
@@ -233,12 +241,14 @@ func (t *theirs) apply(m *pb.Message) {
 	}
 }
 
-// applyChange makes a membership change take effect. The reference enters a joint configuration for
-// every set of several changes. Our core does so only if the set adds or removes more than one
-// voter (departure simple-set). So the reference is given the changes of any other set one by one.
+// applyChange makes a set of membership changes take effect. The reference enters a joint
+// configuration for every set of several changes. Our core does so only if the set adds or removes
+// more than one voter (depSimpleSet). So where our core would not, the reference is given the
+// changes one by one.
 func (t *theirs) applyChange(cc *pb.ConfChangeV2) {
 	changes := cc.GetChanges()
-	// Count the changes that add or remove a voter.
+	// Count the changes that add or remove a voter. ConfChangeAddNode makes a node a voter, and
+	// every other type leaves it without a vote.
 	moved := 0
 	for _, ch := range changes {
 		voter := slices.Contains(t.conf.GetVoters(), ch.GetNodeId())
@@ -303,6 +313,7 @@ var ourRoles = [...]raft.Role{
 	etcd.StateCandidate: raft.Candidate, etcd.StateLeader: raft.Leader,
 }
 
+// state returns the node's state in the form in which the two sides are compared.
 func (t *theirs) state() state {
 	b := t.node.BasicStatus()
 	s := state{
@@ -332,7 +343,8 @@ func (t *theirs) state() state {
 	return s
 }
 
-// quietLogger is a logger for the reference that says nothing, and panics where it must.
+// quietLogger is a logger for the reference that prints nothing. Its Fatal and Panic methods panic,
+// because the reference expects them not to return.
 type quietLogger struct{}
 
 func (quietLogger) Debug(...any)            {}

@@ -27,8 +27,14 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// usageCommands returns the subcommands show and top, which report how keyspaces are used, and
-// compact, which show recommends.
+// usageCommands returns three subcommands of "flotilla keyspace". "show" describes one keyspace in
+// detail, and "top" lists the busiest ones. "compact" frees a keyspace's history, and is what
+// "show" recommends if the history is large.
+//
+// The figures come from each keyspace's protocol.KeyspaceStatus. Its Usage.Recent is a
+// protocol.Load, which has sums over the last ten seconds: counts of requests, bytes, and the time
+// that the requests took, in microseconds (ReadUS, WriteUS). Its History has a series of such sums
+// for the last two minutes.
 func usageCommands(sh *shell.Shell) []*cli.Command {
 	return []*cli.Command{
 		{
@@ -53,9 +59,10 @@ func usageCommands(sh *shell.Shell) []*cli.Command {
 	}
 }
 
-// withUsage adds the columns of usage to a table that has a row for each of the keyspaces. They
-// come last, because scripts count the columns before them. The column "backup" is added only if
-// some keyspace has a backup.
+// withUsage adds columns with usage figures to t, which has a row for each of the keyspaces. The
+// new columns come last, because scripts find the existing ones by position. The column "backup" is
+// added only if some keyspace has a backup: shell.Columns appends its last argument only if its
+// first is true.
 func withUsage(t *shell.Table, keyspaces []protocol.KeyspaceStatus) *shell.Table {
 	backups := slices.ContainsFunc(keyspaces, func(k protocol.KeyspaceStatus) bool {
 		return k.Backup != nil
@@ -117,8 +124,9 @@ func backupState(k protocol.KeyspaceStatus) string {
 	return state
 }
 
-// refusalReasons has the text for some of the limits in protocol.Refusals. Any other limit is shown
-// as "too many" and its name, such as "too many streams".
+// refusalReasons has the text for some of the limits by which a node refuses requests
+// (protocol.Refusals). Any other limit is shown as "too many" and its name, such as "too many
+// streams".
 var refusalReasons = map[string]string{
 	"bytes":  "too many bytes in flight",
 	"size":   "request or response too large",
@@ -138,6 +146,7 @@ func refusalsByLimit(r protocol.Refusals) string {
 	return shell.OrDash(strings.Join(parts, ", "))
 }
 
+// keyspaceTop runs "keyspace top".
 func keyspaceTop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	order := s.Text("sort")
 	limit := int(s.Number("limit", 1, protocol.MaxGroups))
@@ -148,8 +157,8 @@ func keyspaceTop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		// A live table is redrawn until a signal ends the command. drawn is true from the second
-		// round on. An error ends the command only in the first round.
+		// On a terminal the table is live: it is redrawn until a signal ends c.BaseCtx. drawn is
+		// true from the second round on. An error ends the command only in the first round.
 		live := sh.Terminal && c.Mode != "json" && !once
 		for drawn := false; ; drawn = true {
 			ctx, cancel := c.OperationContext()
@@ -173,6 +182,7 @@ func keyspaceTop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			}
 
 			const clearScreen = "\x1b[H\x1b[2J"
+			// sh.Out would escape the control characters of clearScreen, so write past it.
 			fmt.Fprintf(escape.Bypass(sh.Out), "%s%s  %s\n", clearScreen, time.Now().Format(time.TimeOnly), text)
 			if syncutil.Sleep(c.BaseCtx, protocol.StepSeconds*time.Second) != nil {
 				return nil
@@ -235,10 +245,14 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		if err != nil {
 			return err
 		}
+		// Warn at the end if the revision has more digits than clients written in Lua print
+		// exactly.
 		if revisions.Long(k.Revision) {
 			defer sh.PrintNotes([]string{revisions.Warning})
 		}
 
+		// The diagnosis says what takes the keyspace's space, and who calls it. link has details if
+		// the keyspace follows a source in another cluster.
 		diagnosis, answered := fetchDiagnosis(c, name)
 		link := linkDetails(c, k)
 		if err := c.BaseCtx.Err(); err != nil {
@@ -310,7 +324,8 @@ func backupUnknown(c connect.Connection, k protocol.KeyspaceStatus) bool {
 	return err != nil || !settings.IsZero()
 }
 
-// leaderAdvice is the next step for a keyspace without a leader.
+// leaderAdvice tells the operator what to do about a keyspace without a leader. It returns "" for
+// any other keyspace.
 func leaderAdvice(k protocol.KeyspaceStatus) string {
 	switch {
 	case k.State != protocol.GroupLeaderless:
@@ -332,8 +347,8 @@ func stateText(sh *shell.Shell, k protocol.KeyspaceStatus) string {
 	return strings.TrimSpace(StateCell(sh, k.State) + " " + k.Alarm)
 }
 
-// obstacleAdvice says why clients cannot read and write. It leaves out the obstacles that the
-// sections on the leader, the link and the space explain.
+// obstacleAdvice says why clients cannot read and write, and what to do about it. It returns "" if
+// there is no obstacle, or if the section on the leader, the link or the space explains it.
 func obstacleAdvice(k protocol.KeyspaceStatus) string {
 	o := serving.Check(k)
 	if !slices.Contains(
@@ -350,6 +365,7 @@ func keyspaceFacts(sh *shell.Shell, k protocol.KeyspaceStatus, space shownSpace,
 	t := &shell.Table{}
 	t.Row("keyspace", fmt.Sprintf("%s, group %d", k.Name, k.Group))
 	t.Row("state", stateText(sh, k))
+	// The sizes and counts are known only if a replica has reported them.
 	if k.Measured {
 		t.Row("size", fmt.Sprintf(
 			"%s of %s (%.0f%%)",
@@ -386,7 +402,8 @@ func keyspaceFacts(sh *shell.Shell, k protocol.KeyspaceStatus, space shownSpace,
 	return t
 }
 
-// loadTable has the last ten seconds in figures, and the last two minutes as bars.
+// loadTable returns a table with the load of the last ten seconds in figures, and that of the last
+// two minutes as bars.
 func loadTable(k protocol.KeyspaceStatus) *shell.Table {
 	l := k.Usage.Recent
 	t := shell.NewTable("last 10s", "per second", "mean", "slowest", "last 2m")

@@ -13,15 +13,21 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Command sends an administrative command by its name, and retries as Administer does. The request
-// and the result are the records that docs/internals/format.md lists for the name. If a node is too
-// old for the command, the others are asked. If all that can be reached are too old, the error is
+// Command sends an administrative command by its name, and retries as Administer does. request and
+// the result are encoded records, whose layout docs/internals/format.md lists under the
+// command's name.
+//
+// During an upgrade, some nodes may run a release that does not know the command. If the node that
+// is asked is too old, the others are asked. If all that can be reached are too old, the error is
 // ErrUsage.
 func (c *Client) Command(ctx context.Context, name string, request []byte) ([]byte, error) {
+	// op describes the command in error messages.
 	op := ops.Named(name).Action
 	if err := ops.CheckRequestSize(request); err != nil {
 		return nil, noEffectError(op, nil, err)
 	}
+	// A command without a time limit runs on a connection of its own, as a longOp. It has no file
+	// to download, so that output is discarded.
 	if ops.Named(name).Has(ops.Untimed) {
 		m := &longOp{command: name, value: request, to: io.Discard}
 		err := c.runLongOp(ctx, m)
@@ -33,6 +39,7 @@ func (c *Client) Command(ctx context.Context, name string, request []byte) ([]by
 	if err != nil {
 		return nil, plainUsage(err)
 	}
+	// keyspaceOutcome turns an outcome such as "no such keyspace" into an error.
 	return r.Value, keyspaceOutcome(op, "", &r)
 }
 
@@ -42,9 +49,11 @@ func lacksCommand(r *protocol.Reply) bool {
 }
 
 // tryNewerNodes sends the command q to the other nodes, after the node old has turned out to be too
-// old for it. It returns the first node that knows the command, with the results of Client.try
-// there. All nodes are dialled in parallel, so that a dead one delays no other. They are asked one
-// at a time, so that at most one carries the command out.
+// old for it. It returns the first node that knows the command, and that node's reply or error.
+// uncertain says that the attempt has failed, but may have been carried out.
+//
+// All nodes are dialled in parallel, so that a dead one delays no other. They are asked one at a
+// time, so that at most one carries the command out.
 func (c *Client) tryNewerNodes(
 	ctx context.Context,
 	old *peer,
@@ -62,7 +71,7 @@ func (c *Client) tryNewerNodes(
 		if p := c.peer(addr); p != nil && p != old {
 			pending++
 			dials.Go(func() {
-				_, _ = c.connection(dialling, p) // after a failure, p is not connected
+				_, _ = c.connection(dialling, p) // a failure shows below, in p.connected
 				dialled <- p
 			})
 		}

@@ -25,11 +25,13 @@ import (
 // share it. A peer holds a conn, while an export uses a link of its own.
 type peer struct {
 	addr string
-	mu   struct {
+	// mu guards the fields inside it. backoff is the pause after a failed attempt, which doubles
+	// with each failure. nextDial is when that pause ends.
+	mu struct {
 		sync.Mutex
 		conn     *conn
 		dialing  chan struct{} // closed when the attempt under way ends
-		failed   error         // how the last attempt ended
+		failed   error         // the error of the last attempt, or nil
 		backoff  time.Duration
 		nextDial time.Time
 		avoided  time.Time // the time of the last call of avoid
@@ -42,14 +44,14 @@ type peerRank uint8
 
 const (
 	rankConnected  peerRank = iota
-	rankAvoided             // connected, and could not help a moment ago
-	rankIdle                // to be dialled
+	rankAvoided             // connected, but a request has failed there recently (see avoid)
+	rankIdle                // not connected, and may be dialled
 	rankDialing             // being dialled
-	rankSilent              // connected, and does not answer
-	rankBackingOff          // asking would fail immediately
+	rankSilent              // connected, but has stopped answering
+	rankBackingOff          // waiting after a failed dial, so a request would fail immediately
 )
 
-// rank returns the rank of p. For rankAvoided, it also returns since when p is avoided.
+// rank returns the rank of p. For rankAvoided, it also returns the time of the last call of avoid.
 func (p *peer) rank(now time.Time) (rank peerRank, since time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -79,8 +81,8 @@ func (p *peer) avoid() {
 	p.mu.avoided = time.Now()
 }
 
-// ensureDialing reports whether p, which may be nil, is connected. If it is not, it is dialled in
-// the background.
+// ensureDialing reports whether p is connected. If p is not connected, it starts dialling p in the
+// background. p may be nil.
 func (c *Client) ensureDialing(p *peer) bool {
 	if p == nil {
 		return false
@@ -94,8 +96,8 @@ func (c *Client) ensureDialing(p *peer) bool {
 	return false
 }
 
-// failureAt is how the last attempt to connect to addr ended, nil if that succeeded or there
-// was none.
+// failureAt returns the error of the last attempt to connect to addr. It returns nil if that
+// attempt succeeded, or if there was none.
 func (c *Client) failureAt(addr string) error {
 	p := c.peer(addr)
 	if p == nil {
@@ -116,7 +118,8 @@ func (p *peer) connected() *conn {
 	return p.live()
 }
 
-// live returns the open connection, or nil; p.mu is held.
+// live returns the open connection, or nil. It forgets a connection that has failed. The caller
+// holds p.mu.
 func (p *peer) live() *conn {
 	if p.mu.conn != nil && p.mu.conn.failed.Load() {
 		p.mu.conn = nil
@@ -153,7 +156,8 @@ func (c *Client) connection(ctx context.Context, p *peer) (*conn, error) {
 	return nil, fmt.Errorf("connect to %s: %w", p.addr, cmp.Or(p.mu.failed, errLost))
 }
 
-// startDial makes sure that p is being dialled, unless it is in its back-off; p.mu is held.
+// startDial begins an attempt to connect to p, unless one is under way. It fails if p is backing
+// off or gone, or if the client is closed. The caller holds p.mu.
 func (c *Client) startDial(p *peer) error {
 	if p.mu.dialing != nil {
 		return nil
@@ -224,7 +228,7 @@ func (l *link) close() {
 	_ = l.qc.CloseWithError(quic.ApplicationErrorCode(protocol.CloseDone), "")
 }
 
-// send writes one request on a link that no conn uses.
+// send writes one request. It must not be used on a link that belongs to a conn.
 func (l *link) send(ctx context.Context, q *protocol.Request) error {
 	l.frame = protocol.AppendFrame(l.frame[:0], func(dst []byte) []byte {
 		return protocol.AppendRequest(dst, q)
@@ -235,7 +239,8 @@ func (l *link) send(ctx context.Context, q *protocol.Request) error {
 	return nil
 }
 
-// receive reads one reply on a link that no conn uses. Its bytes are valid until the next one.
+// receive reads one reply. It must not be used on a link that belongs to a conn. The reply's byte
+// slices are valid until the next call.
 func (l *link) receive(ctx context.Context) (r protocol.Reply, err error) {
 	body, err := l.frames.Next()
 	if err != nil {
@@ -270,12 +275,14 @@ func (c *Client) connect(ctx context.Context, addr string) (*link, error) {
 			l.close()
 			return nil, err
 		}
+		// Remember the address, in case the name servers fail later.
 		c.names.Reached(addr, to)
 		return l, nil
 	})
 }
 
-// dialAny dials the addresses of HOST:PORT and keeps the first link.
+// dialAny resolves addr, which is HOST:PORT, and calls dial for its addresses. It returns the first
+// link that is made, and closes any others.
 func (c *Client) dialAny(
 	ctx context.Context,
 	addr string,

@@ -16,16 +16,23 @@ import (
 // errUnexpected says that a node answered with a reply of another kind than asked for.
 var errUnexpected = errors.New("the node's response does not match the request")
 
-// quickTries is how many leader hints a request follows without a backoff.
+// quickTries is how often a request is repeated without a delay, after a node has answered that
+// another node leads.
 const quickTries = 2
 
 // backoff is the growing delay between the tries of one request.
+//
+// A request is sent in a loop, of which readObserved is an example. target chooses a node, and try
+// sends the request to it once. After a failure, awaitRetry decides whether to go on, and waits
+// through the backoff. The loop ends with a success, an error that another try would not change, or
+// the end of the caller's context.
 type backoff struct {
 	next time.Duration
 	// quick is how many of the quickTries are left.
 	quick int
-	// refusal is why a node could not serve the last try, or nil. It explains the failure if the
-	// caller's deadline cuts off the next try.
+	// refusal is a node's answer to the last try that it is unavailable, or nil. If the caller's
+	// deadline cuts off the next try, refusal is added to the error, because it says more than the
+	// timeout.
 	refusal error
 	// leaderlessSince is when a node first said that the group has no leader, or zero.
 	leaderlessSince time.Time
@@ -33,9 +40,10 @@ type backoff struct {
 
 func newBackoff() backoff { return backoff{next: firstBackoff, quick: quickTries} }
 
-// wait sleeps after a try that ended with failed. The delay is jittered, and the next one is twice
-// as long. It returns nil to try again, or the error to give up with once ctx has ended, or
-// the limit of ops.WithLeaderWait has passed.
+// wait sleeps after a try that has ended with the error failed. The delay is jittered, and the next
+// one is twice as long. wait returns nil if the caller is to try again. It returns an error once
+// ctx has ended. It also does so if ctx limits the wait for a leader (ops.WithLeaderWait), and the
+// group has had none for that long.
 func (b *backoff) wait(ctx context.Context, failed error) error {
 	if limit, isSet := ops.LeaderWait(ctx); isSet && wire.CodeOf(failed) == wire.CodeNoLeader {
 		if b.leaderlessSince.IsZero() {
@@ -58,9 +66,9 @@ func endedBy(ctx context.Context, err error) bool {
 	return ctx.Err() != nil && errors.Is(err, context.Cause(ctx))
 }
 
-// asRefusal returns err if it is a node's answer of the class "unavailable", and nil otherwise. A
-// refusal is reported in place of a later timeout, which has that class too. Callers act on the
-// class, so an answer of another class must not take the timeout's place.
+// asRefusal returns err if it is a node's answer of the class "unavailable", and nil otherwise.
+// Only such an answer may be reported together with a later timeout. A timeout has the same class,
+// and callers decide by the class what to do, so an answer of another class would mislead them.
 func asRefusal(err error) error {
 	if protocol.ClassOf(wire.CodeOf(err)) != protocol.ClassUnavailable {
 		return nil
@@ -68,9 +76,9 @@ func asRefusal(err error) error {
 	return err
 }
 
-// try makes one attempt at one peer. A typed refusal of the server is an error too: a *wire.Error.
-// g is the group whose leader is wanted, or MetadataGroup if any node can answer. uncertain says
-// that the attempt failed, but may have been carried out.
+// try sends q to the peer p once. If the node answers with an error, try returns that as a
+// *wire.Error. g is the group whose leader is wanted, or MetadataGroup if any node can answer.
+// uncertain says that the attempt failed, but may have been carried out.
 func (c *Client) try(
 	ctx context.Context,
 	p *peer,
@@ -89,7 +97,8 @@ func (c *Client) try(
 		return r, false, err
 	}
 
-	// The client may have moved to a restored cluster since it dialled this node.
+	// The client may have switched to a restored cluster since it dialled this node, so check that
+	// the node still belongs to the client's cluster.
 	if err := c.checkCluster(p.addr, cn.cluster); err != nil {
 		cn.fail(err)
 		return r, false, err
@@ -98,6 +107,7 @@ func (c *Client) try(
 	q.Timeout = attemptTimeout
 	switch op := requestop.Of(q); {
 	case op == nil:
+		// q is not an administrative operation.
 	case !op.AllowedIn(uint16(cn.version)):
 		// The node's protocol version lacks the operation. For a command, answer as a newer node
 		// would that does not know it, so that the caller tries other nodes.
@@ -134,8 +144,8 @@ func tooOld(p *peer, g wire.GroupID) error {
 // isTransient reports whether another node, or the same one later, may answer differently.
 func isTransient(e *wire.Error) bool { return e.Retryable() || e.Code == wire.CodeUnknownGroup }
 
-// target chooses where to send the attempt: the leader where it is known, anyone otherwise. Any
-// node answers for any group, with one more hop.
+// target returns the peer for the next try: the leader of g if it is known and connected, and
+// otherwise any node. Any node can serve any group, at the cost of one more hop.
 func (c *Client) target(g wire.GroupID) *peer {
 	if p := c.leaderPeer(g); p != nil {
 		return p
@@ -159,6 +169,7 @@ func (c *Client) awaitRetry(ctx context.Context, g wire.GroupID, delay *backoff,
 		if !isTransient(w) {
 			return err
 		}
+		// The node has named the leader. Try there immediately.
 		if w.Code == wire.CodeNotLeader && c.knowsAddr(w.Leader) && delay.quick > 0 {
 			delay.quick--
 			delay.refusal = nil
@@ -166,10 +177,13 @@ func (c *Client) awaitRetry(ctx context.Context, g wire.GroupID, delay *backoff,
 			return nil
 		}
 	}
+	// An overloaded leader is still the leader. After any other failure, forget the supposed
+	// leader, so that the next try goes to any node, and fetch new routes.
 	if !refused || w.Code != wire.CodeOverloaded {
-		c.learnLeader(g, wire.NoNode) // the supposed leader did not help, so ask any node
+		c.learnLeader(g, wire.NoNode)
 		c.requestRefresh()
 	}
+	// withConflict adds a hint to the error if one of the addresses belongs to another cluster.
 	return c.withConflict(delay.wait(ctx, err))
 }
 
@@ -191,8 +205,8 @@ func (c *Client) read(ctx context.Context, key []byte, q *protocol.Request) (pro
 	return c.readObserved(ctx, key, q, func(error) {})
 }
 
-// readObserved is read. It passes the outcome of each try to tried, unless the end of ctx has cut
-// that try off.
+// readObserved is like read, but also passes the error of each try, or nil, to tried. It leaves out
+// a try that the end of ctx has cut off.
 func (c *Client) readObserved(
 	ctx context.Context,
 	key []byte,
@@ -208,7 +222,7 @@ func (c *Client) readObserved(
 
 		peer := c.target(g)
 		if q.Consistency == protocol.Stale && tries == 0 {
-			peer = c.anyPeer() // spreads the load
+			peer = c.anyPeer() // any replica can serve a stale read, so spread the load
 		}
 
 		r, _, err := c.try(ctx, peer, g, q)

@@ -25,14 +25,15 @@ import (
 
 const (
 	fileSuffix = ".tree"
-	newSuffix  = ".new" // after fileSuffix, while a file is built
+	newSuffix  = ".new" // follows fileSuffix in the name of a file that is still being built
 
-	// reserveBytes is the free space on the disk that keyspaces leave to others. It is less than
-	// the log's reserve, so that a node whose log is full can still store what it has applied, and
-	// replace a large file by a small one.
+	// reserveBytes is the free disk space that the keyspaces' files must leave untouched. The Raft
+	// log leaves more than that. So when the log has run out of space, the node can still store
+	// what it has applied, and replace a large file by a small one.
 	reserveBytes = 48 << 20
-	// cacheBytes bounds the cached nodes of all files, and the cached counts. It holds the latest
-	// versions of two million short keys.
+	// cacheBytes bounds two caches together: that of the tree nodes of all files, and that of the
+	// numbers of keys in ranges (countCache). It is enough for the latest versions of two million
+	// short keys.
 	cacheBytes = 128 << 20
 	// A file counts as large once it has largeFileShare times Options.FlushBytes. A large file's
 	// tree may use small leaves, because there they save enough writing to be worth their
@@ -45,40 +46,46 @@ const (
 
 // Options tune a Store. The zero value is usable. None of them changes a response.
 type Options struct {
-	// Logger logs problems with files.
+	// Logger receives the messages about problems with files.
 	Logger *slog.Logger
-	// Damaged is called once for a machine that has found its file damaged and has stopped. The
-	// error is a flotilla.ErrReopen: reopening the machine repairs it. It is also called for a
-	// machine that a panic has stopped. That error is no ErrReopen, and Host.ReportDamage does not
-	// take it for damage. It must not block or call the machine.
+	// Damaged is called once for a machine that has stopped, for one of two reasons:
+	//   - It has found its file damaged. The error is then a flotilla.ErrReopen, and reopening the
+	//     machine repairs it.
+	//   - It has panicked. The error is then no ErrReopen, so Host.ReportDamage does not treat it
+	//     as damage.
+	//
+	// Damaged must not block or call the machine.
 	Damaged func(flotilla.GroupID, error)
 	// Guard is notified of panics. Package server/keyspaces sets it.
 	Guard *guard.Guard
-	// Memory is the memory of the node, in bytes. On a small node it lowers the size of the caches
-	// and the defaults below. Package server/keyspaces derives its budget from it, and finds it out
-	// if it is 0.
+	// Memory is the memory of the node, in bytes. A small value lowers the size of the caches and
+	// the defaults below. If it is 0, the Store lowers nothing. Package server/keyspaces fills in a
+	// 0 with the machine's memory, and derives its own budget from it.
 	Memory int64
-	// FlushBytes is how much a keyspace changes before the next Tick writes it, and the size of a
-	// slice of other work. Default: 8 MiB. A keyspace whose writes are scattered over many keys
-	// gathers up to six times as much. More than 1 GiB counts as 1 GiB.
+	// FlushBytes is the size of a keyspace's changes in memory at which the next Tick writes them
+	// to its file. It is also the size of one step of other maintenance. Default: 8 MiB. A keyspace
+	// whose writes are scattered over many keys gathers up to six times as much. More than 1 GiB
+	// counts as 1 GiB.
 	FlushBytes int64
-	// MaxDirtyBytes is how much all keyspaces may have changed in memory before writes wait for the
-	// disk. Default: 256 MiB.
+	// MaxDirtyBytes bounds the changes in memory of all keyspaces together. Beyond it, writes wait
+	// for the disk. Default: 256 MiB.
 	MaxDirtyBytes int64
 	// MaxOpenFiles bounds the files that stay open between requests. Default: a quarter of the
 	// process's limit, up to 4,096.
 	MaxOpenFiles int
-	// FreeSpace replaces the query of the file system, for tests.
+	// FreeSpace, if set, is called instead of asking the file system for its free space. It is
+	// for tests.
 	FreeSpace func(dir string) (int64, error)
-	// NoSync leaves out all syncs, and the reads that check them, for tests.
+	// NoSync leaves out all syncs, and the reads that verify the synced data. It is for tests.
 	NoSync bool
 }
 
-// Store has the machines of one node and owns their directory. Its methods are safe for
+// Store holds the machines of one node and owns their directory. Its methods are safe for
 // concurrent use.
 //
 // A machine is the state machine of one keyspace, and has one file in the directory, named after
-// its group. It keeps recent changes in memory, in layers. The owner of the Store calls Tick
+// its group. The file is a B-tree with several tables, which the first byte of a key selects. A
+// machine keeps recent changes in memory, in layers. The owner of the Store calls Tick
 // periodically, which flushes those changes to the files and does other maintenance. Tick visits
 // only the active machines, so idle keyspaces cost nothing.
 //
@@ -93,26 +100,28 @@ type Store struct {
 	batchResponses int                // maxBatchResponses, except in tests
 	syncDir        func(string) error // fileutil.SyncDir, except in tests
 
-	// Shared by all machines, and used without a lock of the Store.
+	// These fields are shared by all machines, and used without a lock of the Store. pool bounds
+	// the open files and the cached tree nodes. dirMade says that dir has been created. lowSpace
+	// says that the disk is nearly full (Squeeze).
 	pool      tree.Pool
 	counts    countCache
 	observers atomic.Pointer[[]Observer]
 	dirty     atomic.Int64 // bytes in the layers of all machines
 	ticks     atomic.Int64
-	paused    atomic.Int64 // see Paused
+	paused    atomic.Int64 // nanoseconds for which writes were slowed down (Pace)
 	dirMade   atomic.Bool
 	lowSpace  atomic.Bool
 
 	// tickMu is held during a Tick.
 	tickMu sync.Mutex
-	active []*Machine // those that Tick visits
+	active []*Machine // the machines that Tick visits
 
-	// createMu is held while a machine is created, or the files without one are removed. So no file
-	// is removed under a new machine.
+	// createMu is held while a machine is created, and while prune removes files that have no
+	// machine. So prune cannot remove the file of a machine that is being created.
 	createMu  sync.Mutex
 	closed    bool
-	cluster   wire.ClusterID            // zero before Identify
-	leftovers map[flotilla.GroupID]bool // see Leftovers
+	cluster   wire.ClusterID            // the id in the files' headers; zero before Identify
+	leftovers map[flotilla.GroupID]bool // the groups whose files are leftovers
 	// incoherent marks the leftovers whose damage no checksum shows, such as a missing entry.
 	incoherent map[flotilla.GroupID]bool
 	listed     bool // whether the directory was searched for the leftovers of earlier processes
@@ -120,13 +129,14 @@ type Store struct {
 	// mu guards the fields below. No other lock is taken under it.
 	mu       sync.RWMutex
 	machines map[flotilla.GroupID]*Machine
-	// for a machine that has stopped, the reason; kept until its file is checked
+	// suspects has the reason why a machine has stopped. The entry stays until the machine's file
+	// has been checked.
 	suspects map[flotilla.GroupID]error
 	woken    []*Machine // machines that join active at the next Tick
 }
 
-// Open returns the Store in dir. It reads nothing before the first call of Machine, and makes dir
-// with the first file.
+// Open returns a Store for the directory dir. It reads nothing until Machine is called, and creates
+// dir only when the first file is written.
 func Open(dir string, o Options) (*Store, error) {
 	if dir == "" || o.Memory < 0 || o.FlushBytes < 0 || o.MaxDirtyBytes < 0 || o.MaxOpenFiles < 0 {
 		return nil, errors.New("a store of keyspaces needs a directory, and limits that are not negative")
@@ -163,11 +173,12 @@ func Open(dir string, o Options) (*Store, error) {
 	s.pool.Sync = (*os.File).Sync
 	s.pool.ReadBack = !o.NoSync
 	s.pool.MaxCached = min(cacheBytes, memory/16)
-	s.pool.Hot = func(key []byte) bool { // every write reads these tables
+	s.pool.Hot = func(key []byte) bool { // cache the tables that every write reads
 		return key[0] == tableKeys || key[0] == tableUsers || key[0] == tableIntervals
 	}
 	s.pool.LargeFile = largeFileShare * o.FlushBytes
-	// Records are appended in order. Writes to all other tables may land anywhere.
+	// The table of records, which holds the values, is appended to in order. Writes to all other
+	// tables may land anywhere.
 	s.pool.Scattered = func(key []byte) bool { return key[0] != tableRecords }
 	s.syncDir = fileutil.SyncDir
 	if o.NoSync {
@@ -284,8 +295,8 @@ func (s *Store) prune() {
 	files, _ := os.ReadDir(s.dir) // most nodes have no such directory
 	for _, f := range files {
 		g, suffix, ours := parseName(f.Name())
-		// Only a keyspace's file or a half-built one is removed. A file with another suffix stays,
-		// as does that of a group with a machine or a leftover.
+		// Only a keyspace's file or a half-built one is removed, and only if its group has no
+		// machine and is not a leftover. Files with other names stay.
 		if !ours || suffix != "" && suffix != newSuffix || s.Lookup(g) != nil || s.leftovers[g] {
 			continue
 		}
@@ -304,7 +315,8 @@ func (s *Store) checkFreeSpace(size int64) error {
 	return err
 }
 
-// merge is base.Merge, if the disk has space for size bytes.
+// merge writes changes into the tree base, and returns the new version of the tree. It fails unless
+// the disk has space for size more bytes.
 func (s *Store) merge(base tree.Version, changes []tree.Entry, size int64) (tree.Version, error) {
 	if err := s.checkFreeSpace(size); err != nil {
 		return base, err

@@ -15,17 +15,19 @@ import (
 // package ops, which says who may ask for it and how it is audited. handlers.go has a handler for
 // each row.
 //
-// A task is one request of a client, and task.operate finds and calls the handler for it. Handlers
-// need a real flotilla node. But a Server can also run on any other implementation of the interface
-// Host, and s.host.(node) tells the two apart. Such a Host gets only the requests of KindAdmin,
-// through its interface Administration.
+// A task is one request of a client, and task.operate finds and calls the handler for it.
+//
+// A Server works on a value of the interface Host. Normally that value has the type node, which
+// wraps a real flotilla.Host, and the handlers need such a node. But a program may supply its own
+// implementation of Host. The Server then calls no handlers. It passes the requests of KindAdmin to
+// that Host's interface Administration, and refuses other operations.
 type handler struct {
 	op *ops.Op
 	// serve carries the operation out and returns its last reply. By then the caller's rights and
 	// the cluster's upgrade level have been checked, and the Host is known to be a real node.
 	serve func(context.Context, *task) (protocol.Reply, *wire.Error)
-	// administer is set if serve merely passes the operation on to the interface Administration. It
-	// makes that call.
+	// administer is set if the operation is a single call of the interface Administration. It makes
+	// that call, and serve then only wraps it.
 	administer adminFunc
 	// subject returns the keyspace and the arguments that the audit log shows. It may be nil. It
 	// must return no secret.
@@ -41,23 +43,26 @@ func byRow(list ...handler) map[*ops.Op]handler {
 	return bound
 }
 
-// direct binds op to a function that makes the whole reply itself.
+// direct returns the handler for op that calls serve and nothing else. serve makes the whole
+// reply itself.
 func direct(op *ops.Op, serve func(context.Context, *task) (protocol.Reply, *wire.Error)) handler {
 	return handler{op: op, serve: serve}
 }
 
 // withAuditTarget returns h with a function that describes the operation's arguments for the audit
-// log. It is for operations that a request selects by number. The request's keyspace, node and
-// group are logged anyway.
+// log. It is for the operations that a request identifies by a number, as opposed to named
+// commands. target need not mention the request's keyspace, node and group, which are
+// always logged.
 func (h handler) withAuditTarget(target func(*task) string) handler {
 	h.subject = func(t *task) (string, string) { return t.keyspace.Name, target(t) }
 	return h
 }
 
-// answering returns nil if the node takes requests. That includes a provisional node, which has
-// started without reaching the others. Host.Serving fails for such a node, so that load balancers
-// avoid it. But it may be the last survivor, so it answers requests as a node does that has lost
-// the others after its start.
+// answering returns nil if the node takes requests, and otherwise the reason why not.
+//
+// It differs from Host.Serving only for a provisional node, which has started without reaching the
+// other nodes. Serving fails for such a node, so that load balancers avoid it. But it may be the
+// last survivor of the cluster, so it does take requests.
 func (s *Server) answering() error {
 	err := s.host.Serving()
 	if n, isNode := s.host.(node); isNode && wire.CodeOf(err) == wire.CodeNoLeader && n.host.Provisional() {
@@ -66,13 +71,14 @@ func (s *Server) answering() error {
 	return err
 }
 
-// servedWhenNotReady reports whether even a node that does not serve answers q.
+// servedWhenNotReady reports whether q is answered even while the node takes no other requests.
+// That holds for the two kinds of request for status, and for operations with the flag Anytime.
 func servedWhenNotReady(q *protocol.Request) bool {
 	op := requestop.Of(q)
 	return q.Kind == protocol.KindReport || q.Kind == protocol.KindSurvey || op != nil && op.Has(ops.Anytime)
 }
 
-// operate carries out an administrative operation. All of them pass here.
+// operate carries out the administrative operation t.op. Every such operation goes through it.
 func (t *task) operate(ctx context.Context) (protocol.Reply, *wire.Error) {
 	s := t.conn.server
 	if refusal := s.requireLevel(ctx, t.op); refusal != nil {
@@ -86,7 +92,8 @@ func (t *task) operate(ctx context.Context) (protocol.Reply, *wire.Error) {
 	_, isNode := s.host.(node)
 	switch {
 	case t.kind == protocol.KindAdmin && (!isNode || !known):
-		// The Host decides which operations it knows.
+		// There is no handler to call. Pass the request to the Host's Administration, which decides
+		// whether it knows the operation.
 		return administer(ctx, t)
 	case t.kind == protocol.KindKeyspace && !isNode:
 		return protocol.Reply{}, badRequest("this node has no keyspaces")
@@ -96,8 +103,8 @@ func (t *task) operate(ctx context.Context) (protocol.Reply, *wire.Error) {
 	return h.serve(ctx, t)
 }
 
-// contextFor returns the context for op. If op only reads, the context allows it to use the newest
-// catalog in reach while group 0 has no leader.
+// contextFor returns the context in which to run op. If op only reads, it need not fail while group
+// 0 has no leader. The context then lets it use the newest catalog among the reachable nodes.
 func contextFor(ctx context.Context, op *ops.Op) context.Context {
 	if op.Retry == ops.Read {
 		return catalogsync.BestEffort(ctx)
@@ -123,5 +130,6 @@ func (s *Server) requireLevel(ctx context.Context, op *ops.Op) *wire.Error {
 	return nil
 }
 
-// host returns the node on which a handler works.
+// host returns the flotilla.Host behind the server. Only handlers may call it, because it panics if
+// the server's Host is not a node.
 func (t *task) host() *flotilla.Host { return t.conn.server.host.(node).host }

@@ -13,13 +13,17 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// bump returns by how much the revision of a restored keyspace is raised.
+// bump returns by how much the revision of a restored keyspace is raised. revision is the
+// keyspace's saved revision. The builder b makes the data of a new cluster from an archive of a
+// lost one.
 //
 // The lost cluster may have gone on after the state was saved, so its clients may have seen later
 // revisions. If the restored keyspace used those numbers again for other changes, clients would
-// keep wrong data in their caches. So the revision jumps ahead. It jumps by BumpRevision, or to a
-// revision that is derived from the time BumpTime if that is higher. history has the other
-// revisions that are known for the keyspace's name, which the latter also exceeds.
+// keep wrong data in their caches. So the revision jumps ahead, by the greater of two amounts:
+//   - The fixed amount cfg.BumpRevision.
+//   - If cfg.BumpTime is set, the distance to a revision that is derived from that time. That
+//     revision is also above all of history, the other revisions that are known for the
+//     keyspace's name.
 //
 // bump also records the highest resulting revision in b.revision.
 func (b *builder) bump(revision int64, history []revisions.Seen) int64 {
@@ -32,9 +36,11 @@ func (b *builder) bump(revision int64, history []revisions.Seen) int64 {
 }
 
 // copyKeyspace copies the saved state of a keyspace, and rewrites its head for the restored
-// cluster. The head is the first part of a state. It has the revision, and the link to the source
-// that the keyspace follows, if any. The revision rises by what bumpOf returns, unless the keyspace
-// goes on following its source and so must keep the source's revisions.
+// cluster. The head is the first part of a state, and has the revision. If the keyspace follows
+// another cluster, called its source, the head also has the link, which names that source.
+//
+// The revision rises by what bumpOf returns. The exception is a keyspace that goes on following its
+// source, because it must keep the source's revisions.
 func copyKeyspace(to io.Writer, from io.Reader, bumpOf func(revision int64) int64) error {
 	// Peek reads the head, and returns a reader that begins at the start again. An invalid head is
 	// no error here: the replica will report it when it loads the state.
@@ -63,8 +69,10 @@ func copyKeyspace(to io.Writer, from io.Reader, bumpOf func(revision int64) int6
 	})
 }
 
-// noteKeyspace peeks at the head of the saved keyspace g, and records in the plan and the notes
-// what the restore does to it. It returns a reader of the whole state, head included.
+// noteKeyspace reads the head of the saved keyspace g, and records what the restore will do to the
+// keyspace. b.plan counts the keyspaces that go on following (Standbys), and lists the links that
+// are lost (Missing). b.keyspaceNotes collects remarks for the operator. noteKeyspace returns a
+// reader of the whole state, head included.
 //
 // The plan goes into the new catalog, and all nodes must begin with the same catalog. So every node
 // calls noteKeyspace for every keyspace, even for those of which it gets no replica.
@@ -85,7 +93,7 @@ func (b *builder) noteKeyspace(g *catalog.Group, from io.Reader) (io.Reader, err
 	if carried.Follows {
 		b.plan.Standbys++
 	}
-	// with Until set, the keyspace has a temporary name and no clients
+	// A keyspace with Until set has a temporary name and no clients, so it needs no notes.
 	if err != nil || g.Until != 0 {
 		return from, err
 	}
@@ -106,8 +114,8 @@ func (b *builder) noteKeyspace(g *catalog.Group, from io.Reader) (io.Reader, err
 	return from, nil
 }
 
-// notes returns the sentences that the restore shows to the operator. Keyspaces with the same note
-// share a sentence.
+// notes returns the sentences that the restore shows to the operator. Those about the old cluster
+// as a whole come first. Keyspaces with the same note share a sentence.
 func (b *builder) notes() []string {
 	notes := carry.ClusterNotes(property.WholeCluster, b.plan.Old)
 	for _, note := range slices.Sorted(maps.Keys(b.keyspaceNotes)) {

@@ -20,18 +20,19 @@ import (
 
 const (
 	// forwardBytes bounds the bytes of the requests that one node has in flight to one keyspace's
-	// leader. Each request counts as at least minForward, which also bounds their number. Two nodes
-	// allow only so many calls between them, and a keyspace whose source hangs must leave most of
-	// those to other keyspaces.
+	// leader. Each request counts as at least minForward, so there are at most 256. That matters
+	// because the number of calls between two nodes is limited. A keyspace whose source hangs must
+	// leave most of those calls to other keyspaces.
 	forwardBytes = 512 << 10
 	minForward   = 2 << 10
 	// renewalBytes is the same bound for keep-alives.
 	renewalBytes = 128 << 10
-	// maxInline is the largest request that travels in a call to the leader. Only replies can be
-	// sent in chunks, so the leader fetches a larger request with a call of its own.
+	// maxInline is the largest request that is included in the call to the leader. Between nodes,
+	// only replies can be sent in chunks. So the leader fetches a larger request, by calling this
+	// node back.
 	maxInline = 64 << 10
-	// tryTimeout bounds one try of something that can be repeated. It lets the client of the source
-	// skip one hung member.
+	// tryTimeout bounds one try of a repeatable request to the source. If one member of the source
+	// hangs, there is then time left to ask another.
 	tryTimeout = 3 * time.Second
 	// A request that is blocked tries again after an eighth of the time that it has waited, within
 	// these bounds.
@@ -43,8 +44,8 @@ const (
 // at the keyspace itself.
 var ErrSwitched = errors.New("the keyspace no longer follows a source")
 
-// blockedError is why a request cannot be served at the moment. It has had no effect. Tenants read
-// the text, so it names neither the source's addresses nor files.
+// blockedError says why a request cannot be served at the moment. The request has had no effect.
+// The keyspace's clients read the text, so it names neither the source's addresses nor files.
 type blockedError string
 
 const (
@@ -69,10 +70,12 @@ func (e blockedError) GRPCStatus() *status.Status {
 // for concurrent use.
 //
 // Such a keyspace is a copy of its source, which is another cluster, and takes no writes of its
-// own. If its link, the replicated record of the source, has Forward set, a client's write is sent
-// to the source. It comes back to the copy with the source's other changes. This ends with a
-// switch: the source is fenced, so that it refuses writes, and the keyspace takes over. A promotion
-// is a switch while the source is unreachable.
+// own. Its link is the replicated record of the source and of the state of the copying. If the link
+// has Forward set, a client's write is sent to the source. The write comes back to the copy with
+// the source's other changes.
+//
+// Following ends with a switch: the source is fenced, so that it refuses writes, and the keyspace
+// takes over. A promotion is a switch while the source is unreachable.
 //
 // Any node may be cut off or paused while the others switch, and that includes the leader, which
 // talks to the source. So the Forwarder trusts no node's view of the state of the link, and puts
@@ -82,7 +85,8 @@ func (e blockedError) GRPCStatus() *status.Status {
 //  2. The leader sends the request to the source (forward.go). It is sent again only if it has
 //     certainly had no effect.
 //  3. The second read checks that the copy has reached the revision of the request (confirm). A
-//     lease request has no revision, so the read checks that no switch has missed its effect.
+//     lease request has no revision, so for it the read checks that no switch has missed
+//     its effect.
 //
 // So an acknowledged write is in the copy. Every later read and watch sees it, and it survives the
 // loss of the source. A request is called repeatable if it does no harm to carry it out twice.
@@ -93,7 +97,8 @@ type Forwarder struct {
 	calls *semaphore.Weighted
 	// renewals is a separate bound for keep-alives, so that stalled writes let no lease expire.
 	renewals *semaphore.Weighted
-	barrier  *sharedBarrier
+	// barrier lets concurrent calls of Barrier share one request for the source's revision.
+	barrier *sharedBarrier
 }
 
 // Forwarder returns a Forwarder for the keyspace g. If g is a monotonic handle, whose reads never
@@ -109,9 +114,10 @@ func (m *Manager) Forwarder(g *flotilla.Group) *Forwarder {
 }
 
 // Send forwards a command or query to the source, and returns the answer in the form that the
-// keyspace's machine would give. Forwards must accept the command's op, and ctx must have a
-// deadline. During a switch, Send holds the request back until shortly before that deadline. Errors
-// are ErrSwitched, a mvccwire.Refusal, a *flotilla.Error or a gRPC status.
+// keyspace's machine would give. The command's op must be one for which the function Forwards
+// returns true, and ctx must have a deadline. During a switch, Send holds the request back until
+// the switch ends, or at most until shortly before that deadline. Errors are ErrSwitched, a
+// mvccwire.Refusal, a *flotilla.Error or a gRPC status.
 func (f *Forwarder) Send(ctx context.Context, command []byte) ([]byte, error) {
 	q, err := readClientRequest(command)
 	if err != nil {
@@ -156,9 +162,11 @@ func (f *Forwarder) Send(ctx context.Context, command []byte) ([]byte, error) {
 
 // check returns nil if q may go to the source now.
 func (f *Forwarder) check(ctx context.Context, q clientRequest) error {
-	// Two kinds of request first wait until the copy has caught up with the source (Barrier). A
-	// compaction could otherwise remove revisions that the copy has yet to fetch, which would force
-	// a new snapshot. And a user's right to a lease depends on the keys that the lease has now.
+	// Two kinds of request first wait until the copy has caught up with the source (Barrier):
+	//   - A compaction, which could otherwise remove revisions that the copy has yet to fetch. The
+	//     copy would then need a new snapshot.
+	//   - A user's request that names a lease. The user's right to the lease depends on the keys
+	//     that are attached to it now.
 	if q.op == mvccwire.OpCompact || q.hasUser && q.namesLease {
 		if _, err := f.Barrier(ctx); err != nil {
 			return err
@@ -176,7 +184,9 @@ func (f *Forwarder) check(ctx context.Context, q clientRequest) error {
 }
 
 // Refusal returns nil if a keyspace with the link l forwards requests, and ErrSwitched if it serves
-// them itself. Otherwise it returns the error with which the keyspace refuses them.
+// them itself. Otherwise it returns the error with which the keyspace refuses them. It refuses
+// while its first copy is incomplete (Copying), after it has come to differ from the source
+// (Diverged), and if forwarding is off.
 func Refusal(l linkwire.Link) error {
 	switch {
 	case !l.Follows():
@@ -191,7 +201,8 @@ func Refusal(l linkwire.Link) error {
 	return nil
 }
 
-// readLink runs a linearizable query that answers with the link.
+// readLink runs a linearizable query whose answer is the link. It also returns the keyspace's
+// revision.
 func (f *Forwarder) readLink(ctx context.Context, query []byte) (l linkwire.Link, revision int64, _ error) {
 	reply, err := f.group.Query(ctx, query)
 	if err != nil {
@@ -218,7 +229,8 @@ func (f *Forwarder) askLeader(ctx context.Context, q clientRequest) (forwardRepl
 
 	request := forwardRequest{Op: q.op, Size: int64(len(q.message)), Message: q.message}
 	if len(q.message) > maxInline {
-		// The leader fetches the message from this node, by the ticket.
+		// The message is too large for the call. Store it under a random ticket, with which the
+		// leader fetches it from this node.
 		request.Message, request.Node, request.Ticket = nil, f.m.host.NodeID(), rand.Uint64()
 		f.m.largeRequests.Store(request.Ticket, q.message)
 		defer f.m.largeRequests.Delete(request.Ticket)
@@ -268,9 +280,11 @@ func (f *Forwarder) confirm(ctx context.Context, q clientRequest, reply *forward
 	switch {
 	case l.Follows() && revision < reply.Revision:
 		return errBlockedByLag
-	case l.Follows(): // the copy has the revision; a lease is safe, since a switch renews all
+	// The keyspace still follows, and has the write's revision. The effect of a lease request is
+	// safe too, because a later switch copies and renews all leases.
+	case l.Follows():
 		return nil
-	case q.repeatable: // the keyspace has switched, so the request is to run there again
+	case q.repeatable: // the keyspace has switched, so the caller runs the request on it
 		return ErrSwitched
 	case l.State == linkwire.Switched && q.changesKeys && reply.Revision <= l.Final:
 		// The keyspace has switched since the request was sent. It has the write if the write is
@@ -285,8 +299,9 @@ func (f *Forwarder) confirm(ctx context.Context, q clientRequest, reply *forward
 	return rpctypes.ErrGRPCTimeout
 }
 
-// withoutEffect turns an unknown outcome into CodeNotApplied. It is for operations that can safely
-// be repeated.
+// withoutEffect turns an error that reports an unknown outcome into one that reports no effect
+// (CodeNotApplied), so that the operation is retried. It is only for operations that can safely be
+// repeated.
 func withoutEffect(err error) error {
 	if flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome {
 		return &flotilla.Error{Code: flotilla.CodeNotApplied, Detail: err.Error()}
@@ -300,8 +315,9 @@ func retryWhileBlocked(ctx context.Context, try func() error) error {
 	return repeatWhile(ctx, isBlocked, try)
 }
 
-// retryUntilDone is retryWhileBlocked that also waits for a leader. It is for the steps after the
-// source's answer, which the caller cannot repeat.
+// retryUntilDone is like retryWhileBlocked, but also retries while the keyspace is unavailable, for
+// example without a leader. It is for the steps after the source has answered, when the caller can
+// no longer repeat the whole request.
 func retryUntilDone(ctx context.Context, try func() error) error {
 	return repeatWhile(ctx, func(err error) bool {
 		e, ok := errors.AsType[*flotilla.Error](err)
@@ -314,9 +330,9 @@ func isBlocked(err error) bool {
 	return blocked
 }
 
-// repeatWhile calls try until it returns an error that is not retryable, or nil. It gives up when
-// nine tenths of the time to the deadline of ctx have passed, because a client that has timed out
-// cannot know that its request was refused.
+// repeatWhile calls try until it returns nil or an error that is not retryable. It gives up when
+// nine tenths of the time to the deadline of ctx have passed. The refusal then reaches the client
+// in time, and tells it that the request had no effect, which a timeout would not.
 func repeatWhile(ctx context.Context, retryable func(error) bool, try func() error) error {
 	began := time.Now()
 	deadline, _ := ctx.Deadline()

@@ -14,33 +14,35 @@ import (
 
 const (
 	// sharedBatchTTL is how long a batch stays in the cache for other streams. A short time is
-	// enough, because streams need the same batch at about the same moment: when their clients
-	// resume together, or when a revision is so large that every stream must read it in slices.
+	// enough, because streams need the same batch at about the same moment. That happens when their
+	// clients resume together, or when a revision is so large that every stream must read it in
+	// several parts.
 	sharedBatchTTL = time.Second
-	// The cache may take a keyspace's memory limit divided by sharedMemoryDivisor.
+	// sharedMemoryDivisor bounds the cache to a quarter of the keyspace's memory limit.
 	sharedMemoryDivisor = 4
 	// batchOverhead is the memory of a batch without events.
 	batchOverhead = 512
-	// maxSearched is how many of the newest batches are searched for one that serves a request for
-	// another revision.
+	// maxSearched is how many of the newest batches the method like searches.
 	maxSearched = 512
 )
 
-// sharedBatches is a short-lived cache of a keyspace's history. A watch stream that is behind reads
-// the events that it lacks in batches. A batch (type history) has the events of the revisions From
-// to Through. Many streams often need the same batch, and the cache lets them share one read:
+// sharedBatches is a short-lived cache of a keyspace's history. It belongs to the Feed, which reads
+// the history for all watches of the keyspace. A watch stream that is behind reads the events that
+// it lacks in batches. A batch (type history) has the events of the revisions From to Through. Many
+// streams often need the same batch, and the cache lets them share one read:
 //
 //  1. The first stream that asks for a batch enters it in byKey, and reads it (fill).
 //  2. Other streams with the same request wait for that read.
 //  3. If there is memory for it, the batch is then kept for sharedBatchTTL.
 //
 // A request may name the ranges of keys that the stream watches. The replica then tries a leap: it
-// searches its index for the events of only those ranges. It gives up a search that costs too much,
-// and answers with the events of all keys.
+// searches its index for the events of only those ranges. If that search costs too much, the
+// replica gives it up, and answers with the events of all keys.
 //
-// No stream waits for another stream's client: a batch is dropped when its time is up or newer
-// batches need its memory, and a stream that comes later reads it again. Nor does a stream wait for
-// another's memory, because it has reserved memory before it asks for a batch.
+// A slow client cannot hold up other streams. A batch is dropped when its time is up or newer
+// batches need its memory, even if some stream has yet to get it. That stream then reads it again.
+// A stream that lacks memory cannot hold up others either, because it reserves its memory before it
+// asks for a batch.
 type sharedBatches struct {
 	mu    sync.Mutex
 	byKey map[batchKey]*sharedBatch
@@ -70,9 +72,11 @@ type sharedBatch struct {
 }
 
 // readShared returns the batch that q asks for, from the cache or else from a replica. The events
-// must not be changed. The caller has reserved memory for them, and may pass that reservation or
-// nil. If the batch is kept for other streams, its memory is taken from the reservation that
-// was passed.
+// must not be changed.
+//
+// The caller must have reserved memory for the events. If it passes that reservation, and the batch
+// is kept for other streams, the batch's memory is split off from it. If it passes nil, the cache
+// reserves memory of its own.
 func (f *Feed) readShared(ctx context.Context, q historyRequest, reservation *budget.Reservation) (history, error) {
 	cache, key := &f.shared, batchKey{q, f.LocalPosition().Compacted}
 	cache.mu.Lock()
@@ -95,7 +99,8 @@ func (f *Feed) readShared(ctx context.Context, q historyRequest, reservation *bu
 	}
 }
 
-// fill reads b, and releases the streams that wait for it.
+// fill reads the events of b, tries to keep b in the cache, and then wakes the streams that wait
+// for b.
 func (f *Feed) fill(ctx context.Context, b *sharedBatch, reservation *budget.Reservation) {
 	var kept *budget.Reservation
 	defer close(b.read)
@@ -131,16 +136,17 @@ func (f *Feed) fill(ctx context.Context, b *sharedBatch, reservation *budget.Res
 	kept = f.reserveToKeep(b, reservation)
 }
 
-// tailFor answers a request from the end of a kept batch that has the same ranges and contains the
+// tailFor answers a request with the end of a kept batch that has the same ranges and contains the
 // requested revision. Without such a batch it returns an empty one.
 //
-// The stream's next request then equals the next request of the stream that read the batch. So
-// streams that begin at different revisions fall into step.
+// This brings streams into step. Suppose that one stream has read revisions 100 to 200, and another
+// asks for 150. The second gets 150 to 200. Both then ask for 201, and can share that read.
 func (cache *sharedBatches) tailFor(key batchKey) history {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
 	h := history{Batch: watch.Batch{From: key.from}}
-	// A request that continues within a large revision cannot be served from another batch.
+	// skip is set if the request continues in the middle of a large revision. It cannot be served
+	// from another batch.
 	if key.skip > 0 {
 		return h
 	}
@@ -168,8 +174,8 @@ func (cache *sharedBatches) leapHasFailed(key batchKey) bool {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
 	for b := range cache.like(key) {
-		// b.revision is the keyspace's revision at the time of b, so each side is how far a stream
-		// is behind.
+		// b.revision is the keyspace's revision when b was read. The left side is how far this
+		// stream is behind, and b.revision-b.From is how far the failed one was.
 		if b.leapFailed && b.revision-key.from <= 2*(b.revision-b.From) {
 			return true
 		}
@@ -177,8 +183,8 @@ func (cache *sharedBatches) leapHasFailed(key batchKey) bool {
 	return false
 }
 
-// like yields the newest kept batches whose requests differ from key at most in the revision. The
-// caller holds the lock.
+// like yields the recent kept batches whose requests equal key in everything but the first
+// revision. The caller holds the lock.
 func (cache *sharedBatches) like(key batchKey) iter.Seq[*sharedBatch] {
 	return func(yield func(*sharedBatch) bool) {
 		for _, b := range cache.kept[max(len(cache.kept)-maxSearched, 0):] {

@@ -22,7 +22,7 @@ var (
 	older = flag.String("older", "", "table, loss: another `program` of flotilla, which is measured as a third system")
 )
 
-// olderName is the name of the system that -older gives.
+// olderName is the name of the third system in the table, the program that the flag -older names.
 const olderName = "older"
 
 // tableLoad is one row of the table that compares flotilla with etcd.
@@ -40,7 +40,7 @@ type tableLoad struct {
 	// share their clusters. Any other load gets new clusters, so that its figure for memory
 	// includes nothing that an earlier load has left.
 	data *dataset
-	// prepare runs once on each system. Its context lasts for all rounds.
+	// prepare sets the load up, once on each system. Its context lasts for all rounds.
 	prepare preparer
 	// worst makes the table also show the slowest request of all rounds.
 	worst bool
@@ -51,7 +51,8 @@ type tableLoad struct {
 type (
 	// preparer sets a load up on a cluster, and returns the function that measures one round of it.
 	preparer func(context.Context, *cluster) (round, error)
-	// round measures once, and checks the answers. Its context ends with it.
+	// round runs one round of a load, and checks the answers. Its context is canceled when it
+	// returns.
 	round func(context.Context, *meter) error
 )
 
@@ -65,8 +66,8 @@ func tableLoads() []tableLoad {
 	return slices.Concat(writeLoads(), readLoads(), millionLoads(), watchLoads(), leaseLoads(), gapLoads())
 }
 
-// scaled applies -scale to a number of requests. sized applies it to an amount of data or a number
-// of clients, which it only ever shrinks.
+// scaled multiplies a number of requests by the flag -scale. sized does the same for an amount of
+// data or a number of clients, but never returns more than n.
 func scaled(n int) int { return max(1, int(*scale*float64(n))) }
 func sized(n int) int  { return min(n, scaled(n)) }
 
@@ -76,13 +77,15 @@ type system struct {
 	rig.Options
 }
 
-// tableSystems returns flotilla, etcd and perhaps -older. places say where the nodes run. If there
-// are none, they run on loopback.
+// tableSystems returns the systems to compare: flotilla, etcd, and the program of -older if that
+// flag is set. places are the network namespaces in which the nodes run. If there are none, the
+// nodes run on loopback.
 func tableSystems(places []rig.Place) (all []system) {
 	for _, program := range systems {
 		o := options(program)
 		o.Places = places
-		o.Secure = *withTLS || len(places) > 0 // Off loopback, flotilla needs TLS.
+		// On other addresses than loopback, flotilla requires TLS.
+		o.Secure = *withTLS || len(places) > 0
 		all = append(all, system{program.Name, o})
 	}
 	if *older != "" {
@@ -106,7 +109,7 @@ type comparison struct {
 	// setting describes the conditions of the measurement in words, such as "TLS".
 	setting string
 
-	clusters []*cluster // by system
+	clusters []*cluster // one for each system
 	data     *dataset   // the data that the clusters hold
 }
 
@@ -207,8 +210,8 @@ func (comp *comparison) alternate(ctx context.Context, l tableLoad, prepared []r
 	}
 
 	for turn := range n * len(comp.systems) {
-		// index is the number of the round, and i is the system whose turn it is. Each round begins
-		// with the next system.
+		// index is the number of the round, and i is the system whose turn it is. With two systems,
+		// the order is 0 1, 1 0, 0 1, and so on.
 		index := turn / len(comp.systems)
 		i := (turn + index) % len(comp.systems)
 		m := &meter{

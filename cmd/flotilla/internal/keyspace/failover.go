@@ -22,23 +22,24 @@ import (
 )
 
 // This file has the commands "keyspace switch --all" and "keyspace finish --all", which act on a
-// whole site. A site is a source cluster together with the keyspaces here that follow it. Package
-// failover does the work, and calls each of those keyspaces a tenant.
+// whole site. A site is a source cluster together with the keyspaces here that follow it, which
+// means that they copy its writes. Package failover does the work, and calls each of those
+// keyspaces a tenant.
 //
 // In a planned switch, the source is made to refuse writes, and each keyspace then takes them
 // itself. With --source-lost, the keyspaces take over without the source, which is called a
-// promotion. In both cases, finish later ends the links to the source.
+// promotion. In both cases, finish later removes each keyspace's link, its record of the source.
 //
-// minLeaderWait is how long a command for a site waits for a group that has no leader, unless
-// --timeout is longer. It allows for several elections.
+// minLeaderWait is how long these commands wait for a group that has no leader, unless --timeout is
+// longer. It allows for several elections.
 const minLeaderWait = 10 * time.Second
 
 func followingFlag() cli.Flag {
 	return cmdline.Text("following", "", "with --all, select the keyspaces that follow one of `URL[,URL]` instead of the declared site")
 }
 
-// readNameOrAll returns the argument NAME, or "" for --all. withAll names the flags that
-// need --all.
+// readNameOrAll returns the argument NAME, or "" for --all. withAll names the flags that are valid
+// only with --all. Mistakes in the command line are recorded in s.
 func readNameOrAll(s *cmdline.Settings, withAll ...string) string {
 	all := s.On("all")
 	if len(s.Args) == 0 {
@@ -58,8 +59,8 @@ func readNameOrAll(s *cmdline.Settings, withAll ...string) string {
 	return shell.ReadKeyspaceNames(s, 1)[0]
 }
 
-// withSite connects, finds the site that the flags choose, and runs fn with its progress shown
-// on stderr.
+// withSite connects to the cluster, finds the site that the flags choose, and calls fn. It shows
+// the progress of the site's steps on stderr.
 func withSite(
 	ctx context.Context,
 	sh *shell.Shell,
@@ -78,6 +79,8 @@ func withSite(
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		// A failover may take long, so it runs in BaseCtx, which has no timeout. Only the wait for
+		// a missing leader is limited.
 		c.BaseCtx = ops.WithLeaderWait(c.BaseCtx, max(c.Timeout, minLeaderWait))
 		site, err := failover.Find(c.BaseCtx, c, choice)
 		switch {
@@ -122,8 +125,8 @@ func switchAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, q ops.
 		func(c connect.Connection, site *failover.Site) error {
 			if !yes && !o.DryRun {
 				if !sh.Interactive {
-					// Without a terminal, Confirm refuses. Do that now, because the checks may
-					// take long.
+					// Confirmation is needed, but there is no terminal, so sh.Confirm returns a
+					// refusal. Return it now, and not after the checks, which may take long.
 					return sh.Confirm(c.BaseCtx, "")
 				}
 				o.Confirm = func(ready []*failover.Tenant) error {
@@ -132,7 +135,7 @@ func switchAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, q ops.
 			}
 
 			pending := site.Filter((*failover.Tenant).Pending)
-			// After a refusal because of failed checks, those checks are printed too. Any other
+			// If Switch refuses because checks have failed, go on and print those checks. Any other
 			// error is returned as it is.
 			refusal := site.Switch(c.BaseCtx, o)
 			switch {
@@ -163,6 +166,8 @@ func confirmFailover(
 		fmt.Fprintln(sh.Err, checks.String())
 	}
 	count := phrase.Plural(len(ready), "keyspace")
+	// Rights and Costs are both printed before the question. The site's notes go into Rights only
+	// to be shown there. foldedNotes merges the equal notes of several keyspaces.
 	l := shell.Loss{
 		Question: fmt.Sprintf("Switch %s from %s to this cluster?", count, siteName(site)),
 		Rights:   site.Notes,
@@ -198,8 +203,10 @@ type shownTenant struct {
 	Error   string `json:"error,omitzero"`
 }
 
-// printFailover prints the outcome of switchAll. pending are the keyspaces that had not switched
-// before this run. It returns an error unless all of them have switched, or are ready in a dry run.
+// printFailover prints the outcome of switchAll in the output format mode. pending are the
+// keyspaces that had not switched before this run. refusal is the reason why the failover has
+// switched none, or nil. printFailover returns an error unless all of pending have switched, or are
+// ready in a dry run.
 func printFailover(
 	sh *shell.Shell,
 	mode string,
@@ -260,6 +267,7 @@ func printFailover(
 	)
 }
 
+// failoverText returns the summary line, such as "switched 3 of 4 keyspaces from URL".
 func failoverText(site *failover.Site, o failover.Options, pending []*failover.Tenant, shown shownFailover) string {
 	switched, longestPause := 0, int64(0)
 	for _, t := range pending {
@@ -338,6 +346,8 @@ func printFinishes(sh *shell.Shell, mode string, tenants []*failover.Tenant) err
 
 	// The failure matters more than a failed print.
 	_ = sh.Show(mode, checksTable(failed).String()+"\n\n"+message, shown)
+	// If nothing has changed, exit as the first failure would. After a partial success, use the
+	// code for an unknown outcome.
 	code := exit.Classify(failed[0].Err).Code
 	if shown.Finished > 0 {
 		code = exit.Unknown

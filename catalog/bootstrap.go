@@ -9,19 +9,24 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Birth is what a node is bootstrapped with: its identity and the cluster's initial state. All
-// nodes of a new cluster must get the same Settings, Topology, Groups and Routing, because group
-// 0's log is applied on top of them.
+// Birth is the data with which a node is bootstrapped: its identity and the cluster's initial
+// catalog. All nodes of a new cluster must get the same Settings, Topology, Groups and Routing,
+// because group 0's log is applied on top of them.
+//
+// Topology lists the nodes, Groups the Raft groups, and Routing the group of each shard of keys. A
+// View is the whole catalog at one time. This file turns a Birth into the first View, and has the
+// checks that every View must pass.
 type Birth struct {
 	Identity Identity
 	Settings Settings
-	// Topology and Routing keep the versions they come with, at least 1.
+	// Topology and Routing each have a Version, which must be at least 1, and is taken over
+	// unchanged.
 	Topology Topology
 	Groups   []Group
 	Routing  Routing
 }
 
-// Validate reports every error, joined.
+// Validate returns an error that lists everything that is wrong with b, or nil.
 func (b *Birth) Validate() error {
 	s := b.view()
 	return s.validate()
@@ -67,7 +72,7 @@ func (s *View) validateShared() error {
 	)
 }
 
-// view is the state right after bootstrap. It shares nothing with b.
+// view returns the catalog as it is right after bootstrap. It shares no memory with b.
 func (b *Birth) view() View {
 	s := View{
 		Born:     true,
@@ -151,10 +156,13 @@ func validGroups(groups []Group) error {
 	return nil
 }
 
-// validGroup checks one row of the group table. Members is the group's last reported membership,
-// and Origin the membership that its log begins with. The Index of a membership is the log index at
-// which it was made, and 0 for Origin. The lists Since, Left and Lost must be sorted by node and
-// agree with Members.
+// validGroup checks one row of the group table. A row describes a group's members in three ways:
+//   - Voters, Learners and Leader are those that are wanted.
+//   - Members is the membership that the group has last reported. Its Index is the log index at
+//     which it was made.
+//   - Origin is the membership that the group's log begins with. Its Index is 0.
+//
+// The lists Since, Left and Lost must be sorted by node and agree with Members.
 func validGroup(g *Group) error {
 	if g.Deleted {
 		if g.ID == wire.MetadataGroup || g.ID > wire.MaxNumber || !g.isEmpty() {
@@ -180,10 +188,9 @@ func validGroup(g *Group) error {
 	}
 
 	last = wire.NoNode
-	// Left has the nodes that must delete their old replica, each with the index of the membership
-	// at that time. That index is at least 1, even if the membership is still the initial one, at
-	// index 0. Such a node cannot also be a member with a working replica (Hosted). Group 0 has no
-	// such nodes, because its replicas are never deleted.
+	// Left has the nodes that must delete their old replica. Each has the Index that Members had
+	// when the node left, or 1 if that was still 0. Such a node cannot also be a member with a
+	// working replica (Hosted). Group 0 has no such nodes, because its replicas are never deleted.
 	for _, s := range g.Left {
 		if s.Node <= last ||
 			s.Index == 0 ||
@@ -195,7 +202,7 @@ func validGroup(g *Group) error {
 		last = s.Node
 	}
 
-	// Every member is either an initial member or has a join index.
+	// Every member is either an initial member or is listed in Since.
 	for _, n := range g.Members.Members() {
 		if g.SinceOf(n) == 0 && !g.Origin.Contains(n) {
 			return fmt.Errorf("group %d: nobody knows since when node %d is a member", g.ID, n)
@@ -224,8 +231,8 @@ func (g *Group) isEmpty() bool {
 		isEmptyMembership(&g.Members)
 }
 
-// isStableMembership reports whether m is well formed, has voters and is not joint. The catalog
-// stores no other memberships.
+// isStableMembership reports whether m is well formed, has voters, and is not joint, that is, not
+// in the middle of a change of voters. The catalog stores no other memberships.
 func isStableMembership(m *wire.Membership) bool {
 	return m.WellFormed() && !m.Joint() && len(m.Voters) > 0
 }
@@ -233,6 +240,7 @@ func isStableMembership(m *wire.Membership) bool {
 // validWanted checks the fields of g that are chosen when it is created or placed: its id, kind and
 // name, and its wanted voters, learners and leader.
 func validWanted(g *Group) error {
+	// ValidVersion is used here only as a test for a short text of visible ASCII characters.
 	if g.ID > wire.MaxNumber ||
 		len(g.Voters) == 0 ||
 		len(g.Voters)+len(g.Learners) > wire.MaxMembers ||

@@ -202,9 +202,9 @@ func (d *draft) command(c flotilla.Command) error {
 	if op == mvccwire.OpRecover {
 		return d.recover(message)
 	}
-	// A retired keyspace is one that a restore has replaced. It refuses clients' writes, because
-	// they come from nodes that have not yet heard of the replacement. A node that has heard of it,
-	// and still means the old keyspace, marks its command.
+	// A retired keyspace is one that a restore has replaced. It refuses clients' writes, which may
+	// come from nodes that have not yet heard of the restore. If an operator has resumed the old
+	// keyspace, the proposing node marks the command, and it passes.
 	if d.Retired && isClientWrite(op, message) {
 		if _, marked := mvccwire.CutDespiteRetirement(message); !marked {
 			return mvccwire.ErrRetired

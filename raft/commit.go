@@ -7,27 +7,29 @@ import (
 	"flotilla/raft/wire"
 )
 
-// advanceCommit decides that entries are committed. The leader commits up to index i when both of
-// these hold (I9 in doc.go):
+// advanceCommit raises the leader's commit index as far as is safe. The leader commits up to index
+// i when both of these hold (invariant I9 in doc.go):
 //
 //   - A majority of voters has i on disk. The leader counts itself only by its durable log, and
 //     learners do not count.
 //   - The entry at i is of the leader's term. An entry of an earlier term can still be overwritten
-//     although a majority holds it (thesis section 3.6.2, figure 3.7), so it is committed only
-//     together with a later one.
+//     although a majority holds it (Raft thesis, section 3.6.2, figure 3.7), so it is committed
+//     only together with a later one.
 //
-// Example: with voters at 9, 7 and 4, the commit index moves to 7 if the term began at or before 7.
+// For example, if the three voters have the log on disk up to 9, 7 and 4, the commit index moves to
+// 7, provided that the leader's term began at or before 7.
 //
-// It runs after an acknowledgement, a write of the leader's own, and a membership change. Other
-// nodes only learn the result: in handleAppend, handleHeartbeat, commitReadIndex, learnCommit, or
-// from a snapshot.
+// It runs when a follower acknowledges entries, when a write of the leader's own becomes durable,
+// and when the membership changes. Other nodes only learn the result: in handleAppend,
+// handleHeartbeat, commitReadIndex, learnCommit, or from a snapshot.
 func (c *Core) advanceCommit() {
 	// A follower's Match is the last index that it is known to have on disk. termStart is the index
 	// of the first entry of the leader's term.
 	match := func(f *progress.Follower) uint64 { return uint64(f.Match()) }
 	if i := wire.Index(c.quorumValue(uint64(c.log.durable), match)); i > c.commit && i >= c.lead.termStart {
 		c.setCommit(i)
-		// The next Ready tells the followers of the new commit index.
+		// Have the next call of Ready, which collects the outgoing messages, send the new commit
+		// index to the followers.
 		c.lead.dirty = true
 	}
 }
@@ -69,7 +71,8 @@ func (c *Core) setCommit(i wire.Index) {
 		return
 	}
 	if c.role == Leader {
-		// A leader limits the bytes of its uncommitted entries. These entries stop counting.
+		// A leader limits the total size of its uncommitted entries. Subtract the newly committed
+		// ones from that total.
 		c.lead.releaseUncommitted(&c.log, c.commit, i)
 	}
 	c.commit = i

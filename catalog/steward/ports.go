@@ -8,14 +8,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Engine is the part of the multi-Raft engine that a steward uses. It is safe for concurrent
-// use. Errors are *wire.Error.
+// This file declares what a steward needs from the node that it runs on. The steward compares the
+// catalog, which says where each group's replicas should be, with the replicas that the node has.
+// It reads and changes the catalog through Meta, and the replicas through Engine.
+//
+// Engine is the part of the multi-Raft engine that a steward uses. It is safe for concurrent use.
+// Errors are *wire.Error.
 type Engine interface {
 	// Held returns the groups that have a replica or a snapshot on this node. A group may be
 	// listed twice.
 	Held() []wire.GroupID
-	// Changed returns the groups whose Replica has changed since the last call. A change of Settled
-	// need not count.
+	// Changed returns the groups for which the result of Replica has changed since the last call.
+	// It may omit a group if only the field Settled has changed.
 	Changed() []wire.GroupID
 	// Replica returns this node's replica of a group, if it has one.
 	Replica(wire.GroupID) (Replica, bool)
@@ -28,13 +32,13 @@ type Engine interface {
 	Remove(ctx context.Context, g wire.GroupID) error
 	// Change proposes a membership change to the group's leader.
 	Change(ctx context.Context, g wire.GroupID, set wire.ChangeSet) error
-	// Barrier commits an empty entry of a group that is led here.
+	// Barrier commits an empty entry in a group that this node leads.
 	Barrier(ctx context.Context, g wire.GroupID) error
-	// Transfer hands the leadership over.
+	// Transfer hands the leadership of g over to the node to.
 	Transfer(ctx context.Context, g wire.GroupID, to wire.NodeID) error
 }
 
-// Replica is one replica of this node.
+// Replica describes the state of one replica on this node.
 type Replica struct {
 	Group wire.GroupID
 	// Leads says that this replica is the leader. Settled says that the leader has not changed for
@@ -47,13 +51,14 @@ type Replica struct {
 	// Out says that the replica is out of service. Damaged says that the cause is lost or
 	// corrupt data.
 	Out, Damaged bool
-	// Stateless says that it is out of service until it has fetched a peer's state. It is not
-	// Damaged, because its log is intact.
+	// Stateless says that the replica has lost its state machine's data, and is out of service
+	// until it has fetched a peer's. It is not Damaged, because its log is intact.
 	Stateless bool
-	// Refusing are the nodes that answer that they do not serve the group.
+	// Refusing lists the nodes that have answered this replica's messages by saying that they do
+	// not serve the group.
 	Refusing []wire.NodeID
-	// Unfit are the followers that are ineligible to lead because they decline it, if this
-	// replica leads.
+	// Unfit lists the followers that should not get the leadership, for example because they have
+	// declined it. It is meaningful only if this replica leads.
 	Unfit []wire.NodeID
 	// Behind are the members that are known to be behind.
 	Behind []wire.NodeID
@@ -62,17 +67,20 @@ type Replica struct {
 	Closed bool
 }
 
-// Meta is group 0 as a steward uses it. Steward.Vet must be the Vet of that group.
+// Meta is the steward's access to group 0, the metadata group, whose state is the catalog. The node
+// must have each command for that group checked by Steward.Vet before it is proposed.
 type Meta interface {
 	birth.Meta
 	// CatchUp returns once this node has applied all that was committed before the call.
 	CatchUp(ctx context.Context) error
-	// SubmitHere queues a command for the log without blocking. If this node does not lead,
-	// wait fails.
+	// SubmitHere queues a command for group 0's log without blocking, and never forwards it to
+	// another node. The returned function waits for the outcome, and fails if this node does
+	// not lead.
 	SubmitHere(ctx context.Context, command []byte) (wait func() error)
 }
 
-// Base says where the log of a joiner's group 0 begins.
+// Base is the point at which a node that joins the cluster begins its log of group 0. The node
+// needs no entries up to Index, whose term is Term.
 type Base struct {
 	Index wire.Index
 	Term  wire.Term

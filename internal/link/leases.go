@@ -13,23 +13,24 @@ import (
 	"flotilla/internal/tenant/fair"
 )
 
-// leaseMirror is the state with which a link's runner copies the source's leases to the copy, the
-// keyspace that follows the source.
+// leaseMirror holds the state for copying leases to a keyspace (the copy) from the cluster that it
+// follows (the source). It belongs to the runner, which replays the source's writes at the
+// copy's leader.
 //
-// A watch does not show grants, so the runner lists the source's leases periodically. If a replayed
-// put names a lease that the copy lacks, the copy's machine grants a placeholder with
-// linkwire.PlaceholderTTL. The next list corrects that TTL, and also brings the leases that have
-// no keys.
+// The runner learns of writes through a watch, but a watch does not show that a lease was granted.
+// So the runner lists the source's leases periodically. If a replayed put names a lease that the
+// copy lacks, the copy's machine grants a placeholder with linkwire.PlaceholderTTL. The next list
+// corrects that TTL, and also brings the leases that have no keys.
 //
 // A list has only ids, and each TTL costs another call. So mirrorLeases asks only for the TTLs that
 // are uncertain: those of leases that the copy lacks, that may be placeholders, or that have got a
 // new key.
 type leaseMirror struct {
-	// gate is held from the request for a list until the resulting changes are committed, so that
-	// an older list never undoes a newer one.
+	// gate is a lock. It is held from the request for a list until the resulting changes are
+	// committed, so that an older list never undoes a newer one.
 	gate *fair.Gate
 	// realTTLs has the sorted ids of the leases whose true TTL happens to equal PlaceholderTTL, so
-	// that the source is not asked about them again. It belongs to the holder of gate.
+	// that the source is not asked about them again. gate guards it.
 	realTTLs []int64
 
 	mu sync.Mutex
@@ -60,12 +61,14 @@ func (m *leaseMirror) takeUsed() (used map[int64]bool) {
 	return used
 }
 
-// reconcileLeases gives the copy the leases that the source has. It takes one list, and one more
-// call for each lease that differs.
+// reconcileLeases makes the copy's leases equal to the source's. It calls mirrorLeases with the
+// member of the source that the runner watches, and again with another if that member fails.
 func (r *runner) reconcileLeases(ctx context.Context) error {
 	return r.withMember(ctx, r.mirrorLeases)
 }
 
+// mirrorLeases lists the leases at member, drops those that only the copy has, and copies the TTLs
+// that are uncertain.
 func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error {
 	if err := r.leases.gate.Acquire(ctx, 1); err != nil {
 		return err
@@ -79,11 +82,11 @@ func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error 
 
 	reservation := r.tenant.Memory.Reservation()
 	defer reservation.Close()
-	// Charge the tenant's memory 24 bytes for each lease: 8 for its id, and 16 for its entry in the
-	// list of uncertain leases.
+	// Count the memory for this list against the keyspace's budget. Each lease takes 24 bytes: 8
+	// for its id, and 16 for its entry in the list of uncertain leases.
 	reservation.Count(24 * int64(len(ids)))
-	// Wait until the copy has the revision at which the list was made. A lease that is missing from
-	// the list has then lost its keys in the copy too, and can be dropped.
+	// Wait until the copy has the revision at which the list was made. If a lease has ended at the
+	// source, the deletions of its keys have then been replayed, so the copy can drop the lease.
 	if err := r.awaitRevision(ctx, revision); err != nil {
 		return err
 	}
@@ -104,13 +107,14 @@ func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error 
 	return nil
 }
 
-// diffLeases merges the source's sorted lease ids with the copy's leases. gone has the leases that
-// only the copy has. uncertain has those whose TTL must be asked of the source, each with its TTL
-// in the copy, or 0 if the copy lacks it.
+// diffLeases compares ids, the source's sorted lease ids, with the copy's leases, by walking
+// through both in order. gone has the leases that only the copy has. uncertain has those whose TTL
+// must be asked of the source, each with its TTL in the copy, or 0 if the copy lacks it.
 func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int64, _ error) {
 	used := r.leases.takeUsed()
 	// r.leases.realTTLs is rebuilt on the way, which drops the leases that are gone.
 	var realTTLs []int64
+	// Read the copy's leases in pages, from the lowest possible id on. Ids may be negative.
 	for from, more := int64(math.MinInt64), r.machine.Summary().Leases > 0; more; {
 		page, err := r.machine.LeasesFrom(from, leaseBatch)
 		if err != nil {
@@ -168,6 +172,8 @@ func (r *runner) copyTTLs(ctx context.Context, member *source.Client, ours []lin
 		if l.Granted == linkwire.PlaceholderTTL {
 			r.leases.realTTLs = append(r.leases.realTTLs, ids[i])
 		}
+		// Granted is the lease's full TTL at the source. It is not positive if the lease has ended
+		// since the list was made.
 		if l.Granted > 0 && l.Granted != ours[i].TTL {
 			grants = append(grants, linkwire.Lease{ID: ids[i], TTL: l.Granted})
 		}

@@ -11,25 +11,35 @@ import (
 )
 
 const (
-	// watchSteps bounds the number of progress requests on one watch, after which the watch ends.
-	// Load.Quiet delays those requests, so a watch lasts across its group's sleep.
+	// This file has the watching clients of a chaos test. A round (r) is the life of one keyspace,
+	// in which clients send requests and record in r.seen what they get. The records are checked at
+	// the end of the round. There are two kinds of watch:
+	//
+	//   - keepLog records every event of the keyspace in r.seen.Log, called the log. r.logged is
+	//     the revision up to which the log is complete.
+	//   - An actor, which is one client, runs short watches with listAndWatch. Their events are
+	//     later compared with the log.
+	//
+	// watchSteps bounds the number of progress requests on an actor's watch, after which the watch
+	// ends. While the test has paused the clients (Load.Quiet), pace holds those requests back. So
+	// a watch stays open while its group falls asleep.
 	watchSteps = 20
-	// progressInterval is the mean time between progress requests. Their answers reveal a dropped
-	// event even if no later event follows it.
+	// progressInterval is the mean time between progress requests. An answer states the revision
+	// that the watch has reached, and so reveals a dropped event even if no later event follows it.
 	progressInterval = 400 * time.Millisecond
-	// logSilence is how long the watch of all keys waits for an event before it goes on at
-	// another node.
+	// logSilence is how long keepLog waits for an event before it goes on at another node.
 	logSilence = time.Second
 )
 
 // listAndWatch lists a prefix and watches it from the revision after the list, as Kubernetes does.
-// It records the watch for the round's judges. Some watches begin earlier, so that they read from
-// the history or meet a compaction. A watch also begins earlier if the list has failed, at a node
-// that may have no leader.
+// It records all that the watch receives.
+//
+// Some watches start at an earlier revision instead, so that they read from the history or meet a
+// compaction. So does a watch whose list has failed, as it may at a node without a leader.
 func (a *actor) listAndWatch(ctx context.Context) {
 	r := a.round
-	// The early start is one of the last 100 revisions. Two times in three, a successful list
-	// replaces it.
+	// Prepare an early start, at one of the last 100 revisions. If the list succeeds, start after
+	// it instead, two times in three. The list's zeros ask for the current revision and no limit.
 	w := check.Watch{Prefix: pick(a.random, roundPrefixes), Start: max(1, r.logged.Load()-a.random.Int64N(100))}
 	if list, err := a.list(w.Prefix, 0, 0); err == nil && a.random.IntN(3) > 0 {
 		w.Start = list.Header.Revision + 1
@@ -75,8 +85,8 @@ func (a *actor) listAndWatch(ctx context.Context) {
 	r.seen.Watches = append(r.seen.Watches, w)
 }
 
-// watch begins w at n. It uses a bare gRPC stream, because etcd's client would hide where one
-// stream ends and the next begins.
+// watch starts the watch w at node n. It uses a bare gRPC stream, because etcd's client reconnects
+// silently, and would hide where one stream ends and the next begins.
 func (r *round) watch(ctx context.Context, n Node, w check.Watch) (pb.Watch_WatchClient, error) {
 	conn, err := r.connTo(ctx, n)
 	if err != nil {

@@ -25,17 +25,19 @@ var (
 )
 
 // minGrowthSize is the least number of keys in -sizes. The measurements themselves add about that
-// many keys, so a smaller size could not be held.
+// many keys, so they would overshoot a smaller size.
 const minGrowthSize = 100_000
 
-// The figures of the scenario growth.
+// These are the names of the three figures that growth measures. A sample maps each name to
+// its value.
 const (
 	grownBytes   = "bytes written per node and put"
 	grownSlowest = "slowest put, ms"
 	grownRestart = "restart after kill -9, ms"
 )
 
-// growing is a cluster that is being filled with new random keys. keys counts them.
+// growing is a cluster that is being filled with new random keys. keys counts them, and value is
+// the value of each.
 type growing struct {
 	*cluster
 	keys  atomic.Int64
@@ -50,8 +52,8 @@ type growing struct {
 // Both the bytes and the restart depend on the time since the last flush. So the bytes are counted
 // from one flush to a later one, and a node is killed just before a flush.
 //
-// Measuring adds keys, so a size cannot be measured twice in one cluster. Each round therefore
-// takes new clusters through all sizes.
+// The whole measurement is repeated -rounds times. Measuring adds keys, so a size cannot be
+// measured twice in one cluster. Each round therefore starts a new cluster of each system.
 func growth(ctx context.Context) error {
 	sizes, err := parseGrowthSizes()
 	if err != nil {
@@ -61,7 +63,8 @@ func growth(ctx context.Context) error {
 	// samples[step][i] has one sample for each round, of systems[i] at sizes[step].
 	samples := make([][2][]sample, len(sizes))
 	for turn := range 2 * *rounds {
-		// 0, 1, 1, 0, and so on: each system goes first in every other round.
+		// i takes the values 0, 1, 1, 0, and so on, so that each system goes first in every
+		// other round.
 		i := (turn + turn/2) % 2
 		err := growThrough(ctx, systems[i], sizes, func(step int, s sample) error {
 			samples[step][i] = append(samples[step][i], s)
@@ -104,6 +107,7 @@ func parseGrowthSizes() (sizes []int64, err error) {
 	return sizes, nil
 }
 
+// growthCell returns the median of the figure name over samples, as text for the table.
 func growthCell(samples []sample, name string) string {
 	var values []float64
 	for _, s := range samples {
@@ -179,8 +183,8 @@ func growthKey(n uint64) string { return fmt.Sprintf("%sobjects/%016x", loadPref
 
 // fillTo adds random keys in large transactions, until there are about that many.
 func (g *growing) fillTo(ctx context.Context, keys int64) error {
-	// A transaction stays below etcd's limit of 128 operations, and has about 512 KiB of values
-	// at most.
+	// A transaction stays below etcd's limit of 128 operations, and has about 512 KiB of values at
+	// most. 16 transactions run at the same time.
 	batch := min(125, 1+512<<10/(len(g.value)+1))
 	return inParallel(int(keys-g.keys.Load())/batch, 16, func(i int) error {
 		ops := make([]clientv3.Op, batch)
@@ -201,7 +205,8 @@ func (g *growing) put(ctx context.Context, client int) error {
 	return err
 }
 
-// putUntil puts at full speed while it polls done, and returns the longest latency in milliseconds.
+// putUntil has all clients put keys at full speed, until done, which it polls, returns true. It
+// returns the longest latency of a put in milliseconds.
 func (g *growing) putUntil(ctx context.Context, done func() (bool, error)) (slowest float64, err error) {
 	r, err := g.pool.repeat(*growthClients, 0, g.put).play(ctx, func(ctx context.Context) error {
 		for {
@@ -224,8 +229,9 @@ func (g *growing) timeRestart(ctx context.Context, cycles flushCycles) (float64,
 
 	i := (leader + 1) % g.Nodes
 	m := g.Members[i]
-	// longest is the most puts seen between two flushes of the follower. Put until nine tenths of
-	// that have been made since its last flush, and give up after three times as many.
+	// longest is the highest number of puts seen between two flushes of the follower. Put until
+	// nine tenths of that number have been made since its last flush. If that moment is missed
+	// again and again, stop after three times longest.
 	longest := cycles[i].longest
 	from := g.keys.Load()
 	_, err = g.putUntil(ctx, func() (bool, error) {
@@ -244,6 +250,7 @@ func (g *growing) timeRestart(ctx context.Context, cycles flushCycles) (float64,
 		return 0, err
 	}
 
+	// g.Wait returns once the restarted node has answered a read.
 	err = errors.Join(g.Wait(ctx), rig.Eventually(ctx, func(ctx context.Context) (err error) {
 		// Also wait for /readyz, because until then the node may pass reads on to another node.
 		if g.Server == rig.Flotilla {

@@ -19,29 +19,33 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// APIServer is a kube-apiserver on loopback.
+// APIServer is a kube-apiserver that a test runs on loopback, with flotilla or etcd as its store.
 type APIServer struct {
 	Process *testbed.Process
-	// Token is that of an administrator.
+	// URL is the server's address. Token is the bearer token of an administrator. CAFile holds the
+	// self-signed certificate with which clients verify the server.
 	URL, Token, CAFile string
 
+	// port keeps the server's address reserved until Close.
 	port   io.Closer
 	client http.Client
 }
 
-// StartAPIServer runs $APISERVER_BIN with its files in dir, and waits until it is ready. The flags
-// must name its etcd.
+// StartAPIServer runs $APISERVER_BIN with its files in dir, and waits until it is ready. flags must
+// include --etcd-servers.
 func StartAPIServer(ctx context.Context, dir string, flags ...string) (*APIServer, error) {
 	bin := os.Getenv("APISERVER_BIN")
 	if bin == "" {
 		return nil, errors.New("APISERVER_BIN is not set: run scripts/kubernetes.sh")
 	}
 
+	// The server does not start without a key for signing the tokens of service accounts.
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		return nil, err
 	}
 
+	// The file of tokens has one line: token, user name, user id and group.
 	token := rand.Text()
 	tokens := filepath.Join(dir, "tokens.csv")
 	signer := filepath.Join(dir, "signer.key")
@@ -102,7 +106,8 @@ func (s *APIServer) ready(ctx context.Context) error {
 	return s.Send(ctx, http.MethodGet, "/readyz", "")
 }
 
-// Send makes a request with a body of JSON. That of a PATCH is a strategic merge patch.
+// Send makes a request with a JSON body, and discards the answer. The body of a PATCH request must
+// be what Kubernetes calls a strategic merge patch.
 func (s *APIServer) Send(ctx context.Context, method, path, body string) error {
 	contentType := "application/json"
 	if method == http.MethodPatch {

@@ -24,12 +24,15 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// The credentials for a source are files in a directory: a CA, a client certificate with its key, a
-// user with a password, and a server name. All are optional.
+// This file reads the credentials with which a node connects to a source, the cluster that one of
+// its keyspaces follows. They are files in a directory: a CA, a client certificate with its key, a
+// user with a password, and the name to expect in the server's certificate. All are optional. The
+// files are read again while they are in use (credentialDir), so they can be renewed without a
+// restart.
 //
 // These are the accepted names of the files, as flotilla, Kubernetes Secrets, kubeadm, k3s and
-// cfssl write them. The first that exists counts. Names that mention etcd precede ca.crt, because a
-// ca.crt beside them is the CA of Kubernetes.
+// cfssl write them. Of each list, the first that exists is used. Names that mention etcd precede
+// ca.crt, because a ca.crt beside them is the CA of Kubernetes.
 var (
 	caNames = []string{
 		"etcd/ca.crt", "etcd-client-ca.crt", "etcd-ca.crt", "etcd-ca.pem", "server-ca.crt", "ca.crt",
@@ -50,17 +53,17 @@ var (
 	serverNames   = []string{"server-name", "server-name.txt"}
 )
 
-// secrets is what a directory of credentials held at one time. It does not change.
+// secrets is the content of a directory of credentials at one time. It is immutable.
 type secrets struct {
-	digest         [sha256.Size]byte // of the files
-	roots          *x509.CertPool    // nil stands for the system's
+	digest         [sha256.Size]byte // the hash of the files, to detect a change
+	roots          *x509.CertPool    // the trusted CAs; nil stands for the system's
 	certificate    *tls.Certificate
 	user, password string
 	serverName     string
 }
 
 // CheckCredentials reads a directory of credentials, and reports whether it has a CA or a client
-// certificate. dir may be empty.
+// certificate. dir may be "", for no credentials.
 func CheckCredentials(dir string) (withTLS bool, err error) {
 	s, err := (&credentialDir{path: dir}).current()
 	return err == nil && s.wantsTLS(), err
@@ -75,7 +78,7 @@ type Identity struct {
 	ServerName, User, Password string
 }
 
-// ReadIdentity reads a directory of credentials once. dir may be empty.
+// ReadIdentity reads a directory of credentials once. dir may be "", for no credentials.
 func ReadIdentity(dir string) (Identity, error) {
 	s, err := readSecrets(dir, nil)
 	if err != nil {
@@ -90,7 +93,8 @@ func (id Identity) PasswordWarning(endpoints []string) []string {
 	if id.Password == "" {
 		return nil
 	}
-	urls, _ := ParseEndpoints(endpoints, id.WantsTLS) // their first use reports an error
+	// an invalid endpoint is reported when it is dialed
+	urls, _ := ParseEndpoints(endpoints, id.WantsTLS)
 	for _, endpoint := range urls {
 		u, err := url.Parse(endpoint)
 		if err != nil || u.Scheme != "http" {
@@ -104,7 +108,7 @@ func (id Identity) PasswordWarning(endpoints []string) []string {
 	return nil
 }
 
-// PasswordWarning is Identity.PasswordWarning for a directory of credentials, which may be empty.
+// PasswordWarning is like Identity.PasswordWarning, for the credentials in dir, which may be "".
 func PasswordWarning(endpoints []string, dir string) []string {
 	id, _ := ReadIdentity(dir) // a directory that cannot be read gives no password
 	return id.PasswordWarning(endpoints)
@@ -116,19 +120,20 @@ func (s *secrets) tlsConfig(serverName string, protocols ...string) *tls.Config 
 	return &tls.Config{
 		ServerName: serverName, RootCAs: s.roots, NextProtos: protocols,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			// An empty certificate tells crypto/tls to send none.
 			return cmp.Or(s.certificate, &tls.Certificate{}), nil
 		},
 	}
 }
 
-// credentialDir supplies the secrets in a directory. It checks the files when it is used, so an
-// idle client does no I/O.
+// credentialDir caches the secrets in a directory, and notices when the files change. It checks the
+// files only when it is used, so an idle client does no I/O.
 type credentialDir struct {
 	path string
 
 	mu      sync.Mutex
 	valid   *secrets        // the last secrets that could be read, or nil
-	reading context.Context // ends when the latest check of the files is done
+	reading context.Context // is canceled when the latest check of the files is done
 	// checked is when the latest check began, and err is its error. failingSince is when the checks
 	// began to fail.
 	checked      time.Time
@@ -136,14 +141,16 @@ type credentialDir struct {
 	failingSince time.Time
 }
 
-// current returns the directory's secrets, and checks the files if the last check is older than
-// rereadAfter. It returns the same pointer for as long as the files stay the same. If they become
-// invalid, it keeps returning the old secrets for renewalGrace.
+// current returns the directory's secrets. It checks the files if the last check is older than
+// rereadAfter, and returns the same pointer for as long as they stay the same. During a renewal the
+// files can be invalid for a moment, as when the key is new and the certificate still old. So
+// current returns the old secrets until the checks have failed for renewalGrace.
 func (d *credentialDir) current() (*secrets, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if old, reading := d.valid, d.reading; old != nil && reading != nil && reading.Err() == nil {
-		// Another call is checking the files. Wait for it, but only briefly: the disk may hang.
+		// Another call is checking the files. Wait for it, but only briefly, because the disk may
+		// hang. Then go on with the secrets that there are.
 		timeout := rereadWait - time.Since(d.checked)
 		d.mu.Unlock()
 		_ = syncutil.Sleep(reading, timeout)
@@ -170,9 +177,10 @@ func (d *credentialDir) current() (*secrets, error) {
 	return d.valid, nil
 }
 
-// credentialFiles has the paths of the files that exist.
+// credentialFiles has the path of each file of the credentials, or "" if that file does not exist.
 type credentialFiles struct{ ca, cert, key, user, password, serverName string }
 
+// findFiles finds the files of the credentials in dir, under any of their accepted names.
 func findFiles(dir string) (f credentialFiles, _ error) {
 	if !filepath.IsAbs(dir) {
 		return f, fmt.Errorf("%.200q is not an absolute path: name a directory that exists at every node", dir)
@@ -181,7 +189,8 @@ func findFiles(dir string) (f credentialFiles, _ error) {
 	info, dirErr := os.Stat(dir)
 	switch {
 	case errors.Is(dirErr, fs.ErrNotExist):
-		// A Secret of Kubernetes has no directories, so look for files such as DIR.ca.crt.
+		// A mounted Kubernetes Secret has no subdirectories. So if DIR does not exist, look beside
+		// it for files such as DIR.ca.crt.
 		prefix = filepath.Clean(dir) + "."
 	case dirErr != nil:
 		return f, refuseDirectory(dirErr, "")
@@ -189,6 +198,8 @@ func findFiles(dir string) (f credentialFiles, _ error) {
 		return f, fmt.Errorf("%s is a file: name the directory that holds it", dir)
 	}
 
+	// first returns the path of the first of names that exists. A file that may not be accessed
+	// counts too, so that reading it reports the real problem.
 	first := func(names ...string) string {
 		for _, name := range names {
 			if _, err := os.Stat(prefix + name); err == nil || errors.Is(err, fs.ErrPermission) {
@@ -251,7 +262,8 @@ func readSecrets(dir string, old *secrets) (*secrets, error) {
 	return s, s.readLogin(f)
 }
 
-// readSmall reads a regular file. Opening a pipe could block forever. An empty path has no content.
+// readSmall reads a regular file of at most maxFileBytes. It refuses any other, because opening a
+// pipe could block forever. For the path "" it returns no content and no error.
 func readSmall(path string) ([]byte, error) {
 	if path == "" {
 		return nil, nil
@@ -304,9 +316,10 @@ func (s *secrets) readLogin(f credentialFiles) (err error) {
 		return err
 	}
 
+	// secret is the path of the file that holds the password, or "" if there is no login.
 	secret := f.password
 	s.user = unquote(s.user)
-	if secret == "" { // USER:PASSWORD, as etcdctl takes it
+	if secret == "" { // the user's file may hold USER:PASSWORD, as etcdctl takes it
 		secret = f.user
 		s.user, s.password, _ = strings.Cut(s.user, ":")
 	}
@@ -326,8 +339,8 @@ func (s *secrets) readLogin(f credentialFiles) (err error) {
 	return nil
 }
 
-// readLine returns the only line of a file. It keeps spaces and quotes, which a password may have.
-// No error quotes the file.
+// readLine returns the only line of a file, or "" if path is "". It keeps spaces and quotes, which
+// a password may have. Its errors never include the file's content.
 func readLine(path string) (string, error) {
 	if path == "" {
 		return "", nil

@@ -15,31 +15,35 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The file checkLogFile stores a checkLog. It has a CRC-32 of the rest, and then the array [format,
-// generation, checks]. The generation identifies the node's data directory, and changes when the
-// node is emptied and joins again. A file of another generation is ignored, because it is about
-// other replicas.
+// The replicas of a group regularly compare the hashes of their states, to detect one that has
+// diverged. That is called a check. This file keeps the result of each local replica's last check,
+// in a checkLog, and stores it in the data directory.
+//
+// The file checkLogFile has a CRC-32 of the rest, and then the array [format, generation, checks].
+// The generation identifies the node's data directory, and changes when the node is emptied and
+// joins again. A file of another generation is ignored, because it is about other replicas.
 const (
 	checkLogFile   = "checks"
 	checkLogFormat = 1
 )
 
-// lastCheck records the last check of a replica. In a check, the replicas of a group compare the
-// hashes of their states at the log index Index. A check that ended without a result is recorded
-// too (recordAttempt).
+// lastCheck records the last check of a replica, which compared the states at the log index Index.
+// A check that ended without a result is recorded too (recordAttempt).
 type lastCheck struct {
 	Group wire.GroupID
 	Index wire.Index
 	// Disputed says that the replicas differed, and that no hash had a majority.
 	Disputed bool
-	// KeptInService says that a majority of the replicas has twice had another hash than this one.
-	// Such a replica is normally discarded and rebuilt, but that was not safe.
+	// KeptInService says that this replica has diverged, but still serves. In two checks, a
+	// majority of the replicas has agreed on a hash that differs from this one's. Such a replica is
+	// normally discarded and rebuilt, but discarding this one was not safe.
 	KeptInService bool
 }
 
+// checkLogRecord is the content of the file.
 type checkLogRecord struct {
 	Generation wire.Generation
-	Checks     []lastCheck // by rising groups
+	Checks     []lastCheck // sorted by Group
 }
 
 // checkLog holds the last check of each replica. It saves a node from checking all its groups again
@@ -83,6 +87,7 @@ func openCheckLog(dir string, generation wire.Generation) (*checkLog, error) {
 	return l, nil
 }
 
+// of returns the last check of g, or the zero value if there is none.
 func (l *checkLog) of(g wire.GroupID) lastCheck {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -117,6 +122,7 @@ func (l *checkLog) forget(g wire.GroupID) {
 	}
 }
 
+// groups returns, sorted, the groups for whose last check has returns true.
 func (l *checkLog) groups(has func(lastCheck) bool) (groups []wire.GroupID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -129,7 +135,8 @@ func (l *checkLog) groups(has func(lastCheck) bool) (groups []wire.GroupID) {
 	return groups
 }
 
-// save writes the log if it has changed, without the entries of replicas that are no longer here.
+// save writes the file if the log has changed since the last save. It drops the entries of groups
+// for which isHere reports that this node has no replica.
 func (l *checkLog) save(isHere func(wire.GroupID) bool) error {
 	l.mu.Lock()
 	var all map[wire.GroupID]lastCheck

@@ -8,21 +8,24 @@ import (
 	"path/filepath"
 )
 
-// pendingSuffix ends the temporary name of a PendingFile. It names the program, because
-// CreatePending removes a file with this suffix from a directory that belongs to the user. It is
-// not random, so that repeatedly killed saves do not fill the disk.
+// pendingSuffix is appended to a PendingFile's path to make its temporary name. CreatePending
+// removes any file of that name, possibly in a user's own directory, so the suffix contains
+// "flotilla" to avoid hitting another program's file. The name is not random, so that saves which
+// are killed again and again do not leave many files behind.
 const pendingSuffix = ".flotilla-partial"
 
-// PendingFile is a file of any size that gets its final name only when it is complete. Until Commit
-// it is PATH.flotilla-partial, which the next CreatePending for that path removes.
+// PendingFile is a file that gets its final name only when it is complete. The caller writes to it,
+// and then calls Commit or Abort. Until Commit its name is PATH.flotilla-partial. If the process
+// dies, the next CreatePending for that path removes the leftover.
 type PendingFile struct {
 	*os.File
-	path           string
+	path string
+	// replace allows overwriting a file at path. ended is set by Commit and Abort.
 	replace, ended bool
 }
 
-// CreatePending begins a file that is to be at path, mode 0600. If path exists and replace is not
-// set, CreatePending or Commit fails with fs.ErrExist.
+// CreatePending creates a PendingFile with mode 0600, whose final name will be path. If path exists
+// and replace is not set, CreatePending or Commit fails with fs.ErrExist.
 func CreatePending(path string, replace bool) (*PendingFile, error) {
 	there, err := os.Lstat(path)
 	switch {
@@ -71,8 +74,8 @@ func (f *PendingFile) Commit() error {
 	return nil
 }
 
-// publish gives the file its final name. Without replace it uses a link, because a rename would
-// overwrite a file created meanwhile.
+// publish gives the file its final name. Without replace it makes a hard link, which fails if the
+// name exists. A rename would overwrite a file that was created meanwhile.
 func (f *PendingFile) publish() error {
 	if !f.ours() {
 		return fmt.Errorf("another process is saving to the same file, and has replaced %s", f.tmp())
@@ -90,7 +93,8 @@ func (f *PendingFile) publish() error {
 	return SyncDir(filepath.Dir(f.path))
 }
 
-// ours reports whether the temporary name still refers to the open file.
+// ours reports whether the temporary name still refers to the open file. It does not if another
+// process has called CreatePending for the same path.
 func (f *PendingFile) ours() bool {
 	mine, err := f.Stat()
 	if err != nil {

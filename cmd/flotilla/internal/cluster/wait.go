@@ -16,11 +16,16 @@ import (
 	"flotilla/raft/wire"
 )
 
+// A command that changes the cluster, such as draining a node, returns once the change is
+// committed. The cluster then carries it out in the background. This file has what such commands
+// share: waiting for the end of that work (--wait), and printing the result.
+//
 // waitPollInterval is how often --wait polls the status.
 const waitPollInterval = 200 * time.Millisecond
 
-// waitFor polls the status until check reports done or ctx ends, and prints check's line whenever
-// it changes. Lines go to stderr, because stdout has the result.
+// waitFor polls the cluster's status and passes it to check, until check reports done or ctx ends.
+// It prints check's message whenever that changes. The messages go to stderr, because stdout is for
+// the command's result.
 func waitFor(
 	ctx context.Context,
 	c connect.Connection,
@@ -51,8 +56,9 @@ func waitFor(
 }
 
 // unfinished returns the error for a change that is committed, but was not seen to finish. last is
-// the last line of progress, if there was one. The error avoids the exit code of a timeout, which
-// promises that nothing was written.
+// the last message of progress, if there was one. The exit code says that the outcome is unknown.
+// That of a timeout would tell a script that nothing was changed. "under_way" is the error's
+// stable name.
 func unfinished(last string, err error) error {
 	if last != "" {
 		err = fmt.Errorf("%s: %w", last, err)
@@ -65,7 +71,8 @@ func unfinished(last string, err error) error {
 	)
 }
 
-// printNode prints message, or in JSON mode the node as member list shows it.
+// printNode prints message. In JSON mode it prints instead the node id, as "flotilla member list"
+// shows it.
 func printNode(ctx context.Context, c connect.Connection, sh *shell.Shell, id wire.NodeID, message string) error {
 	return print(ctx, c, sh, message, func(st client.Status) any {
 		i := slices.IndexFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id })
@@ -76,9 +83,12 @@ func printNode(ctx context.Context, c connect.Connection, sh *shell.Shell, id wi
 	})
 }
 
-// printGroup prints message, or in JSON mode the group as group list shows it. known has the
-// group's id, its name if it is a keyspace, and any leader that was just confirmed. That leader is
-// printed if the status has none, as when the answering node has no replica of the group.
+// printGroup prints message. In JSON mode it prints instead the group, as "flotilla group list"
+// shows it.
+//
+// known is what the command already knows of the group: its id, its name if it is a keyspace, and
+// its leader if the command has just learned that. This leader is printed if the status names none,
+// as when the answering node has no replica of the group.
 func printGroup(
 	ctx context.Context,
 	c connect.Connection,
@@ -112,7 +122,8 @@ func print(
 		return sh.ShowDone(c.Mode, message, nil)
 	}
 	return sh.Done(message, func() error {
-		// If this fails, pick gets an empty status, and its result still has the id.
+		// If this fails, pick gets an empty status, and its result still has the id of the node or
+		// group. sh.Done turns the error into a warning, because the change was made.
 		st, err := c.Status(ctx)
 		return errors.Join(err, shell.PrintJSON(sh.Out, pick(st)))
 	})

@@ -15,10 +15,11 @@ import (
 
 // This file searches the manual for the words of a query, and ranks the sections that it finds:
 //  1. Query and sections are reduced to the stems of their words, without filler words.
-//  2. Each section gets points for each word of the query, by where it has the word (points).
+//  2. Each section gets points for each word of the query, depending on where the word occurs
+//     (points).
 //  3. The points are multiplied by the word's rarity in the manual, and added up (search).
-//  4. A section that lacks too much of the query is dropped. The sum of any other is scaled by how
-//     much of the query it has, and by the weight of its page (weightOf).
+//  4. A section that lacks too much of the query is dropped. For the others, the sum is scaled by
+//     how much of the query they match, and by the weight of their page (weightOf).
 //
 // These constants are the points of step 2. Only the best of inTitle, inPhrase and inOuter counts.
 // Occurrences in the text then add a bonus, which approaches inText as they get more frequent.
@@ -35,7 +36,7 @@ const (
 	otherForm = 0.8
 )
 
-// contents is the page that lists the others.
+// contents is the path of the table of contents. root is the folder that holds all pages.
 const contents = root + "README.md"
 
 // weightOf returns the factor for the scores of a page. It ranks the guide above the reference, and
@@ -43,8 +44,8 @@ const contents = root + "README.md"
 // words and few answers.
 func weightOf(page string) float64 {
 	switch {
-	// This is the troubleshooting guide. It ranks a little below the other guides, because people
-	// usually come to it with a pasted error, which Find matches before it searches.
+	// This is the troubleshooting guide. It ranks a little below the other guides. People usually
+	// look for it with a pasted error message, and Find matches those without this search.
 	case page == findings.Page:
 		return 0.9
 	case path.Dir(page)+"/" == root:
@@ -58,11 +59,12 @@ func weightOf(page string) float64 {
 	return 0.35
 }
 
-// indexed is a section with its words.
+// indexed is a section of the manual, prepared for searching.
 type indexed struct {
 	*Section
+	// weight is the result of weightOf for the section's page.
 	weight float64
-	// titles has the section's title, and the texts of the contents' links to it.
+	// titles has the section's title, and the text of each link to it in the table of contents.
 	titles [][]word
 	// outerTitles has the words in the titles of the sections that contain this one.
 	outerTitles []word
@@ -70,7 +72,7 @@ type indexed struct {
 	text string
 }
 
-// word is a word in lower case, with its stem.
+// word is a word as it was written, in lower case (form), together with its stem.
 type word struct{ form, stem string }
 
 // fillers are the words of a question that say nothing about its subject.
@@ -79,13 +81,14 @@ var fillers = strings.Fields(`
 	have here how i if in into is it its just know me must my need of on or our please possible s see should so some somebody someone t
 	tell that the their them there these they this to us use want was way we were what when where which who why will with would you your`)
 
-// question matches a query that is a whole question. Its words are less deliberate than keywords or
-// a pasted error, so fewer of them must match.
+// question matches a query that is phrased as a question. A question has more incidental words than
+// keywords or a pasted error do, so fewer of its words must match.
 var question = regexp.MustCompile(`(?i)^(how|what|when|where|which|who|why|can|do|does|is|are|should|i|my|we|our) |\?$`)
 
 // linkTarget matches the target of a link in Markdown. Its words are left out of the index.
 var linkTarget = regexp.MustCompile(`\(docs/[^)\s]*\)`)
 
+// wordsOf splits text into words, and leaves out the fillers.
 func wordsOf(text string) (words []word) {
 	for form := range strings.FieldsFuncSeq(strings.ToLower(text), func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsDigit(r)
@@ -121,6 +124,8 @@ func stem(form string) string {
 	return form
 }
 
+// joinStems returns the stems with a space on both sides of each, so that a search for a substring
+// finds only whole words.
 func joinStems(words []word) string {
 	var b strings.Builder
 	for _, w := range words {
@@ -129,12 +134,12 @@ func joinStems(words []word) string {
 	return b.String()
 }
 
-// buildIndex reads all pages.
+// buildIndex reads all pages, and returns an entry for each section.
 func (m *Manual) buildIndex() (index []*indexed) {
 	// The table of contents links to sections under other words than their titles. Collect the text
 	// of each link (l[1]) for the section that it leads to (page l[2], anchor l[3]).
 	linkTexts := map[*Section][][]word{}
-	// Without a table of contents, only the titles count.
+	// Ignore an error: without a table of contents, the sections still have their own titles.
 	source, _ := fs.ReadFile(m.files, path.Base(contents))
 	for _, l := range link.FindAllStringSubmatch(string(source), -1) {
 		s := m.follow(root + l[2] + l[3])
@@ -200,8 +205,8 @@ func (m *Manual) search(query string) []*Section {
 			}
 		}
 		rarity[i] = math.Log(1 + float64(len(m.index))/having)
-		// A word that no page for operators has is probably a turn of speech, like "fourth" in "How
-		// do I add a fourth node?"
+		// Halve the weight of a question's word that occurs only in the internals, or nowhere. It
+		// is probably incidental, like "fourth" in "How do I add a fourth node?"
 		if isQuestion && !forOperators {
 			rarity[i] /= 2
 		}
@@ -281,7 +286,8 @@ func (x *indexed) points(query []word, i int) (best float64) {
 		best = max(best, inOuter)
 	}
 	const usualLength = 1000 // bytes; a longer text needs more repetitions for the same points
-	// The fraction grows from 0 towards 1 with count.
+	// The fraction grows from 0 towards 1 with count. In a text of 1,000 bytes, one occurrence
+	// gives 1/3, and eight give 8/10.
 	return best + inText*count/(count+1+float64(len(x.text))/usualLength)
 }
 

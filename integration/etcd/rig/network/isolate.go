@@ -13,12 +13,13 @@ import (
 )
 
 // An isolated program runs in Linux namespaces of its own, so that the devices, mounts and
-// processes that it makes cannot outlive it. It is three processes of one executable:
+// processes that it makes cannot outlive it. It consists of three processes of one executable:
 //
-//   - The outer process is what the user started. It stays in the machine's namespaces.
-//   - The keeper is process 1 of the new namespaces. When it ends, the kernel kills all processes
-//     in them, and removes their mounts and devices. It ends when the worker or the outer process
-//     does, and meanwhile collects the processes whose parent has ended.
+//   - The outer process is what the user started. It stays in the machine's namespaces, and starts
+//     the keeper.
+//   - The keeper is process 1 of the new namespaces, and starts the worker. When it ends, the
+//     kernel kills all processes in them, and removes their mounts and devices. It ends when the
+//     worker or the outer process does. Until then it reaps orphaned processes, as init would.
 //   - The worker returns from Isolate and does the program's work.
 //
 // roleVariable is the environment variable that tells the keeper and the worker which they are.
@@ -29,7 +30,7 @@ const roleVariable = "FLOTILLA_CHAOS_ROLE"
 const parentPipeFD = 3
 
 // exitBroken is the exit code if the namespaces exist but the worker cannot be run in them. env(1)
-// uses the same.
+// uses the same code for its own failures.
 const exitBroken = 125
 
 var passedSignals = []os.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGUSR1, unix.SIGUSR2}
@@ -49,14 +50,16 @@ func (i Isolation) Err() error {
 }
 
 // Isolate runs the program again, with the same arguments, in network, mount and pid namespaces of
-// its own. It returns in that new process. So call it before anything that must happen only once.
+// its own. It returns only in that new process. Everything before the call runs in each process, so
+// call it before anything that must happen only once.
 //
-// The calling process does not return. It passes signals on, and exits with the new process's exit
-// code, or with 128 plus the number of the signal that ended it. However either of the two ends,
-// every process and mount inside the namespaces ends too.
+// The calling process passes signals on, and exits with the new process's exit code, or with 128
+// plus the number of the signal that ended it. When either process ends, for any reason, every
+// process and mount inside the namespaces ends too.
 //
-// Inside there is no standard input and no route to the outside, so download modules before. If the
-// namespaces cannot be made, Isolate returns in the calling process, and Err says why.
+// Inside there is no standard input and no network route to the outside, so anything that has to be
+// downloaded, such as Go modules, must be there before. If the namespaces cannot be made, Isolate
+// returns in the calling process, and Err says why.
 func Isolate() Isolation {
 	switch role := os.Getenv(roleVariable); {
 	case role == "worker" && os.Getppid() == 1:
@@ -81,14 +84,15 @@ func Isolate() Isolation {
 	panic("unreachable")
 }
 
-// Restarted reports whether Isolate has started this process. Call it before Isolate.
+// Restarted reports whether this process is the keeper or the worker, and not the one that the user
+// started. Call it before Isolate, which clears the variable that it reads.
 func Restarted() bool {
 	role := os.Getenv(roleVariable)
 	return role == "worker" && os.Getppid() == 1 || role == "keeper" && os.Getpid() == 1
 }
 
-// runKeeper is the main function of the outer process. It returns an error only if nothing was
-// started.
+// runKeeper runs in the outer process. It starts the keeper, waits for it, and returns its exit
+// code. It returns an error only if nothing was started.
 func runKeeper() (code int, err error) {
 	theirs, ours, err := os.Pipe()
 	if err != nil {
@@ -101,7 +105,7 @@ func runKeeper() (code int, err error) {
 	keeper.ExtraFiles = []*os.File{theirs}
 	// The keeper gets a process group of its own. Otherwise a terminal's Ctrl-C would reach the
 	// worker three times: directly, and passed on by each of the two other processes. It would also
-	// reach the nodes.
+	// reach the processes that the worker starts.
 	keeper.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS | unix.CLONE_NEWPID,
 		Setpgid:    true,
@@ -187,8 +191,8 @@ func exitCode(status syscall.WaitStatus) int {
 	return status.ExitStatus()
 }
 
-// raiseLoopback brings the loopback device up. It does not use ip(8), because loopback addresses
-// are the fallback if that program is missing.
+// raiseLoopback brings the loopback device up. It does not use ip(8), because a machine without
+// that program must still be able to run its tests on loopback addresses.
 func raiseLoopback() error {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

@@ -1,11 +1,13 @@
-// Command sim simulates clusters of whole hosts: many seeds until one fails, or one seed with
-// its trace.
+// Command sim runs deterministic simulations of whole clusters. A seed is a number that determines
+// one run completely, including its faults. sim runs many seeds until one fails, or one seed with
+// its trace, which is the list of its events.
 //
 //	go run ./integration/hostsim/cmd/sim -seeds 1000   # until the first failure
 //	go run ./integration/hostsim/cmd/sim -seed 17 -v   # one seed, a line for each event
 //	go run ./integration/hostsim/cmd/sim -seeds 500 -replay-check 20
 //
-// The last command also runs 20 of its seeds again in another process, and compares the hashes.
+// The last command checks that the simulation is deterministic. It runs 20 of its seeds again in
+// another process, and compares the hashes of their traces.
 package main
 
 import (
@@ -19,7 +21,7 @@ import (
 	"flotilla/integration/hostsim"
 )
 
-// options are the flags.
+// options holds the values of the flags. See main for their meanings.
 type options struct {
 	first, seeds, seed uint64
 	parallel           int
@@ -29,7 +31,7 @@ type options struct {
 }
 
 func main() {
-	debug.SetGCPercent(400) // runs are short-lived and their garbage is small
+	debug.SetGCPercent(400) // collect less often, which trades memory for speed
 	var o options
 	flag.Uint64Var(&o.seeds, "seeds", 1000, "how many seeds to run")
 	flag.Uint64Var(&o.first, "first", 1, "the first seed")
@@ -52,6 +54,7 @@ func main() {
 	}
 }
 
+// run does what the flags ask for, and reports whether everything has passed.
 func (o *options) run(out *bufio.Writer) bool {
 	if o.seed != 0 {
 		return o.replay(out)
@@ -67,7 +70,8 @@ func (o *options) run(out *bufio.Writer) bool {
 	return true
 }
 
-// replay runs one seed.
+// replay runs the one seed given with -seed, and reports whether it has passed. hostsim.Draw
+// derives the plan of the run from the seed.
 func (o *options) replay(out *bufio.Writer) bool {
 	if o.hash && !o.verbose {
 		r := hostsim.Run(hostsim.Draw(o.seed), nil)
@@ -85,7 +89,8 @@ func (o *options) replay(out *bufio.Writer) bool {
 	return failureReport(out, r)
 }
 
-// failureReport says what failed and how to reproduce it.
+// failureReport reports whether the run r has passed. If it has not, failureReport prints the
+// error, and the command that reproduces it.
 func failureReport(out *bufio.Writer, r hostsim.Result) bool {
 	if r.Err == nil {
 		return true

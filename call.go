@@ -10,8 +10,10 @@ import (
 )
 
 // Handle sets the handler of a service that nodes reach with Call. Names that begin with
-// "flotilla." are reserved. Each call runs in a goroutine of its own. It may block, but must return
-// soon after ctx ends, which means that the caller has left or a node is closing. The handler must
+// "flotilla." are reserved.
+//
+// Each call runs the handler in a goroutine of its own. The handler may block, but must return soon
+// after ctx ends. That happens when the caller has given up, or a node is closing. The handler must
 // not modify the bytes of its reply after it has returned them.
 func (h *Host) Handle(service string, handler func(ctx context.Context, from NodeID, request []byte) ([]byte, error)) {
 	h.calls.Handle(service, func(ctx context.Context, from NodeID, request []byte) ([]byte, error) {
@@ -25,26 +27,31 @@ func (h *Host) Handle(service string, handler func(ctx context.Context, from Nod
 }
 
 // Call sends a request of up to 1 MiB to a service of a node, which may be this one, and returns
-// the reply. The epoch fence checks the request like a forwarded write. Up to 4,096 calls to one
+// the reply. As with a forwarded write, the other node refuses the request if this node's epoch is
+// outdated, which means that it has missed a change of group 0's leader. Up to 4,096 calls to one
 // node may be under way. However long they take, they leave capacity for forwarded writes.
 //
-// Errors are *Error: CodeUnreachable if the node is not connected or lacks the service, the
-// handler's own if it is an *Error, and CodeUnknownOutcome if the handler failed otherwise or no
-// reply came.
+// An error is an *Error, and is one of these:
+//   - CodeUnreachable, if the node is not connected or lacks the service.
+//   - The handler's own error, if that is an *Error.
+//   - CodeUnknownOutcome, if the handler failed with another error, or no reply came.
 func (h *Host) Call(ctx context.Context, node NodeID, service string, request []byte) ([]byte, error) {
 	return h.calls.Call(ctx, node, service, request)
 }
 
-// Call is Host.Call at another node that is a member of the group. It tries a further node after
-// CodeUnknownGroup, and after any retryable error that proves that the call had no effect. That
-// node is the leader that the error names, or else the next member.
+// Call is like Host.Call, but chooses the node itself, among the other members of the group. It
+// tries a further node after CodeUnknownGroup, and after any retryable error that proves that the
+// call had no effect. That node is the leader that the error names, or else the next member.
 func (g *Group) Call(ctx context.Context, service string, request []byte) ([]byte, error) {
 	reply, err := tryOtherMembers(g, func(at NodeID) ([]byte, error) {
 		return g.host.Call(ctx, at, service, request)
 	})
+	// confirmUnknown turns CodeUnknownGroup into a retryable error if the group does exist.
 	return reply, g.confirmUnknown(ctx, err)
 }
 
+// openCalls sets up h.calls, which sends and serves calls. It registers the service that tells how
+// far this node's replica of a group has got.
 func (h *Host) openCalls(context.Context) error {
 	h.calls = peerrpc.New(h.identity.NodeID, h.transport.Forward)
 	h.calls.Guard = h.guard
@@ -52,8 +59,8 @@ func (h *Host) openCalls(context.Context) error {
 	return nil
 }
 
-// inbound is the engine, the loop that runs all Raft groups, as the transport sees it. It receives
-// the requests that other nodes forward, and adds two things:
+// inbound wraps the engine, the loop that runs all Raft groups, and is the transport's handler. It
+// receives the requests that other nodes forward, and adds two things:
 //   - Calls of services travel as forwarded requests too. inbound diverts them to their handlers.
 //   - A large reply would hold up the other replies to the same node. So inbound "parks" a
 //     keyspace's large reply: it keeps the reply here, and answers with a small ticket. At the
@@ -81,6 +88,8 @@ func (in inbound) HandleForward(ctx context.Context, from NodeID, request []byte
 	return in.parkLarge(from, id, reply, err)
 }
 
+// StartForward is the asynchronous form of HandleForward. The function that it returns cancels the
+// request.
 func (in inbound) StartForward(from NodeID, request []byte, done func([]byte, error)) (leave func(error)) {
 	if !in.host.cfg.Keyspaces { // without keyspaces nothing is parked, so save the allocation
 		return in.Engine.StartForward(from, request, done)
@@ -91,8 +100,8 @@ func (in inbound) StartForward(from NodeID, request []byte, done func([]byte, er
 	})
 }
 
-// parkLarge stores ("parks") a keyspace's large reply, and returns a ticket with which the caller
-// fetches it.
+// parkLarge parks the reply of group id if it is a keyspace's large reply, and returns the ticket
+// in its place. It returns any other reply and err unchanged.
 func (in inbound) parkLarge(from NodeID, id GroupID, reply []byte, err error) ([]byte, error) {
 	// Only a keyspace's replies are parked. Requests to other groups may come from a version that
 	// knows no tickets.
@@ -108,7 +117,8 @@ func (in inbound) parkLarge(from NodeID, id GroupID, reply []byte, err error) ([
 	return in.host.calls.ParkCounted(from, reply, reservation.Close), nil
 }
 
-// outbound is the transport as the engine sees it. It fetches parked replies.
+// outbound wraps the transport through which the engine forwards requests. If a reply is a ticket,
+// outbound fetches the parked reply, and returns that.
 type outbound struct {
 	*quictransport.Transport
 	calls *peerrpc.Exchange
@@ -118,6 +128,7 @@ func (out outbound) Forward(ctx context.Context, to NodeID, request []byte) ([]b
 	return out.ForwardUntil(ctx, context.Background(), to, request)
 }
 
+// ForwardUntil forwards a request. It stops waiting for the answer when either ctx or until ends.
 func (out outbound) ForwardUntil(ctx, until context.Context, to NodeID, request []byte) ([]byte, error) {
 	reply, err := out.Transport.ForwardUntil(ctx, until, to, request)
 	if peerrpc.IsTicket(reply) {

@@ -28,9 +28,10 @@ type Loss struct {
 	// a placeholder for each, with the original revisions, version and lease. So the later commands
 	// of the log have their original outcome, unless they compare the value.
 	Keys [][]byte
-	// Notes describe what is missing. There is one at least, unless the state is complete.
+	// Notes describe what is missing, for the operator. They are empty only if the state is
+	// complete.
 	Notes []string
-	// Share is the part of the state's size that is missing, from 0 to 1.
+	// Share is the fraction of the state's size that is missing, from 0 to 1.
 	Share float64
 	// Finish holds commands that the caller must apply after the rest of the log. They delete the
 	// placeholders that no later command has overwritten.
@@ -85,19 +86,25 @@ func (h *head) deletePlaceholder(key []byte) []byte {
 	return mvccwire.Request(mvccwire.OpTxn, txn)
 }
 
-// Rescue is WriteState for a damaged file of a stopped node. It fills in the damaged parts from
-// others, the paths of other files of the same keyspace, as a running replica does from its peers.
+// Rescue writes the state in a damaged file of a stopped node, as WriteState does for an intact
+// one. It fills in the damaged parts from others, the paths of other files of the same keyspace.
 // Those files are the donors, and may be damaged too. Rescue writes the state even if parts of it
-// are in no file, and describes those parts in the Loss.
+// are in no file, and describes those parts in the Loss. It takes these steps:
+//
+//  1. It opens all the files. A file holds a tree, and has up to two commits, which are versions of
+//     that tree.
+//  2. It patches the newer commit of each file.
+//  3. If the files add up to the complete state, it writes that (writeComplete).
+//  4. Otherwise it writes what is left, with placeholders (writePartial).
 func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 	paths := append([]string{f.Path}, others...)
 	files := openSalvageSet(fileOwner{f.cluster, f.Group}, os.O_RDONLY, paths...)
 	defer files.close()
 
-	// A file has two headers, and so up to two commits. Patch the newer commit of every file:
-	// replace its damaged tree nodes, in memory only, with the help of all other commits. The
-	// donors are patched too, because they can then serve more. A repairer does this for one
-	// commit, its base.
+	// Patch the newer commit of every file: replace its damaged tree nodes, in memory only, with
+	// the help of all other commits. The donors are patched too, because more of their data can
+	// then be read. A repairer does this for one commit, its base. Its function wait limits the
+	// rate in a running node, and does nothing here.
 	var own *repairer // the repairer whose base is the newer commit of f itself
 	for _, commit := range files.all {
 		if !commit.newest {
@@ -119,7 +126,8 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 	if own == nil {
 		return Loss{}, cmp.Or(offlineError(files.err), os.ErrNotExist)
 	}
-	// Refuse to go on if the file is at another Raft index than when f was made.
+	// Refuse to go on if the file's state is at another Raft index than the one that f was
+	// made for.
 	if err := f.checkIndex(own.base.applied); err != nil {
 		return Loss{}, err
 	}
@@ -131,7 +139,8 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 		return Loss{}, err
 	}
 
-	// Parts are lost. Write the rest, and report any failed read, which may succeed another time.
+	// Parts are lost, so write the rest. Also report any read that failed with an I/O error,
+	// because it may succeed another time.
 	loss, err := own.writePartial(to)
 	if errors.Is(files.err, syscall.EIO) {
 		loss.Unread = offlineError(files.err)
@@ -149,8 +158,8 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 // makes two passes: the first finds out what is missing, and the second writes.
 func (r *repairer) writePartial(to io.Writer) (Loss, error) {
 	// A donor serves fragments, which are the entries in a range of keys. Ignore the fragments that
-	// come from a later state than the base's (Ahead). They omit keys that were deleted since, and
-	// we could not report those keys as lost.
+	// come from a later state than the base's (Ahead). Such a fragment omits the keys that were
+	// deleted in between, so those keys could not be reported as lost.
 	for i, ask := range r.donors {
 		r.donors[i] = func(q fragmentQuery) []fragment {
 			return slices.DeleteFunc(ask(q), func(f fragment) bool { return f.Ahead > 0 })
@@ -161,7 +170,8 @@ func (r *repairer) writePartial(to io.Writer) (Loss, error) {
 	}
 
 	// The dry run above has found the gaps, the ranges that no file has. Describe them, and then
-	// write the state in earnest. The second pass must miss as many bytes as the first.
+	// really write the state. r.missing returns how many bytes the last pass has not found, which
+	// must be the same for both passes.
 	missing := r.missing()
 	loss, lost, err := r.describeLoss()
 	if err != nil {
@@ -186,8 +196,9 @@ func (r *repairer) describeLoss() (loss Loss, lost []lostKey, err error) {
 	}
 	loss.Share = float64(r.missing()) / float64(max(r.base.size(), 1))
 	addNote("%d of %d bytes are intact in no file", r.missing(), r.base.size())
-	// r.base has the counts that the file's header promises, and r has those that writeState
-	// has found.
+	// r.base has the counts that the file's header promises, and r has those that writeState has
+	// found. They count the leases, the parts of an unfinished message from a source that the
+	// keyspace follows, and the bytes of users and roles.
 	if n := r.base.leases - r.leases; n > 0 {
 		addNote("%d leases are gone, and their keys no longer expire", n)
 	}

@@ -11,38 +11,44 @@ import (
 	"flotilla/raft/wire"
 )
 
-// DeleteGroup deletes a data group and its data on all nodes; its id is never reused. It fails
-// while keys are routed to the group.
+// DeleteGroup deletes a data group and its data on all nodes. The group's id is never reused. The
+// call fails while keys of the store in package kv are routed to the group.
 //
-// The group is first closed through its own log, so that it acknowledges nothing after the call.
-// That takes a majority of its voters. Without a majority the error is CodeUnsafe, or
-// CodeUnknownOutcome if the group may still close. The replicas of a closed group finish the
-// deletion automatically; until then a node with such a replica answers a repeated call with
-// CodeUnknownOutcome too. A group that is out of service on a majority needs no closing.
+// A deletion has two steps. First the group is closed: it commits a last entry in its own log,
+// after which it acknowledges nothing. Then group 0 removes it from the catalog.
+//
+// Closing needs a majority of the group's voters. Without one the error is CodeUnsafe, or
+// CodeUnknownOutcome if the group may still close. A group whose replicas are out of service on a
+// majority of its voters needs no closing.
+//
+// If only the second step fails, the replicas of the closed group finish the deletion
+// automatically. Until they have, a node with such a replica answers a repeated call with
+// CodeUnknownOutcome.
 func (a *Admin) DeleteGroup(ctx context.Context, id wire.GroupID) error {
 	return a.unlessClosed(id, a.deleteGroup(ctx, id, Gently))
 }
 
-// ForceDeleteGroup is DeleteGroup for a group without a majority: it does not close the group.
-// Replicas that run but are partitioned from group 0 may go on acknowledging writes, and these
-// are lost.
+// ForceDeleteGroup deletes a group without closing it, so it also works for a group that has no
+// majority. Replicas that still run but are cut off from group 0 may go on acknowledging writes,
+// and those writes are lost.
 func (a *Admin) ForceDeleteGroup(ctx context.Context, id wire.GroupID) error {
 	return a.unlessClosed(id, a.deleteGroup(ctx, id, Force))
 }
 
 // ForceReplaceGroup routes the keys of a group to a new, empty group of the same kind, and returns
-// that one's id. It then deletes the old group with all its data, as ForceDeleteGroup does. It is
-// meant for a group that has no replica left.
+// the new group's id. It then deletes the old group with all its data, as ForceDeleteGroup does. It
+// is meant for a group that has no replica left.
 //
-// It is not atomic. After CodeUnknownOutcome one of the two groups may be left without shards, and
-// can be deleted.
+// It is not atomic. After CodeUnknownOutcome, one of the two groups may be left without any keys
+// routed to it. That group can be deleted.
 func (a *Admin) ForceReplaceGroup(ctx context.Context, id wire.GroupID) (wire.GroupID, error) {
 	return a.replaceGroup(ctx, id, func(kind string) (wire.GroupID, error) {
 		return a.CreateGroup(ctx, kind, nil)
 	})
 }
 
-// ForceRestoreGroup is ForceReplaceGroup, but the new group has the state in r, as for ImportGroup.
+// ForceRestoreGroup is like ForceReplaceGroup, but the new group begins with the state in r, as for
+// ImportGroup.
 func (a *Admin) ForceRestoreGroup(ctx context.Context, id wire.GroupID, r io.Reader) (wire.GroupID, error) {
 	return a.replaceGroup(ctx, id, func(kind string) (wire.GroupID, error) {
 		return a.ImportGroup(ctx, kind, r)
@@ -51,6 +57,10 @@ func (a *Admin) ForceRestoreGroup(ctx context.Context, id wire.GroupID, r io.Rea
 
 // replaceGroup creates a successor of group id with create, routes the keys to it, and deletes the
 // old group.
+//
+// a.s is this node's steward, and a.s.cfg.Meta.View returns its copy of the catalog.
+// decideAndPropose calls a function that derives a change from that catalog, and proposes the
+// change to group 0. It calls the function again if the catalog has changed meanwhile.
 func (a *Admin) replaceGroup(
 	ctx context.Context,
 	id wire.GroupID,
@@ -87,7 +97,8 @@ func (a *Admin) replaceGroup(
 	return successor, nil
 }
 
-// handOverShards returns the change that routes all keys of one group to another.
+// handOverShards returns the change that routes all keys of one group to another. Keys are routed
+// in shards, and each Claim assigns one shard. It fails if the first group has no shard.
 func handOverShards(v *catalog.View, from, to wire.GroupID) (catalog.Change, error) {
 	change := catalog.AssignShards{IfVersion: v.Routing.Version}
 	for shard := range wire.Shard(wire.Shards) {
@@ -120,6 +131,8 @@ func (a *Admin) ForceDeleteKeyspace(ctx context.Context, name string) error {
 	return a.deleteKeyspace(ctx, name, Force)
 }
 
+// deleteKeyspace looks up the keyspace or the import that has this name (NameHolder), and deletes
+// its group. how is Gently to close the group first, or Force not to.
 func (a *Admin) deleteKeyspace(ctx context.Context, name string, how Removal) error {
 	id, err := a.find(ctx, name, (*catalog.View).NameHolder)
 	if err == nil {
@@ -134,9 +147,9 @@ func (a *Admin) deleteKeyspace(ctx context.Context, name string, how Removal) er
 	return err
 }
 
-// unlessClosed returns err, the error of a deletion, unless this node's replica shows that an
-// earlier deletion has closed the group. A plain refusal would then suggest that the group still
-// exists, so the error is closedNotDeleted instead.
+// unlessClosed corrects err, the error of a deletion of group id. If this node's replica shows that
+// an earlier attempt has closed the group, a plain refusal would wrongly suggest that the group
+// goes on working. So unlessClosed then returns closedNotDeleted. Otherwise it returns err.
 func (a *Admin) unlessClosed(id wire.GroupID, err error) error {
 	// Keep a success, and an error that already says that the outcome for this group is unknown
 	// (Ambiguous).
@@ -152,8 +165,8 @@ func (a *Admin) unlessClosed(id wire.GroupID, err error) error {
 	return err
 }
 
-// closedNotDeleted is the error of a deletion that has closed the group, but that group 0 has not
-// applied because of cause.
+// closedNotDeleted returns the error for a deletion that has closed the group, but has not removed
+// it from the catalog. cause says why not.
 func closedNotDeleted(id wire.GroupID, cause error) error {
 	return &wire.Error{
 		Code:   wire.CodeUnknownOutcome,
@@ -165,8 +178,8 @@ func closedNotDeleted(id wire.GroupID, cause error) error {
 
 // deleteGroup deletes group id in up to three steps:
 //
-//  1. beforeDelete stores where the certificates of a keyspace's clients lead, so that those
-//     clients do not land in another keyspace afterwards.
+//  1. If the group is a keyspace, beforeDelete records that the certificates of its clients belong
+//     to it, so that those clients do not land in another keyspace afterwards.
 //  2. cfg.Close closes the group: a last entry in the group's own log stops all further writes.
 //     This is left out if how is Force, or if the steward is configured without a Close.
 //  3. The command DeleteGroup removes the group from the catalog.
@@ -184,8 +197,8 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 	if err := a.s.cfg.Administrable(); err != nil {
 		return err
 	}
-	// Closing cannot be undone. Catching up first makes sure that the catalog is current, and that
-	// group 0 is able to finish the deletion.
+	// Closing cannot be undone. So first catch up with group 0, which makes sure that the catalog
+	// is current, and that group 0 is able to finish the deletion.
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return err
 	}

@@ -25,15 +25,18 @@ const (
 // errStream ends a transfer whose connection has ended.
 var errStream = &wire.Error{Code: wire.CodeUnreachable, Detail: "the connection has ended"}
 
-// transfer imitates the QUIC stream of one snapshot: reliable and ordered while its connection
-// lasts, without flow control.
+// transfer imitates the QUIC stream of one snapshot. It is reliable and ordered while its
+// connection lasts, and has no flow control. link is the simulated network between the two hosts.
 //
 // Each Write becomes one packet. The packet is put in the inbox of the other end immediately, which
-// keeps the order. It is also sent over the simulated link, and can be read only once it has
-// arrived there (arrivePacket).
+// keeps the order. It is also sent over the link, and can be read only once it has arrived
+// (arrivePacket).
 //
-// The two ends are used by the couriers of two hosts. A courier's goroutines run as routines
-// (courier.go): a Read that has to wait suspends its routine, and wake resumes it.
+// Each end is used by a host's courier, c, which is the product's code for sending and receiving
+// snapshots. The simulation runs the courier's goroutines one at a time, as "routines"
+// (courier.go). A Read that has to wait suspends its routine (c.block), and wake resumes it.
+// c.within runs a function after a random delay of at most the given simulated time, and c.await
+// also suspends the routine until then. c.dead says that the host's process has ended.
 type transfer struct {
 	id               int
 	link             *link
@@ -50,16 +53,17 @@ type streamEnd struct {
 	reader *routine
 	inbox  []*packet // written by the peer and not yet read, including packets in flight
 	writes int
-	err    error // fails all further reads and writes
+	err    error // once set, all further reads and writes fail
 }
 
 // packet carries one Write, or the end of the stream if it has no bytes.
 type packet struct {
 	to      *streamEnd
 	bytes   []byte
-	stamp   epoch.Stamp // the writer's epochs when it wrote
+	stamp   epoch.Stamp // the writer's epochs at the time of the write
 	arrived bool
-	read    int
+	// read is how many of the bytes have been read.
+	read int
 }
 
 // String describes the packet for the trace.
@@ -78,6 +82,7 @@ func (c *hostCourier) open(ctx context.Context, to wire.NodeID) (courier.Stream,
 	t.sender = streamEnd{t: t, peer: &t.receiver, c: c}
 	t.receiver = streamEnd{t: t, peer: &t.sender}
 	l.transfers = append(l.transfers, t)
+	// ctx covers only the opening. The context of the whole transfer is stored in it as a value.
 	t.sender.watch(ctx.Value(sendContext{}).(context.Context))
 	return &t.sender, nil
 }
@@ -117,7 +122,8 @@ func (l *link) endTransfers() {
 	}
 }
 
-// arrivePacket delivers a packet. The first one makes the receiver serve the stream.
+// arrivePacket makes the packet in f readable at host h. On the first packet of a transfer, it
+// starts the routine in which h's courier serves the stream.
 func (s *Sim) arrivePacket(h *host, f *frame) {
 	e, from := f.packet.to, f.from.id
 	f.packet.arrived = true
@@ -128,7 +134,7 @@ func (s *Sim) arrivePacket(h *host, f *frame) {
 	e.wake()
 }
 
-// Read blocks until the next packet has arrived.
+// Read returns bytes of the next packet. It blocks until that packet has arrived.
 func (e *streamEnd) Read(b []byte) (int, error) {
 	c := e.c
 	e.reader = c.current
@@ -142,11 +148,14 @@ func (e *streamEnd) Read(b []byte) (int, error) {
 		return 0, io.EOF
 	}
 	if p.read == 0 {
-		// Check the epoch fence at the start of each packet. A routine that has read a packet from
-		// an old epoch must give up the transfer, so reading on is a violation. Reached returns
-		// that violation for such a packet. It is kept in stale, and reported here only if the
-		// routine reads another packet. The last argument says that the receiver of a snapshot also
-		// demands a current applied epoch.
+		// Check the epoch fence at the start of each packet. A routine may read one packet from an
+		// outdated epoch, since that is how it learns of the epoch. It must then give up the
+		// transfer, so reading another packet is a violation.
+		//
+		// So first report the error in stale, which the previous packet has left. Then store there
+		// the error for this packet, which Reached returns if the packet is outdated. The last
+		// argument says that the receiver of a snapshot also demands that the sender has applied
+		// the current epoch.
 		c.s.failIf("fence", e.reader.stale)
 		e.reader.stale = c.s.checks.fence.Reached(c.h.id, c.h.known, p.stamp, e == &e.t.receiver)
 	}
@@ -159,8 +168,8 @@ func (e *streamEnd) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// Write sends one packet. A chunk or the trailer of the snapshot takes simulated time, and may have
-// a bit flipped.
+// Write sends one packet. The sender's writes after the first openingWrites are the chunks and the
+// trailer of the snapshot. Each of those takes simulated time, and may have a bit flipped.
 func (e *streamEnd) Write(b []byte) (int, error) {
 	c, s := e.c, e.c.s
 	if c.dead || e.err != nil {
@@ -184,6 +193,8 @@ func (e *streamEnd) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
+// send puts p on the link. It drops p if the host has stopped or lost power, or if the stream's
+// connection has ended.
 func (e *streamEnd) send(p *packet) {
 	c, l := e.c, e.t.link
 	if c.dead || c.h.snapDisk.PowerIsCut() || !l.up || l.conn != e.t.conn {
@@ -210,5 +221,6 @@ func (e *streamEnd) Close() error {
 // Reset is the same as Close here.
 func (e *streamEnd) Reset(quictransport.Reason) { _ = e.Close() }
 
-// SetDeadline does nothing, because the courier's deadlines follow the real clock.
+// SetDeadline does nothing, because the courier computes its deadlines from the real clock, which
+// means nothing in simulated time.
 func (*streamEnd) SetDeadline(time.Time) error { return nil }

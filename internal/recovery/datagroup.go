@@ -17,16 +17,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A data group is any group but group 0. If it has lost its quorum with the nodes that were removed
-// from the cluster, it is recovered in place:
+// This file recovers a data group, which is any group but group 0, that has lost its quorum because
+// nodes were removed from the cluster. The group is recovered in place, from the replicas that are
+// left, the survivors:
 //  1. Each node reports on its replica (ReportGroup).
 //  2. NextGroup chooses the replica with the most up-to-date log, the source.
-//  3. The source is ordered to get itself elected by the surviving replicas alone (LeadGroup).
+//  3. The source is ordered to get itself elected by the survivors alone (LeadGroup).
 //  4. In a keyspace, the first command of the new term raises the revision (FirstOfKeyspace),
 //     because clients may have seen revisions that are lost.
 //
 // A replica counts as gone if its node is removed, or if the catalog lists the node in the group's
-// Lost, which means that the replica's disk was lost.
+// Lost, which means that the replica's disk was lost. The functions union, common and without
+// compute the union, the intersection and the difference of sets of nodes.
 //
 // keyspaceLevel is the upgrade level that the command of step 4 needs.
 const keyspaceLevel = level.Version05
@@ -34,8 +36,11 @@ const keyspaceLevel = level.Version05
 // ReplicaReport describes a node's replica of a data group, if it has one.
 type ReplicaReport struct {
 	HasReplica bool
-	// Report describes that replica instead of the replica of group 0. Of the fields about the
-	// node, only Node, Level, Removed and Connected are set.
+	// Report is the type with which a node describes its replica of group 0, and is reused here.
+	// Its Members, Last and Fault give the replica's membership, the last index of its log, and the
+	// reason why it does not work, if any. Of the fields about the node, only Node, Level, Removed
+	// and Connected are set. Removed has the nodes that the node knows to be removed, and Connected
+	// those to which it is connected.
 	Report Report
 	// Top is the highest upgrade level that the node knows. A node that runs version 0.4 leaves it
 	// and the following fields zero.
@@ -43,8 +48,9 @@ type ReplicaReport struct {
 	Applied wire.Index  `record:",optional"`
 	// Closed says that the group has committed its end, as the first step of a deletion.
 	Closed bool `record:",optional"`
-	// Revision and Link are the applied revision and link state of a keyspace. They are filled in
-	// only for a plan, and stay zero if the replica is slow to answer.
+	// Revision is a keyspace's applied revision, and Link the state of its link to a source. They
+	// are filled in only for a plan of the recovery, and stay zero if the replica is slow
+	// to answer.
 	Revision int64          `record:",optional"`
 	Link     linkwire.State `record:",optional"`
 	// LastCommand is an index after which the log has no command.
@@ -74,8 +80,8 @@ func (s *Survivor) reportGroups(ids []wire.GroupID) []ReplicaReport {
 			s.describeReplica(&r.Report, id, &status)
 			r.Applied = status.Applied
 			r.Closed = errors.Is(status.Err, multiraft.ErrGroupClosed)
-			// The end of the log is always a valid answer. If the whole log is applied, the
-			// machine's last command gives a tighter one.
+			// The end of the log is always a valid value for LastCommand. If the whole log is
+			// applied, the index of the machine's last command is a lower one.
 			r.LastCommand = r.Report.Last
 			applied, known := s.Engine.LastCommand(id)
 			if known && applied > 0 && status.Applied == r.Report.Last {
@@ -91,8 +97,8 @@ func (s *Survivor) reportGroups(ids []wire.GroupID) []ReplicaReport {
 }
 
 // LeadGroup begins to carry out o, which orders this node to lead a group. It does nothing if the
-// survivors have a quorum and a leader already, or if o is late. An order is late if the replica
-// has left the state for which the order was planned.
+// survivors have a quorum and a leader already. It also does nothing if o is late, which means that
+// the replica has changed since the order was planned.
 func (s *Survivor) LeadGroup(o GroupOrder) error {
 	status, _ := s.Engine.GroupStatus(o.Group)
 	if isMajority(o.Survivors, &status.Members) && status.Leader != wire.NoNode {
@@ -110,29 +116,30 @@ func (s *Survivor) LeadGroup(o GroupOrder) error {
 }
 
 // FirstOfKeyspace returns the command that begins the new term of a recovered keyspace, and raises
-// its revision. shipped is the highest revision in its backup. The keyspace takes its own revision
-// into account when it applies the command, since nobody else knows the revision at the end of
-// its log.
+// its revision. shipped is the highest revision in the keyspace's backup. The new revision must
+// also be above the one at the end of the keyspace's log. The caller cannot know that one, so the
+// keyspace sees to it when it applies the command.
 func FirstOfKeyspace(shipped int64, now time.Time) []byte {
-	// Ignore a revision of more than 14 digits. Fresh would answer it with a clock in microseconds,
-	// which the backup would take for a restore by version 0.3. The margin that the keyspace adds
-	// to its own revision is enough then.
+	// Ignore a revision of more than 14 digits. For such a revision, Fresh would return the time in
+	// microseconds, which the backup would mistake for the work of a restore by version 0.3. It is
+	// then enough that the keyspace adds a margin to its own revision.
 	if revisions.Long(shipped) {
 		shipped = 0
 	}
 	return mvccwire.Recover(revisions.Fresh(shipped, now), now.UnixMilli())
 }
 
-// NextGroup decides the next step in the recovery of a data group (any group but group 0), given
-// the answers of the nodes that are not removed. There are three outcomes:
+// NextGroup decides the next step in the recovery of the data group g. nodes are the nodes that are
+// not removed, and answers has their reports. The plan has one of three outcomes:
 //   - Done is set: the group needs no recovery.
 //   - Source is set: that node is to be elected by Survivors.
 //   - Neither is set: no replica is left.
 //
 // After an error no step may be taken, and the plan only describes the replicas.
 //
-// As for Next, the answers may be outdated. Safety rests on every survivor refusing the removed
-// nodes, and on the order naming the end of the source's log in these answers.
+// The answers may be outdated, which is safe for two reasons. Every survivor refuses the removed
+// nodes permanently. And the order to the source names the end of its log in these answers, so the
+// source ignores the order if its log has changed.
 func NextGroup(
 	g *catalog.Group,
 	nodes []wire.NodeID,
@@ -152,7 +159,7 @@ func NextGroup(
 		} else if a.HasReplica && !slices.Contains(g.Lost, n) {
 			replicas = append(replicas, a.Report)
 			plan.Survivors = append(plan.Survivors, n)
-			plan.Done = plan.Done || a.Closed // The replica's node finishes the deletion.
+			plan.Done = plan.Done || a.Closed // A closed group is about to be deleted.
 			if a.Report.Members.Index > members.Index || len(members.Voters) == 0 {
 				members = a.Report.Members
 			}
@@ -173,7 +180,8 @@ func NextGroup(
 
 	source := mostUpToDate(replicas)
 	isWorking := !slices.ContainsFunc(replicas, func(r Report) bool { return r.Fault != "" })
-	// If even the best replica is new and has received nothing, there are no survivors.
+	// If all replicas work, and even the best one is new and has received nothing, then no data has
+	// survived.
 	if isWorking && source.Last == 0 && !source.Members.Contains(source.Node) {
 		plan.Survivors = nil
 		return plan, nil
@@ -204,8 +212,9 @@ func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []w
 		if r.Fault != "" {
 			return refusal("the replica at node %d does not work (%.200s): fix that, or %s", r.Node, r.Fault, advice)
 		}
-		// The election is safe only if no survivor will ever accept messages of the removed
-		// nodes again.
+		// The election is safe only if no survivor will ever again accept messages of the removed
+		// nodes. notRefused has those that this node does not know to be removed, or to which it is
+		// still connected.
 		notRefused := union(without(removed, r.Removed), common(removed, r.Connected))
 		if len(notRefused) > 0 {
 			return refusal("node %d does not refuse nodes %s yet: stop them, and repeat the command",
@@ -217,8 +226,9 @@ func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []w
 		}
 	}
 
-	// The catalog accepts only a membership with a higher index than its current one, so it would
-	// never follow a log that ends before that index.
+	// The source's log must reach the membership that the catalog has, and the source must be a
+	// member. The catalog accepts only a membership with a higher index than its current one, so it
+	// would never learn of the changes in a log that ends before that index.
 	if source.Last < g.Members.Index || !source.Members.Contains(source.Node) {
 		return refusal("the most up-to-date replica, at node %d, has not followed the group's last change of members: %s",
 			source.Node, advice)

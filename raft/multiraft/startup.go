@@ -14,18 +14,19 @@ import (
 // the replica thrown away as damaged.
 var errNoRestore = errors.New("the replica needs a snapshot, and this program's state machine has no Freeze and Restore: start a program that has them")
 
-// errLogNotReset says that the log has yet to be moved to a restored snapshot, which AddGroup
-// cannot do in a running engine. Its text completes that of resetLog's error.
+// errLogNotReset says that a replica has restored a snapshot, and its log has yet to be reset to
+// begin after that snapshot. AddGroup cannot do that in a running engine. The text is the end of a
+// sentence that resetLog begins.
 var errLogNotReset = errors.New("a restart of the replica finishes it")
 
-// restored is the state from which a replica starts. restore fills it in step by step. state
-// describes the log, which has the entries from state.First to state.Last. applied is the index of
-// the machine's state.
+// restored describes the state from which a replica starts. restore fills it in step by step. state
+// describes the log, which has the entries from state.First to state.Last. applied is the last
+// index that the machine's state includes.
 type restored struct {
 	state   wire.GroupState
 	applied wire.Index
-	term    wire.Term // of the entry at applied, 0 if only the log knows it
-	partial bool      // the machine has kept the result of a Restore that read only a part
+	term    wire.Term // the term of the entry at applied; 0 unless a snapshot gave it
+	partial bool      // the machine's state is from a Restore that read only a part
 	damaged error     // what was wrong with the last snapshot that was found damaged
 }
 
@@ -63,7 +64,8 @@ func (e *Engine) restore(cfg *GroupConfig, state wire.GroupState) (restored, err
 		return r, nil
 	}
 
-	// Record how far the machine got, so that another attempt can go on with it.
+	// Record in the error how far the machine got, so that another attempt can continue with the
+	// same machine.
 	failed := &startError{cause: err, cfg: *cfg}
 	failed.cfg.Applied = r.applied
 	if r.term != 0 {
@@ -72,10 +74,10 @@ func (e *Engine) restore(cfg *GroupConfig, state wire.GroupState) (restored, err
 	return r, failed
 }
 
-// useSnapshot restores the newest snapshot if the machine needs it. A stored snapshot is complete
-// and holds only committed entries. If the log lacks its last entry, a crash interrupted the
-// install, and useSnapshot finishes it. If the snapshot is damaged, the store sets it aside, and
-// the previous one serves if the log reaches back to it.
+// useSnapshot loads the newest stored snapshot if the machine needs it. A stored snapshot is
+// complete and holds only committed entries. If the log lacks the snapshot's last entry, a crash
+// has interrupted the install, and useSnapshot finishes it. If the snapshot is damaged, the store
+// sets it aside, and the previous snapshot is used, provided that the log reaches back to it.
 func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 	machine, _ := cfg.Machine.(Snapshotter)
 	// The loop repeats only after a damaged snapshot, to try the one before.
@@ -106,9 +108,9 @@ func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 				e.emit(SnapshotDamaged{Group: cfg.ID, Index: s.Index, Err: err})
 				r.damaged = fmt.Errorf("snapshot at %d: %w", s.Index, err)
 				if e.newestReadable(cfg.ID, true).Index == s.Index {
-					// The newest snapshot file (true leaves out snapshots that only refer to the
-					// machine's file) is still the damaged one. The store could not set it aside,
-					// so this loop would never end.
+					// The store could not set the damaged snapshot aside, since it is still the
+					// newest one, so this loop would never end. The argument true leaves out
+					// snapshots that only refer to the machine's file.
 					return r.damaged
 				}
 				continue
@@ -132,8 +134,9 @@ func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 	return nil
 }
 
-// loadAtStart restores s into a machine that is not in use yet. logLacks says that the log does not
-// hold the entry that s ends with.
+// loadAtStart restores the snapshot s into a machine that is not in use yet. logLacks says that the
+// log does not hold the entry that s ends with. cfg.pace, if set, limits the rate at which the
+// snapshot is read.
 func (e *Engine) loadAtStart(cfg *GroupConfig, r *restored, s *wire.Snapshot, logLacks bool) error {
 	machine := cfg.Machine.(Snapshotter)
 	note := RestoreNote{Index: s.Index, Term: s.Term}
@@ -166,7 +169,9 @@ func (e *Engine) loadAtStart(cfg *GroupConfig, r *restored, s *wire.Snapshot, lo
 	return nil
 }
 
-// checkLogContinues returns an error unless the log continues the machine's state.
+// checkLogContinues returns an error unless the log continues the machine's state. It fails if
+// entries are missing between the two, if the state is partial, or if the log has another term at
+// the state's index than the snapshot had from which the state was restored.
 func (e *Engine) checkLogContinues(cfg *GroupConfig, r *restored) error {
 	var why string
 	kind := raft.ErrInconsistent
@@ -178,8 +183,8 @@ func (e *Engine) checkLogContinues(cfg *GroupConfig, r *restored) error {
 		why = fmt.Sprintf("the log begins after %d, the state machine has applied %d, and no local snapshot covers the gap",
 			r.state.First-1, r.applied)
 		if cfg.Referable && len(r.state.Membership.Members()) > 1 {
-			// The machine is of a kind whose caller reacts to ErrNoState by fetching a peer's state
-			// (Referable), and the group has peers.
+			// For a machine that is Referable, the engine's caller reacts to ErrNoState by fetching
+			// the state from a peer. That helps only if the group has other members.
 			kind = ErrNoState
 		}
 	case r.partial:
@@ -214,11 +219,12 @@ func (e *Engine) logLacks(id wire.GroupID, state *wire.GroupState, s *wire.Snaps
 func (e *Engine) resetLog(cfg *GroupConfig, r *restored, s *wire.Snapshot) error {
 	id := r.state.Group
 	commit := cfg.commit
-	// In a started engine, only the log writer may commit to the store. RestartGroup sets
-	// cfg.commit to a function that goes through the log writer. AddGroup does not, and this code
-	// cannot wait for the log writer itself, because its caller may be a worker. So without
-	// cfg.commit, the store is called directly before the engine has started, and the reset fails
-	// afterwards.
+	// In a started engine, only the goroutine that writes the log may commit to the store. There
+	// are three cases:
+	//   - RestartGroup has set cfg.commit to a function that goes through that goroutine. Use it.
+	//   - The engine has not started. Commit to the store directly.
+	//   - AddGroup was called in a started engine. Fail, because the caller may be one of the
+	//     engine's workers, which must not wait for the log writer.
 	if commit == nil && e.started.Load() {
 		return fmt.Errorf("a crash cut off the install of the snapshot at %d: %w", s.Index, errLogNotReset)
 	} else if commit == nil {

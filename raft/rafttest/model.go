@@ -22,8 +22,8 @@ type Model struct {
 	// Committed holds the fingerprints of all entries that any replica has ever regarded as
 	// committed, from index 1 on. Each is taken from the first replica that did so.
 	Committed []Mark
-	// CommittedIn holds, for each entry, the term of the first replica that regarded it as
-	// committed.
+	// CommittedIn holds, for each entry of Committed, the term that the first replica was in when
+	// it regarded the entry as committed.
 	CommittedIn []wire.Term
 }
 
@@ -31,16 +31,17 @@ type Model struct {
 type Mark struct {
 	Term wire.Term
 	Kind wire.EntryKind
-	Sum  uint64 // of the data
+	Sum  uint64 // the hash of the entry's data
 }
 
-// Log is the fingerprints of a log from index 1 on; compaction does not shorten it.
+// Log holds the fingerprints of a log's entries, from index 1 on. Compaction does not shorten it.
 type Log []Mark
 
 // Last returns the last index.
 func (l Log) Last() wire.Index { return wire.Index(len(l)) }
 
-// At returns the fingerprint at i; the zero Mark when the log does not reach it.
+// At returns the fingerprint of the entry at index i, or the zero Mark if the log has no
+// such entry.
 func (l Log) At(i wire.Index) Mark {
 	if i == 0 || i > l.Last() {
 		return Mark{}
@@ -48,7 +49,7 @@ func (l Log) At(i wire.Index) Mark {
 	return l[i-1]
 }
 
-// State is the part of a replica that a core reports.
+// State holds the values that a replica's Raft core reports about itself.
 type State struct {
 	Role   raft.Role
 	Term   wire.Term
@@ -56,21 +57,21 @@ type State struct {
 	Commit wire.Index
 }
 
-// Replica is what is known of one replica.
+// Replica is the model of one replica.
 type Replica struct {
 	Alive bool
-	// Starts counts how often it was started.
+	// Starts counts how often the replica has been started.
 	Starts int
-	// Now is the present state. Was is the state before the last change, which an EventState
-	// reports.
+	// Now is the present state, and Was is the state before the last EventState.
 	Now, Was State
-	// Membership is the one its core works with.
+	// Membership is the membership that the replica's core currently uses.
 	Membership wire.Membership
 	Applied    wire.Index
 	// WasApplied is the applied index before the last snapshot was installed.
 	WasApplied wire.Index
-	// Hard is the hard state on the disk, and Durable the log on the disk. View is the log as the
-	// core sees it, which includes the writes in flight. A crash sets View back to Durable.
+	// Hard is the term, vote and commit index on the disk, and Durable is the log on the disk. View
+	// is the log as the core sees it, which includes the writes that are not yet durable. A crash
+	// sets View back to a copy of Durable.
 	Hard    wire.HardState
 	Durable Log
 	View    Log
@@ -79,7 +80,7 @@ type Replica struct {
 // NewModel returns the model of a run in which nothing has happened.
 func NewModel() *Model { return &Model{Replicas: map[wire.NodeID]*Replica{}} }
 
-// Replica returns the replica on node n, made if need be.
+// Replica returns the replica on node n. It adds one to the model if there is none yet.
 func (m *Model) Replica(n wire.NodeID) *Replica {
 	r := m.Replicas[n]
 	if r == nil {
@@ -139,9 +140,9 @@ func (m *Model) Observe(e *Event) {
 	}
 }
 
-// afterReset applies to l the part of u that resets the log to a snapshot, if there is one. A
-// snapshot holds only committed entries, so the log then consists of the committed entries up to
-// the snapshot's index.
+// afterReset returns the log l as it is after the reset in u, or unchanged if u has none. A reset
+// replaces the log with a snapshot that ends at u.ResetTo. A snapshot holds only committed entries,
+// so the result has the committed entries up to that index.
 func (m *Model) afterReset(l Log, u *wire.LogUpdate) Log {
 	if u.ResetTo == 0 {
 		return l

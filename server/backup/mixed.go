@@ -13,30 +13,32 @@ import (
 	"flotilla/internal/recovery/revisions"
 )
 
-// ErrMixed says that a folder has two histories of one keyspace. Version 0.3 let a cluster that was
-// bootstrapped again ship into the folder of the lost one. It is the cause of an ObjectError.
+// ErrMixed says that a folder of the backup has two histories of one keyspace, from two clusters.
+// That can happen because version 0.3 let a cluster that was bootstrapped again upload into the
+// folder of the lost one. ErrMixed is returned as the cause of an ObjectError.
 var ErrMixed = errors.New("the backup mixes two histories of this keyspace")
 
 // minBump separates ordinary differences between revisions from jumps. A restore raises ("bumps")
-// the revision by more than minBump. The revision in the name of a piece may lag behind the piece's
-// last command, but by less than minBump.
+// the revision by more than minBump. The revision in the name of a backup's object may lag behind
+// the object's last command, but by less than minBump.
 const minBump = 500_000_000
 
 // mixedError reports that the pieces p and q come from two different clusters.
 //
+// A piece is one stored part of a group's history. It is either a base, which is the whole state at
+// the log index To, or a section of changes, which has the commands after From up to To. Its
+// Revision is the keyspace's revision at To. First and Last are its times in Unix milliseconds.
+// These numbers together are its extent. A keyspaceHistory holds the pieces of one group under one
+// name. A replay restores a keyspace by applying sections to a base.
+//
 // A cluster that is bootstrapped again gives out the same group ids and log indexes as the lost
-// one. If both have shipped into one folder, their objects look alike, and a restore could combine
+// one. If both have uploaded into one folder, their pieces look alike, and a restore could combine
 // them into a state that never existed. This file detects that in four ways:
 //
-//   - During a replay, each section of changes must continue the command before it
-//     (continuityCheck).
+//   - During a replay, each section must continue the command before it (continuityCheck).
 //   - Within a group, the revision must not fall, or jump without a reason (checkRevisions).
 //   - Pieces that cover the same log indexes must have the same commands (checkOverlaps).
 //   - Groups of one name must follow each other in the order of their ids (checkUnmixed).
-//
-// A keyspaceHistory is the pieces of one group under one name. A piece is either a base, which is
-// the whole state at the log index To, or changes, which are the commands after From up to To. Its
-// Revision is the keyspace's revision at To. First and Last are its times in Unix milliseconds.
 func mixedError(p, q piece) error {
 	return &ObjectError{
 		p.object.Key,
@@ -46,15 +48,18 @@ func mixedError(p, q piece) error {
 }
 
 // continuityCheck verifies that one section of changes continues what a replay has applied so far.
-// The replay and the section each have a parent hash for the last applied index, which is a hash of
-// the command there. If the two differ, they come from different clusters.
+// A parentHash is the hash of one command, the one on which later commands build. The check
+// compares two such hashes for the last index that the replay has applied: that of the replay's
+// command there, and that of the command which the section expects there. If they differ, the
+// replay and the section come from different clusters.
 type continuityCheck struct {
-	// have is the index of the replay, and want its parent hash there.
+	// have is the last index that the replay has applied, and want is the hash of the replay's
+	// command at that index.
 	have flotilla.Index
 	want parentHash
-	// got is the section's parent hash at the index have. overlaps says that the section contains
-	// that entry itself. A zero hash then means that the entry has no command, and not that the
-	// hash is unknown.
+	// got is the section's hash for the index have. overlaps says that the section contains that
+	// entry itself. A zero got then means that the entry has no command. Otherwise it means that
+	// the hash is unknown.
 	got      parentHash
 	overlaps bool
 }
@@ -69,7 +74,8 @@ func newContinuityCheck(have flotilla.Index, want parentHash, e extent, content 
 	return &continuityCheck{have: have, want: want, got: parentHashIn(content)}
 }
 
-// skip records a command that the replay has applied already.
+// skip is called with each command of the section that the replay has applied already, and
+// so skips.
 func (s *continuityCheck) skip(c change) {
 	if c.Index == s.have {
 		s.got = parentHashOf(c.Command)
@@ -79,8 +85,8 @@ func (s *continuityCheck) skip(c change) {
 // check returns ErrMixed if the hashes differ. Call it after skip has seen all commands that the
 // replay has already applied.
 func (s *continuityCheck) check() error {
-	// A zero want is unknown, and so is a zero got unless the section overlaps. Unknown
-	// hashes pass.
+	// Fail only if the hashes differ and both are known. want is known unless it is zero. got is
+	// known if it is not zero, or if the section overlaps.
 	if s.want != (parentHash{}) && s.got != s.want && (s.overlaps || s.got != parentHash{}) {
 		return fmt.Errorf("%w: this object continues another command at index %d than the one before it has",
 			ErrMixed, s.have)
@@ -96,8 +102,8 @@ func (history *keyspaceHistory) history() []piece {
 }
 
 // checkRevisions looks for mixed histories, using the revisions in the names of the objects. Within
-// one group the revision never falls, and it jumps only where the keyspace was recovered in place
-// or promoted.
+// one group the revision never falls. It jumps only where the keyspace was recovered after losing
+// its quorum, or was promoted, which means that it took over from a source that it could not reach.
 func (r *Reader) checkRevisions(ctx context.Context, history *keyspaceHistory) error {
 	pieces := history.history()
 	// The revision in the name of a piece of changes can lag behind the piece's last command. So a
@@ -110,6 +116,7 @@ func (r *Reader) checkRevisions(ctx context.Context, history *keyspaceHistory) e
 	for i, next := range pieces {
 		switch rise := next.Revision - prev.Revision; {
 		case i == 0:
+			// The first piece has no predecessor to compare with.
 		// The revision seems to fall, but only lags behind the last jump. Accept next, and
 		// keep prev.
 		case -rise > minBump &&
@@ -183,9 +190,10 @@ func (r *Reader) mayHaveBumped(ctx context.Context, history *keyspaceHistory, pr
 	return reached > prev.To && prev.Last <= next.Last && (revisions.Long(prev.Revision) || !nearClock)
 }
 
-// unmixed returns the keyspace histories of one name, with an error if they mix two clusters. If
-// they do and m is a time, it drops the pieces after m and checks again. So a moment before the
-// second cluster began can still be restored.
+// unmixed checks the histories of one keyspace's name, and returns those that a restore to the
+// moment m can use. Normally it returns them unchanged, with an error if they mix two clusters. If
+// they do and m is given as a time, it drops the pieces after m and checks again. So a moment
+// before the second cluster began can still be restored.
 func (r *Reader) unmixed(
 	ctx context.Context,
 	histories []*keyspaceHistory,
@@ -225,9 +233,9 @@ func (r *Reader) checkUnmixed(ctx context.Context, histories ...*keyspaceHistory
 		// group must have been created after those. If it ended before one of them began, the two
 		// belong to different clusters.
 		//
-		// When the group of p began is known if version 0.3 has restored it, because its revision
-		// is then the time of that restore in microseconds. The revision is taken for such a time
-		// if p was written within a day after it.
+		// The time at which p's group began is known only if version 0.3 has restored it, because
+		// its revision is then the time of that restore in microseconds. The revision is taken to
+		// be such a time if p was written within a day after that time.
 		for _, p := range before {
 			const longestRestore = dayMillis
 			restoredAt, last := p.Revision/1000, pieces[len(pieces)-1]

@@ -16,60 +16,68 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A node whose data directory went back in time (is "reverted") waits for a peer to dial it, for
-// dialWait plus dialElections election timeouts. A peer that misses a node dials it about once
-// a second.
+// A node that finds its data directory to be an old copy rejoins only if a peer dials it. It waits
+// for that for dialWait plus dialElections election timeouts. That is ample, because a peer dials a
+// missing node about once a second.
 const (
 	dialWait      = 10 * time.Second
 	dialElections = 5
 )
 
-// refusedElections is for how many election timeouts most peers must refuse the data directory
-// before the node believes them. It gives peers with a lagging catalog time to catch up.
+// refusedElections is the number of election timeouts for which most peers must refuse the node's
+// data directory before the node believes them. The delay lets a peer whose catalog is outdated
+// catch up.
 const refusedElections = 5
 
-// Rejoiner is the node as a Directory sees it. Only Rejoin may block.
+// Rejoiner has the operations of the node that a Directory needs. Only Rejoin may block.
 type Rejoiner interface {
 	// Isolated reports whether no peer is connected.
 	Isolated() bool
 	// Withdraw stops the node from talking to its peers, as quictransport.Transport.Withdraw does.
-	// The channel tells when a peer has dialed the node afterwards, which shows that the peers
+	// The channel becomes ready when a peer dials the node afterwards. That shows that the peers
 	// expect the node at this address.
 	Withdraw(why string) (dialed <-chan struct{})
 	// QuarantineAll takes every replica out of service until the node is opened again.
 	QuarantineAll(why error)
-	// Rejoin asks the cluster to give up this directory. Once it has agreed, the node fails, and
-	// rejoins at its next start.
+	// Rejoin asks the cluster to give up this data directory. Once the cluster has agreed, the node
+	// stops with an error. At its next start it joins again, with a new directory.
 	Rejoin(context.Context) error
-	// Fail ends the node, and leaves the directory to the operator.
+	// Fail stops the node with the given error. The operator must then decide what becomes of the
+	// directory.
 	Fail(why error)
 }
 
 // Directory acts on evidence that a node's data directory is an older copy of itself, or a clone.
-// Such a directory is called reverted. The node may have forgotten votes and entries that others
-// count on. All exported fields are required, and the methods are safe for concurrent use.
+// Such a directory is called reverted. A node that runs from one may have forgotten votes and
+// entries that others count on. All exported fields are required, and the methods are safe for
+// concurrent use.
 //
-// There are three kinds of evidence, and each marks the directory as reverted in Starts:
+// There are three kinds of evidence, and each marks the directory as reverted in the field Starts:
 //   - A peer knows of a later start or commit of this node than the directory has. The transport
 //     reports that to Starts itself.
 //   - A peer is connected to another process with this node's identity, and no peer accepts this
 //     process (HandleEvent).
-//   - Most peers know the node by another data directory (watchRefusals).
+//   - Most peers refuse this process, because they have another data directory on record for this
+//     node (watchRefusals).
 //
-// watchStarts then takes the node out of the cluster, and either has it rejoin or fails it.
+// watchStarts waits for that mark. It then takes the node out of the cluster, and either has it
+// rejoin or stops it with an error.
 type Directory struct {
 	Self wire.NodeID
-	// Addr is where the node listens.
+	// Addr is the address at which the node listens.
 	Addr            string
 	ElectionTimeout time.Duration
-	// Starts is the record of this node's process starts, which says whether the directory is
-	// reverted.
+	// Starts is the file in which the node records its starts. It also holds the mark that the
+	// directory is reverted.
 	Starts *starts.File
-	View   func() *catalog.View
-	Node   Rejoiner
-	Log    *slog.Logger
+	// View returns the node's current catalog.
+	View func() *catalog.View
+	Node Rejoiner
+	Log  *slog.Logger
 
-	replaced birth.Verdict // a tally of the peers that know this node by another data directory
+	// replaced tallies the peers that refuse this data directory. Note adds a peer, Retract removes
+	// it, and Reached reports whether they are more than half of the other nodes.
+	replaced birth.Verdict
 }
 
 // Run waits for evidence and acts on it, until ctx ends.
@@ -80,12 +88,12 @@ func (d *Directory) Run(ctx context.Context) {
 	refusals.Wait()
 }
 
-// HandleEvent takes the evidence from an event of the transport. Event.Said is the reason that a
+// HandleEvent looks for evidence in an event of the transport. e.Said returns the reason that a
 // peer gave for closing the connection.
 func (d *Directory) HandleEvent(e quictransport.Event) {
 	switch {
 	case e.Said() == quictransport.ReasonGeneration:
-		// The peer knows this node by another data directory.
+		// The peer has another data directory (generation) on record for this node.
 		d.replaced.Note(e.Peer)
 	case e.Kind == quictransport.EventConnected:
 		d.replaced.Retract(e.Peer)
@@ -97,9 +105,9 @@ func (d *Directory) HandleEvent(e quictransport.Event) {
 }
 
 // watchRefusals detects a data directory that was restored from a disk image taken before the node
-// last rejoined. A node rejoins with a new directory, and its peers then keep no record of the
-// starts from the old one. So their refusal to connect is the only evidence. The refusals count
-// only while no peer accepts this process.
+// last rejoined. A node rejoins with a new directory, and its peers then forget the starts from the
+// old one. So their refusal to connect is the only evidence. The refusals count only while no peer
+// accepts this process.
 func (d *Directory) watchRefusals(ctx context.Context) {
 	// refused counts the election timeouts in a row in which most peers have refused this directory
 	// and none has accepted it.
@@ -115,9 +123,10 @@ func (d *Directory) watchRefusals(ctx context.Context) {
 	d.Starts.Revert(fmt.Sprintf("most peers know node %d by a data directory that has replaced this one", d.Self))
 }
 
-// watchStarts waits for evidence that the data directory is reverted. The node then stops talking
-// to its peers immediately. If peers look for the node at this address, it rejoins as after a lost
-// disk. If they do not, it may be a clone beside the real node, and fails.
+// watchStarts waits until the data directory is marked as reverted. The node then stops talking to
+// its peers immediately. If a peer dials it at this address, it rejoins as it would after losing
+// its disk. If none does, it may be a clone that runs beside the real node, so it stops with
+// an error.
 func (d *Directory) watchStarts(ctx context.Context) {
 	select {
 	case <-d.Starts.Reverted():

@@ -15,9 +15,10 @@ import (
 	"flotilla/internal/link/linkwire"
 )
 
-// WithLinks adds the columns about links to t, which has a row for each of keyspaces. A link makes
-// a keyspace follow a source, which is an etcd or another keyspace. If no keyspace has a link, t is
-// unchanged.
+// WithLinks adds three columns about links to the table t, which has a row for each of keyspaces. A
+// link makes a keyspace follow a source, which is an etcd or another keyspace. The columns give the
+// link's state, how far the keyspace is behind its source, and when a comparison last found the two
+// equal. If no keyspace has a link, t is unchanged.
 func WithLinks(t *shell.Table, keyspaces []protocol.KeyspaceStatus) *shell.Table {
 	if !slices.ContainsFunc(keyspaces, func(k protocol.KeyspaceStatus) bool { return k.Link != nil }) {
 		return t
@@ -30,7 +31,8 @@ func WithLinks(t *shell.Table, keyspaces []protocol.KeyspaceStatus) *shell.Table
 			continue
 		}
 		state, compared := l.State, "never"
-		// Add the most severe problem. The state "diverged" names its problem already.
+		// Append the code of the first problem, which is the most severe. The state "diverged"
+		// needs none, because it names its problem already.
 		if len(l.Problems) > 0 && l.State != linkwire.Diverged.String() {
 			state += "," + l.Problems[0].Code
 		}
@@ -44,8 +46,8 @@ func WithLinks(t *shell.Table, keyspaces []protocol.KeyspaceStatus) *shell.Table
 
 func localTime(unixMS int64) string { return time.UnixMilli(unixMS).Format(time.DateTime) }
 
-// linkLag formats how far a keyspace is behind its source, or returns a dash if the link is not
-// replicating.
+// linkLag formats how far a keyspace is behind its source. It returns a dash unless the keyspace
+// follows the source, or is switching, which means that it is about to take over from the source.
 func linkLag(l *protocol.KeyspaceLink) string {
 	lag := time.Duration(l.LagMS) * time.Millisecond
 	if lag > time.Second {
@@ -55,7 +57,7 @@ func linkLag(l *protocol.KeyspaceLink) string {
 	case l.State != linkwire.Following.String() && l.State != linkwire.Switching.String():
 		return "-"
 	case !l.Measured:
-		// The keyspace's leader has not reported.
+		// Only the keyspace's leader knows the lag, and it has not reported.
 		return "unknown"
 	case !l.LagConfirmed:
 		// The leader has not caught up with the source since its election, so the figure is only a
@@ -65,8 +67,9 @@ func linkLag(l *protocol.KeyspaceLink) string {
 	return lag.String()
 }
 
-// linkDetails fetches the details of k's link that the status leaves out. They are zero if the
-// keyspace does not answer.
+// linkDetails asks the keyspace k for those details of its link that the status leaves out. They
+// are zero if the request fails. It does not ask if the keyspace's leader is missing from the
+// status (Measured is false).
 func linkDetails(c connect.Connection, k protocol.KeyspaceStatus) (details ops.Link) {
 	if k.Link != nil && k.Link.Measured {
 		ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, connect.CostTimeout))
@@ -76,7 +79,8 @@ func linkDetails(c connect.Connection, k protocol.KeyspaceStatus) (details ops.L
 	return details
 }
 
-// linkSection is the part of keyspace show about a link. It is empty without one.
+// linkSection returns the part of the output of "keyspace show" that describes k's link. It returns
+// "" if k has no link.
 func linkSection(k protocol.KeyspaceStatus, details ops.Link) string {
 	link, t := k.Link, &shell.Table{}
 	if link == nil {
@@ -111,7 +115,8 @@ func linkSection(k protocol.KeyspaceStatus, details ops.Link) string {
 	}
 
 	for _, p := range link.Problems {
-		// The detailed reason names the key that differs.
+		// If the keyspace differs from its source, show the detailed reason, which names the key
+		// that differs.
 		if p.Code == "link_diverged" && details.Reason != "" {
 			p.Text = details.Reason
 		}
@@ -120,9 +125,11 @@ func linkSection(k protocol.KeyspaceStatus, details ops.Link) string {
 	return t.String()
 }
 
-// linkWrites says what becomes of a client's write to the keyspace. The keyspace takes writes
-// itself once it has switched, which means taken over from its source. It is Promoted if it did so
-// without reaching the source. FinalRevision is the last revision that it got from there.
+// linkWrites describes what happens to a client's write to the keyspace. The keyspace takes writes
+// itself once it has switched, which means taken over from its source. Promoted says that it took
+// over without reaching the source. FinalRevision is the last revision that it got from the source.
+// Before the switch, a write is forwarded to the source if Forward is set, and is refused
+// otherwise.
 func linkWrites(l *protocol.KeyspaceLink) string {
 	switch {
 	case l.Promoted:

@@ -10,12 +10,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A View is stored as a few records, each under a key and each with one part of the View. This file
-// says which keys exist, and converts between a View and the bodies of those records.
+// A View is the whole state of a node's catalog: the cluster's nodes, groups, routes and so on. It
+// is stored as a few records. Each record has a key, and a body that encodes one part of the View.
+// This file says which keys exist, and converts between a View and the type records, a map from
+// keys to bodies.
 //
-// The record keyFormat is always there. It is the only one until the node has been bootstrapped or
-// has joined a cluster (View.Born). The others are either shared, which means that they are group
-// 0's replicated state, or the node's own.
+// The record keyFormat, with the version of the format, is always there. It is the only one until
+// the node has been bootstrapped or has joined a cluster, which sets View.Born. Each of the other
+// records is either shared, which means that it is a part of group 0's replicated state, or the
+// node's own.
 //
 // ownRecords are the keys of the node's own records, which differ between nodes.
 var ownRecords = []string{keyIdentity, keyNode}
@@ -38,8 +41,9 @@ func (s *View) allRecords() []string {
 	return slices.Concat([]string{keyFormat}, ownRecords, s.sharedRecords())
 }
 
-// stateRecords returns the records of s in the form that parseState reads, in which the record
-// keyGroups holds all groups. (In the file each group has a record of its own: see table.go.)
+// stateRecords returns the records of s in the form that parseState reads, in which the one record
+// keyGroups holds all groups. The catalog's file differs from that form: there each group has a
+// record of its own (see table.go).
 func stateRecords(s *View) records { return recordsWith(s, s.appendRecord(nil, keyGroups)) }
 
 // recordsWith returns the records of s, but uses the argument groups as the body of the record
@@ -56,7 +60,7 @@ func recordsWith(s *View, groups []byte) records {
 	return r
 }
 
-// parseState reads the records of the present format and validates the whole.
+// parseState decodes the records, and checks that the resulting View is consistent.
 func parseState(r records) (*View, error) {
 	s, err := decodeRecords(r)
 	if err == nil && s.Born {
@@ -67,11 +71,14 @@ func parseState(r records) (*View, error) {
 	return s, err
 }
 
-// decodeRecords reads the records of the present format.
+// decodeRecords decodes records of the present format into a View, without checking its
+// consistency.
 func decodeRecords(r records) (*View, error) {
 	if err := checkFormat(r); err != nil {
 		return nil, err
 	}
+	// Two flags of the View are stored only as the presence of a record. They determine which keys
+	// allRecords expects.
 	s := &View{}
 	_, s.Born = r[keyIdentity]
 	_, s.UsesKeyspaces = r[keyKeyspaces]
@@ -92,8 +99,9 @@ func decodeRecords(r records) (*View, error) {
 	return s, nil
 }
 
-// These records are not a single field of View. Each is a struct of pointers to the fields that it
-// stores, through which the codec reads and writes.
+// Most records hold one field of View. These three are structs of pointers to the fields that they
+// store, through which the codec reads and writes. A tag max names the limit that the codec checks
+// when it reads the field.
 type (
 	nodeRecord struct {
 		Incarnation *wire.Incarnation `max:"number"`

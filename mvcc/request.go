@@ -7,15 +7,21 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Traits say how a request may be served.
+// Traits are the properties of a request that decide how it may be served.
+//
+// A request to a keyspace is one byte for the operation (op), followed by a message in protobuf's
+// encoding. For most ops the message is etcd's own request. A request is either a command, which
+// goes through the Raft log, or a query, which only reads. This file tells the two apart, and
+// parses and validates the simple messages.
 type Traits struct {
 	ReadOnly     bool // it is a query
 	Serializable bool // any replica may answer from what it has applied
 }
 
-// Check refuses what etcd refuses before it looks at the state, with the same mvccwire.Refusal. It
-// keeps such requests out of the log. The machine makes the same checks, with a fixed and much
-// higher limit in place of maxTxnOps.
+// Check returns the traits of a request. It returns an error, the same mvccwire.Refusal as etcd's,
+// if the request is one that etcd refuses without looking at the state. Calling it before proposing
+// keeps such requests out of the log. maxTxnOps limits the operations of a transaction. The machine
+// makes the same checks again, with the much higher limit MaxTxnOps.
 func Check(request []byte, maxTxnOps int) (Traits, error) {
 	op, message := split(request)
 	switch op {
@@ -39,14 +45,16 @@ func Check(request []byte, maxTxnOps int) (Traits, error) {
 	if !isCommand(op) && !isQuery(op) {
 		return Traits{}, mvccwire.ErrMalformed
 	}
+	// The other ops are checked only for being well formed. OpAlarm is a query if it asks for the
+	// alarms, and otherwise a command.
 	n, err := parseNumbers(message)
 	return Traits{
 		ReadOnly: !isCommand(op) || op == mvccwire.OpAlarm && n[etcdfield.AlarmRequestAction] == alarmGet,
 	}, err
 }
 
-// Vet validates a proposal, so that anything but a well-formed command stays out of the log. It is
-// meant for flotilla.Kind.
+// Vet returns an error unless command is a well-formed command, so that nothing else gets into the
+// log. It is meant to be set in the keyspaces' flotilla.Kind.
 func Vet(command []byte) error {
 	op, message := split(command)
 	if !isCommand(op) {
@@ -58,16 +66,13 @@ func Vet(command []byte) error {
 				mvccwire.ErrMalformed)
 		}
 	}
-	// Decoding into nothing checks only that the message is well formed.
+	// Without arrays to store fields in, Decode checks only that the message is well formed.
 	return mvccwire.Decode(message, nil, nil)
 }
 
-// split returns a request's op and message. A request is one byte of op, followed by a message in
-// protobuf's encoding, which for most ops is etcd's own request. A request is either a command,
-// which goes through the log, or a query, which only reads.
-//
-// An exact command (mvccwire.Exact) is a Put or Txn with a stricter check of the quota. split
-// returns the op of its plain form.
+// split returns a request's op and message. OpExactPut and OpExactTxn are variants of OpPut and
+// OpTxn with a stricter check of the quota (see mvccwire.Exact). For those, split returns the
+// plain op.
 func split(request []byte) (mvccwire.Op, []byte) {
 	if len(request) == 0 {
 		return 0, nil
@@ -82,7 +87,7 @@ func split(request []byte) (mvccwire.Op, []byte) {
 	return op, request[1:]
 }
 
-// isExact reports whether a command, which must not be empty, is one of mvccwire.Exact.
+// isExact reports whether a command, which must not be empty, has the op OpExactPut or OpExactTxn.
 func isExact(command []byte) bool {
 	op := mvccwire.Op(command[0])
 	return op == mvccwire.OpExactPut || op == mvccwire.OpExactTxn
@@ -102,9 +107,10 @@ func isCommand(op mvccwire.Op) bool {
 		op == mvccwire.OpRecover
 }
 
-// isQuery reports whether op may be asked as a query. OpTxn, OpAlarm and OpAuth are commands too,
-// and their message decides. The ops from OpAuth to OpPermit concern users and rights. Those from
-// OpRange to OpRangeChunk are a mixture, of which all that are no commands are queries.
+// isQuery reports whether op may be asked as a query. OpTxn, OpAlarm and OpAuth can also be
+// commands, depending on their message. The ops from OpAuth to OpPermit concern users and rights.
+// The range from OpRange to OpRangeChunk has both commands and queries, so the commands are
+// excluded from it.
 func isQuery(op mvccwire.Op) bool {
 	return op == mvccwire.OpTxn ||
 		op == mvccwire.OpAlarm ||
@@ -124,14 +130,14 @@ func parseNumbers(message []byte) (n numberFields, err error) {
 	return n, err
 }
 
-// etcd's SortOrder.
+// These are the values of etcd's RangeRequest.SortOrder.
 const (
 	orderNone = iota
 	orderAscend
 	orderDescend
 )
 
-// etcd's SortTarget.
+// These are the values of etcd's RangeRequest.SortTarget.
 const (
 	byKey = iota
 	byVersion
@@ -140,6 +146,7 @@ const (
 	byValue
 )
 
+// rangeRequest is etcd's RangeRequest, decoded. The embedded span is the range of keys to read.
 type rangeRequest struct {
 	span
 	limit, revision                      int64
@@ -148,9 +155,9 @@ type rangeRequest struct {
 	serializable, keysOnly, countOnly    bool
 }
 
-// parseRange decodes and validates etcd's RangeRequest. Like the other parse functions, it has
-// Decode store the integer fields in n and the byte fields in b, each at its field number. So each
-// array is as long as the highest number needed, plus one.
+// parseRange decodes and validates etcd's RangeRequest. As in the other parse functions, Decode
+// stores the integer fields in the array n and the byte fields in the array b, each at the index of
+// its field number. So each array's length is the highest field number that is needed, plus one.
 func parseRange(message []byte) (rangeRequest, error) {
 	var n [etcdfield.RangeRequestMaxCreateRevision + 1]int64
 	var b [etcdfield.RangeRequestRangeEnd + 1][]byte

@@ -15,17 +15,17 @@ import (
 // replicasCheck is the name of the check that the replicas on this node are in service.
 const replicasCheck = "replicas"
 
-// healthOf turns a node's condition into the checks of /livez and /readyz. h is the host's summary
-// of that condition. replicas has the status of the node's replicas, and may omit the sleeping
-// ones, which totals counts.
+// healthOf turns a node's condition into the checks that the HTTP endpoints /livez and /readyz
+// report. h is the host's summary of that condition. replicas has the status of the node's
+// replicas. It may omit the sleeping ones, but totals counts them.
 //
-// A check that has an Err fails, and makes the node unready. A Note is only shown. An unready node
-// gets no clients, and holds up a rolling restart.
+// A check fails if its Err is set, and that makes the node unready. A check's Note is only shown.
+// An unready node gets no clients, and holds up a rolling restart.
 //
 // So a group's problem fails a check only if the group is waiting for its replica on this node, and
 // waiting helps, as when that replica is catching up. Any other problem of a group only goes into a
-// note. Such a problem may show at all nodes at once, and as a failure it would take them all away
-// from the other tenants. /readyz?whole does fail for such problems.
+// note. Such a problem may show at all nodes at once. If it made them all unready, the clients of
+// the healthy groups would be left without a node. /readyz?whole does fail for such problems.
 func healthOf(
 	h flotilla.Health,
 	replicas []flotilla.GroupStatus,
@@ -45,6 +45,8 @@ func healthOf(
 	}
 
 	replicasResult := inService(replicas)
+	// Behind lists the groups in which this node votes but lags. Stopping another node would
+	// stall them.
 	if len(h.Behind) > 0 {
 		replicasResult.Err = fmt.Errorf("this node is behind in %s: keep the other nodes running", groupNames(h.Behind))
 	}
@@ -94,8 +96,9 @@ func inService(replicas []flotilla.GroupStatus) Check {
 // deleted.
 func outOfService(err error) bool { return err != nil && !errors.Is(err, multiraft.ErrGroupClosed) }
 
-// certificateValid is the check that the node's certificates have not expired, so that peers and
-// clients can still connect. It carries a note once the expiry is near.
+// certificateValid returns the check that the node's certificates have not expired, so that peers
+// and clients can still connect. The check has a note once the expiry is near. expiry.Next says
+// what to do about it.
 func certificateValid(expiry pki.Expiry) Check {
 	c, now := Check{Name: "certificate"}, time.Now()
 	switch warning := expiry.Warning(now); {
@@ -107,10 +110,10 @@ func certificateValid(expiry pki.Expiry) Check {
 	return c
 }
 
-// leadersKnown checks that this node knows the leader of at least one of its groups. So an election
-// in one group does not fail a node that serves others. A node that is cut off fails even if it was
-// leading, because a leader without a majority steps down within an election timeout. asleep is the
-// number of sleeping replicas.
+// leadersKnown returns the check that this node knows the leader of at least one of its groups. One
+// is enough, so that an election in one group does not fail a node that serves others. A node that
+// is cut off from the others fails the check even if it was leading, because a leader without a
+// majority steps down within an election timeout. asleep is the number of sleeping replicas.
 func leadersKnown(replicas []flotilla.GroupStatus, asleep int) Check {
 	c := Check{Name: "leaders"}
 	var unknown []wire.GroupID
@@ -135,10 +138,11 @@ func leadersKnown(replicas []flotilla.GroupStatus, asleep int) Check {
 	return c
 }
 
-// ledProgress checks that every group led here accepts commands and applies its log. led is the
-// number of those groups, and g.Stuck says why one makes no progress. Contact with the majority
-// needs no check, because a leader without it steps down. A stuck keyspace is one tenant's problem,
-// so it only goes into the note.
+// ledProgress returns the check that every group which this node leads accepts commands and applies
+// its log. led is the number of those groups. A replica's Stuck, if not nil, says why its group
+// makes no progress. Contact with the majority needs no check, because a leader without it steps
+// down. A stuck keyspace is only one tenant's problem, so it goes into the note and does not fail
+// the check.
 func ledProgress(replicas []flotilla.GroupStatus, led int, isKeyspace func(wire.GroupID) bool) Check {
 	c := Check{Name: "progress"}
 	var stuck, keyspaces []wire.GroupID

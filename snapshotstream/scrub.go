@@ -13,23 +13,27 @@ import (
 
 // Scrubbed is the result of a Scrub.
 type Scrubbed struct {
-	// Snapshots and Bytes were read.
+	// Snapshots is the number of snapshots that were read, and Bytes the number of their bytes.
 	Snapshots int
 	Bytes     int64
 	// Damaged lists the snapshots that were set aside. The caller must replace those it needs.
 	Damaged []Damaged
 }
 
-// Damaged is a snapshot that was found damaged, and how.
+// Damaged identifies a damaged snapshot, and says in Err what is wrong with it.
 type Damaged struct {
 	Header Header
 	Err    error
 }
 
-// Scrub verifies every complete snapshot and sets the damaged ones aside. It calls pace with the
-// size of each read. pace may block: no lock is held, and the snapshot is not pruned meanwhile. A
-// file that cannot be read does not keep the others from being verified. With an error, Scrub also
-// returns what it has found.
+// Scrub reads every complete snapshot in the store, to find damage before the snapshot is needed.
+// It sets the damaged ones aside, which means that their files are renamed and taken out of use
+// (see SetAside).
+//
+// Scrub calls pace with the size of each read, so that the caller can limit its speed. pace may
+// block: no lock is held, and the snapshot is not deleted meanwhile. A file that cannot be read
+// does not keep the others from being verified. Even if Scrub returns an error, its result has what
+// it has found.
 func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int) error) (Scrubbed, error) {
 	var out Scrubbed
 	var readErr error
@@ -37,7 +41,7 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 		for _, h := range s.List(id) {
 			err := s.check(ctx, &h, pace, &out)
 			switch {
-			case errors.Is(err, ErrNotHeld): // it was pruned meanwhile
+			case errors.Is(err, ErrNotHeld): // it was deleted after it was listed
 			case errors.Is(err, ErrCorrupt):
 				out.Damaged = append(out.Damaged, Damaged{Header: h, Err: err})
 				if err := s.SetAside(h); err != nil && !errors.Is(err, ErrNotHeld) {
@@ -54,7 +58,7 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 	return out, readErr
 }
 
-// check reads the snapshot of h to its end.
+// check verifies the snapshot of h by reading it to its end, and counts it in out.
 func (s *Store) check(ctx context.Context, h *Header, pace func(context.Context, int) error, out *Scrubbed) error {
 	snap, err := s.Open(h.Group, h.Index)
 	if err != nil {
@@ -96,10 +100,10 @@ func (f Finding) String() string {
 	return text
 }
 
-// VerifyDir reads all complete and partial snapshots in the data directory dir and passes each
-// fault to report. Snapshots already set aside count as harmless. It changes nothing, and the
-// directory must not be in use. Damage and a directory without snapshots are not errors; a file
-// that cannot be read is.
+// VerifyDir reads all complete and partly received snapshots in the data directory dir, and passes
+// each fault to report. A snapshot that was set aside earlier is reported as a harmless fault.
+// VerifyDir changes nothing, and the directory must not be in use. It returns an error if a file
+// cannot be read, but not for damage, nor for a directory without snapshots.
 func VerifyDir(dir string, report func(Finding)) error {
 	found, err := scanDir(readOnly{}, layout{dir})
 	if err != nil {
@@ -108,8 +112,9 @@ func VerifyDir(dir string, report func(Finding)) error {
 
 	for _, f := range found.snaps {
 		if f.Err == nil {
-			// A complete snapshot has no checkpoint. Pass a sealed one, so that the whole file is
-			// verified.
+			// A checkpoint records how much of a snapshot has been received, and a sealed one says
+			// that all has. A complete snapshot has no checkpoint, so pass a sealed one to verify
+			// the whole file.
 			f.Err = verifyFile(f.Path, &f.Header, checkpoint{state: sealed})
 		}
 		switch {

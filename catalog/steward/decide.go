@@ -14,15 +14,21 @@ import (
 // The catalog (View) says which nodes are wanted in each group. Decide compares that with the
 // node's replicas, and returns tasks for three roles:
 //   - Every node creates and removes its own replicas, reports damaged ones, and cleans up after
-//     imports.
+//     imports. An import makes a new group from a saved state.
 //   - The leader of a group takes it one step towards its wanted members and its preferred leader.
-//   - The leader of group 0 plans which nodes are wanted. The topology, the catalog's table of
-//     nodes, has a version that tells it when to plan again.
+//   - The leader of group 0 plans which nodes are wanted.
+//
+// Package placement has the rules, and this file turns their results into tasks. A Task is a list
+// of actions, which are run in order. The action Propose proposes a command to group 0.
+//
+// Planning is costly, so it is repeated only if its input has changed. The field Balanced tracks
+// changes of the topology, which is the catalog's table of nodes. The field Weighed tracks the
+// nodes' reports of their load.
 type Observation struct {
 	Self wire.NodeID
 	View *catalog.View
-	// Groups are the groups to decide on, sorted; nil means all. Replicas and Strays need to cover
-	// only these.
+	// Groups are the groups to decide on, sorted, or nil for all groups. Replicas, which are this
+	// node's replicas, and Strays need to cover only these.
 	Groups   []wire.GroupID
 	Replicas []Replica
 	// Alive reports whether a node is connected.
@@ -30,14 +36,14 @@ type Observation struct {
 	// Importing reports whether this process is running the import that token identifies. If the
 	// function is nil, no import is cancelled.
 	Importing func(token uint64) bool
-	// Strays are the orphans: groups that have snapshots on this node but no replica.
+	// Strays, also called orphans, are the groups that have snapshots on this node but no replica.
 	Strays []wire.GroupID
 	// RunningImports counts the imports that this process is running. It must be read after Strays,
 	// so that it includes any running import whose snapshot is among them.
 	RunningImports int
-	// CanReplaceDisk says that the node can perform ReplaceDisk.
+	// CanReplaceDisk is true if the node can perform the action ReplaceDisk.
 	CanReplaceDisk bool
-	// Planning says that Decide must not plan placements, for example because the task of the last
+	// Planning is true if Decide must not make a new plan, for example because the task of the last
 	// plan is still running.
 	Planning bool
 	// Bulk says when to make a bulk plan, which places many groups at a time.
@@ -47,22 +53,22 @@ type Observation struct {
 	// Balanced is the latest version of the topology that needed no new placements: the previous
 	// Decision.Balanced, or 0 if the Conditions have changed since.
 	Balanced uint64
-	// Weighed says that the nodes have reported new load, which no Decision has evaluated yet.
+	// Weighed is true if the nodes have reported their load since a Decision last evaluated it.
 	Weighed bool
 }
 
 // Decision is what a node has to do now.
 type Decision struct {
-	// Tasks are in order of priority. Of several with the same key, a Schedule starts only
-	// the first.
+	// Tasks are in order of priority. If several have the same Key, only the first is started.
 	Tasks []Task
 	// Waiting are the groups to examine again after a while. They may come to need a task without
-	// any change that would put them into the steward's work queue (Agenda).
+	// any event that would make the steward look at them.
 	Waiting []wire.GroupID
-	// Balanced is the latest version of the topology that needed no new placements. It saves
-	// planning that version again.
+	// Balanced is the latest version of the topology that needed no new placements. The caller
+	// passes it to the next Observation, so that this version is not planned again.
 	Balanced uint64
-	// Weighed says that this Decision has evaluated the new load of Observation.Weighed.
+	// Weighed is true if this Decision has evaluated the new reports of load (see
+	// Observation.Weighed).
 	Weighed bool
 }
 
@@ -102,6 +108,7 @@ func Decide(o *Observation) Decision {
 // plan adds to d the placements that the leader of group 0 has to propose. It rebalances for load
 // only when the groups need no other change.
 func (o *Observation) plan(d *Decision) {
+	// placeAll adds a task that carries out a whole plan with the one action a.
 	placeAll := func(what string, a Action) {
 		d.Tasks = append(d.Tasks, Task{
 			Key:     PlanKey(),
@@ -132,14 +139,16 @@ func (o *Observation) plan(d *Decision) {
 	}
 }
 
-// isConverging reports whether a group that is led here does not have its wanted members yet, or
-// should be led by another node that is alive.
+// isConverging reports whether the group of r, which this node leads, still has steps to take. That
+// is so if it does not have its wanted members yet (Settled), or if its preferred leader is another
+// node that is alive.
 func (o *Observation) isConverging(r *Replica) bool {
 	g, _ := o.View.FindGroup(r.Group)
 	return !g.Settled() || g.Leader != wire.NoNode && g.Leader != o.Self && o.Alive(g.Leader)
 }
 
-// replicaTasks create and destroy this node's replicas, as placement.Replicas says.
+// replicaTasks returns the tasks that create and remove this node's replicas, so that they match
+// the catalog.
 func (o *Observation) replicaTasks() (tasks []Task) {
 	here := make([]wire.GroupID, len(o.Replicas))
 	for i := range o.Replicas {
@@ -162,6 +171,7 @@ func (o *Observation) replicaTasks() (tasks []Task) {
 	}
 
 	// Tell group 0 about the replicas that are gone, so that their groups may add this node again.
+	// Generation says which data directory of this node the report comes from.
 	for _, c := range placement.Ended(scope, o.Self, here) {
 		c.Generation = o.View.Identity.Generation
 		// The removal must be durable before it is reported. Repeating RemoveReplica waits
@@ -176,9 +186,10 @@ func (o *Observation) replicaTasks() (tasks []Task) {
 	return tasks
 }
 
-// repairTasks report corrupt replicas to group 0. Their groups then remove this node and add it
-// again with an empty replica. If the replica of group 0 is corrupt, the node's catalog would never
-// show those steps. So the node's whole disk is replaced instead.
+// repairTasks returns the tasks that report damaged replicas to group 0. Their groups then remove
+// this node and add it again with an empty replica. That cannot work for the replica of group 0,
+// because without it the node's catalog would never show those steps. If that one is damaged, the
+// node's whole disk is replaced instead.
 func (o *Observation) repairTasks() (tasks []Task) {
 	var corrupt []wire.GroupID
 	for i := range o.Replicas {
@@ -214,7 +225,8 @@ func (o *Observation) repairTasks() (tasks []Task) {
 	return tasks
 }
 
-// importTasks cancel this node's abandoned imports and remove the files of cancelled ones.
+// importTasks returns the tasks that cancel this node's interrupted imports, and that remove the
+// files which deleted groups, such as cancelled imports, have left here.
 func (o *Observation) importTasks() (tasks []Task) {
 	if o.Importing == nil {
 		return nil
@@ -223,9 +235,9 @@ func (o *Observation) importTasks() (tasks []Task) {
 		tasks = append(tasks, groupTask(c.ID, "roll back an interrupted import", Propose{c}))
 	}
 	if o.RunningImports > 0 {
-		// An import stores its snapshot first and its log second, even if the group was deleted
-		// meanwhile. Orphans are found by their snapshots, so a removal between the two steps would
-		// leave a log that nothing removes.
+		// Remove nothing while an import is running. An import stores its snapshot first and its
+		// log second, even if the group was deleted meanwhile. Strays are found by their snapshots,
+		// so a removal between the two steps would leave a log that nothing removes.
 		return tasks
 	}
 	for _, id := range placement.Leftovers(o.View, o.Strays) {
@@ -237,8 +249,9 @@ func (o *Observation) importTasks() (tasks []Task) {
 // leaderTasks returns the next step of a group that this node leads, if there is one.
 func (o *Observation) leaderTasks(r *Replica) []Task {
 	serves := func(n wire.NodeID) bool { return o.Alive(n) && !slices.Contains(r.Refusing, n) }
-	// Refusing has the nodes that say that they do not serve the group. Unfit gets the nodes that
-	// must not be made leader: those that decline it, and those that keep failing (Unsteady).
+	// placement.Next chooses the step. A node counts as alive for it only if it also serves the
+	// group, that is, is not in r.Refusing. Unfit lists the nodes that must not be made leader:
+	// those that decline it (r.Unfit), and those that keep failing (Unsteady).
 	step := placement.Next(o.View, r.Group, placement.View{
 		Self:    o.Self,
 		Members: r.Members,
@@ -271,7 +284,9 @@ func (o *Observation) leaderTasks(r *Replica) []Task {
 	return nil
 }
 
-// planTask proposes the changes that were planned for a version of the topology.
+// planTask returns the task that proposes the changes which were planned for a version of the
+// topology, or the first maxPlanned of them. The task's function refusal gives the error for a
+// change that the catalog refuses.
 func planTask(version uint64, changes []catalog.Change) Task {
 	t := Task{Key: PlanKey(), What: "plan placements", backoff: backoffAfterError}
 	for _, c := range changes[:min(len(changes), maxPlanned)] {

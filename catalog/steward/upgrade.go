@@ -12,8 +12,9 @@ import (
 )
 
 // A cluster's upgrade level says which features and formats it may use. Each version of the program
-// knows the levels up to its own level.Top. The cluster's level never falls, and may rise only when
-// all nodes know the new level, because an older node could not apply the log of group 0 any more.
+// knows, that is, supports, the levels up to its own level.Top. The cluster's level never falls,
+// and may rise only when all nodes know the new level, because an older node could not apply the
+// log of group 0 any more.
 //
 // The level rises in three ways, all in this file:
 //   - The operator finalizes an upgrade (FinalizeUpgrade).
@@ -22,9 +23,13 @@ import (
 //
 // A node makes its level known in two ways. It "registers" it in the catalog when it starts, and it
 // "advertises" it to each peer when it connects. levelcheck.go blocks what needs a higher level.
+//
+// Several functions here call View.Doubtful(fit). Of the nodes that apply the log of group 0, it
+// returns those for which fit is false.
 
-// bootstrapPeerTimeouts is for how many peer timeouts (Config.Silence) an initial member that has
-// restarted waits to meet the others again. One attempt to raise the level may take as long.
+// bootstrapPeerTimeouts sets how long BeginAtTop waits for the other initial members to connect, as
+// a multiple of the time after which a silent peer counts as down (Config.Silence). One attempt to
+// raise the level may take as long.
 const bootstrapPeerTimeouts = 3
 
 // UpgradeStatus says how far an upgrade of the cluster has got.
@@ -42,7 +47,7 @@ type NodeVersion struct {
 	// Level is the highest upgrade level that the program knows, or 0 if the node has never
 	// reported it.
 	Level catalog.Level
-	// Up says that the answering node is connected to it.
+	// Up is true if the node that has made this status is connected to this one.
 	Up bool
 }
 
@@ -70,8 +75,8 @@ func (u UpgradeStatus) Obstacle() string {
 	return ""
 }
 
-// UpgradeStatus returns what this node knows. It asks no other, so it also works while group 0 has
-// no quorum.
+// UpgradeStatus returns the state of the upgrade as this node knows it. It asks no other node, so
+// it also works while group 0 has no quorum.
 func (a *Admin) UpgradeStatus() UpgradeStatus { return a.s.upgradeStatus(a.s.cfg.Meta.View()) }
 
 func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
@@ -80,7 +85,7 @@ func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 	for _, id := range logAppliers(v) {
 		n, _ := v.Topology.Find(id)
 		row := NodeVersion{ID: id, Version: n.Version, Level: n.Level(), Up: alive(id)}
-		// A node without a generation has never registered, so its level is unknown.
+		// Generation is 0 for a node that has never registered, so its level is unknown.
 		if n.Generation == 0 {
 			row.Level = 0
 		} else if advertised := s.advertisedLevel(n); row.Up && advertised < row.Level {
@@ -95,8 +100,8 @@ func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 
 // FinalizeUpgrade raises the cluster to the highest upgrade level that its nodes know, which turns
 // the new features on. That cannot be undone: older versions can neither take part nor open the
-// data afterwards. It is safe to repeat. Unless every node is running and knows that level, the
-// error names the others and has CodeConflict.
+// data afterwards. It is safe to repeat. If any node is down or does not know that level, the error
+// has CodeConflict and names those nodes.
 func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
 	decide := func(v *catalog.View) (catalog.Change, error) {
 		if why := a.s.upgradeStatus(v).Obstacle(); why != "" {
@@ -109,8 +114,8 @@ func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
 }
 
 // BeginAtTop takes a new cluster to the top level, if all initial members know that level. Each
-// initial member calls it before it registers, so no request is served at a lower level. In any
-// other cluster it does nothing. It fails only if ctx ends.
+// initial member calls it before it registers, so no request is served at a lower level. In a
+// cluster that is not new it does nothing. It fails only if ctx ends.
 //
 // The level cannot simply be part of the initial catalog. All initial members must bootstrap with
 // the same catalog, and they may run different versions.
@@ -120,8 +125,9 @@ func (s *Steward) BeginAtTop(ctx context.Context) error {
 		if err := syncutil.Sleep(ctx, joinPoll); err != nil {
 			return err
 		}
-		// Wait until the first leader of group 0 has raised the epoch. A request that is sent
-		// before that would be rejected as stale, and would then wait for its timeout.
+		// Wait until group 0 has had its first leader, which raises the epoch from 0. A request
+		// that is sent before that would be rejected for its stale epoch, and would then wait for
+		// its timeout.
 		if s.cfg.Meta.View().Epoch == 0 {
 			continue
 		}
@@ -137,13 +143,15 @@ func (s *Steward) BeginAtTop(ctx context.Context) error {
 	return nil
 }
 
+// isBootstrapping reports whether the cluster is new and still below the top level.
 func (s *Steward) isBootstrapping() bool {
 	v := s.cfg.Meta.View()
 	return birth.IsNew(v) && v.Level() < level.Top
 }
 
-// proposeTop is one attempt of BeginAtTop. It returns the initial members that have not said that
-// they know the top level.
+// proposeTop is one attempt of BeginAtTop. It returns the initial members that have not advertised
+// the top level. If there are none, it proposes that level, and lists the members that have
+// confirmed it in the command's Founders.
 func (s *Steward) proposeTop(ctx context.Context) (unconfirmed []wire.NodeID, err error) {
 	ctx, cancel := context.WithTimeout(ctx, bootstrapPeerTimeouts*s.cfg.Silence)
 	defer cancel()
@@ -161,24 +169,25 @@ func (s *Steward) proposeTop(ctx context.Context) (unconfirmed []wire.NodeID, er
 	return unconfirmed, err
 }
 
-// logAppliers returns the nodes that must know a level before the cluster can reach it: all nodes
-// that apply the log of group 0. Doubtful returns those of them for which its argument is false, so
-// an argument that is always false gets them all.
+// logAppliers returns all nodes that apply the log of group 0. They must know a level before the
+// cluster can reach it.
 func logAppliers(v *catalog.View) []wire.NodeID {
 	return v.Doubtful(func(catalog.Node) bool { return false })
 }
 
-// RequireUpgraded is Admin.RequireLevel for level 3, from which on catalog.View.Upgraded is set.
+// RequireUpgraded calls Admin.RequireLevel for level 3. catalog.View.Upgraded is true from that
+// level on.
 func (s *Steward) RequireUpgraded(ctx context.Context) error {
 	return s.Admin().RequireLevel(ctx, level.Tenants, "a feature of version 0.3")
 }
 
-// RequireLevel returns nil once this node knows that the cluster has at least the level needed.
-// what names the feature that needs it.
+// RequireLevel returns nil once this node knows that the cluster's level is at least needed. what
+// names the feature that needs it.
 //
-// If that level is at most 3, it raises the cluster if need be. That cannot be undone, so call it
-// only after every other check of a request. If nodes are too old, or the level is one that only
-// FinalizeUpgrade reaches, the error has CodeConflict and names the next step.
+// If needed is at most 3 and the cluster is below it, RequireLevel raises the cluster to level 3.
+// That cannot be undone, so call it only after every other check of a request. If nodes are too
+// old, or needed is a level that only FinalizeUpgrade reaches, the error has CodeConflict and names
+// the next step.
 func (a *Admin) RequireLevel(ctx context.Context, needed catalog.Level, what string) error {
 	return a.s.raise(ctx, needed, "first use of "+what, func(v *catalog.View) (catalog.Change, error) {
 		if err := v.Require(needed, what); err != nil {
@@ -214,8 +223,9 @@ func (s *Steward) decideLevel3(v *catalog.View) (catalog.Change, error) {
 	return c, nil
 }
 
-// raise proposes the command that decide returns, unless the cluster has already reached the level
-// to. cause is passed to Config.Raised.
+// raise takes the cluster to the level to, unless it has reached that level, by proposing the
+// command that decide returns. If that command has raised the level, raise reports it to
+// Config.Raised, together with cause.
 func (s *Steward) raise(
 	ctx context.Context,
 	to catalog.Level,
@@ -237,10 +247,11 @@ func (s *Steward) raise(
 	})
 }
 
-// validateRaise lets a command that raises the level into group 0's log only if it will take
-// effect. Even a command that the catalog refuses stays in the log, and an older node cannot read
-// it. This check runs at the leader, since the proposer may be cut off from such a node. As with
-// validateLevel, the refusal may be retried.
+// validateRaise checks a command c that raises the cluster to the level to, before it goes into
+// group 0's log. It returns an error unless the command will take effect. Letting the catalog
+// refuse it is not enough, because a refused command stays in the log, and an older node cannot
+// read it. This check runs at the leader, since the proposer may be cut off from such a node. The
+// error has CodeNotApplied, so the proposer may retry.
 func (s *Steward) validateRaise(c catalog.Change, to catalog.Level) error {
 	v := s.cfg.Meta.View()
 	if v.Level() >= to {

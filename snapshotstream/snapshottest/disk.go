@@ -27,15 +27,16 @@ const sector = 512
 //
 // Each file and directory has two contents: the current one, and the one as of its last sync. Every
 // operation that changes the disk, including a sync, is a step. A test uses CutAfter to cut the
-// power at a chosen step, after which all operations fail. It then calls Restart for a new Disk,
-// which has everything that was synced, and those unsynced changes that a Survival lets through.
+// power at a chosen step, after which all operations fail. It then calls Restart for a new Disk.
+// That has everything that was synced, and some of the unsynced changes, chosen by a function of
+// the type Survival.
 type Disk struct {
 	mu       sync.Mutex
 	root     *node
-	left     int // how many changes remain until the power is cut; -1 for no limit
+	left     int // how many steps remain until the power is cut; -1 for no limit
 	cut      bool
 	steps    []string
-	capacity int64 // bytes that fit in all
+	capacity int64 // the most bytes that all files together may have
 }
 
 // node is a file or a directory. A file's current content is data, and its content as of the last
@@ -55,14 +56,14 @@ func newDir() *node {
 // NewDisk returns an empty disk whose root is "/".
 func NewDisk() *Disk { return &Disk{root: newDir(), left: -1, capacity: 1 << 40} }
 
-// CutAfter lets n more changes succeed, then cuts the power.
+// CutAfter lets n more steps succeed, and cuts the power at the next.
 func (d *Disk) CutAfter(n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.left = n
 }
 
-// Steps returns all changes so far in order, including the one that the power cut prevented.
+// Steps describes all steps so far in order, including the one that the power cut has prevented.
 func (d *Disk) Steps() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -98,7 +99,7 @@ func used(n *node) int64 {
 	return sum
 }
 
-// FailSync has the next Sync of a file fail.
+// FailSync makes the next Sync of a file fail with err.
 func (d *Disk) FailSync(file string, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -178,7 +179,9 @@ func None() bool { return false }
 // Torn keeps each unsynced change with probability one half.
 func Torn(rng *rand.Rand) Survival { return func() bool { return rng.IntN(2) == 0 } }
 
-// Restart returns the disk as it is found after a cut, or a kill, at this moment.
+// Restart cuts the power of d, if it is not cut yet, and returns a new Disk with what is found
+// afterwards. survives decides which unsynced changes are there. Everything on the new Disk counts
+// as synced.
 func (d *Disk) Restart(survives Survival) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -191,8 +194,9 @@ func (d *Disk) Restart(survives Survival) *Disk {
 	}
 }
 
-// Kill returns the disk as the next process finds it: everything is there, and what was not synced
-// can still be lost.
+// Kill simulates the death of the process, without a loss of power. It makes d fail all operations,
+// and returns an exact copy of it for the next process. Unlike after Restart, the unsynced changes
+// are still unsynced there, so a later power cut can lose them.
 func (d *Disk) Kill() *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -219,17 +223,18 @@ func (n *node) copy(copies map[*node]*node) *node {
 	return c
 }
 
-// survivorTree builds the tree that a restart finds. It decides once per node whether the unsynced
-// changes of its name survive, and records that in moved. A rename therefore takes effect for both
-// names or neither, as in a journalling file system. copies maps each node that was visited to its
-// counterpart in the new tree.
+// survivorTree builds the tree of files that Restart returns. For each node that was created,
+// renamed or removed since its directory's last sync, it decides only once whether that change
+// survives, and records the decision in the field moved. A rename therefore takes effect for both
+// names or neither, as in a journalling file system. The field copies maps each node that was
+// visited to its counterpart in the new tree.
 type survivorTree struct {
 	survives Survival
 	copies   map[*node]*node
 	moved    map[*node]bool
 }
 
-// of returns n as a restart finds it.
+// of returns the counterpart of n in the new tree, and builds it if necessary.
 func (t *survivorTree) of(n *node) *node {
 	if found, ok := t.copies[n]; ok {
 		return found // a file that was moved may be under both names
@@ -296,7 +301,8 @@ func survivingBytes(n *node, survives Survival) []byte {
 	return b
 }
 
-// step records a change that is about to happen, or cuts the power. The caller holds mu.
+// step records a step that is about to happen. If the power is cut, or is to be cut at this step,
+// it returns ErrCut. The caller holds mu.
 func (d *Disk) step(what, name string) error {
 	if !d.cut {
 		d.steps = append(d.steps, what+" "+name)

@@ -22,10 +22,17 @@ import (
 // commit makes a Version durable by writing a header that refers to its root. A reference (type
 // ref) is the offset, size and checksum of a node.
 //
-// A file begins with two headers, which commits write alternately. Each has a page to itself, so
-// that a torn write leaves the other intact. A header consists of a checksum of the rest (4 bytes),
-// the magic, the commit number, the root, Version.Live, and the length and bytes of the caller's
-// metadata.
+// A file begins with two headers, which commits write alternately, and the nodes follow from the
+// offset firstNode on. Each header has a page to itself, so that a torn write leaves the other
+// intact. A header has these fields, with their sizes in bytes:
+//
+//	checksum of the rest  4
+//	magic                 5
+//	commit number         8
+//	root                  16
+//	Version.Live          8
+//	length of metadata    2
+//	metadata              whatever the caller has passed to Commit
 const (
 	magic       = "FLKT\x01" // the last byte is the format
 	magicNewer  = "FLKT\x02" // see CommitNewer
@@ -37,7 +44,9 @@ const (
 // ErrDamaged says that a file is gone, unreadable, or not what was written.
 var ErrDamaged = errors.New("damaged file")
 
-// File is one tree file. A reader or writer must hold it. One goroutine at a time may write.
+// File is one tree file. It is opened on demand, because the files of a Pool share a limit on open
+// descriptors. So a reader or writer must first hold it (Hold), which keeps it open. Only one
+// goroutine at a time may write.
 //
 // A crash may lose any write that was not synced, and may tear the page that was being written. The
 // file must still open at a commit, without repair. These invariants see to that:
@@ -55,24 +64,26 @@ type File struct {
 	// BeginRead, if not nil, is called before the file is opened or read. The function that it
 	// returns is called afterwards. BeginRead is set before the file is shared.
 	BeginRead func() (end func())
-	// Advanced, if not nil, is called for each node that a merge has built. It is set before the
-	// file is shared.
+	// Advanced, if not nil, is called for each node that a merge has built, as a sign of progress.
+	// It is set before the file is shared.
 	Advanced func()
 
 	pool     *Pool
 	cache    cache
 	end      int64 // where the next node goes
 	kept     int64 // the end of the committed part: no header refers to anything from here on
-	verified int64 // the nodes before this offset were read back from the disk
+	verified int64 // the nodes before this offset have been read back, to check the disk
+	// commits is the number of the last commit.
 	commits  uint64
 	readOnly bool // Inspect has opened it, so nothing may write to it
 
-	refreshed atomic.Bool // a check has repaired the disk from the page cache
+	refreshed atomic.Bool // a check for damage has rewritten the disk's copy from the page cache
 
 	mu      sync.Mutex
 	path    string
 	fd      *os.File // constant while holders > 0
 	holders int
+	// retired is set by Retire.
 	retired bool
 }
 
@@ -92,7 +103,8 @@ func (v Version) Garbage() int64 {
 	return v.File.end - firstNode - v.Live
 }
 
-// Create makes an empty file, which the caller holds.
+// Create makes an empty file, and returns its empty Version. The caller holds the file, and must
+// release it.
 func (p *Pool) Create(path string) (Version, error) {
 	fd, err := fileutil.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -102,8 +114,8 @@ func (p *Pool) Create(path string) (Version, error) {
 	return Version{File: &File{pool: p, path: path, fd: fd, holders: 1, end: firstNode, kept: firstNode}}, nil
 }
 
-// Load returns the newest commit of a file whose header is intact, with its metadata. It leaves the
-// file closed.
+// Load reads the two headers of a file. It returns the Version and the metadata of the newest
+// commit whose header is intact. It leaves the file closed.
 func (p *Pool) Load(path string) (v Version, metadata []byte, err error) {
 	fd, err := os.Open(path)
 	if err != nil {
@@ -159,8 +171,8 @@ func decodeHeader(body []byte) (commit uint64, v Version, metadata []byte) {
 // Commit makes v the durable content of its file, together with metadata of up to 4,000 bytes.
 func (v Version) Commit(metadata []byte) error { return v.commit(magic, metadata) }
 
-// CommitNewer is Commit for content that version 0.2 would misread. The file gets format 2, which
-// differs only in that 0.2 refuses it.
+// CommitNewer is like Commit, but is for content that version 0.2 would misread. It marks the file
+// as format 2. That format is the same as format 1, but version 0.2 refuses to open it.
 func (v Version) CommitNewer(metadata []byte) error { return v.commit(magicNewer, metadata) }
 
 func (v Version) commit(magic string, metadata []byte) error {
@@ -169,7 +181,8 @@ func (v Version) commit(magic string, metadata []byte) error {
 		return err
 	}
 
-	f.kept = f.end // Revert must keep these nodes, since even a failed header may reach the disk
+	// Revert must keep these nodes, since the header may reach the disk even if its write fails
+	f.kept = f.end
 	number := f.commits + 1
 	header := order.AppendUint64(append(make([]byte, 4, headerBytes), magic...), number)
 	header = v.root.append(header)
@@ -199,10 +212,12 @@ func (f *File) Sync() error {
 	return err
 }
 
-// Evict takes the last n bytes out of the system's page cache. They must be synced.
+// Evict removes the file's last n bytes from the operating system's page cache. They must have
+// been synced.
 func (f *File) Evict(n int64) { pagecache.Evict(f.fd, max(f.end-n, 0), 0) }
 
-// Revert drops the versions that were merged since the last Commit.
+// Revert discards the nodes that merges have written since the last Commit. The Versions that those
+// merges have returned must not be used afterwards.
 func (f *File) Revert() {
 	f.end, f.verified = f.kept, f.kept
 	_ = f.fd.Truncate(f.end) // only to free the disk space
@@ -229,8 +244,8 @@ func (f *File) Rename(path string) error {
 	return err
 }
 
-// Hold takes a reference, which keeps the file open until Release. Like Release, CloseIfIdle and
-// Retire, it does nothing to a nil File.
+// Hold opens the file if it is closed, and keeps it open until Release is called. Like Release,
+// CloseIfIdle and Retire, it does nothing to a nil File.
 func (f *File) Hold() error {
 	if f == nil {
 		return nil
@@ -253,7 +268,8 @@ func (f *File) Hold() error {
 	return nil
 }
 
-// Release ends a Hold.
+// Release ends a Hold. If no holder is left, it closes the file if that is retired, or if the pool
+// has too many open files.
 func (f *File) Release() {
 	f.closeIf(func() bool {
 		f.holders--
@@ -271,7 +287,8 @@ func (f *File) CloseIfIdle() bool {
 	return closed
 }
 
-// Retire closes the file when its last holder has left. Hold must not be called afterwards.
+// Retire marks the file as not needed any more, and closes it as soon as nobody holds it. Hold must
+// not be called afterwards.
 func (f *File) Retire() {
 	f.closeIf(func() bool {
 		f.retired = true
@@ -298,9 +315,10 @@ func (f *File) closeIf(wanted func() bool) (closed bool) {
 	return f.fd == nil
 }
 
-// read returns a node whose checksum is right, from the cache if it is there. Otherwise it reads
-// the node into buffer, which reads ahead. If buffer is nil, it reads the node into new memory, and
-// caches it.
+// read returns the node that r refers to, from the cache if it is there. Otherwise it reads the
+// node from the disk and verifies its checksum. A scan passes a buffer, which reads ahead, and its
+// nodes are not cached. If buffer is nil, the node is read into new memory, and cached unless it
+// is large.
 func (f *File) read(r ref, buffer *window) (node, error) {
 	if n := f.cache.get(r); n != nil {
 		return n, nil
@@ -336,6 +354,8 @@ func (f *File) fetch(r ref, buffer *window) (n node, err error) {
 	return nil, f.readError(r, cmp.Or(err, errChecksum))
 }
 
+// readError turns an error from reading the node at into an ErrDamaged, if it shows that the file
+// is damaged. It returns other errors as they are.
 func (f *File) readError(at ref, err error) error {
 	if err == io.EOF || err == errChecksum || errors.Is(err, syscall.EIO) {
 		return f.damage(at, err)

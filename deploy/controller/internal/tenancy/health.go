@@ -16,19 +16,21 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// This file decides the condition Ready of a Keyspace resource, after the controller has tried to
-// bring it to its declared state: can its clients read and write? Package serving judges each
-// keyspace, as it does for `flotilla status`, and names the obstacle if there is one. An obstacle
-// is "brief" if it ends within seconds, as an election does. A request with the tenant's
-// certificate would tell too, but it would wake the keyspace.
+// This file decides the condition Ready of a Keyspace resource, which says whether its clients can
+// read and write. That is done at the end of a reconciliation p, one pass in which the controller
+// tries to bring the resource to its declared state. A resource may have several keyspaces. The
+// controller's record of it lists them, as p.record.active(), and p.state has their entries as this
+// reconciliation has read them from flotilla's catalog.
 //
-// There are two sources. The observer polls all keyspaces every few seconds (p.observed). If the
-// last poll agrees with the present condition, that is enough, so an idle resource costs no request
-// of its own. Before the condition changes, a survey asks the cluster again, because the poll is
-// seconds old and may not know a new keyspace.
+// Package serving judges each keyspace, as it does for `flotilla status`, and names the obstacle if
+// there is one. An obstacle is "brief" if it ends within seconds, as an election does. The
+// controller could instead try a request with the tenant's certificate, but that would wake a
+// sleeping keyspace.
 //
-// The resource's keyspaces are the active claims of its record. p.state has them as this reconcile
-// has read them from the catalog.
+// There are two sources of information. The observer polls all keyspaces every few seconds
+// (p.observed). If the last poll agrees with the present condition, that is enough, so an idle
+// resource costs no request of its own. Before the condition changes, a survey asks the cluster
+// again, because the poll is seconds old and may not know a new keyspace.
 
 // verdict says which of a resource's keyspaces does not serve, and what the obstacle is. It is zero
 // if they all serve.
@@ -46,6 +48,8 @@ func (v verdict) or(next verdict) verdict {
 	return v
 }
 
+// err returns nil if v has no obstacle. Otherwise it returns a refusal, an error with a reason for
+// the condition Ready, whose text also says what to do next.
 func (v verdict) err() error {
 	if v.Obstacle == serving.None {
 		return nil
@@ -61,9 +65,9 @@ func (p *reconciliation) health(ctx context.Context, stepsErr error) error {
 		polled = polled.or(verdict{p.observed.keyspaces[c.Keyspace].obstacle, c.Keyspace})
 	}
 	if stepsErr != nil {
-		// If a step failed for no known reason, or because flotilla is unreachable, a keyspace that
-		// is down is the better explanation. A refusal is a known reason, and so is a conflict with
-		// another writer in Kubernetes.
+		// A step has failed. If its error explains nothing, or only says that flotilla is
+		// unreachable, a keyspace that is down is the better explanation. The errors that do
+		// explain something are a refusal, and a conflict with another writer in Kubernetes.
 		_, refused := errors.AsType[*refusal](stepsErr)
 		unexplained := (!refused && !apierrors.IsConflict(stepsErr)) || errors.Is(stepsErr, errUnreachable)
 		if unexplained && (polled.Obstacle == serving.NoQuorum || polled.Obstacle == serving.Stuck) {
@@ -75,15 +79,16 @@ func (p *reconciliation) health(ctx context.Context, stepsErr error) error {
 	if err := p.checkAddresses(); err != nil {
 		return err
 	}
-	// The poll is enough if it is current and would leave the condition as it is.
+	// The poll is enough if it is current and would leave the condition as it is. readiness turns
+	// an error into the condition that reports it.
 	if v := p.ignoreBrief(polled); !p.pollIsOutdated() && readiness(v.err()).Reason == p.reportedReason() {
 		return v.err()
 	}
 
 	surveyed, err := p.survey(ctx)
-	// The survey may have seen a short-lived state that no poll sees. Only a change between two
-	// polls causes a reconcile, so that state would stay in the status. If the survey differs from
-	// the last poll, therefore have schedule reconcile again soon.
+	// The survey may have seen a short-lived state that no poll sees. The controller reconciles
+	// again only when two polls differ, so that state would stay in the resource's status. To
+	// prevent that, pollDisagrees asks for another reconciliation soon.
 	p.pollDisagrees = surveyed != polled && !p.hasNewKeyspace()
 	if err != nil {
 		return err
@@ -101,8 +106,9 @@ func (p *reconciliation) reportedReason() string {
 	return ""
 }
 
-// ignoreBrief drops a brief obstacle, such as an election, if the resource is ready now. That keeps
-// the condition from flapping.
+// ignoreBrief returns the zero verdict if v's obstacle is brief and the resource's condition says
+// that it is ready. Otherwise it returns v. That keeps the condition from changing at every
+// election.
 func (p *reconciliation) ignoreBrief(v verdict) verdict {
 	if v.Brief && p.reportedReason() == reasonAvailable {
 		return verdict{}
@@ -117,7 +123,8 @@ func (p *reconciliation) hasNewKeyspace() bool {
 	})
 }
 
-// pollIsOutdated reports whether this reconcile has read or made a change that the last poll lacks.
+// pollIsOutdated reports whether the catalog, as this reconciliation has read or changed it,
+// differs from the last poll in a keyspace's group, quota or suspension.
 func (p *reconciliation) pollIsOutdated() bool {
 	return p.hasNewKeyspace() || slices.ContainsFunc(p.record.active(), func(c *claim) bool {
 		polled := p.observed.keyspaces[c.Keyspace]
@@ -143,6 +150,8 @@ func (p *reconciliation) survey(ctx context.Context) (verdict, error) {
 	}
 }
 
+// surveyOnce asks the cluster about each of the resource's keyspaces, and returns the verdict that
+// matters most.
 func (p *reconciliation) surveyOnce(ctx context.Context) (v verdict, _ error) {
 	for _, c := range p.record.active() {
 		k, _, err := p.observed.client.ShowKeyspace(ctx, c.Keyspace)

@@ -1,11 +1,13 @@
-// Package reported tells from a cluster's status how many more failures a group can take.
+// Package reported works out from a cluster's status how many more of a group's voters may fail
+// before the group loses its quorum.
 //
 // Package voters has the rule for that. It takes the Facts about each voter, such as that it is
 // down, and returns a Tally. This package reads those facts out of a status. For a group in a joint
 // configuration, a status lists only the new voters, so only those are counted.
 //
-// There are two kinds of status. A survey is one for which the nodes were asked about their
-// replicas, and it has a Verdict. A plain status is what one node knows.
+// There are two kinds of status. A survey is made by asking all nodes about their replicas, and has
+// its field Verdict set. A plain status contains only what one node knows, and its Verdict
+// is empty.
 package reported
 
 import (
@@ -37,7 +39,8 @@ func Replica(g *protocol.GroupStatus, node wire.NodeID) voters.Facts {
 	return voters.Facts{Uncertain: true} // also for a state that a later version has added
 }
 
-// Running says which nodes run. To ask what would happen without a node, delete it.
+// Running is the set of the nodes that run. To find out what would happen without a node, delete
+// that node from the set.
 type Running map[wire.NodeID]bool
 
 // RunningIn returns the nodes that run according to st. In a survey, those are the nodes that were
@@ -60,13 +63,16 @@ func (r Running) Count(g *protocol.GroupStatus) voters.Tally {
 	if len(g.Replicas) > 0 || g.State == "" || g.State == protocol.GroupOK {
 		return t
 	}
-	// The group is not healthy, but the survey was too large to list its replicas, so the tally
-	// above has seen only which nodes run. g.Short still says how many working voters the group
-	// lacks, but not which. So assume the worst: that they come on top of those counted. If it
-	// lacks none, assume that one voter is uncertain.
+	// The group is not healthy, but the survey was too large to list its replicas. So the tally
+	// above knows only which nodes run, and not which replicas have failed. g.Short still says how
+	// many working voters the group lacks, but not which. For SureMargin assume the worst, which is
+	// that they are others than those that the tally has counted. If the group lacks none, assume
+	// that one voter is uncertain.
 	t.SureMargin -= max(g.Short, 1)
 	if g.Short > 0 {
-		// g.Short counts from the number of voters that the group should have (VotersDue).
+		// g.Short counts from the number of voters that the group should have (VotersDue). For
+		// example, if 5 are due and it is 2 short, then 3 work. If the tally has found 4 working,
+		// it has missed 1 failure.
 		working := cmp.Or(g.VotersDue, len(g.Voters)) - g.Short
 		unnamed := max(t.Working-working, 0) // failures that the tally has not counted
 		t.Working -= unnamed
@@ -88,6 +94,8 @@ func (r Running) CountWanted(g *protocol.GroupStatus) voters.Tally {
 	})
 }
 
+// about returns the facts about the voter of g on node id. The voter counts as down if its node
+// does not run.
 func (r Running) about(g *protocol.GroupStatus, id wire.NodeID) voters.Facts {
 	f := Replica(g, id)
 	f.Down = f.Down || !r[id]

@@ -17,7 +17,7 @@ import (
 // After ErrOutcomeUnknown the change may have been made, or may still be made. After any other
 // error the call has changed nothing.
 
-// AddNode makes a node known under an address, HOST:PORT, before it joins.
+// AddNode registers a node and its address, HOST:PORT, before the node joins.
 func (c *Client) AddNode(ctx context.Context, id wire.NodeID, addr string) error {
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpAddNode, Node: id, Text: addr})
 }
@@ -34,25 +34,26 @@ func (c *Client) ForceRemoveNode(ctx context.Context, id wire.NodeID) error {
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpForceRemoveNode, Node: id})
 }
 
-// DrainNode takes leaderships and replicas from a node, which stays a member. Unlike the command
-// "member drain", it does not check that enough other nodes are up to take the replicas.
+// DrainNode moves all leaderships and replicas away from a node, which stays a member. Unlike the
+// command "member drain", it does not check that enough other nodes are up to take the replicas.
 func (c *Client) DrainNode(ctx context.Context, id wire.NodeID) error {
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpDrainNode, Node: id})
 }
 
-// UndrainNode lets a node take replicas again. It also cancels an unfinished removal.
+// UndrainNode undoes DrainNode, so that the node can get replicas again. It also cancels an
+// unfinished removal.
 func (c *Client) UndrainNode(ctx context.Context, id wire.NodeID) error {
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpUndrainNode, Node: id})
 }
 
-// MoveNode tells the cluster where a node is dialled from now on.
+// MoveNode changes the address at which the other nodes dial a node.
 func (c *Client) MoveNode(ctx context.Context, id wire.NodeID, addr string) error {
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpMoveNode, Node: id, Text: addr})
 }
 
 // JoinToken returns a secret that lets one node without a certificate join within ten minutes. Only
-// a node that has the CA's key can make a token and certify the joiner, so after a refusal the
-// other nodes are asked.
+// a node that has the CA's key can make a token. If the node that is asked first refuses with
+// ErrUsage, JoinToken therefore asks every known node in turn.
 func (c *Client) JoinToken(ctx context.Context) (string, error) {
 	request := protocol.Admin{Op: protocol.OpJoinToken}
 	r, err := c.Administer(ctx, request)
@@ -63,8 +64,8 @@ func (c *Client) JoinToken(ctx context.Context) (string, error) {
 	for _, addr := range c.routes.Load().allAddrs {
 		attempt, cancel := context.WithTimeoutCause(ctx, tokenTimeout, protocol.NoAnswer(tokenTimeout))
 		q := &protocol.Request{Kind: protocol.KindAdmin, Admin: request}
-		// If the try is uncertain, this node may have made a token although no answer came. The
-		// call then reports an unknown outcome, unless a later node returns a token.
+		// uncertain says that this node may have made a token, although no answer came. JoinToken
+		// then reports an unknown outcome, unless a later node returns a token.
 		r, uncertain, refused := c.try(attempt, c.peer(addr), wire.MetadataGroup, q)
 		cancel()
 		if refused == nil && r.Kind == protocol.ReplyAdmin {
@@ -77,8 +78,8 @@ func (c *Client) JoinToken(ctx context.Context) (string, error) {
 	return "", err
 }
 
-// CreateGroup creates a group on voters, or on the nodes with the fewest replicas if voters is
-// empty. kind names its state machine, "" for the default.
+// CreateGroup creates a group with replicas on the nodes voters, or on the nodes with the fewest
+// replicas if voters is empty. kind names the group's state machine, or is "" for the default.
 func (c *Client) CreateGroup(ctx context.Context, kind string, voters []wire.NodeID) (wire.GroupID, error) {
 	r, err := c.Administer(ctx, protocol.Admin{
 		Op:     protocol.OpCreateGroup,
@@ -105,9 +106,12 @@ func (c *Client) TransferLeader(ctx context.Context, id wire.GroupID, to wire.No
 }
 
 // Administer sends any protocol.AdminOp and retries until a node answers. The methods above are
-// shorthands for it. An operation that is not repeatable is not sent again once a node may have
-// begun it. After a try of unknown outcome only a success is conclusive, because a refusal says
-// nothing about earlier tries. If the node is too old for the operation, the error is ErrUsage.
+// shorthands for it.
+//
+// If a try fails in such a way that it may have been carried out, its outcome is unknown. An
+// operation that is not safe to repeat then ends with ErrOutcomeUnknown. Any other is sent again,
+// and ends with ErrOutcomeUnknown unless a later try succeeds. If the node is too old for the
+// operation, the error is ErrUsage.
 func (c *Client) Administer(ctx context.Context, a protocol.Admin) (protocol.Reply, error) {
 	q := protocol.Request{Kind: protocol.KindAdmin, Admin: a}
 	return c.change(ctx, &q, protocol.ReplyAdmin)
@@ -119,14 +123,20 @@ func (c *Client) adminChange(ctx context.Context, a protocol.Admin) error {
 	return err
 }
 
-// change sends q until a node answers with a reply of the kind want, by the rules of Administer.
+// change sends q until a node answers with a reply of the kind want. q is an administrative
+// operation, or a command (KindCommand) that the node runs for the caller.
 //
 // A try has an unknown outcome if it has failed but may have been carried out, for example because
-// the answer was lost. An operation that is not repeatable ends there. A repeatable one is sent
-// again. If that never succeeds, the call reports an unknown outcome even after a clear refusal,
-// because the earlier try may have taken effect. A command that only reads has no effect, and so is
-// exempt from this last rule.
+// the answer was lost. What follows depends on the operation:
+//   - If it is not safe to repeat, change gives up.
+//   - If it is repeatable, it is sent again. If that never succeeds, the outcome stays unknown even
+//     after a clear refusal, because the earlier try may have taken effect.
+//   - A command that only reads is sent again too, and its outcome never counts as unknown.
+//
+// uncertainChange makes the error for an unknown outcome, and noEffectError that for a call that
+// has certainly changed nothing.
 func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.Kind) (protocol.Reply, error) {
+	// operation describes the request. op, its Action, names it in errors.
 	operation := requestop.Of(q)
 	delay := newBackoff()
 	op := operation.Action
@@ -148,6 +158,7 @@ func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.
 			}
 			return r, nil
 		case err == nil && readOnly:
+			// In this case and the next, the node has answered with the wrong kind of reply.
 			return protocol.Reply{}, noEffectError(op, nil, errUnexpected)
 		case err == nil:
 			return protocol.Reply{}, uncertainChange(op, errUnexpected)
@@ -157,10 +168,11 @@ func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.
 			uncertain = err
 		}
 
-		// Wait before the next try. giveUp is nil if there is to be one, and otherwise the reason
-		// to stop. If no try has had an unknown outcome, do not begin one that the deadline would
-		// cut off, because that would turn a clear refusal into an unknown outcome.
+		// Wait before the next try. giveUp is nil if another try should follow, and otherwise is
+		// the reason to stop.
 		giveUp := c.awaitRetry(ctx, wire.MetadataGroup, &delay, err)
+		// While it is certain that nothing has changed, do not begin a try that the deadline would
+		// cut off. That would turn a clear refusal into an unknown outcome.
 		deadline, ok := ctx.Deadline()
 		if ok && giveUp == nil && uncertain == nil && time.Until(deadline) < minTryTime {
 			<-ctx.Done()
@@ -181,8 +193,9 @@ func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.
 	}
 }
 
-// adminPeer chooses where to send a. Most operations can go to any node. A local one must go to
-// a.Node, and adminPeer returns nil if the address of that node is not known.
+// adminPeer chooses the node to which the operation a is sent. Most operations can go to any node.
+// A local one must go to a.Node itself, and adminPeer returns nil if the address of that node is
+// not known.
 func (c *Client) adminPeer(a *protocol.Admin) *peer {
 	if !a.Op.Local() {
 		return c.anyPeer()

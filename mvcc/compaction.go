@@ -6,15 +6,21 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// compact carries out etcd's Compact. It hides the history before revision, and subtracts that
-// history from the keyspace's size. It removes nothing from the file.
+// compact carries out etcd's Compact on d, a working copy of the keyspace's state. It makes the
+// history before revision unreadable, and subtracts that history from the keyspace's size. It
+// removes nothing from the file.
 //
-// The sweep does that later, in the background and on each replica separately. Each change of a key
-// is stored as a record, in the order of the revisions, and points to the key's previous record.
+// The sweep does that later, in the background and on each replica separately. The file is an
+// ordered map with these tables:
+//   - The records. Each change of a key is stored as a record, under its position: its revision and
+//     a number within that revision. A record points to the key's previous record.
+//   - The table of latest versions, which leads from a key to its newest record.
+//   - The history table, which leads from a key to its earlier records.
+//
 // The sweep walks through the records up to the compact revision, its goal. For each record it
-// removes the previous one, which that change has made obsolete, together with its entry in the
-// history table. It also removes the records of deletions. It works in slices, each of which is one
-// commit of the file.
+// removes the key's previous record, which the change has made obsolete, together with that
+// record's entry in the history table. It also removes the records of deletions. It works in
+// slices, each of which is one commit of the file.
 func (d *draft) compact(revision int64) error {
 	if revision == d.Compacted {
 		return mvccwire.ErrCompacted
@@ -22,10 +28,10 @@ func (d *draft) compact(revision int64) error {
 	if err := d.checkRevision(revision); err != nil {
 		return err
 	}
-	// Work out how many bytes the compaction frees. d.obsolete is a running total of the bytes of
-	// replaced pairs and deletions, and d.reclaimed is that total as of the compact revision. Each
-	// record stores the total from before its own change, so the first record after revision has
-	// the total that is needed. If there is no such record, the present total applies.
+	// Work out how many bytes the compaction frees. d.obsolete is a running total of the bytes that
+	// changes have made obsolete. d.reclaimed must become that total as of revision. Each record
+	// stores the total from just before its own change, so the first record after revision has the
+	// right value. If there is no such record, the present total is right.
 	d.Compacted, d.reclaimed = revision, d.obsolete
 	d.eachRecord(position{revision + 1, 0}, d.Revision, func(r record) bool {
 		d.reclaimed = r.obsolete
@@ -37,21 +43,22 @@ func (d *draft) compact(revision int64) error {
 // sweep records how far compacted history has been removed from the file. It differs between
 // replicas, and affects no response.
 type sweep struct {
-	// goal is the compact revision that the sweep works towards or has reached. The history after
-	// it is complete.
+	// goal is the compact revision that the sweep works towards or has reached. The sweep has
+	// removed nothing that a later revision needs.
 	goal    int64
 	next    position // the first record that the sweep has not dealt with
 	running bool
-	// removed is how many bytes of obsolete records (head.obsolete) have left the file. It is not
-	// stored. After a restart it is set as if the sweep had finished, and the next slice
-	// corrects it.
+	// removed is how much of the running total of obsolete bytes (see compact) the sweep has
+	// removed from the file. It is not stored. After a restart it is set as if the sweep had
+	// finished, and the next slice corrects it.
 	removed int64
 }
 
 func (s sweep) reached(revision int64) bool { return !s.running && s.goal >= revision }
 
-// addSweepWork adds twice the bytes that were just written to the work that a running sweep owes,
-// so that the sweep outruns any writer.
+// addSweepWork is called when written bytes have been added to the file. If a sweep is running, it
+// must then do twice as many bytes of extra work (see advanceSweep), so that it outpaces
+// any writer.
 func (m *Machine) addSweepWork(written int64) {
 	if m.view.Load().sweep.running {
 		m.plan.pendingBytes += 2 * written
@@ -59,14 +66,15 @@ func (m *Machine) addSweepWork(written int64) {
 }
 
 // sweepShare bounds the work of one slice of the sweep, as a multiple of Options.FlushBytes. The
-// keys of a slice are scattered over the history table, so even a small slice writes most of that
-// table's leaves again. Fewer and larger slices therefore write less in total.
+// keys of a slice are scattered over the history table, so even a small slice rewrites most of that
+// table's leaves in the file's B+tree. Fewer and larger slices therefore write less in total.
 const sweepShare = 4
 
-// advanceSweep does one tick's share of the planned sweep. plan.pendingBytes is the work that the
-// sweep owes. Each call adds Options.FlushBytes to it, and runs slices until nothing is owed. A
-// large slice makes pendingBytes negative, and later calls then run no slice until it is
-// positive again.
+// advanceSweep runs the slices of the sweep that are due at this tick.
+//
+// The sweep is paced at Options.FlushBytes of work per tick. m.plan.pendingBytes is the work that
+// is due. Each call adds FlushBytes to it, and runs slices while it is positive. For example, a
+// slice of 3*FlushBytes leaves it at -2*FlushBytes, so the next two calls run no slice.
 func (m *Machine) advanceSweep() error {
 	defer m.busyWith(choreSweep)()
 	p, perTick := &m.plan, m.store.options.FlushBytes
@@ -76,6 +84,7 @@ func (m *Machine) advanceSweep() error {
 			p.pendingBytes -= perTick // undo the addition, since the next call repeats it
 			return err
 		}
+		// Even a small slice uses up a whole tick's allowance.
 		p.pendingBytes -= max(work, perTick)
 		crashpoint.Here(crashpoint.SweepCommitted)
 		if !m.view.Load().sweep.running {
@@ -93,24 +102,27 @@ func (m *Machine) advanceSweep() error {
 // The compaction must have been flushed. The caller holds m.fileMu.
 func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 	err = m.withFile(func(d *draft) error {
-		// Read only the file, and bypass the cache. The changes that are still in memory can be
-		// ignored. Of the entries that this slice removes, they can refer only to deletions, and
-		// readers tolerate a deletion that is missing.
+		// Read only the file, and bypass the cache (Once). The changes that are not flushed yet can
+		// be ignored. The only removed entries that they can refer to are records of deletions, and
+		// readers tolerate it if such a record is missing.
 		d.data = tree.Reader{Map: tree.Map{Stored: d.data.Stored}, Once: true}
+		// removed collects the deletions that this slice commits to the file.
 		var removed tree.Layer
 		remove := func(key []byte) {
-			// Keep the scratch buffer, which may have grown.
+			// The key was built in the scratch buffer d.key. Keep that buffer, which may
+			// have grown.
 			d.key = key
 			removed.Set(key, nil)
 		}
 
-		// after is the sweep's state after this slice. It begins as that of a sweep that has
-		// reached the goal, and is corrected below if the slice ends earlier. The deletions at the
-		// revision goal stay in the file, for watches, so the next sweep must begin at that
-		// revision.
+		// after is the sweep's state after this slice. It is set as if the slice reached the goal,
+		// and is corrected below if the slice ends earlier. The records of deletions at the
+		// revision goal itself stay in the file, because a watch may still begin there. So the next
+		// sweep must begin at that revision.
 		after := sweep{goal: goal, next: position{goal, 0}, removed: d.sweep.removed}
 		maxBytes := m.store.options.FlushBytes
 		d.eachRecord(d.sweep.next, goal, func(r record) bool {
+			// End the slice if its removals take too much memory, or it has done enough work.
 			if removed.Bytes >= maxBytes || work+removed.Bytes >= sweepShare*maxBytes {
 				after.next, after.running = r.position, true
 				return false
@@ -138,11 +150,11 @@ func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 		})
 		work += removed.Bytes
 		if d.data.Err != nil {
-			return nil // Machine.read reports the error
+			return nil // withFile finds the failed read in d.data.Err, and reports it
 		}
 
-		// A sweep that has caught up with the compact revision has removed all the bytes that
-		// compactions have freed (reclaimed).
+		// m.stored describes the state in the file. A sweep that has caught up with that state's
+		// compact revision has removed all the bytes that compactions have freed (reclaimed).
 		if !after.running && goal == m.stored.Compacted {
 			after.removed = m.stored.reclaimed
 		}

@@ -8,7 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Logs is the part of a log store that this package uses, from one goroutine at a time.
+// Logs is the part of a log store that this package uses. The store holds one Raft log for each
+// group. It is used from one goroutine at a time.
 type Logs interface {
 	// Groups returns the state of every log in the store, and State that of one group's log. Commit
 	// makes a batch durable, all or nothing.
@@ -17,13 +18,15 @@ type Logs interface {
 	Commit([]wire.LogUpdate) error
 }
 
-// CreateLogs creates the Raft logs of a node that bootstraps a cluster, in one commit. There is one
-// log for each group whose first membership (Origin) includes self.
+// CreateLogs creates the Raft logs of the node self, which bootstraps a new cluster, in one commit.
+// There is one log for each group whose first membership (Origin) includes self.
 //
-// A bootstrap writes the logs first and the catalog afterwards. So the store may already have logs,
-// if a crash has interrupted an earlier bootstrap. Those are untouched (they have no vote and no
-// entry), and CreateLogs replaces them. A log that is touched shows that the node has run before
-// and has lost its catalog. CreateLogs then returns an *UnsafeError.
+// A bootstrap writes the logs first and the catalog afterwards, and is repeated if there is no
+// catalog. So the store may already have logs, for one of two reasons:
+//   - A crash has interrupted an earlier bootstrap. The logs are then untouched: they have no vote
+//     and no entry. CreateLogs replaces them.
+//   - The node has run before and has lost its catalog. Some log is then touched, and CreateLogs
+//     returns an *UnsafeError, whose field Next tells the operator what to do.
 func CreateLogs(store Logs, self wire.NodeID, groups []catalog.Group) error {
 	var create []wire.LogUpdate
 	for _, old := range store.Groups() {
@@ -69,19 +72,19 @@ func replaceLogs(store Logs, create []wire.LogUpdate) error {
 // Untouched reports whether no log of the store holds a vote or an entry.
 func Untouched(store Logs) bool { return !slices.ContainsFunc(store.Groups(), touched) }
 
-// touched reports whether a log may hold a vote or an entry. A log that cannot be read may
-// hold either.
+// touched reports whether a log may hold a vote or an entry. A vote is part of the HardState, and a
+// log without entries has Last below First. A log that cannot be read (Err) may hold either.
 func touched(g wire.GroupState) bool {
 	return g.Err != nil || g.Last >= g.First || g.HardState != (wire.HardState{})
 }
 
-// CheckLogs refuses a data directory that has a catalog, but whose log was lost. With an empty log
-// the node could vote again in terms in which it has already voted.
+// CheckLogs is called for a data directory that has a catalog. It returns an *UnsafeError if the
+// logs were lost. With empty logs the node could vote again in terms in which it has already voted.
 //
-// Only group 0's log is required. Every node writes it before its catalog and never drops it. A
-// data group's log may be missing because a crash came before it was created. Partial losses are
-// found elsewhere: the store quarantines logs that it cannot read, and package starts detects that
-// the log's newest file was removed or rolled back.
+// Only group 0's log is required. Every node writes that log before its catalog, and never drops
+// it. The log of another group may be missing harmlessly, because a crash came before it was
+// created. Partial losses are detected elsewhere: the store quarantines logs that it cannot read,
+// and package starts notices if the store's newest file was removed or rolled back.
 func CheckLogs(store Logs, self wire.NodeID) error {
 	if _, ok := store.State(wire.MetadataGroup); ok {
 		return nil

@@ -17,16 +17,22 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// This file has the faults that create, import and delete keyspaces, which it calls tenants, while
-// other faults go on. From the answer to each command it records whether the keyspace must exist.
-// Once the cluster has healed, checkTenants compares those records with the cluster.
+// This file has the faults that create, import and delete keyspaces, which it calls tenants. A
+// fault is any action that the chaos test takes against the running cluster, so these run
+// concurrently with crashes, pauses and the like. From the answer to each command, the test records
+// whether the keyspace must exist. Once the cluster has healed, checkTenants compares those records
+// with the cluster.
 //
-// Every tenant's keyspace has the same tenantKeys keys, whether it was created and filled or
-// imported. originName is the tenant whose export all imports read.
+// A fault's function sets fault.detail to a description for the report. A judge, such as
+// judgeTenants, is a named kind of check, and the run fails if any judge rejects it.
+//
+// Every tenant has the same tenantKeys keys, whether it was created and filled or imported.
+// originName is the tenant whose export all imports read.
 const (
 	originName = "origin"
 	tenantKeys = 50
-	// maxTenants keeps a long run from growing, which would look like a leak.
+	// maxTenants is how many tenants deleteTenant leaves at most. Without that limit the nodes
+	// would keep growing in a long run, which would look like a leak.
 	maxTenants = 4
 )
 
@@ -48,10 +54,11 @@ const (
 type tenant struct {
 	name    string
 	is      presence
-	changed bool // since the last check
+	changed bool // is was set since the last check
 }
 
-// tenants are the keyspaces that come and go during the faults.
+// tenants records the keyspaces that are created and deleted during the faults. made counts the
+// names that newName has given out.
 type tenants struct {
 	mu   sync.Mutex
 	list []*tenant
@@ -106,7 +113,7 @@ func (r *run) makeTenant(ctx context.Context, name string) error {
 	return r.fill(ctx, name)
 }
 
-// fill puts a tenant's keys.
+// fill writes the tenantKeys keys to the named keyspace, and records that the keyspace must exist.
 func (r *run) fill(ctx context.Context, name string) error {
 	var fill pb.TxnRequest
 	for i := range tenantKeys {
@@ -125,10 +132,11 @@ func (r *run) fill(ctx context.Context, name string) error {
 	return err
 }
 
-// callKeyspace tries call at one node after the other, until it succeeds. If the time for healing
-// passes first, the run fails. Before each try it restarts the nodes that are due to come back,
-// because the call may need them.
+// callKeyspace tries call at one node after the other, until it succeeds. The run fails if that
+// takes longer than the cluster may take to heal. Before each try it restarts the stopped nodes
+// whose fault is over, because the call may need them.
 func (r *run) callKeyspace(ctx context.Context, name string, call func(context.Context, pb.KVClient) error) error {
+	// r.surveys is a counter that keeps rising, so that not every call begins at the same node.
 	turn := int(r.surveys.Load())
 	return r.eventually(ctx, judgeHealing, "keyspace "+name+" answers", func(ctx context.Context) error {
 		if err := r.restartDue(); err != nil {
@@ -141,7 +149,7 @@ func (r *run) callKeyspace(ctx context.Context, name string, call func(context.C
 	})
 }
 
-// callAt makes one try at the member whose turn it is.
+// callAt runs call once, at the member with the index turn, modulo the number of members.
 func (r *run) callAt(
 	ctx context.Context,
 	turn int,
@@ -171,8 +179,8 @@ func callNode(
 	return call(ctx, conn)
 }
 
-// deleteTenant deletes the oldest tenant, and more if over maxTenants would remain. If there is no
-// tenant, it creates one first.
+// deleteTenant deletes the oldest tenant, and further ones until at most maxTenants remain. If
+// there is no tenant, it creates one first.
 func (r *run) deleteTenant(ctx context.Context, fault *activeFault) error {
 	if len(r.tenants.present()) == 0 {
 		if err := r.createTenant(ctx, fault); err != nil {
@@ -191,14 +199,15 @@ func (r *run) deleteTenant(ctx context.Context, fault *activeFault) error {
 	return nil
 }
 
+// importTenant imports a tenant through fault.others, the nodes that the fault does not strike.
 func (r *run) importTenant(ctx context.Context, fault *activeFault) error {
 	fault.detail = r.importAt(ctx, fault.others)
 	return nil
 }
 
-// importAt tries one import through the nodes. It records whether the keyspace must exist, given
-// the exit code, and returns a description for the report. exitUnknown is the exit code for an
-// unknown outcome.
+// importAt runs the command "keyspace import" once, against these nodes. From the exit code it
+// records whether the keyspace must exist. It returns a description for the report. exitUnknown is
+// the exit code for an unknown outcome.
 func (r *run) importAt(ctx context.Context, nodes []*cluster.Node) string {
 	ctx, cancel := context.WithTimeout(ctx, r.healTimeout)
 	defer cancel()
@@ -221,9 +230,9 @@ func (r *run) importAt(ctx context.Context, nodes []*cluster.Node) string {
 func onlyChanged(t *tenant) bool { return t.changed }
 func everyTenant(*tenant) bool   { return true }
 
-// checkTenants checks the chosen keyspaces in a healed cluster. Each must be listed or not as its
-// record says, and must have all its keys if it is listed. No fault runs meanwhile, so the list
-// needs no lock.
+// checkTenants checks the tenants for which chosen returns true, in a healed cluster. The cluster's
+// status must list each tenant that is recorded as present, and none that is absent. A listed
+// tenant must have all its keys. No fault runs meanwhile, so r.tenants.list needs no lock.
 func (r *run) checkTenants(ctx context.Context, chosen func(*tenant) bool) error {
 	for _, t := range r.tenants.list {
 		if !chosen(t) {
@@ -264,6 +273,7 @@ func (r *run) checkTenants(ctx context.Context, chosen func(*tenant) bool) error
 func (r *run) checkKeys(ctx context.Context, name string) error {
 	var response *pb.RangeResponse
 	err := r.callKeyspace(ctx, name, func(ctx context.Context, kv pb.KVClient) (err error) {
+		// In etcd's API, this range means all keys.
 		response, err = kv.Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 		return err
 	})

@@ -22,7 +22,7 @@ import (
 // accountDir is where the kubelet puts the files of a pod's service account.
 const accountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
 
-// maxResponseBytes is above the largest object that Kubernetes stores.
+// maxResponseBytes bounds a response. It is more than the largest object that Kubernetes stores.
 const maxResponseBytes = 4 << 20
 
 // ErrNotFound says that there is no such object, or no such kind.
@@ -35,7 +35,7 @@ var ErrNoPod = errors.New("not running in a Kubernetes pod")
 // lower case and with an "s", so a kind with another plural does not work.
 type Kind struct{ APIVersion, Name string }
 
-// verb says what a request does to an object.
+// verb is the HTTP method, content type and query of one kind of request.
 type verb struct{ method, contentType, query string }
 
 var (
@@ -43,12 +43,12 @@ var (
 	mergePatch = verb{http.MethodPatch, "application/merge-patch+json", "fieldManager=flotilla"}
 )
 
-// KubeClient talks to one API server. Safe for concurrent use.
+// KubeClient is a minimal client of the Kubernetes API server. It is safe for concurrent use.
 //
-// The jobs of the Helm chart need no more than single objects of one namespace, so the program does
-// without client-go.
+// The jobs of the Helm chart only read and write single objects in one namespace, so the program
+// avoids the dependency on client-go.
 type KubeClient struct {
-	// Namespace is the pod's.
+	// Namespace is the namespace of the service account, in which all requests are made.
 	Namespace string
 	addr, dir string
 	transport *http.Transport
@@ -103,12 +103,12 @@ func (c *KubeClient) Get(ctx context.Context, kind Kind, name string, object any
 	return nil
 }
 
-// Apply makes or changes an object, by a server-side apply. Afterwards the object has these labels
-// and fields and the annotations of KeepAnnotations. Those that only an earlier Apply has set
-// are gone.
+// Apply creates or changes an object, by a server-side apply. The object gets these labels and
+// top-level fields, and the annotations of KeepAnnotations, which keep Argo CD from pruning it.
+// Labels and fields that an earlier Apply has set, and this one does not, are removed.
 //
-// Unlike a plain creation, the request has the object's name in its URL. So a Role of Kubernetes
-// can allow it for certain names only.
+// Unlike a plain creation, the request has the object's name in its URL. So a Kubernetes Role can
+// restrict the job to objects of certain names.
 func (c *KubeClient) Apply(
 	ctx context.Context,
 	kind Kind,
@@ -119,8 +119,8 @@ func (c *KubeClient) Apply(
 	return c.applyAt(ctx, kind, name, "", labels, fields)
 }
 
-// applyAt is Apply. If version is set and is not the object's resourceVersion, the API server
-// refuses with a conflict.
+// applyAt is Apply with a precondition. If version is not empty and differs from the object's
+// resourceVersion, the API server refuses with a conflict.
 func (c *KubeClient) applyAt(
 	ctx context.Context,
 	kind Kind,
@@ -169,6 +169,8 @@ func (c *KubeClient) call(ctx context.Context, how verb, kind Kind, name string,
 		return nil, err
 	}
 
+	// The core kinds, whose APIVersion is just "v1", are under /api. Kinds with a group, such as
+	// "apps/v1", are under /apis.
 	root := "/api"
 	if strings.Contains(kind.APIVersion, "/") {
 		root = "/apis"

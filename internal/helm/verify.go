@@ -11,14 +11,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// revocationsTimeout bounds the reading of the revocations. It is short, because a job that repairs
-// a cluster should not wait long for that cluster to answer. Nothing is missed by giving up, since
-// Finish checks the revocations again at the end.
+// revocationsTimeout bounds the reading of the revocations. It is short, because the job may be
+// running in order to repair a cluster that does not answer. Giving up is safe, since the last job
+// of an upgrade (Release.Finish) checks the revocations again.
 const revocationsTimeout = 5 * time.Second
 
-// verifyCertificates returns a refusal unless each Secret of the release has a certificate that the
-// nodes accept. The administrator's Secret has just been used to connect, so its ca.crt stands for
-// the CAs that the nodes trust.
+// verifyCertificates checks that the nodes accept all certificates of r, which is one installation
+// of the Helm chart. It returns a *RefusalError that names the bad ones.
+//
+// Each certificate is in a Kubernetes Secret of its own, together with its key and a file ca.crt.
+// list says which nodes there are, and so which Secrets must exist. nodes is a connection to the
+// running cluster. It was made with the administrator's Secret, so the ca.crt of that Secret is
+// known to fit the cluster.
 func (r *Release) verifyCertificates(ctx context.Context, nodes Nodes, list *roster) error {
 	revoked, err := nodes.Revocations(ctx)
 	if err != nil {
@@ -36,8 +40,9 @@ func (r *Release) verifyCertificates(ctx context.Context, nodes Nodes, list *ros
 		if err != nil && !errors.Is(err, ErrNotFound) {
 			return err
 		}
-		// The certificate must have the right names, verify against its own ca.crt and against the
-		// administrator's, and not be revoked.
+		// The certificate must pass four checks, in this order: it has the right names, it verifies
+		// against the ca.crt of its own Secret, it verifies against that of the administrator's,
+		// and it is not revoked.
 		leaf, err := c.leafIn(data)
 		if err == nil {
 			_, err = c.load(data, data)
@@ -57,9 +62,10 @@ func (r *Release) verifyCertificates(ctx context.Context, nodes Nodes, list *ros
 	return nil
 }
 
-// replaceRevoked reissues the release's certificates that the cluster has revoked. That does not
-// defeat the revocation, because the next regular renewal would put a valid certificate into the
-// same Secret. It does nothing while the cluster does not answer.
+// replaceRevoked issues a new certificate for each Secret of the release whose certificate the
+// cluster has revoked. The revoked certificate stays unusable, and the Secret would have got a
+// valid one at its next regular renewal anyway. replaceRevoked does nothing while the cluster does
+// not answer.
 func (a *caIssuer) replaceRevoked(ctx context.Context, list *roster) error {
 	r := a.release
 	revoked, err := a.revocations(ctx, list)
@@ -79,11 +85,13 @@ func (a *caIssuer) replaceRevoked(ctx context.Context, list *roster) error {
 	return failures
 }
 
-// revocations returns the cluster's revocations, or none if the cluster does not answer. If the
-// nodes refuse the administrator's certificate, it replaces that first.
+// revocations returns the cluster's revocations, or none if the cluster does not answer. The nodes
+// may refuse the administrator's certificate, with which it connects. It then issues a new one, and
+// tries again.
 func (a *caIssuer) revocations(ctx context.Context, list *roster) ([]catalog.Revocation, error) {
 	r := a.release
-	// The caller may know the revocations already, which saves a connection.
+	// r.Revoked is an optional function by which the user of the Release supplies revocations that
+	// it knows already. That saves a connection.
 	if r.Revoked != nil {
 		if revoked, known := r.Revoked(); known {
 			return revoked, nil

@@ -5,22 +5,23 @@ import (
 	"fmt"
 )
 
-// Fault classes what is wrong with a certificate, a key or a directory of them.
+// Fault classifies what is wrong with a certificate, a key or a directory of them.
 type Fault uint8
 
-// The faults. Compare with errors.Is(err, &Error{Fault: f}).
+// The faults. To test an error for the fault f, use errors.Is(err, &Error{Fault: f}).
 const (
 	// FaultMissing: a file does not exist.
 	FaultMissing Fault = 1
 	// FaultUnreadable: a file exists and cannot be read.
 	FaultUnreadable Fault = 2
-	// FaultKeyMode: a private key can be read by others than the service and root.
+	// FaultKeyMode: the file mode lets users other than the service and root read a private key.
 	FaultKeyMode Fault = 3
 	// FaultMalformed: a file's content is not what its name says, or is too large.
 	FaultMalformed Fault = 4
 	// FaultKeyMismatch: the key is not that of the certificate.
 	FaultKeyMismatch Fault = 5
-	// FaultName: the certificate carries no name, or several.
+	// FaultName: the certificate does not have exactly one flotilla name, the URI that says which
+	// node or client it belongs to.
 	FaultName Fault = 6
 	// FaultWrongCluster: the certificate belongs to another cluster.
 	FaultWrongCluster Fault = 7
@@ -33,13 +34,13 @@ const (
 	// FaultNotYetValid: the certificate's validity has not begun, or this machine's clock
 	// is behind.
 	FaultNotYetValid Fault = 11
-	// FaultUnknownCA: the certificate was not signed by the CA bundle at hand.
+	// FaultUnknownCA: the certificate was not signed by any of the trusted CAs.
 	FaultUnknownCA Fault = 12
 	// FaultExists: a file that must not be overwritten is there already.
 	FaultExists Fault = 13
 )
 
-// faultTable has the text and the next step of each fault.
+// faultTable has the text of each fault, and its next step, which is the advice for the operator.
 var faultTable = [...]struct{ text, next string }{
 	FaultMissing: {
 		"missing",
@@ -103,7 +104,7 @@ func (f Fault) String() string {
 	return fmt.Sprintf("fault %d", uint8(f))
 }
 
-// Next returns what an operator does about the fault.
+// Next returns advice on what an operator should do about the fault.
 func (f Fault) Next() string {
 	if int(f) < len(faultTable) {
 		return faultTable[f].next
@@ -119,15 +120,17 @@ type Error struct {
 	// Detail names what was found and what was wanted.
 	Detail string
 	Cause  error
-	// next replaces the fault's next step where that would mislead, as for a peer's certificate.
+	// next, if set, replaces the fault's usual advice where that would mislead, as for a peer's
+	// certificate.
 	next string
 }
 
-// Next returns what an operator does about the error. Unlike Fault.Next it takes into account whose
-// certificate is at fault.
+// Next returns advice on what an operator should do about the error. Unlike Fault.Next it takes
+// into account whose certificate is at fault.
 func (e *Error) Next() string { return cmp.Or(e.next, e.Fault.Next()) }
 
-// Error returns path, fault, detail and the next step.
+// Error returns the path, the fault, the detail and the cause. For a local file it adds the advice
+// of Next.
 func (e *Error) Error() string {
 	s := e.Fault.String()
 	if e.Path != "" {
@@ -148,7 +151,7 @@ func (e *Error) Error() string {
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Cause }
 
-// Is matches another *Error of the same fault that names nothing else.
+// Is reports whether target is an *Error with the same Fault, and without a Path, Detail or Cause.
 func (e *Error) Is(target error) bool {
 	t, ok := target.(*Error)
 	return ok && t.Fault == e.Fault && t.Path == "" && t.Detail == "" && t.Cause == nil

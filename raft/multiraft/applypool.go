@@ -13,32 +13,33 @@ import (
 // the goroutines that run the state machines.
 //
 // A job is a piece of work for one group's machine, such as a batch of committed entries, a read or
-// a snapshot. It takes this way:
+// a snapshot. It passes through the pool as follows:
 //  1. put appends it to the group's own queue of jobs.
 //  2. put also appends the group to a lane, which is a queue of groups. A group is in a lane at
 //     most once, and is not in it while it is being run.
 //  3. An applier takes the first group of the lane, and runs all the jobs that the group has then.
 //  4. If more jobs have arrived meanwhile, the group goes to the end of the lane.
 //
-// So any applier may run a group, but only one at a time. A slow machine occupies one applier, and
-// the goroutine grow starts another for the other groups.
+// So any applier may run a group, but only one at a time. A slow machine occupies one applier. If
+// other groups then have to wait, the goroutine that runs the method grow starts another applier.
 //
-// An engine that was not started is driven by a simulator (Stepper). It has no applier goroutines,
-// and all its groups use the data lane.
+// An engine that was not started (e.started) is driven by a simulator, through a Stepper. It has no
+// applier goroutines. All its groups use the data lane, and the simulator calls runNext.
 type applyPool struct {
 	e        *Engine
 	growWake chan struct{} // capacity 1: wakes grow
 
 	mu struct {
 		sync.Mutex
-		// In a started engine, the metadata lane is for group 0 alone, so that no machine of the
-		// embedding program can delay group 0. All other groups use the data lane.
+		// These are the two lanes. In a started engine, the metadata lane is for group 0 alone, so
+		// that no machine of the embedding program can delay group 0. All other groups use the
+		// data lane.
 		data, metadata applyLane
 		closed         bool
 	}
 }
 
-// applyState is the appliers' part of a group.
+// applyState holds the fields of a group (g.apply) that the pool and the appliers use.
 type applyState struct {
 	queue     []applyJob // waiting jobs; guarded by the pool's lock
 	scheduled bool       // in a lane, or being run; guarded by the pool's lock
@@ -46,17 +47,19 @@ type applyState struct {
 
 	// The remaining fields are owned by the applier that runs the group.
 	//
-	// pruneAt is the number of parked reads at which park next drops the abandoned ones.
+	// pruneAt is the length of parked at which park next removes the reads whose callers have
+	// cancelled.
 	pruneAt int32
-	// lastCommand is the index of the last command applied, or of the last snapshot restored.
-	// Anyone may read it.
+	// lastCommand is the index of the last command applied, or of the last snapshot restored. As an
+	// exception, any goroutine may read it.
 	lastCommand atomic.Uint64
 	parked      []*read // reads that wait for their index to be applied, by rising index
-	// deferred holds a batch for which the machine had no disk space, and the jobs behind it. They
-	// are retried at each tick.
+	// deferred holds a batch of entries that the machine could not apply for lack of disk space,
+	// and the jobs that came after it. They are retried at each tick.
 	deferred deferredWork
-	// frozen is closed when the latest snapshot that is taken in the background (FreezeBeside) has
-	// ended. It is nil before the first.
+	// frozen belongs to the latest snapshot that the machine writes while it goes on applying
+	// (FreezeBeside). It is closed when that writing has ended, and is nil before the first such
+	// snapshot.
 	frozen chan struct{}
 }
 
@@ -75,13 +78,13 @@ func (p *applyPool) submit(job applyJob) {
 }
 
 // submitLast queues the final job of a replica that is being removed: an applier calls do after g's
-// earlier jobs. g.fault must be set already, so that later jobs are refused. submitLast returns
-// false after close.
+// earlier jobs. g.fault, the error that puts the replica out of service, must be set already, so
+// that later jobs are refused. submitLast returns false if the pool is closed.
 func (p *applyPool) submitLast(g *group, do func()) bool {
 	return p.put(g, &applyJob{g: g, last: do})
 }
 
-// read queues r for an applier, and returns false after close.
+// read queues r for an applier. It returns false if the pool is closed.
 //
 // r.concurrent says that the machine is a ConcurrentQuerier, which any goroutine may query. Such a
 // read needs no applier if its index is applied already. It is finished immediately with a nil
@@ -97,8 +100,8 @@ func (p *applyPool) read(r *read) bool {
 	return p.put(r.g, &applyJob{g: r.g, read: r})
 }
 
-// put queues job and returns false after close. A nil job just has an applier run g again, so that
-// it notices g.fault or retries the deferred batch.
+// put queues job. It returns false if the pool is closed. A nil job only makes an applier run g
+// again, so that it notices g.fault or retries the deferred batch.
 func (p *applyPool) put(g *group, job *applyJob) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -115,7 +118,7 @@ func (p *applyPool) put(g *group, job *applyJob) bool {
 	return true
 }
 
-// push makes g runnable; the caller holds the lock.
+// push appends g to its lane. The caller holds p.mu.
 func (p *applyPool) push(g *group) {
 	if g.id == wire.MetadataGroup && p.e.started.Load() {
 		p.mu.metadata.push(g)
@@ -125,19 +128,20 @@ func (p *applyPool) push(g *group) {
 	p.wakeGrower()
 }
 
-// runNext runs the next group of an engine that was not started. It returns false if there is none,
-// or after close.
+// runNext runs the jobs of the next group, for an engine that was not started. It returns false if
+// no group is waiting, or the pool is closed.
 func (p *applyPool) runNext(a *applier) bool { return p.runNextOf(&p.mu.data, a) }
 
-// runNextOf runs the jobs of the next group in l on the applier a, and reports whether it did. A
-// false result ends the applier.
+// runNextOf runs the jobs of the next group in l on the applier a, and reports whether it did. An
+// applier's goroutine calls it in a loop, and exits when it returns false.
 //
-// If no group is runnable, the applier of a started engine waits for one, unless enough other
-// appliers are idle already. After close, runNextOf always returns false.
+// If the lane is empty, the applier of a started engine waits for a group. But if
+// Config.ApplyWorkers other appliers are waiting already, it is surplus, and runNextOf returns
+// false. Once the pool is closed, runNextOf always returns false.
 func (p *applyPool) runNextOf(l *applyLane, a *applier) bool {
 	p.mu.Lock()
 	for l.len() == 0 && !p.mu.closed && p.e.started.Load() {
-		if l.idle >= p.e.cfg.ApplyWorkers { // enough other appliers are idle
+		if l.idle >= p.e.cfg.ApplyWorkers { // this applier is surplus, and exits
 			l.appliers--
 			break
 		}
@@ -151,7 +155,8 @@ func (p *applyPool) runNextOf(l *applyLane, a *applier) bool {
 	}
 
 	g := l.pop()
-	// Take the group's jobs, and give it the applier's empty slice for the next ones.
+	// Swap two slices: the applier takes the group's jobs, and the group gets the applier's empty
+	// slice for its next ones.
 	a.jobs, g.apply.queue = g.apply.queue, a.jobs[:0]
 	g.apply.running = true
 	p.mu.Unlock()
@@ -170,14 +175,14 @@ func (p *applyPool) runNextOf(l *applyLane, a *applier) bool {
 	return true
 }
 
-// runnable reports whether runNext would find something.
+// runnable reports whether runNext would find a group to run.
 func (p *applyPool) runnable() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.mu.data.len() > 0 && !p.mu.closed
 }
 
-// close refuses everything from now on and lets the appliers return.
+// close makes the pool refuse all further jobs, and wakes the idle appliers so that they exit.
 func (p *applyPool) close() {
 	p.mu.Lock()
 	p.mu.closed = true
@@ -186,8 +191,9 @@ func (p *applyPool) close() {
 	p.mu.metadata.cond.Broadcast()
 }
 
-// abandon fails g's waiting requests after close. The deferred jobs and the parked reads belong to
-// the applier that runs g, so they are left alone if an applier is still inside the machine.
+// abandon fails g's waiting requests, once the pool is closed. The deferred jobs and the parked
+// reads belong to the applier that runs g, so they are left alone if an applier is still inside the
+// machine.
 func (p *applyPool) abandon(g *group) {
 	p.mu.Lock()
 	queue, running := g.apply.queue, g.apply.running
@@ -224,7 +230,7 @@ func (s *applyState) reached(applied wire.Index) int {
 	return sort.Search(len(s.parked), func(i int) bool { return s.parked[i].index > applied })
 }
 
-// drop answers all parked reads with why.
+// drop fails all parked reads with the error why.
 func (s *applyState) drop(why *wire.Error) {
 	for _, r := range s.parked {
 		r.finish(nil, why)

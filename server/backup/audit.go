@@ -20,29 +20,32 @@ var (
 )
 
 const (
-	// idleAuditInterval is how often the folder is audited while nothing is shipped. While data is
-	// shipped, audits are as frequent as runs of the retention.
+	// idleAuditInterval is how often the backup's folder in the bucket is audited while the nodes
+	// ship (upload) nothing. While they ship data, it is audited as often as old objects are
+	// deleted (retentionInterval). Shipper.audit explains what an audit is.
 	idleAuditInterval = 24 * time.Hour
-	// markerCheckInterval is how often checkMarker runs while anything is shipped.
+	// markerCheckInterval is how often checkMarker runs between audits, as long as data is shipped.
 	markerCheckInterval = 5 * time.Minute
-	// maxHoles bounds the holes of one keyspace that an audit reports, and perAudit is how many
-	// results fit into one call.
+	// maxHoles bounds the holes of one keyspace that an audit reports. perAudit is how many results
+	// fit into one auditMessage.
 	maxHoles = 32
 	perAudit = 512
-	// steadyTicks is how long a leader must have led before its commit index counts as the group's.
+	// steadyTicks is how many ticks a leader must have led before an audit takes its commit index
+	// for that of the group.
 	steadyTicks = 10
 )
 
-// auditMessage carries a batch of audit results. If Wanted is set, it asks the coordinator for an
-// audit instead. Series identifies the run of the backup, and a node that follows another series
-// ignores the message.
+// auditMessage carries a batch of audit results to a node. If Wanted is set, it instead asks the
+// coordinator, the node that runs the audits, for an audit. Series changes whenever the backup
+// starts afresh, as in a new location. A node ignores a message whose Series is not its own.
 type auditMessage struct {
 	Series  uint64
 	Wanted  bool
 	Results []auditResult
 }
 
-// auditResult is what an audit has found of one group.
+// auditResult is what an audit has found out about one group. The backup of a keyspace consists of
+// bases, which are full copies of its state, and of the commands that followed them.
 type auditResult struct {
 	Group flotilla.GroupID
 	// Seen is when the group was last found complete, in Unix milliseconds.
@@ -60,8 +63,8 @@ type auditResult struct {
 // hole is a run of commands that the folder lacks: those after From, up to To.
 type hole struct {
 	From, To flotilla.Index
-	// Time and Before are the time and the revision at From. After is the revision at To, or Before
-	// if that is not known.
+	// Time is the time of the command at From. Before and After are the keyspace's revisions at
+	// From and at To. If the revision at To is not known, After equals Before.
 	Time, Before, After int64
 	// Needed says that no base follows the hole, so the newest state cannot be restored.
 	Needed bool
@@ -72,31 +75,33 @@ func (r *auditResult) isComplete() bool {
 	return !r.Baseless && !slices.ContainsFunc(r.Holes, func(h hole) bool { return h.Needed })
 }
 
-// audit checks that the backup's folder still has everything that the nodes have shipped
-// (uploaded). Objects can vanish, for example through a lifecycle rule of the bucket. The
-// coordinator, which is the node that maintains the whole folder, runs the audit (ADR 0050):
-//  1. It collects the positions, which say how far each group was shipped. This comes before the
-//     listing, so everything that they cover must appear in the listing.
-//  2. It lists the folder, and compares each group's history (its stored pieces) with its position.
-//     Objects that are damaged, or that the bucket has moved to archival storage, count as missing.
+// audit checks that the backup's folder still has everything that the nodes have shipped. Objects
+// can vanish, for example through a lifecycle rule of the bucket. The coordinator, which is the
+// node that maintains the whole folder, runs the audit (ADR 0050):
+//  1. It collects the positions. A position says up to which log index a group was shipped. They
+//     are collected before the listing, so everything that they cover must appear in the listing.
+//  2. It lists the folder, and compares each group's history with its position. A history is the
+//     group's stored pieces, each with an extent that says which indexes it covers. Objects that
+//     are damaged, or that the bucket has moved to archival storage, count as missing.
 //  3. It sends the results to the nodes, and the leaders ship again what is missing.
 //  4. It stores a watermark for each group. That records the index up to which the group was
 //     shipped (To), a time by which it had no later command (Until), and when it was last found
 //     complete (Seen).
 //
-// The listing also yields a new inventory, which is a stored list of objects that saves readers a
-// listing of their own. And it shows mixtures, which are keyspace names with pieces from two
-// different clusters.
+// The listing serves two more purposes. It yields a new inventory, which is a stored list of
+// objects that saves readers a listing of their own. And it reveals mixtures, which are keyspace
+// names with pieces from two different clusters.
 func (s *Shipper) audit(ctx context.Context, t *target) error {
 	began, view := time.Now().UnixMilli(), s.host.View()
 	latest := s.latestIndexes(ctx)
 	s.fetchAllPositions(ctx, t)
 	shipped := map[flotilla.GroupID]position{}
 	results := map[flotilla.GroupID]auditResult{}
+	// stored has the groups of which the listing finds anything.
 	stored := map[flotilla.GroupID]bool{}
 	for g := range view.Live() {
-		// Until is set for a keyspace that has a temporary name because of a restore. It is not
-		// audited.
+		// Audit the groups that have a position. Skip a keyspace that has only a temporary name
+		// during a restore, which is the case if g.Until is set.
 		if at, known, _ := s.tracker.position(g.ID); known && g.Until == 0 {
 			shipped[g.ID] = at
 			// This result stands if the listing has nothing of the group.
@@ -120,8 +125,8 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 		return err
 	}
 
-	// List the folder, and compare each group with its position. mixtures examines the names that
-	// exist in the cluster, and formerMixtures the names that do not.
+	// List the folder, and compare each group with its position. mixtures examines the names of
+	// keyspaces that exist in the cluster, and formerMixtures the other names.
 	archives, ctx := newArchiveSearch(ctx, t.bucket)
 	mixtures := mixtureSearch{reader: readerOf(t.bucket, t.cluster)}
 	formerMixtures := mixtureSearch{reader: mixtures.reader}
@@ -143,6 +148,7 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 		stored[e.Group] = true
 		return nil
 	})
+	// If the backup has begun a new series meanwhile, the results are obsolete.
 	if err != nil || s.followSeries() != t.settings.Series {
 		return err
 	}
@@ -151,13 +157,15 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	if err != nil {
 		return err
 	}
+	// For the node's status, keep the bucket's rules that harm the backup, and what they have
+	// archived.
 	s.audits.lifecycle.Store(&lifecycleReport{t.harmfulRules(ctx), archived})
 
 	mixed := mixtures.result(ctx)
 	s.audits.setMixed(mixed)
-	// Readers rely on an inventory only if it is marked complete. An inventory omits the older
-	// objects, and only the whole history shows a mixture. So a folder with a mixture gets no such
-	// mark, and readers go on listing it.
+	// Readers rely on an inventory only if it is marked complete. They must still notice a mixture,
+	// but that shows only in the whole history, and an inventory omits the older objects. So with a
+	// mixture the inventory is not marked, and readers go on listing the folder.
 	listed.complete = mayCompleteInventory(view) && len(mixed)+len(formerMixtures.result(ctx)) == 0
 
 	// Advance the watermarks.
@@ -165,6 +173,7 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	var list []auditResult
 	for g, result := range results {
 		mark := watermark{Group: g, To: shipped[g].Index}
+		// The group's last command is shipped, so it had no later one when the audit began.
 		if index, known := latest[g]; known && index <= mark.To {
 			mark.Until = began
 		}
@@ -184,7 +193,9 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 			"of", abbreviateNames(incomplete))
 	}
 
-	// Tell the nodes, and replace the stored watermarks.
+	// Send the results to the nodes. Then store the new inventory and the watermarks, except those
+	// of deleted groups of which nothing is left. register restores the objects by which readers
+	// find the backup, if they are missing.
 	for some := range slices.Chunk(list, perAudit) {
 		s.sendAuditResults(ctx, auditMessage{Series: t.settings.Series, Results: some})
 	}
@@ -196,8 +207,9 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	if err != nil {
 		return err
 	}
-	// An intent is a small object that announces an upload which the inventory does not have yet.
-	// Delete the intents that the new inventory covers, and the old objects of the watermarks.
+	// An intent is a small object that announces an upload which the inventory does not list yet.
+	// Delete the intents that the new inventory covers, and the objects that held the previous
+	// watermarks (old).
 	intents, err := listIntents(ctx, t.bucket, t.cluster, "")
 	return errors.Join(err, listed.deleteFulfilled(ctx, t, intents), t.bucket.Delete(ctx, old))
 }
@@ -206,8 +218,9 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 // position at.
 func (history *keyspaceHistory) compareWith(at position, t *target) auditResult {
 	result := auditResult{Group: at.Group, BaseAt: at.BaseAt}
-	// isLatest reports whether a base or snapshot is as new as the last that was shipped. A group
-	// without a name is not a keyspace, and is saved only as snapshots.
+	// isLatest reports whether a base or snapshot is at least as new as the last that was shipped,
+	// by its time or its index. A group without a name is not a keyspace, and is saved only as
+	// snapshots.
 	isLatest := func(p piece) bool { return p.Last >= at.BaseAt || p.To >= at.Index }
 	if at.Name == "" {
 		result.Baseless = !slices.ContainsFunc(history.ofKind(kindSnapshot), isLatest)
@@ -216,15 +229,17 @@ func (history *keyspaceHistory) compareWith(at position, t *target) auditResult 
 
 	bases := history.ofKind(kindBase)
 	// Any base is enough, because the changes after it lead to the newest state. But an encrypted
-	// backup needs the latest base, since an older base may be encrypted to another key.
+	// backup, which has recipients, needs the latest base, since an older base may be encrypted to
+	// another key.
 	result.Baseless = len(bases) == 0 || len(t.recipients) > 0 && !slices.ContainsFunc(bases, isLatest)
 	if len(bases) == 0 {
 		return result
 	}
 
-	// Walk the changes from the oldest base. end is the furthest extent so far, and a piece that
-	// begins after it leaves a hole. An empty piece is appended at the position, so that changes
-	// which are lost at the very end leave a hole too.
+	// Walk through the pieces with changes, beginning at the oldest base. end is the extent that
+	// reaches furthest so far, and a piece that begins after it leaves a hole. An empty piece at
+	// the shipped index is appended, so that changes which are lost at the very end leave a
+	// hole too.
 	end, newest := bases[0].extent, bases[len(bases)-1].To
 	for _, p := range append(history.ofKind(kindChanges), piece{extent: extent{From: at.Index}}) {
 		if to := min(p.From, at.Index); to > end.To {
@@ -255,6 +270,8 @@ func (s *Shipper) sendAuditResults(ctx context.Context, message auditMessage) {
 	auditService.Gather(ctx, s.host, s.host.Reached(), message)
 }
 
+// serveAudit handles an auditMessage. If a result shows that something is missing, and this node
+// has a replica of that group, the node's next round of shipping examines the group (markOpen).
 func (s *Shipper) serveAudit(_ context.Context, _ flotilla.NodeID, message auditMessage) (none peerrpc.None, _ error) {
 	if message.Series != s.followSeries() {
 		return none, nil
@@ -274,8 +291,9 @@ func (s *Shipper) serveAudit(_ context.Context, _ flotilla.NodeID, message audit
 // progressReply is the answer of progressService.
 type progressReply struct{ Of []replicaProgress }
 
-// replicaProgress is the progress of one replica. Leads says that the replica is a steady leader
-// and has applied all that is committed. Only then is Latest the index of the group's last command.
+// replicaProgress is the progress of one replica. Leads says that the replica has applied all that
+// is committed, and that it has led for steadyTicks or leads a sleeping group. Only then is Latest
+// the index of the group's last command.
 type replicaProgress struct {
 	Group          flotilla.GroupID
 	Term           flotilla.Term
@@ -332,9 +350,9 @@ type auditSchedule struct {
 // failure, and so repeats the audit early.
 var errIncomplete = errors.New("the folder is incomplete")
 
-// auditIfDue audits at an interval while anything is shipped, and after idleAuditInterval
-// otherwise. It also audits when the operator or checkMarker has asked for that. Between audits it
-// runs checkMarker, provided that the last audit has succeeded.
+// auditIfDue runs an audit if one is due. That is after interval if anything was shipped, and after
+// idleAuditInterval otherwise. It also audits when the operator or checkMarker has asked for that.
+// Between audits it runs checkMarker, provided that the last audit has succeeded.
 func (s *Shipper) auditIfDue(schedule *auditSchedule, settings catalog.Backup, interval time.Duration) {
 	shipments := s.shipments.Load()
 	wanted := s.audits.wanted.Swap(false)
@@ -352,13 +370,15 @@ func (s *Shipper) auditIfDue(schedule *auditSchedule, settings catalog.Backup, i
 		err = errIncomplete
 	}
 	schedule.finish(shipments, err)
-	// audits.hasFailed assumes a retry within sortInterval.
+	// Repeat a failed audit within sortInterval. The nodes ignore a failure that is older than that
+	// (audits.hasFailed).
 	schedule.retryDelay = min(schedule.retryDelay, sortInterval)
 }
 
-// checkMarker asks for an audit if the marker or the series entry is gone. These are the two small
-// objects by which register announces this backup in the bucket, and register stores them again.
-// They are the oldest objects, so a rule that expires objects removes them first.
+// checkMarker is a cheap test for lost objects. It asks for an audit if the marker or the series
+// entry is gone, which are the two small objects by which readers find this backup in the bucket.
+// They are its oldest objects, so a rule that expires objects removes them first. register looks
+// for them, and stores them again if they are missing.
 func (s *Shipper) checkMarker(ctx context.Context, t *target) error {
 	missing, err := s.register(ctx, t)
 	if missing {

@@ -9,13 +9,17 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// spoolShare limits a spool to 1/spoolShare of the free scratch space.
+// A spool may fill 1/spoolShare of the free space in the directory for temporary files.
 const spoolShare = 4
 
-// spool caches whole packs in a temporary file while many keyspaces are read. A pack is an object
-// in the bucket with the recent data of many keyspaces, one section for each. Without the cache, a
-// restore would make one request per pack and keyspace. The spool only saves requests: whatever it
-// lacks is fetched from the bucket. A nil spool is empty. It is safe for concurrent use.
+// spool caches whole packs in a temporary file while many keyspaces are restored.
+//
+// A pack is an object in the bucket with the recent data of many keyspaces, one section for each.
+// Without the cache, a restore would make one request per pack and keyspace. With it, the first
+// keyspace that needs a pack downloads all of it, and the others read their sections from the file.
+//
+// The spool only saves requests: whatever it lacks is fetched from the bucket. So its errors are
+// not reported. A nil spool caches nothing. A spool is safe for concurrent use.
 type spool struct {
 	file  *os.File
 	mu    sync.Mutex
@@ -34,9 +38,10 @@ type spooled struct {
 	whole  bool
 }
 
-// beginSpool gives the reader a spool if there are several chains to read. A chain is the sequence
-// of stored data from which one keyspace is restored. The spool leaves reserved bytes of the
-// scratch space free. The caller must call end afterwards.
+// beginSpool sets r.spool if several keyspaces are to be read. chains has one element for each,
+// which lists the stored data that it is restored from. reserved is the temporary disk space that
+// the caller needs for other files, and that does not count as free for the spool. The caller must
+// call end afterwards.
 func (r *Reader) beginSpool(chains []chain, reserved int64) (end func()) {
 	if len(chains) < 2 {
 		return func() {}
@@ -70,8 +75,9 @@ func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, s
 
 	p.once.Do(func() {
 		p.whole = copyObject(ctx, io.NewOffsetWriter(s.file, p.offset), b, o) == nil
-		// The download has failed only because this caller was canceled. Replace the entry by one
-		// with an unused once, so that the next caller tries again.
+		// If the download has failed because this caller was canceled, the pack itself may be fine.
+		// Replace the entry with a fresh one, whose sync.Once has not run, so that the next caller
+		// tries again.
 		if !p.whole && ctx.Err() != nil {
 			s.mu.Lock()
 			defer s.mu.Unlock()
@@ -89,8 +95,8 @@ func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, s
 	return stored
 }
 
-// reserve returns the position of a pack in the file, and allots one if the pack is new and fits
-// within the limit. It returns nil for a pack that is not to be cached.
+// reserve returns the place of a pack in the file. For a new pack it allocates one, if the pack
+// fits within the limit. It returns nil for a pack that is not to be cached.
 func (s *spool) reserve(o bucket.Object) *spooled {
 	if s == nil {
 		return nil

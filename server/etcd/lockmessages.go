@@ -17,10 +17,14 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// lockMessages describes the messages of the Lock and Election services. Their generated types are
-// in etcd's server module, which flotilla does not import. Each field is given as "type name", and
-// the fields are numbered from 1. The descriptions are not put into protobuf's global registry, so
-// they cannot clash with etcd's types in a program that links those too.
+// lockMessages describes the protobuf messages of etcd's Lock and Election services. Their
+// generated Go types are in etcd's server module, which flotilla does not import. So the JSON
+// gateway builds these messages dynamically from this table, and the handlers encode and decode
+// them by hand, with the functions below.
+//
+// Each field is given as "type name", and the fields are numbered from 1. The descriptions are not
+// put into protobuf's global registry, so they cannot clash with etcd's types in a program that
+// links those too.
 var lockMessages = describeMessages(map[string][]string{
 	"LockRequest":      {"bytes name", "int64 lease"},
 	"LockResponse":     {"etcdserverpb.ResponseHeader header", "bytes key"},
@@ -69,7 +73,8 @@ func describeMessages(messages map[string][]string) protoreflect.MessageDescript
 	return described.Messages()
 }
 
-// emptyMessage returns a message of etcd's API or of lockMessages, for the JSON gateway.
+// emptyMessage returns a new message of the named type, for the JSON gateway. It uses etcd's
+// generated type if there is one, and otherwise the description in lockMessages.
 func emptyMessage(name protoreflect.Name) proto.Message {
 	generated, err := protoregistry.GlobalTypes.FindMessageByName(protoreflect.FullName("etcdserverpb").Append(name))
 	if err == nil {
@@ -78,8 +83,9 @@ func emptyMessage(name protoreflect.Name) proto.Message {
 	return dynamicpb.NewMessage(lockMessages.ByName(name))
 }
 
-// campaignRequest is a CampaignRequest. A LockRequest, an UnlockRequest and a LeaderRequest consist
-// of its first one or two fields, so they are read into it too.
+// campaignRequest is a decoded CampaignRequest. A LockRequest, an UnlockRequest and a LeaderRequest
+// have the same layout as its first one or two fields, so they are decoded into this type too. For
+// an UnlockRequest, name is the key.
 type campaignRequest struct {
 	name  []byte
 	lease int64
@@ -87,7 +93,8 @@ type campaignRequest struct {
 }
 
 // readCampaign decodes a campaignRequest. mvccwire.Decode stores each field of a message at the
-// index of the field's number: numbers in ints, and bytes in blobs.
+// index of the field's number: numbers in ints, and bytes in blobs. Package etcdfield has those
+// field numbers.
 func readCampaign(message []byte) (campaignRequest, error) {
 	var ints [etcdfield.CampaignRequestLease + 1]int64
 	var blobs [etcdfield.CampaignRequestValue + 1][]byte
@@ -98,7 +105,9 @@ func readCampaign(message []byte) (campaignRequest, error) {
 	}, err
 }
 
-// readProclaim decodes a ProclaimRequest, or a ResignRequest, which has no value.
+// readProclaim decodes a ProclaimRequest, or a ResignRequest, which is the same without a value.
+// Both contain a LeaderKey, which is returned as leader. It identifies the key by which the caller
+// holds the leadership, with that key's create revision and lease.
 func readProclaim(message []byte) (leader lockKey, value []byte, err error) {
 	var ints [etcdfield.LeaderKeyLease + 1]int64
 	var blobs [etcdfield.LeaderKeyKey + 1][]byte

@@ -13,17 +13,23 @@ import (
 )
 
 const (
+	// memoryInterval is how often the nodes' memory is sampled during a measurement.
 	memoryInterval = 50 * time.Millisecond
-	// maxAttempts bounds the repetitions of a round in which the leader has moved.
+	// maxAttempts is how often a round is run at most, if the leader keeps changing during it.
 	maxAttempts = 3
 )
 
-// meter takes the figures of one round of a load on one system. The round's function calls one of
-// timed, repeat, once and play for the part that is to be measured.
+// meter measures one round of a benchmark on one cluster.
+//
+// The benchmark runs each load several times, and each such run is a round. A round is a function
+// that gets a meter. It calls one of timed, repeat, once and play for the part that is to be
+// measured. The meter stores the results in figures, by name: the rate of operations, their
+// latencies, and the CPU time and memory of the nodes.
 type meter struct {
 	*cluster
-	name    string // the name of the round's profiles
-	index   int    // the number of the round, from 0
+	name  string // the name under which the round's profiles are saved
+	index int    // the number of the round, from 0
+	// last says that this is the load's last round.
 	last    bool
 	figures sample
 
@@ -62,8 +68,10 @@ func (m *meter) observe(took time.Duration) {
 	m.ms = append(m.ms, inMs(took))
 }
 
-// timed runs and measures work. The count of CPU time goes on until the nodes are idle, because a
-// follower may do its share after the answer.
+// timed runs work, which returns its number of operations. It records their rate, the nodes' peak
+// of anonymous memory, and the nodes' CPU time per operation in microseconds. The CPU time is
+// counted until the nodes are idle again, because a follower may do its share after the client has
+// its answer.
 func (m *meter) timed(work func() (operations int, err error)) error {
 	// profile starts the profiles, if any are asked for, and profiled ends them.
 	profiled := m.profile(m.name)
@@ -88,8 +96,9 @@ func (m *meter) timed(work func() (operations int, err error)) error {
 	return errors.Join(err, workErr, usageErr, profiled())
 }
 
-// repeat times n calls of op, which the clients take in turn. It ends after -duration at
-// the latest.
+// repeat measures n calls of op, which are shared among that many concurrent clients. Each client
+// makes the next call as soon as its last one has returned. repeat stops early when the time of the
+// flag -duration has passed.
 func (m *meter) repeat(clients, n int, op func(client, i int) error) error {
 	return m.timed(func() (int, error) {
 		// taken counts the calls that clients have claimed, and done those that have succeeded.
@@ -111,7 +120,8 @@ func (m *meter) repeat(clients, n int, op func(client, i int) error) error {
 	})
 }
 
-// once times a single call of op, which counts as that many operations.
+// once measures a single call of op. operations is the number of operations that this call counts
+// as, for the rate.
 func (m *meter) once(operations int, op func() error) error {
 	return m.timed(func() (int, error) {
 		defer func(began time.Time) { m.observe(time.Since(began)) }(time.Now())
@@ -119,8 +129,9 @@ func (m *meter) once(operations int, op func() error) error {
 	})
 }
 
-// play measures the load l while the task meanwhile runs. If l has watches, the latencies are those
-// from a write to its events. After the last round it checks all keys and events.
+// play measures the workload l, which sends requests until the function meanwhile returns. The
+// latencies are those of its requests or, if l has watches, those from a write to its events. After
+// the last round, play also checks that all keys and events are correct.
 func (m *meter) play(ctx context.Context, l *load, meanwhile func(context.Context) error) error {
 	var r workload.Result
 	err := m.timed(func() (_ int, err error) {
@@ -137,8 +148,9 @@ func (m *meter) play(ctx context.Context, l *load, meanwhile func(context.Contex
 	return err
 }
 
-// played returns a preparer that builds a workload and warms it up. Each round of the benchmark
-// then sends about n of its requests.
+// played returns a preparer, which is a function that sets a load up on a cluster and returns its
+// round. This one builds a workload, and warms it up with a tenth of a round's requests. Each round
+// then sends about n requests, multiplied by the flag -scale.
 func played(n int, build func(context.Context, pool) (*load, error)) preparer {
 	return func(ctx context.Context, c *cluster) (round, error) {
 		l, err := build(ctx, c.pool)

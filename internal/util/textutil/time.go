@@ -8,26 +8,31 @@ import (
 )
 
 var (
-	// unixTime matches a Unix time. Group 1 has the ten digits of the seconds. Group 2 has a
-	// decimal fraction, or group 3 the further digits of a time in milli-, micro- or nanoseconds.
+	// unixTime matches a Unix time, such as 1772366400, 1772366400.25 or 1772366400250. Group 1 has
+	// the ten digits of the seconds. Group 2 has a decimal fraction. Without one, group 3 has the
+	// further digits of a time in milli-, micro- or nanoseconds.
 	//
-	// The seconds must begin with 1, which covers 2001 to 2033. Other times need the @ of date(1),
-	// because 2026030112 may be a date and an hour.
+	// The seconds must begin with 1, which covers 2001 to 2033. Other times need the prefix @, as
+	// for date(1), because a number such as 2026030112 may be meant as a date and an hour.
 	unixTime = regexp.MustCompile(`^(1\d{9}|@\d{10})(?:\.(\d{1,9})|((?:\d{3}){0,3}))$`)
-	// namedOffset matches the end of a time as Go prints it, where the name of the zone adds
-	// nothing to the offset.
+	// namedOffset matches an offset that is followed by the name of a zone, as in " +0100 CET". Go
+	// prints times like that. Group 1 is the offset, which is all that is needed.
 	namedOffset = regexp.MustCompile(`( [+-]\d{4}) (?:[A-Z]+|[+-]\d+)$`)
 
-	// zonedLayouts are tried with each form of an offset, and without one.
+	// zonedLayouts are the layouts to which ParseTime appends each form of a time zone, or none.
 	zonedLayouts = []string{
 		"2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02 15:04:05", "2006-01-02 15:04", "20060102T150405",
 		"Mon 2006-01-02 15:04:05", "Mon, 2 Jan 2006 15:04:05",
 	}
 )
 
-// ParseTime reads a point in time: ISO 8601, what date(1), systemd and Go print, Unix time, or a
-// duration before now like "10 minutes ago". A time without a zone is in that of now. The names of
-// other zones than that one and UTC are refused, because they are ambiguous.
+// ParseTime parses a point in time, and reports whether it could. It accepts:
+//   - ISO 8601, and the formats that date(1), systemd and Go print
+//   - a Unix time
+//   - a duration before the time now, such as "10 minutes ago"
+//
+// A time without a zone is taken to be in now.Location(). A zone may be given by name only if it is
+// UTC or that location, because names such as CST are ambiguous.
 func ParseTime(text string, now time.Time) (time.Time, bool) {
 	// Strip the quotes around the text, collapse its white space, and make it upper case.
 	text = strings.ToUpper(strings.Join(strings.Fields(strings.Trim(text, " \t\r\n\"'“”‘’")), " "))
@@ -53,8 +58,8 @@ func ParseTime(text string, now time.Time) (time.Time, bool) {
 
 	for _, layout := range layouts {
 		if t, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
-			// Refuse a zone name other than UTC and that of now. Package time would accept it, with
-			// a made-up offset of 0.
+			// Refuse the name of any zone but UTC and now.Location(). Package time would accept it,
+			// with a made-up offset of 0.
 			return t, !strings.Contains(layout, "MST") || t.Location() == time.UTC || t.Location() == now.Location()
 		}
 	}

@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// minMemory is enough for a keyspace to take one request of the largest size.
+	// minMemory is the least memory with which a keyspace can serve one request of the
+	// largest size.
 	minMemory = 128 << 20
 	// heapPercent is the percentage of a node's memory that is set as Go's memory limit. The rest
 	// is for the program's code, for the kernel's buffers, and for what is allocated while the
@@ -30,6 +31,8 @@ type nodeMemory struct {
 	origin string
 }
 
+// readMemory reads the setting --memory. With "auto" it detects how much memory the process
+// may use.
 func readMemory(s *cmdline.Settings) (m nodeMemory) {
 	if s.Text("memory") == "auto" {
 		m.bytes, m.origin = runtimeutil.Memory()
@@ -44,7 +47,8 @@ func readMemory(s *cmdline.Settings) (m nodeMemory) {
 	return nodeMemory{bytes: bytes, origin: "--memory"}
 }
 
-// limitHeap sets Go's memory limit until restore is called, unless GOMEMLIMIT has set it.
+// limitHeap sets Go's memory limit to heapPercent of m, unless GOMEMLIMIT has set a limit already.
+// restore puts the previous limit back.
 func (m nodeMemory) limitHeap(log *slog.Logger) (restore func()) {
 	roundedToMiB := m.bytes >> 20 << 20
 	log.Info("memory", "limit", textutil.FormatBinarySize(roundedToMiB), "from", m.origin)
@@ -60,32 +64,33 @@ func (m nodeMemory) limitHeap(log *slog.Logger) (restore func()) {
 	return func() { debug.SetMemoryLimit(before) }
 }
 
-// The process is idle after idlePolls polls in a row that each found less than idleBytes newly
-// allocated.
+// returnIdleMemory polls the heap's statistics every heapPollInterval. The process counts as idle
+// after idlePolls polls in a row that each found less than idleBytes newly allocated.
 const (
 	heapPollInterval = time.Second
 	idlePolls        = 2
 	idleBytes        = 1 << 20
-	// minGarbage is the least allocation that is worth a collection.
+	// minGarbage is how much must have been allocated since the last release of memory for another
+	// to be worthwhile.
 	minGarbage = 16 << 20
-	// secondReleasePolls is the number of polls between a release of memory and a second one that
-	// follows it. By then, idle groups have dropped the recent writes that they keep in memory.
-	// That makes garbage without allocating, so the rule that counts allocations would not
-	// notice it.
+	// Each release of memory is followed by a second one, secondReleasePolls polls later. By then,
+	// idle groups have dropped the recent writes that they keep in memory. That frees memory
+	// without any allocation, so minGarbage alone would never trigger a release for it.
 	secondReleasePolls = 100
 )
 
-// returnIdleMemory releases unused memory to the system whenever the process is idle, until ctx
-// ends. Otherwise the runtime keeps twice the live heap. Only this program does it, and not the
-// library, because a library's heap belongs to the program that embeds it.
+// returnIdleMemory returns unused memory to the operating system whenever the process is idle,
+// until ctx ends. Without that, the Go runtime would keep about twice the live heap. It is done
+// here and not in the library, because the heap of a program that embeds the library is that
+// program's affair.
 func returnIdleMemory(ctx context.Context) {
 	heap := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
 	var idle idleDetector
 	for ticks.Sleep(ctx, heapPollInterval) == nil {
 		metrics.Read(heap)
 		if idle.due(heap[0].Value.Uint64(), heap[1].Value.Uint64()) {
-			// FreeOSMemory collects too. Two collections are needed, because a sync.Pool keeps its
-			// contents through the first.
+			// FreeOSMemory runs a second garbage collection. Two are needed, because a sync.Pool
+			// keeps its contents through the first.
 			runtime.GC()
 			debug.FreeOSMemory()
 		}
@@ -106,8 +111,9 @@ type idleDetector struct {
 // due takes one sample of the heap, and reports whether memory should be released now. allocated is
 // the total of bytes that the process has ever allocated, and live is the size of the live heap.
 //
-// A collection costs in proportion to the live heap. So a release is due only when half that size
-// has been allocated since the last release.
+// A release runs the garbage collector, whose cost grows with the live heap. So it is due only when
+// half that size has been allocated since the last release. With a live heap of 1 GiB, for example,
+// that is after 512 MiB.
 func (w *idleDetector) due(allocated, live uint64) bool {
 	w.quiet++
 	if allocated-w.lastAllocated >= idleBytes {

@@ -1,4 +1,7 @@
-// Package hashicorp runs hashicorp/raft over plain TCP, with a cache in front of its log.
+// Package hashicorp runs the library hashicorp/raft as one of the systems that the benchmark
+// compares with flotilla. It runs a single Raft group, whose nodes are in this process and talk
+// over plain TCP. Each node has a cache in front of its log. The machine is a system.Table, a map
+// that keeps the last command for each key.
 package hashicorp
 
 import (
@@ -17,15 +20,17 @@ import (
 	"flotilla/integration/peers/system"
 )
 
-// WAL and Bolt have the library's default settings. TunedWAL has the largest batches that
-// it allows.
+// These are the variants that are measured. WAL stores the log with raft-wal and Bolt with
+// raft-boltdb, both with the library's default settings. TunedWAL is WAL with the largest batches
+// that the library allows.
 var (
 	WAL      = system.System{Name: "raft-wal", Start: variant{open: openWAL}.start}
 	TunedWAL = system.System{Name: "raft-wal-tuned", Start: variant{open: openWAL, tuned: true}.start}
 	Bolt     = system.System{Name: "raft-boltdb", Start: variant{open: openBolt}.start}
 )
 
-// cachedEntries is more than all clients have under way, so that replication never reads the disk.
+// cachedEntries is the size of the log's cache. It exceeds the number of writes that all clients
+// have in flight, so that replication never reads the disk.
 const cachedEntries = 4096
 
 type store interface {
@@ -50,6 +55,8 @@ type node struct {
 	server  raft.Server
 }
 
+// cluster implements system.Cluster. Its methods ignore the number of the group, since there is
+// only one.
 type cluster [system.Nodes]node
 
 func (v variant) start(_ context.Context, dir string, _ int) (system.Cluster, error) {
@@ -100,8 +107,9 @@ func (c *cluster) Write(_ context.Context, node, _ int, command []byte) error {
 	return c[node].raft.Apply(command, 0).Error()
 }
 
-// Read needs no barrier, because each client has had a write applied by this leader before
-// it reads.
+// Read is a linearizable read at the leader. In general a new leader would first need a Barrier, to
+// apply the entries of earlier terms. That is not needed here, because each client has had a write
+// applied by this leader before it reads.
 func (c *cluster) Read(_ context.Context, node, _ int, key []byte) ([]byte, error) {
 	if err := c[node].raft.VerifyLeader().Error(); err != nil {
 		return nil, err

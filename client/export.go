@@ -30,7 +30,8 @@ func (c *Client) Export(ctx context.Context, g wire.GroupID, consume func(io.Rea
 }
 
 // exportLinks holds idle connections by node, so that a series of exports in one goroutine can
-// reuse them.
+// reuse them. A peer is one address of a node, and a link is a connection to it. An export has a
+// link to itself, apart from the connection that the client's other calls share.
 type exportLinks map[*peer]*link
 
 func (links exportLinks) close() {
@@ -39,7 +40,12 @@ func (links exportLinks) close() {
 	}
 }
 
-// export is Export with the idle connections in links. likely is a guess at the leader, or NoNode.
+// export implements Export. It takes idle connections from links, and returns them there. likely is
+// the caller's guess at g's leader, or NoNode.
+//
+// Each try chooses a node (exporter), and streams the snapshot from it to consume (exportOnce).
+// After a failed try, export waits and tries again. An export changes nothing, so its errors are
+// marked as having had no effect.
 func (c *Client) export(
 	ctx context.Context,
 	links exportLinks,
@@ -48,6 +54,7 @@ func (c *Client) export(
 	consume func(io.Reader) error,
 ) error {
 	op := "export group " + g.String()
+	// This special id asks for group 0, even if that group has no leader.
 	if g == ops.NewestReachableCatalog {
 		op = "export the catalog"
 	}
@@ -73,6 +80,7 @@ func (c *Client) export(
 			return err
 		}
 		if at != nil {
+			// Prefer other nodes for a while.
 			at.avoid()
 		}
 		if gotData {
@@ -91,29 +99,31 @@ func (c *Client) export(
 }
 
 // exporter chooses the node to ask for g's snapshot. last is the error of the previous try, or nil.
-// Only the leader exports, so a hint at the leader is followed even if no connection to that node
-// is open.
+// Only the leader exports. So if last names the leader, that node is chosen even if no connection
+// to it is open.
 func (c *Client) exporter(g wire.GroupID, likely wire.NodeID, last error) *peer {
 	refused, ok := errors.AsType[*wire.Error](last)
 	if ok && refused.Code == wire.CodeNotLeader && c.knowsAddr(refused.Leader) {
 		return c.peerOf(refused.Leader)
 	}
-	// On the first try, if the client's routing table has no leader for g, use the caller's guess,
-	// provided that that node is connected.
+	// On the first try, if the client's routing table has no leader for g, use the caller's guess.
+	// Do so only if that node is connected, which ensureDialing reports.
 	if last == nil && c.routes.Load().leaders[g] == wire.NoNode {
 		if p := c.peerOf(likely); c.ensureDialing(p) {
 			return p
 		}
 	}
+	// Choose as for any request: the leader if it is known, and otherwise any node.
 	return c.target(g)
 }
 
-// beginTransfer returns the context for moving a file. It ends with the client, or if onData is not
-// called for exportTimeout. Close waits until end is called.
+// beginTransfer returns the context for transferring a file. The context ends when the client is
+// closed, or when onData has not been called for exportTimeout. The caller must call end
+// afterwards, and Client.Close waits for that.
 func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, onData, end func(), _ error) {
 	ended := make(chan struct{})
-	// Close waits for all goroutines of spawn. This one does nothing but make it wait for the
-	// transfer.
+	// Close waits for all goroutines that spawn has started. This one does nothing, and only makes
+	// Close wait for the transfer.
 	if !c.spawn(func() { <-ended }) {
 		return nil, nil, nil, ErrClosed
 	}
@@ -207,10 +217,10 @@ func (c *Client) hintFromEndpoints() {
 // chunkReader reads a snapshot from a series of replies. If the reader is slow, QUIC's flow control
 // holds the node back.
 type chunkReader struct {
-	ctx    context.Context // of the one attempt
+	ctx    context.Context // the context of this attempt
 	link   *link
 	onData func()
-	rest   []byte // of the present chunk; aliases the frame
+	rest   []byte // the unread part of the present chunk, in the link's buffer
 	last   bool   // the node has sent its last reply
 	err    error  // why the stream failed
 }

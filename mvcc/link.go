@@ -11,34 +11,34 @@ import (
 )
 
 // A keyspace can follow a source, which is an etcd or another keyspace, by replaying its revisions.
-// The link is the part of the state that says so, and how far a switch to this keyspace has come
-// (package linkwire). A link has one of these states:
-//
+// It may forward its clients' writes to the source meanwhile. In a switch, it takes over: it fences
+// the source, which closes that for writes, and then takes writes itself. The link is the part of
+// the keyspace's state that records all this (package linkwire). It has one of these states:
 //   - Copying: the keyspace is empty, and awaits its first copy of the source.
-//   - Following and Switching: the keyspace replays the source's changes (Link.Replays).
+//   - Following and Switching: the keyspace replays the source's changes. Link.Replays is true.
 //   - Diverged: the copy differs from the source, and is not to be trusted.
-//   - Switched: the keyspace has taken over, and takes writes itself. In all other states
-//     Link.Follows is true.
+//   - Switched: the keyspace has taken over. In all other states Link.Follows is true.
 //
 // A keyspace that follows a source must stay equal to it. What a node believes about the link may
-// be out of date, so the machine itself refuses whatever would make the two differ, in the order of
-// the log. No command creates a link: a keyspace gets it with its first state, and so never takes a
-// client's write before it is linked.
+// be out of date, so the state machine itself refuses whatever would make the two differ, in the
+// order of the log. No command creates a link: a keyspace gets it with its first state, and so
+// never takes a client's write before it is linked.
 //
 // The link lives in the head, which is the part of the state that is always in memory. head.Link is
 // its encoding, and head.link the decoded form, or nil without a link. A draft is the working copy
 // of the state on which a command or query runs, and d.out collects the response. A keyspace is
 // Retired once a restore has given its name to another keyspace.
 
-// Link returns the keyspace's link from memory. It is exported for flotilla's own packages.
+// Link returns the keyspace's link. Like Fenced and Corrupt, it reads the local replica's state,
+// which may be out of date. It is exported for flotilla's own packages.
 func (m *Machine) Link() linkwire.Link { return m.view.Load().currentLink() }
 
-// Fenced reports from memory whether another keyspace has taken over from this one. It is exported
-// for flotilla's own packages.
+// Fenced reports whether another keyspace has taken over from this one. It is exported for
+// flotilla's own packages.
 func (m *Machine) Fenced() bool { return m.view.Load().Fenced() }
 
-// Corrupt reports from memory whether the alarm CORRUPT is raised. That includes the alarm with
-// which another keyspace fences this one to take over. It is exported for flotilla's own packages.
+// Corrupt reports whether etcd's alarm CORRUPT is raised. Another keyspace also raises that alarm
+// to fence this one. It is exported for flotilla's own packages.
 func (m *Machine) Corrupt() bool { return m.view.Load().alarmed(alarmCorrupt) }
 
 func (h *head) currentLink() linkwire.Link {
@@ -55,7 +55,7 @@ func (h *head) setLink(l linkwire.Link) {
 	}
 }
 
-// decodeLink completes a head that was read from a file or a snapshot.
+// decodeLink sets h.link from h.Link, in a head that was read from a file or a snapshot.
 func (h *head) decodeLink() error {
 	l, err := linkwire.Read([]byte(h.Link))
 	if err != nil {
@@ -85,6 +85,7 @@ func (h *head) checkLinkedCommand(op mvccwire.Op, message []byte) error {
 	case h.link == nil:
 		// A keyspace without a link refuses nothing.
 	case op == mvccwire.OpAuth:
+		// Users and roles come from the source, even after the switch, until the link is removed.
 		return mvccwire.ErrUsersLinked
 	case isClientWrite(op, message) || op == mvccwire.OpCompact || op == mvccwire.OpLeaseExpire:
 		return h.linkRefusal()
@@ -94,7 +95,7 @@ func (h *head) checkLinkedCommand(op mvccwire.Op, message []byte) error {
 
 // checkLinkedQuery refuses a query to which the source might give a newer answer. A query passes if
 // it allows a stale answer, or if it carries a barrier that the keyspace has reached. A barrier is
-// the source's revision at the time of the query.
+// the revision that the source had when the query was made. It is 0 if the query has none.
 func (h *head) checkLinkedQuery(op mvccwire.Op, message []byte) error {
 	if h.link == nil || !h.link.Follows() {
 		return nil
@@ -108,9 +109,11 @@ func (h *head) checkLinkedQuery(op mvccwire.Op, message []byte) error {
 		}
 		allowsStale = traits.Serializable
 	case mvccwire.OpLeaseInfo, mvccwire.OpLeases:
-		// a link that does not forward to its source has no other way to show leases
+		// Without forwarding, the source cannot be asked about leases, so a stale answer is the
+		// only one to be had.
 		allowsStale = !h.link.Forward
 	case mvccwire.OpMayRenew:
+		// This query asks whether a lease may be renewed, and is refused as the renewal would be.
 		if h.Retired {
 			return mvccwire.ErrRetired
 		}
@@ -120,7 +123,9 @@ func (h *head) checkLinkedQuery(op mvccwire.Op, message []byte) error {
 	}
 
 	switch barrier, inspects := linkwire.ReadBarrier(message); {
-	case inspects: // made by linkwire.Inspect, and answered in any state of the link
+	case inspects:
+		// The query was marked by linkwire.Inspect, which asks for an answer in any state of
+		// the link.
 	case !h.link.Replays() || barrier == 0 && !allowsStale:
 		// The link is not replaying the source, or the query needs a current answer and has no
 		// barrier.
@@ -144,12 +149,14 @@ func (d *draft) linkCommand(c flotilla.Command) error {
 
 	switch term := flotilla.Term(ints[linkwire.ItemTerm]); {
 	case term != 0 && term != c.Term:
-		// The proposer has tied the command to the Raft term in which it led, and the entry has
-		// another term. So a deposed leader has proposed it, which does not run the link any more.
+		// The proposer has tied the command to the Raft term in which it led, but the command was
+		// appended in another term. So it comes from a deposed leader, which must not change the
+		// link any more.
 		return mvccwire.ErrLinkChanged
 	case op == mvccwire.OpReplay && blobs[linkwire.ItemAmend] != nil:
-		// An amendment is a transaction that runs whatever the state of the link. File.Rescue makes
-		// them. d.exact would check the quota again after each put, which does not apply here.
+		// This is an amendment: a transaction that File.Rescue makes when it rebuilds a damaged
+		// file. It runs whatever the state of the link. Clear d.exact, which would check the quota
+		// again after each put.
 		d.exact = false
 		return d.writeKeys(mvccwire.OpTxn, blobs[linkwire.ItemAmend])
 	case op == mvccwire.OpReplay:
@@ -169,13 +176,15 @@ func (d *draft) linkCommand(c flotilla.Command) error {
 func (d *draft) changeLink(c linkwire.Change) error {
 	before := d.currentLink()
 	next, err := before.After(c, d.Revision)
-	// These steps move the keyspace towards taking writes in place of its source.
+	// takesOver says that the step moves the keyspace towards taking writes in place of its source.
+	// Begin starts a switch, Commit completes it, and Promote switches without the source.
 	takesOver := next.State != before.State &&
 		(c.Step == linkwire.Begin || c.Step == linkwire.Commit || c.Step == linkwire.Promote)
 	switch {
 	case err != nil:
 		return err
 	case !takesOver:
+		// Any other step needs no further checks.
 	case d.Retired:
 		// A retired or corrupt keyspace must not take over, because neither it nor the source would
 		// take writes afterwards.
@@ -183,7 +192,8 @@ func (d *draft) changeLink(c linkwire.Change) error {
 	case d.alarmed(alarmCorrupt):
 		return mvccwire.ErrCorrupt
 	case c.Step == linkwire.Promote:
-		// Skip revisions, because the source may have made some that never arrived here.
+		// Raise the revision by c.Bump. The source may have made revisions that never arrived here,
+		// and their numbers must not be used again.
 		if err := d.bump(c.Bump); err != nil {
 			return err
 		}
@@ -204,9 +214,10 @@ func (d *draft) answerMayWrite(message []byte) error {
 	var b [linkwire.MayWriteCommand + 1][]byte
 	err := mvccwire.Decode(message, nil, b[:])
 	op, request := split(b[linkwire.MayWriteCommand])
-	// Both the query and the request inside it can name a caller. Check the rights of the request's
-	// caller, unless the query's own caller has limited rights. Such a caller must not gain rights
-	// by naming another.
+	// Both the query and the request inside it can name a caller. Normally the rights of the
+	// request's caller are checked, so identify makes that one d.caller. But if the query's own
+	// caller has limited rights, it stays d.caller, since it must not gain rights by naming
+	// another.
 	if _, _, found := mvccwire.CutCaller(request); found && !d.caller.limited {
 		err = cmp.Or(err, d.identify(op, request))
 	}
@@ -220,14 +231,15 @@ func (d *draft) answerMayWrite(message []byte) error {
 		// The keyspace has not taken over, but is not replaying its source either.
 		return d.linkRefusal()
 	case d.alarmed(alarmCorrupt) && isCommand(op) && op != mvccwire.OpLeaseRenew:
+		// The alarm stops all writes except the renewals of leases.
 		return mvccwire.ErrCorrupt
 	}
 	d.out = append(d.out, d.Link...)
 	return d.permitRequest(op, request)
 }
 
-// permitRequest checks the form of a request that can be forwarded, and the caller's rights to all
-// of it.
+// permitRequest checks that a request which can be forwarded is well-formed, and that the caller
+// has the rights for every part of it.
 func (d *draft) permitRequest(op mvccwire.Op, message []byte) error {
 	switch op {
 	case mvccwire.OpPut:

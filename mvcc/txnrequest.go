@@ -8,7 +8,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// MaxTxnOps is the highest limit on the operations of a transaction that Check accepts.
+// MaxTxnOps is the highest value that may be passed to Check as the limit on the operations of a
+// transaction.
 const MaxTxnOps = 1 << 16
 
 // maxTxnDepth bounds the nesting of transactions.
@@ -19,21 +20,24 @@ const maxTxnDepth = 256
 // of the failure branch. An operation is a *rangeRequest, *putRequest, *deleteRequest or, nested,
 // another *txnRequest. A path is one choice of a branch at each level.
 //
-// This file decodes the protobuf message by hand. mvccwire.Fields walks over its fields. For each,
-// Number is the field number, and the value is in Bytes, or in Int if Bytes is nil. Package
-// etcdfield names the field numbers. The traits say whether the whole transaction only reads, and
-// whether those reads may all be stale (serializable).
+// This file decodes the protobuf message by hand. mvccwire.Fields iterates over its fields. For
+// each, Number is the field number, and the value is in Bytes, or in Int if Bytes is nil. Package
+// etcdfield names the field numbers. A span is a range of keys, or the single key if its end
+// is empty.
 type txnRequest struct {
-	compares  []compare
-	branches  [2][]any // success and failure
+	compares []compare
+	branches [2][]any // success and failure
+	// traits says whether the whole transaction only reads, and whether those reads may all be
+	// stale (serializable).
 	traits    Traits
 	writes    int   // the most puts and deletes on one path
 	cost      int64 // the bytes that the puts add on the most expensive path
-	succeeded bool  // set by chooseBranches
+	succeeded bool  // whether the comparisons hold; set when it runs
 }
 
-// etcd's CompareTarget: the property of a key that is compared. The operand, with which it is
-// compared, is in the field with the number firstOperand+target.
+// These are the values of etcd's CompareTarget, the property of a key that is compared. The
+// operand, with which it is compared, has one protobuf field for each target. That field's number
+// is firstOperand+target.
 const (
 	targetVersion = iota
 	targetCreate
@@ -52,9 +56,9 @@ const (
 	resultNotEqual
 )
 
-// compare is one comparison of a transaction: it compares the target of the keys in span with an
-// operand, and holds if that gives result. The operand is value for targetValue, and
-// otherwise number.
+// compare is one comparison of a transaction, such as "the version of each key in span is greater
+// than 3". There, target is targetVersion, result is resultGreater, and the operand 3 is in number.
+// For targetValue, the operand is in value instead.
 type compare struct {
 	span
 	result, target int32
@@ -77,8 +81,8 @@ func parseTxn(message []byte, maxOps int) (t txnRequest, err error) {
 // that the first error is the same in whatever order the fields come.
 func (t *txnRequest) parse(message []byte, maxOps, depth int) error {
 	// Count the comparisons, and the operations in each branch; counts is indexed by field number.
-	// As in etcd, the longest of the three lists is taken off maxOps, and each nested transaction
-	// may have the rest.
+	// As in etcd, the length of the longest of the three lists is subtracted from maxOps, and each
+	// nested transaction may use the rest.
 	var counts [etcdfield.TxnRequestFailure + 1]int
 	f := mvccwire.Fields{Rest: message}
 	for f.Next() {
@@ -137,8 +141,8 @@ func (t *txnRequest) addBranchCost(branch []any) {
 		case *txnRequest:
 			writes, cost = writes+op.writes, cost+op.cost
 			if op.traits.ReadOnly {
-				// etcd puts every nested transaction through its log, so its reads are
-				// linearizable.
+				// In etcd, a transaction with a nested one always goes through the log. So its
+				// reads are never stale, and must not be here either.
 				t.traits.Serializable = false
 				continue
 			}
@@ -180,12 +184,14 @@ func parseOp(message []byte, maxOps, depth int) (any, error) {
 }
 
 func parseCompare(message []byte) (c compare, err error) {
+	// operand is the target for which the message has an operand, or -1 if it has none.
 	f, operand := mvccwire.Fields{Rest: message}, int32(-1)
 	for f.Next() {
 		isBytes := f.Number == etcdfield.CompareKey ||
 			f.Number == etcdfield.CompareValue ||
 			f.Number == etcdfield.CompareRangeEnd
-			// Skip a field that has the wrong wire type.
+
+		// Skip a field that has the wrong wire type.
 		if isBytes != (f.Bytes != nil) {
 			continue
 		}
@@ -200,8 +206,7 @@ func parseCompare(message []byte) (c compare, err error) {
 		case f.Number == etcdfield.CompareRangeEnd:
 			c.end = f.Bytes
 		case f.Number <= etcdfield.CompareLease:
-			// The remaining fields are the operands, of which the last one counts. Note in operand
-			// for which target it is meant.
+			// The remaining fields are the operands. If there are several, the last one counts.
 			operand = int32(f.Number - firstOperand)
 			c.number = f.Int
 			c.value = f.Bytes
@@ -227,10 +232,11 @@ type writeSet struct {
 // writeSetOf returns the keys that a branch may write, and refuses a branch that may write a
 // key twice.
 //
-// It must accept all that etcd accepts, so it misses the same two overlaps as etcd does. One is a
-// put within a delete whose end is "\x00", which stands for no upper bound. The other is a nested
-// put whose key a later nested transaction deletes. So one revision can have several changes of
-// a key.
+// It must accept all that etcd accepts, so it misses the same two overlaps as etcd does:
+//   - a put within a delete whose end is "\x00", which stands for no upper bound;
+//   - a put in a nested transaction whose key a later nested transaction deletes.
+//
+// So one revision can have several changes of a key.
 func writeSetOf(branch []any) (all writeSet, err error) {
 	// Gather the branch's own writes. Its own puts are checked last, against all deletes. The puts
 	// of a nested transaction are checked only against the branch's own deletes, and those of
@@ -286,6 +292,7 @@ func distinct(keys [][]byte) [][]byte {
 // deletesAny reports whether one of the set's deletes covers one of the sorted keys.
 func (w writeSet) deletesAny(sorted [][]byte) bool {
 	return len(sorted) > 0 && slices.ContainsFunc(w.deletes, func(s span) bool {
+		// sorted[i] is the first key at or after the start of the span.
 		i, found := slices.BinarySearchFunc(sorted, s.key, bytes.Compare)
 		if len(s.end) == 0 {
 			return found

@@ -9,8 +9,8 @@ import (
 )
 
 // A rescue gives a leader to a group that has permanently lost its majority. The survivors are the
-// replicas that are left, voters and learners alike. For one term, one of them uses another quorum
-// than a majority, namely all survivors:
+// replicas that are left, voters and learners alike. For one term, one of them uses the set of all
+// survivors as its quorum, in place of a majority:
 //
 //  1. It campaigns (Rescue), and wins only if every survivor votes for it (decideRescue).
 //  2. As leader, it commits an entry once every survivor has it (survivorsValue).
@@ -19,10 +19,11 @@ import (
 //
 // The other replicas follow the usual rules, and nothing about the rescue is stored.
 //
-// This quorum overlaps every majority that has a survivor in it. So all invariants hold among the
-// survivors: the winner has every entry that one of them has applied, and of two rescues only one
-// wins a term. Entries that no survivor holds are lost, even if they were committed. The nodes that
-// hold such entries must never be heard again, which the caller ensures (docs/internals/adr/0032).
+// This quorum overlaps every majority that has a survivor in it. So Raft's invariants hold among
+// the survivors: the winner has every entry that any survivor has applied, and two rescues cannot
+// both win one term. Entries that no survivor holds are lost, even if they were committed. The
+// caller must ensure that no message from a lost node is ever accepted again
+// (docs/internals/adr/0032).
 
 // rescue is the state of the candidate or leader of a rescue. The rescue ends if the replica takes
 // any other role.
@@ -32,35 +33,35 @@ type rescue struct {
 	first []byte
 }
 
-// Rescue has this replica campaign once, with all survivors as its quorum. They must include this
-// node, and each must durably refuse every other node of the group. If it wins, its term begins
-// with an entry that has first as its data.
+// Rescue makes this replica campaign once, with all survivors as its quorum. The survivors must
+// include this node. Each of them must durably refuse the messages of all members that are not
+// survivors. If this replica wins, its term begins with an entry that has first as its data.
 //
-// It does nothing if this replica hears a leader or is in the same rescue already, or while it
-// cannot be sure of its log and its membership. Repeat the call until the survivors are a majority.
-// The caller must not modify the arguments afterwards.
+// Rescue does nothing if this replica hears a leader or is in the same rescue already, or while it
+// cannot be sure of its log and its membership. So repeat the call until the membership has shrunk
+// so far that the survivors are a majority. The caller must not modify the arguments afterwards.
 func (c *Core) Rescue(survivors []wire.NodeID, first []byte) {
 	c.Wake()
 	switch {
 	case c.err != nil, !slices.Contains(survivors, c.self), c.term >= wire.MaxNumber-rescueTermLeap:
-	// This replica can never lead this rescue.
+		// This replica has failed, is not a survivor, or cannot raise its term far enough.
 	case c.rescue != nil && slices.Equal(c.rescue.survivors, survivors):
-	// The same rescue is in progress.
+		// The same rescue is in progress.
 	case c.role != Leader && c.leaderAlive(), !c.mayRescue():
 		// Another leader is alive, or this replica is not fit to campaign at the moment. The caller
 		// tries again.
 	default:
-		// Raise the term by a lot, because the lost nodes may have written entries in the
-		// next terms.
+		// Raise the term by a lot. The lost nodes may have written entries in the next terms, and
+		// one index and term must never name two different entries.
 		c.setTermAndVote(c.term+rescueTermLeap, c.self)
 		c.setRole(Candidate, wire.NoNode)
 		c.rescue = &rescue{survivors: survivors, first: first}
-		// This replica's own vote counts only once it is durable. The token names the next write,
-		// which stores it.
+		// This replica's own vote counts only once it is durable. Writes to the disk are numbered
+		// by tokens, and the next one will store the vote.
 		c.votes.ownVoteToken = c.persist.issued + 1
 		m := c.voteRequest(wire.MsgVote)
-		// Ask as in a transfer of the leadership, so that even a survivor that hears a
-		// leader votes.
+		// Mark the request as a transfer of the leadership does. A survivor then answers it even if
+		// it hears a leader.
 		m.Context = transferContext
 		for _, n := range survivors {
 			if n != c.self {
@@ -92,7 +93,8 @@ func (c *Core) installsBeyond(m *wire.Message) bool {
 func (c *Core) decideRescue() {
 	won := true
 	for i := range c.rescue.survivors {
-		// Get this survivor's answer, by tallying an election in which it is the only voter.
+		// Get this survivor's answer, by tallying an election in which it is the only voter. nil
+		// says that there is no second set of voters, as there would be in a joint membership.
 		switch c.votes.tally.Verdict(c.rescue.survivors[i:i+1], nil) {
 		case quorum.Won:
 			// This survivor has granted its vote.
@@ -110,9 +112,9 @@ func (c *Core) decideRescue() {
 }
 
 // survivorsValue returns the highest value, such as a log index, that all survivors have reached.
-// own is the leader's value, and valueOf returns a follower's. It takes the place of quorumValue in
-// a rescue. A survivor that is no member is left out, because it gets no entries and is in no
-// majority either.
+// In a rescue it takes the place of quorumValue, which does the same for a majority. own is the
+// leader's value, and valueOf returns a follower's. A survivor that is not a member is left out,
+// because it gets no entries and is in no majority either.
 func (c *Core) survivorsValue(own uint64, valueOf func(*progress.Follower) uint64) uint64 {
 	for _, n := range c.rescue.survivors {
 		if f := c.lead.follower(n); f != nil {
@@ -148,9 +150,12 @@ func (c *Core) tickRescue() {
 	}
 }
 
-// rescueChanges returns the membership changes that the rescue has yet to make. In the end only
-// survivors vote: this node is among them, and learners are promoted until there are
-// rescueVoters voters.
+// rescueChanges returns the membership changes that the rescue has yet to make:
+//   - This node is promoted, if it is a learner.
+//   - The lost voters are removed.
+//   - Surviving learners are promoted until there are rescueVoters voters.
+//
+// It returns at most wire.MaxChanges of them. A later call returns the rest.
 func (c *Core) rescueChanges() (set wire.ChangeSet) {
 	add := func(kind wire.ChangeKind, n wire.NodeID) {
 		if len(set.Changes) < wire.MaxChanges {

@@ -10,8 +10,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// handlers binds each row of package ops to the code that carries it out. A new operation is bound
-// with command, unless a part of the node registers its handler.
+// handlers maps each administrative operation, which is a row of the table in package ops, to the
+// code that carries it out. These functions make the entries:
+//   - onNode: an operation on nodes, groups or settings.
+//   - direct: the function makes the whole reply itself.
+//   - onKeyspace: an operation on a keyspace that replies with a group and a text.
+//   - keyspaceChange: an operation on a keyspace that only succeeds or fails.
+//   - importing and streaming: a long operation that may read a file from the client, or write one
+//     to it.
+//   - command: an operation with its own types of request and reply. Use this for a new operation,
+//     unless another part of the node registers the handler; partHandlers returns those.
+//
+// The argument of withAuditTarget, and the last argument of command, describe a request for the
+// audit log. They may be left out or nil. afterLinkCheck first checks that the keyspace may be
+// stopped, which it may not while it takes over from a source that it follows.
+//
+// The functions receive a task, which is the client's request at this node.
 var handlers = byRow(append(partHandlers(),
 	onNode(ops.AddNode, addNode).withAuditTarget(adminText),
 	onNode(ops.RemoveNode, removeNode(flotilla.Gently)),
@@ -92,8 +106,10 @@ var handlers = byRow(append(partHandlers(),
 	command(ops.SetIssuers, setIssuers, issuersText),
 )...)
 
-// showUpgrade reports the upgrade level and the nodes' versions. It catches up with group 0 if it
-// can, but answers without a quorum too, since an upgrade may be the reason that there is none.
+// showUpgrade reports the cluster's upgrade level and the nodes' versions. The level says which
+// features the cluster may use, and only an operator raises it. showUpgrade first brings its
+// catalog up to date if it can. It also answers if group 0 has no quorum, since an upgrade may be
+// the reason for that.
 func showUpgrade(ctx context.Context, t *task, _ ops.None) (ops.Upgrade, error) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout/2)
 	defer cancel()
@@ -113,6 +129,7 @@ func showUpgrade(ctx context.Context, t *task, _ ops.None) (ops.Upgrade, error) 
 	for _, n := range u.Nodes {
 		reply.Nodes = append(reply.Nodes, ops.UpgradeNode(n))
 	}
+	// List what each higher level adds, up to the highest one that this program supports.
 	for l := u.Level + 1; l <= level.Top; l++ {
 		reply.PendingFeatures = append(reply.PendingFeatures, fmt.Sprintf("level %d (flotilla %s): %s",
 			l, l.Release(), l.Summary()))
@@ -120,6 +137,7 @@ func showUpgrade(ctx context.Context, t *task, _ ops.None) (ops.Upgrade, error) 
 	return reply, nil
 }
 
+// finalizeUpgrade raises the cluster's upgrade level, and reports the result as showUpgrade does.
 func finalizeUpgrade(ctx context.Context, t *task, q ops.None) (ops.Upgrade, error) {
 	if err := t.host().Admin().FinalizeUpgrade(ctx); err != nil {
 		return ops.Upgrade{}, err

@@ -16,38 +16,46 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Log is what a survivor reads of its log store.
+// Log is the part of a node's log store that a Survivor reads.
 type Log interface {
 	State(wire.GroupID) (wire.GroupState, bool)
 	Term(wire.GroupID, wire.Index) (wire.Term, error)
 }
 
-// Survivor is one node's part in a recovery from the permanent loss of other nodes. It reports the
-// node's state, and carries out the orders of the node that directs the recovery:
+// Survivor does one node's share of a recovery from the permanent loss of other nodes. The lost
+// nodes are also called gone. One node directs the recovery: it collects a Report from each
+// survivor, plans the next step, and sends orders. These methods carry out the orders:
 //   - ShutOut makes this node refuse the connections of the lost nodes.
 //   - Lead has this node elected as the leader of group 0 by the survivors alone.
 //   - LeadGroup does the same for a data group.
+//   - remove has group 0 remove the lost nodes in the ordinary way, if it still has its quorum.
 //
 // An order may be delayed in the network. It is "late" if the state for which it was planned has
 // passed, and it is then ignored. The methods are safe for concurrent use.
+//
+// The code treats lists of nodes as sets: union returns a sorted union, common the intersection,
+// and without the difference. crashpoint.Here marks a place at which tests crash the node.
 type Survivor struct {
 	Engine *multiraft.Engine
 	Log    Log
-	Fence  *epoch.Holder
-	View   func() *catalog.View
-	// Top is the highest upgrade level that the node says it knows, or 0 for that of this program.
+	// Fence holds the node's epoch, which counts the leaderships of group 0.
+	Fence *epoch.Holder
+	View  func() *catalog.View
+	// Top is the highest upgrade level that the node claims to support. 0 stands for the highest
+	// one that this program supports.
 	Top catalog.Level
 	// Connected returns the peers that this node has a connection to.
 	Connected func() []wire.NodeID
-	// Starting reports whether the node has not had the time to meet all peers that run.
+	// Starting reports whether the node has started so recently that it may not yet be connected to
+	// all running peers.
 	Starting func() bool
-	// Gone are the lost nodes, whose connections are refused (shut out), sorted. The caller sets
+	// Gone lists the lost nodes, whose connections are refused (shut out), sorted. The caller sets
 	// the initial list, and must not use the field afterwards.
 	Gone []wire.NodeID
 	// Store durably replaces the list of lost nodes, and makes the transport refuse them.
 	Store func(gone []wire.NodeID) error
-	// Propose commits a command of group 0 by the ordinary rules, and returns its result. Only
-	// Step.Remove needs it.
+	// Propose commits a command of group 0 by the ordinary rules, and returns its result. Only the
+	// method remove needs it.
 	Propose func(ctx context.Context, command []byte) ([]byte, error)
 
 	mu sync.Mutex // guards Gone
@@ -57,32 +65,35 @@ type Survivor struct {
 type Report struct {
 	Node     wire.NodeID
 	Starting bool
-	// Fault says why its replica cannot take part, or is empty.
+	// Fault says why the survivor's replica of group 0 cannot take part. It is empty if the
+	// replica can.
 	Fault string
-	// Leads, Members, LastTerm and Last describe that replica.
+	// Leads says that the replica is the leader, and Members is its membership. LastTerm and Last
+	// are the term and the index of the last entry in its log.
 	Leads    bool
 	Members  wire.Membership
 	LastTerm wire.Term
 	Last     wire.Index
-	// Applied, Epoch, Level, Recovery and the four lists are from the survivor's catalog. Expected
-	// are the nodes that should run, Announced those that have yet to join, and Voters the voters
-	// of group 0 as its leader has reported them.
+	// The fields from Applied to Voters come from the survivor's catalog. Expected lists the nodes
+	// that should be running, Announced those that have yet to join, and Removed those that were
+	// removed. Voters lists the voters of group 0 as its leader has reported them.
 	Applied                              wire.Index
 	Epoch                                epoch.Epoch
 	Level                                catalog.Level
 	Recovery                             catalog.Recovery
 	Expected, Announced, Removed, Voters []wire.NodeID `max:"nodes"`
-	// Observed is the highest epoch that it has heard of.
-	Observed           epoch.Epoch
+	// Observed is the highest epoch that the survivor has heard of.
+	Observed epoch.Epoch
+	// Connected lists the peers that it has a connection to, and ShutOut the nodes that it refuses.
 	Connected, ShutOut []wire.NodeID `max:"nodes"`
-	// Unknown are the groups of its replicas that its catalog does not know.
+	// Unknown lists the groups of which it has a replica, although its catalog does not know them.
 	Unknown []wire.GroupID
 }
 
 // Report describes the node as it is now.
 func (s *Survivor) Report() Report {
-	// Read the replicas before the view. The view then knows the group of every replica that the
-	// catalog has caused to start.
+	// Read the replicas before the catalog. In the other order, a group that is created in between
+	// would have a replica and not be in v, and would wrongly be listed as Unknown.
 	replicas := s.Engine.Status()
 	v := s.View()
 	meta, _ := v.FindGroup(wire.MetadataGroup)
@@ -135,8 +146,8 @@ func (s *Survivor) describeReplica(r *Report, group wire.GroupID, status *multir
 	}
 }
 
-// joinedNodes returns every node that has joined and is not removed. Doubtful returns the joined
-// nodes that fail a test, so it is given a test that every node fails.
+// joinedNodes returns every node that has joined and is not removed. View.Doubtful returns those of
+// these nodes that fail a test, so it is given a test that every node fails.
 func joinedNodes(v *catalog.View) []wire.NodeID {
 	return v.Doubtful(func(catalog.Node) bool { return false })
 }
@@ -183,11 +194,13 @@ func (s *Survivor) ShutOut(o NodesOrder) error {
 	return nil
 }
 
-// Lead begins to carry out o, unless that is under way or done, or o is late.
+// Lead starts the election that o orders, in which this node becomes the leader of group 0. It does
+// not wait for the result. It does nothing if the election is under way, the recovery is done, or o
+// is late. It fails unless this node has shut out all the lost nodes.
 func (s *Survivor) Lead(o Order) error {
 	r := s.Report()
-	if open := without(o.Command.Gone, r.ShutOut); len(open) > 0 {
-		return refusal("node %d has not shut out nodes %s: repeat the command", r.Node, ops.NodeList(open))
+	if notShutOut := without(o.Command.Gone, r.ShutOut); len(notShutOut) > 0 {
+		return refusal("node %d has not shut out nodes %s: repeat the command", r.Node, ops.NodeList(notShutOut))
 	}
 	if r.isRecovered(o.Command.Gone, o.Survivors) || o.isLate(&r) {
 		return nil
@@ -200,9 +213,11 @@ func (s *Survivor) Lead(o Order) error {
 	return s.Engine.Rescue(wire.MetadataGroup, o.Survivors, command)
 }
 
-// remove takes nodes out of a cluster whose group 0 has its quorum, unless o is late or this node
-// has not shut them out. Before the upgrade is finalized, the catalog can only mark them as
-// removed, and cannot list them as shut out.
+// remove takes the nodes of o out of a cluster whose group 0 has its quorum. It does nothing if o
+// is late, or if one of the nodes is not yet shut out, by this node or by the catalog.
+//
+// At a low upgrade level, the catalog cannot list nodes as shut out. remove then only marks them as
+// removed.
 func (s *Survivor) remove(ctx context.Context, o NodesOrder) error {
 	v, gone := s.View(), o.Nodes
 	if o.isLate(v) || len(without(gone, union(s.shutOut(), v.Recovery().Gone))) > 0 {
@@ -240,8 +255,8 @@ func listsGone(at catalog.Level) bool {
 	return at >= needed
 }
 
-// isRecovered reports whether the lost nodes are removed, and the survivors can go on by the
-// ordinary rules.
+// isRecovered reports whether all nodes in gone are removed, and the survivors are a majority of
+// group 0, so that they can go on by the ordinary rules.
 func (r *Report) isRecovered(gone, survivors []wire.NodeID) bool {
 	return len(without(gone, r.Removed)) == 0 && isMajority(survivors, &r.Members)
 }

@@ -13,19 +13,27 @@ import (
 )
 
 const (
+	// A transfer copies a snapshot from one node, the sender, to another, the receiver:
+	//   1. In a greeting, the two agree on which snapshot to move.
+	//   2. The sender sends the snapshot's body in chunks, one window at a time. After each window
+	//      comes a checkpoint: the receiver syncs what it has, and sends a response.
+	//   3. The receiver verifies the whole snapshot, and sends the last response.
+	//
+	// Steps 2 and 3 are a session. This file has the part of it that both sides share.
+	//
 	// defaultTimeout is how long either side waits for one frame to be read or written. It is
 	// longer than any pause of a working peer. It is short enough that a stalled peer does not use
 	// up one of the few concurrent transfers for long.
 	defaultTimeout = 30 * time.Second
-	// verifyBytesPerSecond is the slowest verification expected of a receiver. It extends the
-	// sender's wait for the last response.
+	// verifyBytesPerSecond is the slowest rate at which a receiver is expected to verify. The
+	// sender waits longer for the last response by the time that the body takes at this rate.
 	verifyBytesPerSecond = 16 << 20
-	// While the receiver verifies a body of more than verifyBytesPerSecond, the sender reports
-	// progress every verifyReportInterval.
+	// While the receiver verifies a body that may take more than a second, the sender calls
+	// Progress every verifyReportInterval. Otherwise its own node would take the transfer for
+	// stalled.
 	verifyReportInterval = 100 * time.Millisecond
-	// The window is how much the sender sends before the receiver syncs it and answers. If those
-	// syncs take longer than slowCheckpoint, the receiver widens the window. A wider window needs
-	// fewer syncs, but a broken connection then loses more.
+	// If a checkpoint takes longer than slowCheckpoint, the receiver may widen the window. A wider
+	// window needs fewer syncs, but a broken connection then loses more.
 	slowCheckpoint = 4 * time.Millisecond
 )
 
@@ -37,27 +45,27 @@ type sessionConfig struct {
 	Duty *throttle.Duty
 	// Timeout is how long the peer may take for one frame; 0 means 30 s.
 	Timeout time.Duration
-	// Every frame carries its sender's epochs, by which a node that is out of date is refused.
-	// Stamp returns them for each outgoing frame. Admit checks those of each incoming frame.
+	// Every frame carries its sender's epochs, which count the leaderships of group 0. They let a
+	// node refuse a peer that is out of date. Stamp returns them for each outgoing frame. Admit
+	// checks those of each incoming frame, and refuses the frame by returning an error.
 	Stamp func() epoch.Stamp
 	Admit func(epoch.Stamp) error
-	// Progress is called with how many bytes of the body are durable at the receiver, from the
-	// first response on.
+	// Progress is called with the number of bytes of the body that are durable at the receiver,
+	// from the first response on.
 	Progress func(durable uint64)
-	// Wants lets a receiver refuse a snapshot by its header. The sender is told the text of
-	// the error.
+	// Wants is called at the receiver with the snapshot's header. An error refuses the snapshot,
+	// and its text is passed to the sender.
 	Wants func(snapshotstream.Header) error
 }
 
-// session is the part of a transfer that moves a snapshot, after the two sides have agreed in their
-// greeting on which snapshot to move. It reads and writes frames for either side. The sender's
-// frames carry the snapshot, and the receiver answers with responses.
+// session reads and writes the frames of one side of a transfer. The sender's frames carry the
+// snapshot, and the receiver's carry responses.
 //
 // The connection must buffer one response (1 KiB), as QUIC and TCP do. The receiver may send a
-// refusal while the sender is writing and not reading, and both would otherwise block. A stalled
-// peer or the end of ctx interrupts a blocked read or write.
+// refusal while the sender is writing and not reading, and both would otherwise block. A blocked
+// read or write fails after the timeout, or when ctx ends.
 type session struct {
-	ctx     context.Context // of the call that runs the session
+	ctx     context.Context // the context of the call that runs the session
 	conn    link
 	cfg     sessionConfig
 	buf     []byte      // one frame
@@ -89,8 +97,9 @@ func interruptAfter(ctx context.Context, conn link) (stop func() bool) {
 	return context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 }
 
-// extendDeadline sets the deadline for the next frame to the timeout plus more. It checks the
-// context afterwards, because it may have overwritten the deadline that interruptAfter set.
+// extendDeadline sets the deadline for the next frame to the timeout plus more. That may overwrite
+// the past deadline that interruptAfter sets when the context ends. So it checks the context
+// afterwards.
 func (s *session) extendDeadline(more time.Duration) error {
 	if err := s.conn.SetDeadline(time.Now().Add(cmp.Or(s.cfg.Timeout, defaultTimeout) + more)); err != nil {
 		return &linkError{what: "set deadline", err: err}
@@ -142,7 +151,7 @@ func (s *session) read(kind frameKind, minSize, maxSize int, more time.Duration)
 	return s.buf, nil
 }
 
-// staleError wraps an error of Admit.
+// staleError wraps an error of Admit, which means that the peer's epochs are out of date.
 type staleError struct{ err error }
 
 func (e *staleError) Error() string { return e.err.Error() }

@@ -23,13 +23,22 @@ import (
 	"flotilla/internal/testutil/history"
 )
 
+// The clients of a chaos run record each request in a history, which is checked afterwards. That
+// check is the stricter the more is known: which node got a request, and whether a failed request
+// can have had an effect. So this file makes connections that reach exactly one node, and tells
+// requests that were never sent from those that were interrupted.
+//
 // errNotSent says that there was no connection to the node, so the request never left.
 var errNotSent = errors.New("not sent")
 
-// outcomeOf says what the error of a request means. Refused means that the request certainly had no
-// effect. That holds for a failed read, for a request that was never sent, and for the errors that
-// the docs promise to have no effect. native is such an error of flotilla's own client, unless it
-// is Ambiguous. After any other error the outcome of a write is unknown.
+// outcomeOf returns the outcome to record for a request that has ended with err. Refused means that
+// the request certainly had no effect. That holds for:
+//   - any failed read;
+//   - a request that was never sent;
+//   - an error of flotilla's own ("native") client that is not Ambiguous;
+//   - etcd's errors "no leader" and "too many requests", which the docs promise to have no effect.
+//
+// After any other error the outcome of a write is unknown.
 func outcomeOf(err error, write bool) history.Outcome {
 	native, isNative := errors.AsType[*client.Error](err)
 	switch etcd := rpctypes.Error(err); {
@@ -43,8 +52,8 @@ func outcomeOf(err error, write bool) history.Outcome {
 	return history.Unknown
 }
 
-// pool holds one connection for each node, made when it is first needed. It closes those of nodes
-// that have left.
+// pool holds one connection for each node, made when it is first needed. The function nodes returns
+// the present members of the cluster. The pool closes the connections to nodes that have left.
 type pool[C io.Closer] struct {
 	nodes func() []Node
 	dial  func(context.Context, Node) (C, error)
@@ -60,9 +69,9 @@ func newPool[C io.Closer](nodes func() []Node, dial func(context.Context, Node) 
 // to returns the connection to n, and dials if there is none. Every error wraps errNotSent.
 func (p *pool[C]) to(ctx context.Context, n Node) (C, error) {
 	p.mu.Lock()
-	conn, ok := p.conns[n]
+	conn, exists := p.conns[n]
 	p.mu.Unlock()
-	if ok {
+	if exists {
 		return conn, nil
 	}
 
@@ -77,14 +86,14 @@ func (p *pool[C]) to(ctx context.Context, n Node) (C, error) {
 	}
 
 	p.mu.Lock()
-	conn, ok = p.conns[n]
-	if !ok {
+	conn, exists = p.conns[n]
+	if !exists {
 		conn, p.conns[n] = dialed, dialed
 	}
 
 	p.mu.Unlock()
-	if ok {
-		_ = dialed.Close() // Another caller was faster.
+	if exists {
+		_ = dialed.Close() // Another caller has dialed the same node meanwhile.
 	}
 	// The node may have left during the dial. prune then closes the new connection too.
 	if !slices.Contains(p.prune(), n) {
@@ -107,7 +116,7 @@ func (p *pool[C]) prune() []Node {
 	return nodes
 }
 
-// close is called when no client uses the pool any more.
+// close closes all connections. No client may use the pool any more.
 func (p *pool[C]) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -117,8 +126,9 @@ func (p *pool[C]) close() {
 	clear(p.conns)
 }
 
-// dialEtcd returns a connection to a keyspace at one node. It repeats no request, and finds a
-// restarted node within 100 ms.
+// dialEtcd returns a connection to a keyspace at one node. The connection repeats no request, and
+// reconnects to a restarted node within 100 ms. Tests use its interceptors, tamperCalls and
+// tamperStreams, to plant faults.
 func (l *Load) dialEtcd(keyspace string, n Node) (*grpc.ClientConn, error) {
 	security := insecure.NewCredentials()
 	if config := cmp.Or(n.EtcdTLS, l.cfg.EtcdTLS).Clone(); config != nil {
@@ -138,9 +148,9 @@ func (l *Load) dialEtcd(keyspace string, n Node) (*grpc.ClientConn, error) {
 		}))
 }
 
-// awaitReady waits while conn is being set up. gRPC does not distinguish a request that it never
-// sent from an interrupted one, so without this check every write to a node that is down would have
-// an unknown outcome.
+// awaitReady waits while conn is being set up, and returns errNotSent unless it becomes ready. Call
+// it before a request. gRPC does not distinguish a request that it never sent from an interrupted
+// one, so without this check every write to a node that is down would have an unknown outcome.
 func awaitReady(ctx context.Context, conn *grpc.ClientConn) error {
 	for {
 		switch state := conn.GetState(); state {

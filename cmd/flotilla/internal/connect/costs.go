@@ -15,8 +15,11 @@ import (
 	"flotilla/server/survey"
 )
 
-// CostTimeout bounds the time that a command spends on finding its costs. A cost is a sentence that
-// tells the user what the command gives up, such as data or fault tolerance.
+// A command that gives something up, such as data or fault tolerance, first tells the user so. A
+// cost is one sentence of that warning. This file finds the costs in a survey, which is the status
+// of the cluster as all reachable nodes report it.
+//
+// CostTimeout limits the time that a command spends on that.
 const CostTimeout = 5 * time.Second
 
 // UnknownCost returns the cost to show if the real costs could not be measured. The failure does
@@ -47,8 +50,9 @@ func faultTolerance(voters int) string {
 	return "a group then survives the failure of " + phrase.Plural((voters-1)/2, "node")
 }
 
-// ShrinkCosts describes those of groups that would lose voters if each could have at most left
-// voters. Groups that have the same number of voters now share one sentence.
+// ShrinkCosts returns the costs of reducing the given groups to at most left voters each. Groups
+// that are meant to have the same number of voters at present share one sentence. If left is 0,
+// there are no costs.
 func ShrinkCosts(st *client.Status, groups []client.GroupStatus, left int) (costs []string) {
 	nameOf := st.Names()
 	// Both maps are keyed by the present number of voters. count counts the groups, and names lists
@@ -75,8 +79,9 @@ func ShrinkCosts(st *client.Status, groups []client.GroupStatus, left int) (cost
 	return costs
 }
 
-// Content is for a command that deletes or replaces the named keyspaces. content describes the data
-// in them. costs describe the other consequences, which concern their links to a source.
+// Content returns what is lost if the named keyspaces are deleted or replaced. content describes
+// the data in them. costs describes what happens to their sources, if they follow other keyspaces.
+// If the survey fails, content is empty and costs says why.
 func (c Connection) Content(names ...string) (content, costs []string) {
 	ctx, cancel := c.OperationContext()
 	defer cancel()
@@ -90,6 +95,7 @@ func (c Connection) Content(names ...string) (content, costs []string) {
 			switch {
 			case !slices.Contains(names, k.Name):
 			case k.Measured:
+				// A replica has reported the keyspace's size.
 				keys = keys + k.Keys
 				bytes = bytes + k.SizeBytes
 				measured = append(measured, k.Name)
@@ -111,8 +117,9 @@ func (c Connection) Content(names ...string) (content, costs []string) {
 	return content, costs
 }
 
-// linkCosts says what becomes of the source of k if k is deleted or replaced. To switch is to take
-// over from the source, and the fence is the alarm that then stops the source's writes.
+// linkCosts returns the costs for the source of k if k is deleted or replaced. The source is the
+// keyspace or etcd that k follows through its Link. To switch is to take over from the source. The
+// fence is the alarm with which a switch stops the source's writes.
 func linkCosts(k protocol.KeyspaceStatus) []string {
 	switch {
 	case k.Link == nil:

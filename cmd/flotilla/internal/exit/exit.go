@@ -23,7 +23,8 @@ import (
 )
 
 // The exit codes that scripts depend on (docs/reference/interfaces.md). The codes up to 8 equal the
-// error classes of the client protocol. The others exist only in this program.
+// error classes of the client protocol. The others exist only in this program. Unknown means that a
+// write may or may not have taken effect, and Removed that the node was removed from its cluster.
 const (
 	OK           = 0
 	Internal     = int(protocol.ClassInternal)
@@ -45,27 +46,29 @@ func ClassName(code int) string {
 	return cmp.Or(own[code], protocol.Class(code).String())
 }
 
-// Error is an error that knows the process's exit code and the operator's next step.
+// Error is an error together with the exit code that it causes, and a hint that tells the operator
+// what to do next.
 type Error struct {
 	Code int
-	// Name is the stable name of the specific error. If it is empty, the class's name is used.
+	// Name identifies the specific error for scripts, and stays the same across releases. If it is
+	// empty, ClassName(Code) is used.
 	Name string
 	Err  error
 	Hint string
 }
 
-// Error returns the cause's text; the hint is printed apart.
+// Error returns the text of the cause, without the hint.
 func (e *Error) Error() string { return e.Err.Error() }
 
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// New makes an Error.
+// New returns an Error without a Name.
 func New(code int, err error, hint string) *Error {
 	return &Error{Code: code, Err: err, Hint: hint}
 }
 
-// Named is New for an error that has a stable name of its own.
+// Named returns an Error with a Name.
 func Named(code int, name string, err error, hint string) *Error {
 	return &Error{Code: code, Name: name, Err: err, Hint: hint}
 }
@@ -73,8 +76,8 @@ func Named(code int, name string, err error, hint string) *Error {
 // HasCause reports whether err has a cause of type E.
 func HasCause[E error](err error) bool { return errors.As(err, new(E)) }
 
-// Classify gives any error its exit code and its next step. The first case that matches wins, so
-// the specific causes come before the general ones.
+// Classify returns the Error for any err, with a suitable exit code and hint. The first case that
+// matches wins, so the specific causes come before the general ones.
 func Classify(err error) *Error {
 	var (
 		known     *Error
@@ -114,7 +117,7 @@ func Classify(err error) *Error {
 		return New(Removed, err, "a removed node cannot rejoin: give the machine a new node id and an empty directory")
 	case (errors.Is(err, wire.ErrFenced) || errors.Is(err, catalog.ErrFenced)) && !fileutil.IsDiskFull(err):
 		// After a failed commit, the log or the catalog is fenced: it takes no more writes. If a
-		// full disk was the cause, the case for that below applies.
+		// full disk was the cause, the case "no_space" below applies instead.
 		return Named(Unhealthy, "fenced_log", err, "the disk failed a commit: check it, then start the node again")
 	case HasCause[*logstore.CorruptionError](err) && errors.Is(err, context.DeadlineExceeded):
 		// This node's log is damaged, and it has timed out while it waited for the other nodes.
@@ -157,16 +160,17 @@ func classifyClientError(err error, e *client.Error) *Error {
 	return Named(e.ExitCode(), e.Code, err, hint)
 }
 
-// certificateFlags replaces some hints of package pki with hints that name flags.
+// certificateFlags has hints that name this program's flags. They replace the hints of package pki
+// for these faults.
 var certificateFlags = map[pki.Fault]string{
 	pki.FaultMissing:      "create it with `flotilla cert` and copy it here, or point --tls-dir at the right directory",
 	pki.FaultWrongCluster: "check --cluster, or issue a certificate for this cluster",
 	pki.FaultWrongNode:    "check --node-id, or issue a certificate with `flotilla cert node --node-id`",
 }
 
-// classifyCertificateError converts a certificate error and moves its advice into the hint. If
-// --tls-dir was set by the environment or a file, the text says so, because that setting may have
-// been meant for another command.
+// classifyCertificateError converts the certificate error e, which err wraps, and moves its advice
+// from the text into the hint. If --tls-dir was set by the environment or a file, the text says so,
+// because that setting may have been meant for another command.
 func classifyCertificateError(err error, e *pki.Error) *Error {
 	// The text of a pki.Error includes the advice only if the error has a path. So format a copy
 	// without the path, and put the path in front.
@@ -177,8 +181,8 @@ func classifyCertificateError(err error, e *pki.Error) *Error {
 	if e.Path != "" {
 		text = fmt.Errorf("%s: %w", e.Path, &bare)
 	}
-	// A validity error without a path is about the peer's certificate, so --tls-dir is not
-	// at fault.
+	// If an expired or not yet valid certificate has no path, it is the peer's. --tls-dir is then
+	// not at fault. Otherwise, find out from the command's settings where --tls-dir came from.
 	aboutPeer := e.Path == "" && (e.Fault == pki.FaultExpired || e.Fault == pki.FaultNotYetValid)
 	if !aboutPeer && errors.As(err, &run) && run.Settings.FromEnvOrFile("tls-dir") {
 		text = fmt.Errorf("%w; %s says this directory", text, run.Settings.Find("tls-dir").Where)
@@ -186,7 +190,8 @@ func classifyCertificateError(err error, e *pki.Error) *Error {
 	return Named(Auth, "certificate", text, cmp.Or(certificateFlags[e.Fault], e.Next()))
 }
 
-// OrInterrupted returns err, as an interruption if a signal has ended ctx.
+// OrInterrupted returns err. If err is not nil and ctx has ended, which a signal causes, it returns
+// an Error with the code Interrupted instead.
 func OrInterrupted(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil {
 		if err == ctx.Err() {
@@ -197,8 +202,8 @@ func OrInterrupted(ctx context.Context, err error) error {
 	return err
 }
 
-// InterruptedHint returns the next step for a command that a signal has ended with err. It returns
-// "" unless err leaves the outcome of a write unknown.
+// InterruptedHint returns the hint for a command that a signal has ended with err. It returns ""
+// unless err leaves the outcome of a write unknown.
 func InterruptedHint(err error) string {
 	if e := Classify(err); e.Code == Unknown {
 		return "a write was under way: " + e.Hint
@@ -206,8 +211,8 @@ func InterruptedHint(err error) string {
 	return ""
 }
 
-// ClassifyFileError gives an error of reading or writing a backup file its exit code and next step.
-// Other errors pass unchanged.
+// ClassifyFileError is like Classify for the errors of reading or writing a backup file. It returns
+// other errors unchanged.
 func ClassifyFileError(err error) error {
 	switch {
 	case HasCause[*client.Error](err):

@@ -1,6 +1,7 @@
 // Package manual shows the embedded manual: as web pages at a node's HTTP port, and one section at
-// a time for "flotilla explain". Findings and alerts link into it, so their links work in the
-// container image and without access to the internet.
+// a time for "flotilla explain". The problems that "flotilla status" reports and the alerts link
+// into the embedded copy, so their links work in the container image and without access to the
+// internet.
 package manual
 
 import (
@@ -15,17 +16,20 @@ import (
 	"flotilla/internal/status/findings"
 )
 
-// root is what the path of each page begins with.
+// root is the prefix of the path of every page.
 const root = "docs/"
 
 // Section is a heading of the manual with its text, which includes its subsections.
 type Section struct {
 	Title string `json:"title"`
-	// Link is like "docs/troubleshooting.md#node_down". Find accepts it.
+	// Link is the section's page and anchor, such as "docs/troubleshooting.md#node_down". Find
+	// accepts it.
 	Link string `json:"link"`
-	// Text is Markdown. Its links are spelled out in the form of Link.
+	// Text is Markdown, including the heading. Each link in it is replaced by its text and its
+	// target, as in "text (docs/PATH#ANCHOR)".
 	Text string `json:"text"`
 
+	// depth is the number of # characters in the heading.
 	depth int
 	// outer is the section that contains this one, and inner are those that it contains directly.
 	outer *Section
@@ -35,8 +39,9 @@ type Section struct {
 	// prose is the text up to the first subsection, in one line, without blocks of code and without
 	// the targets of links.
 	prose string
-	// messages are the error texts that the section itself quotes, in blocks marked "text". Three
-	// dots stand for a part that varies.
+	// messages lists the error texts that the section quotes before its first subsection. They are
+	// the lines of the blocks of code that are marked "text". Three dots stand for a part
+	// that varies.
 	messages []string
 }
 
@@ -59,7 +64,7 @@ func anchor(title string) string {
 type Manual struct {
 	files fs.FS
 	pages map[string][]*Section
-	index []*indexed // made by the first search
+	index []*indexed // the search index, made by the first search
 }
 
 // Embedded returns the manual that is part of this program.
@@ -79,8 +84,8 @@ func (m *Manual) sections(page string) []*Section {
 // splitPage splits a page at its headings. It goes through the Markdown line by line, and adds each
 // line to all sections that are open. It drops the fences around blocks of code, and HTML comments.
 func splitPage(page, source string) (list []*Section) {
-	var open []*Section // the current section, after those that contain it
-	var fence string    // the line that has opened the current block of code
+	var open []*Section // the sections that the line belongs to, outermost first
+	var fence string    // the line that has opened the current block of code, or ""
 	for line := range strings.Lines(source) {
 		trimmed := strings.TrimSpace(line)
 		switch title := heading.FindStringSubmatch(trimmed); {
@@ -116,6 +121,7 @@ func splitPage(page, source string) (list []*Section) {
 			open, list = append(open, s), append(list, s)
 		default:
 			if len(open) > 0 {
+				// "$1" keeps only the text of each link.
 				open[len(open)-1].prose += strings.ReplaceAll(link.ReplaceAllString(trimmed, "$1"), "`", "") + " "
 			}
 			line = spellOutLinks(page, line)
@@ -146,14 +152,15 @@ func spellOutLinks(page, line string) string {
 
 // Titles returns the headings of the troubleshooting guide, indented by their depth.
 func (m *Manual) Titles() (titles []string) {
-	// Skip the title of the page, so that the outermost headings have depth 2.
+	// findings.Page is the troubleshooting guide. Skip its title, which has depth 1. The outermost
+	// of the other headings have depth 2, and are not indented.
 	for _, s := range m.sections(findings.Page)[1:] {
 		titles = append(titles, strings.Repeat("  ", s.depth-2)+s.Title)
 	}
 	return titles
 }
 
-// maxLines is the length above which Brief leaves subsections out.
+// maxLines is the number of lines above which Brief leaves subsections out.
 const maxLines = 60
 
 // Brief returns Text. If that is long, a list of links takes the place of the subsections.
@@ -164,8 +171,8 @@ func (s *Section) Brief() string {
 	return strings.TrimSpace(s.lead) + "\n\nIts sections:\n" + Links(s.inner)
 }
 
-// Links returns an indented line for each section. A link is made from the title, so it also says
-// what the section is about.
+// Links returns an indented line with the Link of each section. It leaves the titles out, because a
+// link's anchor is made from the title.
 func Links(sections []*Section) string {
 	var lines []string
 	for _, s := range sections {

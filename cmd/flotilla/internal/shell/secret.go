@@ -21,8 +21,9 @@ const (
 	maxTokenFileBytes = 4 * maxTokenBytes // enough for UTF-16 and blank lines
 )
 
-// ReadSecret returns the trimmed text of a file that others cannot read. what and flag name it
-// in errors.
+// ReadSecret returns the text of a file, without surrounding white space. It fails if other users
+// can read the file. For error messages, what describes the secret, and flag is the flag that has
+// named the file.
 func ReadSecret(what, flag, file string) (string, error) {
 	text, err := textutil.ReadFile(file, maxTokenFileBytes)
 	var info os.FileInfo
@@ -42,7 +43,8 @@ func ReadSecret(what, flag, file string) (string, error) {
 	return strings.TrimSpace(text), nil
 }
 
-// CheckToken refuses a token that no client would send.
+// CheckToken returns an error if token is empty, too long, or has characters that no client
+// would send.
 func CheckToken(token string) error {
 	switch {
 	case token == "" || len(token) > maxTokenBytes:
@@ -77,8 +79,8 @@ func ReadHTTPToken(file string) ([]byte, error) {
 	return []byte(token), nil
 }
 
-// KeepPrivate gives w mode 0600 if it is an empty file. That is the case when the user redirects a
-// secret with "> FILE".
+// KeepPrivate makes w readable only by its owner, if it is an empty file. Call it before writing a
+// secret to the standard output, which the user may have redirected with "> FILE".
 func KeepPrivate(w io.Writer) {
 	// Bypass removes the wrapper that escapes control characters.
 	if f, ok := escape.Bypass(w).(*os.File); ok {
@@ -88,9 +90,10 @@ func KeepPrivate(w io.Writer) {
 	}
 }
 
-// ReadOwnFile returns the text of a file, and fails unless user owns it. In a shared directory
-// anybody could leave a file that decides where a command sends its data and whom it trusts. The
-// owner is checked on the open file, so the file cannot be swapped meanwhile.
+// ReadOwnFile returns the text of a file, and fails unless it belongs to the user with the given
+// id. It is for a file that decides where a command sends its data and whom it trusts. In a shared
+// directory, anybody could have left such a file. The owner is checked on the open file, so the
+// file cannot be swapped meanwhile.
 func ReadOwnFile(path string, user int) (string, error) {
 	// Use O_NONBLOCK, so that somebody's named pipe cannot block the command.
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)

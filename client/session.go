@@ -11,15 +11,15 @@ import (
 )
 
 // session is the client's session in one group. The group remembers the result of each write by
-// session and sequence number, so a retried write is applied only once.
+// session id and sequence number, so a retried write is applied only once.
 //
-// Many writes share a session. A write takes a ticket with the next sequence (acquireTicket), sends
-// it with each try, and finally gives it back (finish). Writes may finish in any order. low is the
-// lowest sequence that is not finished. Requests carry it, which tells the group which results it
-// may forget.
+// Many writes share a session. A write takes a ticket with the next sequence number
+// (acquireTicket), sends it with each try, and finally gives it back (finish). Writes may finish in
+// any order. low is the lowest sequence number that is not finished. Requests carry it, which tells
+// the group which results it may forget.
 //
-// The group must remember all results from low on, so next may be at most window ahead of low. When
-// it is that far ahead, the window is full, and new writes wait.
+// The group must remember all results from low on. To limit that, next may be ahead of low by at
+// most the constant window. When it is that far ahead, the window is full, and new writes wait.
 //
 // The first write opens the session, while the others wait for that. Until then, and after the
 // session has expired, id is protocol.NoSession.
@@ -31,24 +31,24 @@ type session struct {
 		// The sequences in [low, next) have been issued; finished marks the completed ones.
 		low, next protocol.Sequence
 		finished  [window]bool
-		// opening is set during an attempt to open the session. changed is closed when that ends, a
-		// full window gets a free slot or the session expires.
+		// opening is set while a write tries to open the session. changed is closed and replaced
+		// when that try ends, when a full window gets a free slot, and when the session expires.
 		opening bool
 		changed chan struct{}
-		// refusal is why a node could not open the session at the last try, or nil. The writes that
-		// wait for the session report it.
+		// refusal is the error with which a node has refused the last try to open the session, or
+		// nil. A write that times out while it waits for the session reports it as the cause.
 		refusal error
 	}
 }
 
-// ticket is one write's slot in a session; all sequences below low were finished when it was
-// given out.
+// ticket holds the session id and the sequence number of one write. low is the session's low at the
+// time when the ticket was given out.
 type ticket struct {
 	id       protocol.SessionID
 	seq, low protocol.Sequence
 }
 
-// session returns the client's session in group g, which may have to be opened yet.
+// session returns the client's session in group g. It may not be open yet.
 func (c *Client) session(g wire.GroupID) *session {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -61,8 +61,8 @@ func (c *Client) session(g wire.GroupID) *session {
 	return s
 }
 
-// acquireTicket gives the caller a slot in the session, opening it if need be and waiting while the
-// window is full. A ticket must be finished.
+// acquireTicket returns a ticket with the session's next sequence number. It opens the session if
+// necessary, and waits while the window is full. The caller must pass the ticket to finish.
 func (c *Client) acquireTicket(ctx context.Context, s *session) (ticket, error) {
 	for first := true; ; first = false {
 		s.mu.Lock()
@@ -74,9 +74,9 @@ func (c *Client) acquireTicket(ctx context.Context, s *session) (ticket, error) 
 		}
 		if s.mu.id == protocol.NoSession && !s.mu.opening {
 			s.mu.opening = true
-			// A write that has just arrived forgets the refusal of an earlier attempt. A write that
-			// has waited keeps it: it takes over from a write that has just given up, so that
-			// refusal is still current.
+			// On its first pass, a write discards the refusal of an earlier attempt, which may be
+			// old. A write that has waited keeps the refusal. It takes over from a write that has
+			// just given up, so the refusal is still current.
 			if first {
 				s.mu.refusal = nil
 			}
@@ -114,12 +114,13 @@ func (s *session) timeoutError(ctx context.Context) error {
 // open opens the session for all waiting writes. If a reply is lost, an unused session stays in the
 // group until it is evicted.
 //
-// The first sequence is random, because a cluster restored from a backup reissues session ids that
-// running clients may still hold. If two clients of session 7 both started at 1, each would get the
-// stored results of the other's writes. With random starts they are far apart, and the group
-// refuses the lower one, which then opens a new session.
+// The first sequence number is random, because a cluster restored from a backup reissues session
+// ids that running clients may still hold. If two clients of session 7 both started at 1, each
+// would get the stored results of the other's writes. With random starts their numbers are far
+// apart. The group then refuses the client with the lower numbers, which opens a new session.
 func (c *Client) open(ctx context.Context, s *session) error {
 	q := &protocol.Request{Kind: protocol.KindOpenSession, Group: s.group}
+	// readObserved retries the request, and passes the error of each try to the function.
 	r, err := c.readObserved(ctx, nil, q, func(err error) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -154,7 +155,7 @@ func (s *session) ackedBelow(t ticket) protocol.Sequence {
 	return s.mu.low
 }
 
-// finish says that t will never be tried again.
+// finish gives t back. Its write must never be tried again.
 func (s *session) finish(t ticket) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -209,6 +210,7 @@ func (c *Client) closeSessions() {
 		}
 		wg.Go(func() {
 			// If this fails, the group evicts the session eventually.
+			// The argument wire.MetadataGroup says that any node may answer.
 			_, _, _ = c.try(ctx, p, wire.MetadataGroup, &protocol.Request{
 				Kind:    protocol.KindCloseSession,
 				Group:   s.group,

@@ -5,43 +5,47 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// In a switch, another keyspace that has followed this one takes over its clients. It first fences
-// this keyspace, by raising etcd's alarm CORRUPT here (state.Head.Fenced). A fenced keyspace
-// refuses writes with ErrCorrupt.
+// Another keyspace can follow this one by copying its changes, and then take over its clients in a
+// switch. It first fences this keyspace, by raising etcd's alarm CORRUPT here (state.Head.Fenced).
+// A fenced keyspace refuses writes with ErrCorrupt.
 //
 // Refusing writes is not enough. The new keyspace ends the leases whose holders do not renew them
 // there, and gives their locks to others. A client that still talks to this keyspace must therefore
 // not be told that its lease lasts, or two clients would believe that they hold one lock. This file
 // refuses the answers that could tell it so.
+//
+// A draft is the state of the keyspace on which one query or command runs. Its field metLease
+// records that the query has read a key that is attached to a lease.
 
 // checkFencedQuery is called after a query has run. In a fenced keyspace, it refuses the query if
-// the holder of a lease could take the response as a confirmation of that lease. Two kinds of query
-// pass all the same:
+// the holder of a lease could take the response as a confirmation of that lease. There are two
+// exceptions:
 //
-//   - A serializable range, which promises nothing about the present.
-//   - A query of the keyspace that is taking over, which must still read the leases. Such a query
-//     is marked with linkwire.Inspect.
+//   - A serializable Range is answered, because it promises nothing about the present.
+//   - A query from the keyspace that is taking over is answered, because that keyspace must still
+//     read the leases. It marks its queries with linkwire.Inspect.
 func (d *draft) checkFencedQuery(op mvccwire.Op, message []byte) error {
 	switch {
 	case !d.Fenced():
 		return nil
 	case op == mvccwire.OpMayRenew:
+		// This query answers as a renewal of a lease would, so it is always refused.
 		return mvccwire.ErrCorrupt
 	case op == mvccwire.OpLeaseInfo:
-		// This query is about a lease even if it reads no key. It is refused below, unless it
-		// is marked.
+		// This query asks for a lease's time to live. Go on to the check for the mark below.
 	case !d.metLease:
 		// Any other query is harmless unless it has read a key with a lease.
 		return nil
 	case op != mvccwire.OpTxn:
-		// The query is a Range, which passes if it is serializable. A Txn never passes that way. A
-		// Txn that only compares counts as serializable too, but it is how a client asks whether it
-		// holds a lock.
+		// The query is a Range, which is answered if it is serializable. That exception does not
+		// apply to a Txn. A Txn that only compares counts as serializable, but clients use it to
+		// ask whether they hold a lock.
 		if r, _ := parseRange(message); r.serializable { // the query has run, so it is well-formed
 			return nil
 		}
 	}
 
+	// inspects says that the query has the mark of linkwire.Inspect.
 	if _, inspects := linkwire.ReadBarrier(message); inspects {
 		return nil
 	}
@@ -55,10 +59,10 @@ func (d *draft) noteLease(v version, revision int64) {
 }
 
 // refusesRenewal reports whether command is a client's renewal of a lease in a fenced keyspace.
-// Such a command is carried out, but must be answered with ErrCorrupt.
+// Such a command renews the lease, but must be answered with ErrCorrupt.
 //
-// It is carried out because replicas of version 0.4 do so, and all replicas must have the same
-// state. That is harmless: the lease only lasts longer than its holder believes.
+// It renews the lease because it does so on replicas of version 0.4, and all replicas must have the
+// same state. That is harmless: the lease only lasts longer than its holder believes.
 func (d *draft) refusesRenewal(command []byte) bool {
 	op, message := split(command)
 	return op == mvccwire.OpLeaseRenew && d.Fenced() && isClientWrite(op, message)

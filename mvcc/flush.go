@@ -14,7 +14,8 @@ import (
 // flushTask names a flush in the report of a panic.
 const flushTask = "the flush"
 
-// Flush makes all that was applied durable. Tick does so in time, so only tests and tools need it.
+// Flush makes all applied changes durable in the file. Tick flushes automatically, so only tests
+// and tools need to call it.
 func (m *Machine) Flush() error {
 	m.fileMu.Lock()
 	defer m.fileMu.Unlock()
@@ -27,16 +28,19 @@ func (m *Machine) Flush() error {
 // file (Stored), and above it two layers of changes in memory, Sealed and Recent. Apply adds only
 // to Recent. The view's head has the small state that is always in memory, such as the applied
 // index. A flush has three steps:
-//  1. It makes the recent layer the sealed one, so that Apply adds to a new layer.
-//  2. It commits the sealed layer to the file, with the matching head (m.sealed) in the header.
-//  3. It drops the sealed layer from the view.
+//  1. It makes the recent layer the sealed one, so that Apply adds to a new layer. It keeps the
+//     matching head in m.sealed.
+//  2. It commits the sealed layer to the file, with that head in the file's header. m.stored is the
+//     head of the last commit.
+//  3. It drops the sealed layer from the view, and sets m.sealed to nil.
 //
-// A snapshot needs a commit of exactly one earlier view, and asks for it with a freezeRequest. The
-// flush then seals only the changes up to that "frozen" view, and commits the rest in a
-// second pass.
+// A snapshot needs a commit of exactly one earlier view, which is called frozen. It asks for that
+// with a freezeRequest in m.pendingFreeze, whose field at is the frozen view. The flush then seals
+// only the changes up to that view, and commits the rest in a second pass.
 //
 // The comment on Machine has the invariants that flush keeps. The caller of flush, and of all
-// functions below that write the file, holds m.fileMu.
+// functions below that write the file, holds m.fileMu. The calls of crashpoint.Here mark places at
+// which tests crash the process.
 func (m *Machine) flush() error { return m.guardPanic(flushTask, m.flushLayers) }
 
 func (m *Machine) flushLayers() error {
@@ -47,10 +51,11 @@ func (m *Machine) flushLayers() error {
 	}
 }
 
-// flushNext makes one commit. As a rule it commits the current view, and reports true for all. If a
-// freezeRequest waits, it commits that request's earlier view instead, and reports false.
+// flushNext makes one commit, and reports whether that has covered all changes. Normally it commits
+// the current view, so all is true. If a freezeRequest waits, it commits that request's frozen view
+// instead, and all is false.
 func (m *Machine) flushNext() (all bool, err error) {
-	if m.sealed != nil { // an earlier flush has failed
+	if m.sealed != nil { // an earlier flush has sealed a layer, and failed to commit it
 		if err := m.commitSealed(); err != nil {
 			return false, err
 		}
@@ -59,10 +64,10 @@ func (m *Machine) flushNext() (all bool, err error) {
 		return true, m.failure()
 	}
 
-	// The changes that came after a frozen view must stay in memory, so they are copied to a layer
-	// of their own, afterFreeze. They can be many, so most are copied here, before updateView makes
-	// Apply wait. copied is the recent layer as it was at this point, and only changes beyond it
-	// are left to copy. Without a freezeRequest, afterFreeze stays empty.
+	// The changes that came after a frozen view must stay in the recent layer. They are copied to a
+	// new layer, afterFreeze, which replaces it. They can be many, so most are copied here, before
+	// updateView makes Apply wait. copied is the recent layer as it was at this point, so only the
+	// changes after copied are left to copy then.
 	var copied, afterFreeze tree.Layer
 	earlyFreeze := m.pendingFreeze.Load()
 	if earlyFreeze != nil {
@@ -70,7 +75,7 @@ func (m *Machine) flushNext() (all bool, err error) {
 		afterFreeze = copied.Since(earlyFreeze.at.data.Recent)
 	}
 
-	// Seal the recent layer of the view that is to be committed.
+	// Seal the recent layer of target, the view that is to be committed.
 	var freeze *freezeRequest
 	err = m.updateView(func(v *view) {
 		target := *v
@@ -80,6 +85,8 @@ func (m *Machine) flushNext() (all bool, err error) {
 			// in the file by now, can be freed.
 			target, freeze.at = *freeze.at, nil
 		}
+		// Nothing was copied above, so all changes after target are left to copy. If target is the
+		// current view, there are none, and the new recent layer is empty.
 		if earlyFreeze == nil {
 			copied = target.data.Recent
 		}
@@ -96,6 +103,7 @@ func (m *Machine) flushNext() (all bool, err error) {
 	}
 	freeze.err = err
 	if err == nil {
+		// The file's last commit is the frozen view. Hand it to the snapshot.
 		freeze.state, freeze.err = m.beginStored()
 	}
 	return false, freeze.err
@@ -107,10 +115,12 @@ func (m *Machine) unflushed() bool {
 	return v.applied != m.stored.applied || v.dirty() > 0 || m.needsOwner()
 }
 
-// needsOwner reports whether the next flush must write the cluster and group into the file's
-// header. That waits for Attach, which confirms that the replica's log continues the file. Until
-// then the file may be another keyspace's. If it got this owner, it would be refused when it is put
-// back where it belongs.
+// needsOwner reports whether the next flush must write the file's owner, which is the cluster and
+// the group, into its header.
+//
+// The owner is written only after Attach has confirmed that the replica's log continues the file.
+// Until then the file may be another keyspace's, put here by mistake. If it got this owner, it
+// would be refused when it is put back where it belongs.
 func (m *Machine) needsOwner() bool {
 	return m.view.Load().owner != m.stored.owner && m.attached.Load() != nil
 }
@@ -124,6 +134,9 @@ func (m *Machine) commitSealed() error {
 			return err
 		}
 		crashpoint.Here(crashpoint.FlushCommitted)
+		// The rest is bookkeeping for the background work. No flush is planned any more. The sweep,
+		// which removes compacted history from the file, gets more work in proportion to the flush.
+		// And the garbage that this flush has left in the file helps to size later flushes.
 		m.sealed, m.plan.flush = nil, 0
 		m.addSweepWork(d.data.Sealed.Bytes)
 		err := m.updateView(func(v *view) { v.data.Sealed = tree.Layer{} })
@@ -132,8 +145,8 @@ func (m *Machine) commitSealed() error {
 	})
 }
 
-// withFile is like read, but treats an error of f as one of the file: if it shows damage, the
-// machine stops.
+// withFile calls f with the current state, as read does. It treats an error of f as an error of the
+// file: if it shows damage, the machine stops.
 func (m *Machine) withFile(f func(*draft) error) error {
 	defer m.fileAdvanced()
 	return m.read(func(d *draft) error { return m.handleFileError(d.data.Stored.File, f(d)) })
@@ -155,10 +168,12 @@ func (m *Machine) updateView(change func(*view)) error {
 	return m.publish(&v)
 }
 
-// commit merges layer into base and makes the result durable. The header gets h, and s, which says
-// how far compacted history has been removed from the file. commit then publishes a view that has
-// this version of the file under its layers. If base has no file, commit creates the machine's
-// first one.
+// commit merges layer into base, a version of the file's tree, and makes the result durable. It
+// writes h and s into the file's header. s says how far compacted history has been removed from
+// the file.
+//
+// commit then publishes a view whose Stored is the new version. If base has no file, commit creates
+// the machine's first one.
 func (m *Machine) commit(base tree.Version, layer tree.Layer, h head, s sweep) (err error) {
 	first := base.File == nil
 	if first {
@@ -172,7 +187,7 @@ func (m *Machine) commit(base tree.Version, layer tree.Layer, h head, s sweep) (
 	changes := layer.Changes()
 	next, err := m.store.merge(base, changes, layer.Bytes)
 	if err != nil {
-		m.dropRewrite() // a rewrite (a copy to a new file) may hold the disk space that is missing
+		m.dropRewrite() // a rewrite, a copy to a new file, may hold the missing disk space
 		return err
 	}
 
@@ -191,7 +206,8 @@ func (m *Machine) commit(base tree.Version, layer tree.Layer, h head, s sweep) (
 }
 
 // commitWithMetadata makes v durable, with h and s in its header. Once a keyspace has had users or
-// roles, CommitNewer marks its file so that version 0.2 refuses it.
+// roles, its Auth revision is not 0. CommitNewer then marks its file so that version 0.2
+// refuses it.
 func commitWithMetadata(v tree.Version, h head, s sweep) error {
 	if h.Auth.Revision != 0 {
 		return v.CommitNewer(appendMetadata(nil, h, s))
@@ -199,8 +215,8 @@ func commitWithMetadata(v tree.Version, h head, s sweep) error {
 	return v.Commit(appendMetadata(nil, h, s))
 }
 
-// create makes the file that is to replace the machine's. The caller must discard it, even after
-// install.
+// create makes a new, empty file, which install can later put in the place of the machine's file.
+// The caller must call discard for it, even after install.
 func (m *Machine) create() (tree.Version, error) {
 	if s := m.store; !s.dirMade.Load() {
 		if err := fileutil.MkdirAll(s.dir); err != nil {
@@ -214,7 +230,7 @@ func (m *Machine) create() (tree.Version, error) {
 
 	v, err := m.store.pool.Create(m.newPath())
 	if err != nil {
-		m.store.dirMade.Store(false) // somebody may have removed it
+		m.store.dirMade.Store(false) // somebody may have removed the directory
 		return v, err
 	}
 	v.File.BeginRead = m.beginRead
@@ -226,14 +242,14 @@ func (m *Machine) create() (tree.Version, error) {
 func (m *Machine) discard(f *tree.File) {
 	if m.view.Load().data.Stored.File != f {
 		f.Retire()
-		_ = os.Remove(m.newPath()) // the next create or start does it again
+		_ = os.Remove(m.newPath()) // if this fails, the next create or start removes it
 	}
 	f.Release()
 }
 
-// install commits a version of a new file, renames that to the machine's path, and publishes the
-// view that update makes. The commit comes first, so after a crash the path has the old file or the
-// new one, and either is complete.
+// install commits next, a version in a new file, and renames that file to the machine's path. It
+// then publishes the view as changed by update. The commit comes first, so after a crash the path
+// has the old file or the new one, and either is complete.
 func (m *Machine) install(next tree.Version, h head, s sweep, update func(*view)) error {
 	if err := commitWithMetadata(next, h, s); err != nil {
 		return err
@@ -246,7 +262,8 @@ func (m *Machine) install(next tree.Version, h head, s sweep, update func(*view)
 	m.stored = h
 	crashpoint.Here(crashpoint.RewriteRenamed)
 	if err := m.store.syncDir(m.store.dir); err != nil {
-		// A crash may bring either file back, so no later commit could be called durable.
+		// The rename is not durable, so a crash may bring either file back. No later commit could
+		// be relied on, so stop the machine.
 		failed := m.store.hidePath(fmt.Errorf("sync %s: %v", m.store.dir, err), flotilla.ErrReopen)
 		m.stopForFile(next.File, &flotilla.Error{
 			Code:  flotilla.CodeQuarantined,

@@ -12,22 +12,25 @@ import (
 const (
 	// scrubSlice is how many bytes of a file are read between two pauses.
 	scrubSlice = 256 << 10
-	// scrubOpening is the number of bytes that is reported for opening a file and checking its
-	// headers. So the caller's pauses also slow the scrub of thousands of tiny files.
+	// scrubOpening is the cost of opening a file and checking its headers, expressed as a number of
+	// bytes read. With it, the caller's pauses also slow down the scrub of thousands of tiny files.
 	scrubOpening = 16 << 10
 )
 
 // Scrub implements flotilla.KeyspaceFiles. It reads the files of all keyspaces in the background,
 // to find damage before a client needs the data.
 //
-// It reads each file in slices, and calls wait after each, so that the caller can set the pace.
-// Each slice begins at the key where the last one ended, in the machine's newest state (its view).
-// No view is held during a pause, so a slow scrub keeps neither old changes in memory nor a
-// replaced file on the disk.
+// Each keyspace has a Machine, whose current state is its view. view.data.Stored is the tree of
+// keys as last committed to the file, and its File is nil if there is no file yet.
 //
-// A machine whose file is damaged stops, as if a read had found the damage. If the page cache still
-// had the right bytes, the file is repaired from there and the machine goes on. damaged counts the
-// files of both kinds.
+// Scrub reads each tree in slices, and calls wait after each, so that the caller can set the pace.
+// An error from wait ends the scrub. Each slice begins at the key where the last one ended, in the
+// newest view. No view is held during a pause, so a slow scrub keeps neither old changes in memory
+// nor a replaced file on the disk.
+//
+// A machine whose file is damaged stops, as if a read had found the damage. But if the operating
+// system's page cache still has the right bytes, the file is repaired from there and the machine
+// goes on. The result damaged counts the files of both kinds.
 func (s *Store) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error) {
 	for _, g := range s.Groups() {
 		m := s.Lookup(g)
@@ -36,6 +39,7 @@ func (s *Store) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err
 		}
 
 		var stop error
+		// Attempt turns a panic into an error of this keyspace alone.
 		failed := s.options.Guard.Attempt(g, "the scrub", func() error {
 			return m.scrub(func(n int64) bool {
 				bytes += n
@@ -51,7 +55,7 @@ func (s *Store) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err
 			// (Refreshed).
 			damaged++
 		case !errors.Is(failed, ErrClosed):
-			// failed may be nil; after an error the other files are still read
+			// Keep the first error, if any, and go on with the other files.
 			err = cmp.Or(err, failed)
 		}
 	}
@@ -71,8 +75,8 @@ func (m *Machine) scrub(proceed func(bytes int64) bool) error {
 	defer m.closeIdle()
 
 	var from []byte
-	// Read at most twice the bytes that the file's tree had at the start (Live), because a writer
-	// may add keys faster than they are read. The rest is left to the next scrub.
+	// A writer may add keys faster than they are read. So read at most about twice stored.Live, the
+	// size that the tree had at the start. The rest is left to the next scrub.
 	for left := 2*stored.Live + scrubSlice; left > 0; {
 		next, n, err := m.scrubFrom(from)
 		if err != nil || !proceed(n) || next == nil {
@@ -83,9 +87,10 @@ func (m *Machine) scrub(proceed func(bytes int64) bool) error {
 	return nil
 }
 
+// scrubHeader checks the header of the file. handleFileError stops the machine if it is damaged.
 func (m *Machine) scrubHeader() error {
 	if !m.fileMu.TryLock() {
-		return nil // a new header is being written
+		return nil // the file is being written, so its header is about to change
 	}
 	defer m.fileMu.Unlock()
 	if stored := m.view.Load().data.Stored; stored.File != nil {
@@ -103,6 +108,7 @@ func (m *Machine) scrubFrom(from []byte) (next []byte, bytes int64, err error) {
 		err = m.err
 		if err == nil {
 			stored = m.view.Load().data.Stored
+			// Keep the file open while it is read outside the lock.
 			err = stored.File.Hold()
 		}
 	})

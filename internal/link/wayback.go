@@ -18,23 +18,25 @@ import (
 )
 
 // A standby is a keyspace that follows a source at another site, the primary. In a failover the
-// standby switches: it takes over, and fences the old primary by raising the alarm CORRUPT there.
-// Each try at a switch is an attempt, whose id the alarm carries.
+// standby switches: it takes over, and fences the old primary by raising the alarm CORRUPT there,
+// which stops its writes. Each try at a switch is an attempt, whose id the alarm carries.
 //
 // To fail back, the operator first makes the old primary a standby of the keyspace that has taken
-// over, which this file implements. So here "the keyspace" is the fenced old primary, and "the
-// source" is the former standby. The keyspace keeps its name, trust and settings. Its old content
-// is set aside under another name, and a new copy of the source takes its place.
+// over. This file implements that. So here "the keyspace" is the fenced old primary, and "the
+// source" is the former standby. The keyspace keeps its name, its trusted CAs and its settings. Its
+// old content is set aside under another name, and a new copy of the source takes its place.
 //
-// info is what the source says of itself. Its Tenant is an id that stays the same across restores.
-// Until its own link is ended, it also reports the Attempt with which it switched, and the last
-// revision (Final) and Auth revision that it had copied by then.
+// info is the source's description of itself. info.Tenant is an id of the source that stays the
+// same across restores. The source keeps the record of its former link until an operator ends that
+// link. As long as it does, info also has the Attempt with which it switched, and the last revision
+// (Final) and Auth revision that it had copied by then.
 //
-// No cycle of links can form this way. The new source must serve linearizable reads to a link, so
-// it is no follower. And it must not be fenced, so it cannot be turning into a follower itself.
+// No cycle of links can form this way. The source must serve linearizable reads to the new link,
+// which a follower does not. And the source must not be fenced, so it cannot be turning into a
+// follower itself.
 
-// turnAround makes the fenced keyspace id follow the keyspace that has fenced it. With Options.Anew
-// it does not matter who has raised the fence.
+// turnAround makes the fenced keyspace id follow the source s, which must be the keyspace that has
+// fenced it. With o.Anew, s may be any source.
 func (m *Manager) turnAround(
 	ctx context.Context,
 	name string,
@@ -55,13 +57,14 @@ func (m *Manager) turnAround(
 		if _, err := m.checkTakenOver(ctx, name, id, info, o); err != nil {
 			return err
 		}
-		// Give the keyspace a new, random tenant id, which must not be 0. The other site may still
-		// have its link, which keeps the old tenant fenced, and follows that tenant across
-		// restores. With the old id it would take the new copy for such a restore, and fence it
-		// again after the next switch.
+		// Give the keyspace a new, random tenant id; the low bit keeps it from being 0. The other
+		// site may still have its former link, which keeps the keyspace with the old tenant id
+		// fenced, even after a restore. With the old id, that link would mistake the new copy for a
+		// restored keyspace, and fence it again after the next switch.
 		return m.host.Admin().SetTenant(ctx, id, rand.Uint64()|1)
 	}
-	// The old content expires automatically only if the new source has all its writes.
+	// The old content expires automatically only if the source has all its writes. kept is the text
+	// that tells the operator for how long it stays.
 	kept := "until you delete it, because it may have writes that the source lacks"
 	expires := func(ctx context.Context) bool {
 		if !m.nothingLeftBehind(ctx, id, info.Identity) {
@@ -70,6 +73,7 @@ func (m *Manager) turnAround(
 		kept = "for a day; it has no write that the source lacks"
 		return true
 	}
+	// A link keeps the encoded state of its leader in s.Options. Set the initial state.
 	s.Options = m.firstState(ctx, s, info)
 	// Unless the operator names a quota, take the larger of the keyspace's and the source's.
 	quota := cmp.Or(o.Quota, max(cmp.Or(head.Quota, mvccwire.DefaultQuota), info.Quota))
@@ -85,7 +89,7 @@ func (m *Manager) turnAround(
 }
 
 // checkTakenOver fails unless the source that info describes has taken over from keyspace id. It
-// returns the keyspace's head.
+// returns the keyspace's head, which holds its revision, quota and alarms.
 func (m *Manager) checkTakenOver(
 	ctx context.Context,
 	name string,
@@ -106,9 +110,10 @@ func (m *Manager) checkTakenOver(
 			Detail: name + detail,
 		}
 	}
-	// The source has raised a fence if the fence has the id of the source's current attempt. If the
-	// source's link has ended, the id still shows it, because its upper half is derived from the
-	// tenant id of the keyspace that made the attempt (fenceTag).
+	// raisedBySource reports whether the source has raised the fence with the given attempt id. The
+	// source knows its attempt only until its link has ended. After that the upper half of the id
+	// still shows it, because that half is derived from the tenant id of the keyspace that made the
+	// attempt (fenceTag).
 	raisedBySource := func(attempt uint64) bool {
 		return info.Tenant != 0 && (attempt == info.Attempt || attempt>>32 == fenceTag(info.Tenant))
 	}
@@ -126,7 +131,8 @@ func (m *Manager) checkTakenOver(
 	return head, nil
 }
 
-// fencesOf returns the attempts that have fenced a keyspace.
+// fencesOf returns the ids of the attempts that have fenced a keyspace. An alarm carries that id in
+// its field Member.
 func fencesOf(h state.Head) (attempts []uint64) {
 	for _, a := range h.Alarms {
 		if a.IsFence() {
@@ -136,9 +142,9 @@ func fencesOf(h state.Head) (attempts []uint64) {
 	return attempts
 }
 
-// nothingLeftBehind reports whether the fenced keyspace id is known to have no write that its
-// successor, the keyspace that has taken over, lacks. Only a successor whose link has not ended
-// knows the last revision that it took.
+// nothingLeftBehind reports whether the successor, the keyspace that has taken over, is known to
+// have every write of the fenced keyspace id. A successor whose link has ended no longer knows what
+// it has copied, so the result is false then.
 func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, successor linkwire.Identity) bool {
 	head, err := m.node.ReadHead(ctx, id)
 	if err != nil ||
@@ -148,8 +154,8 @@ func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, su
 		head.Auth.Revision > max(successor.AuthRevision, 1) {
 		return false
 	}
-	// The keyspace's revision is lower than the last one that was copied from it, as after a
-	// restore. Its last revisions may then differ from the copied ones.
+	// If the keyspace's revision is below the last one that was copied from it, it has gone back,
+	// as in a restore. Its last revisions may then differ from the copied ones.
 	if head.Revision < successor.Final {
 		return false
 	}
@@ -157,17 +163,19 @@ func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, su
 	return err == nil && !written
 }
 
-// writtenAfter reports whether a fenced keyspace or etcd, which read reads, has writes after the
-// revision final. revision and compacted are its current and compact revisions. Usually a higher
-// revision proves a write. But a restore raises the revision by at least minBump without any write,
-// and compacts at the new revision. In that case the keys' mod revisions decide.
+// writtenAfter reports whether a fenced keyspace or etcd has writes after the revision final. read
+// reads its keys, and revision and compacted are its current and compact revisions.
+//
+// Usually a higher revision proves a write. But a restore raises the revision by at least minBump
+// without any write, and compacts at the new revision. In that case writtenAfter looks for a key
+// that was modified after final.
 func writtenAfter(ctx context.Context, read keyReader, final, revision, compacted int64) (bool, error) {
 	// Unless the numbers look like such a restore, the revision alone decides.
 	if revision <= final || compacted != revision || revision-final < minBump {
 		return revision > final, nil
 	}
-	// Read the keys in pages and filter them here. With a filter in the request, the source would
-	// load all keys of the range, whatever the limit.
+	// Read all keys in pages, and compare their revisions here. If the request asked the server to
+	// filter by revision, the server would load all keys of the range, whatever the limit.
 	page := &pb.RangeRequest{
 		Key:      []byte{0},
 		RangeEnd: []byte{0},
@@ -190,8 +198,9 @@ func writtenAfter(ctx context.Context, read keyReader, final, revision, compacte
 	}
 }
 
-// awaitReplacement waits for the first copy of the empty keyspace that has taken the name from old.
-// kept says for how long old stays.
+// awaitReplacement waits until the group empty, which has taken over the keyspace's name from the
+// group old, has made its first copy of the source. kept is the text that says for how long
+// old stays.
 func (m *Manager) awaitReplacement(
 	ctx context.Context,
 	name string,
@@ -204,6 +213,7 @@ func (m *Manager) awaitReplacement(
 		notes = append(notes, fmt.Sprintf("its earlier content is kept, suspended, as the keyspace %s, %s",
 			oldName, kept))
 	}
+	// A suspended keyspace copies nothing, so do not wait for it.
 	if view.PausesLink(empty) {
 		return flotilla.Imported{
 			Group: empty,

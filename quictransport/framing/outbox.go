@@ -5,14 +5,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Outbox holds frames that are filled and not yet written, one after the other in one buffer. It is
-// not safe for concurrent use. It belongs to a lane, one stream of a connection, whose mutex
-// guards it.
+// Outbox collects the frames that wait to be written to one stream of a connection. It keeps them
+// one after the other in a single buffer. Such a stream is called a lane. An Outbox is not safe for
+// concurrent use, and is guarded by the mutex of its lane.
 //
-// A frame is a head followed by elements, which are Raft messages or the items of forwarded
-// requests. Each new element joins the last frame until that is full. The head is only reserved at
-// first. Sealed fills it in just before the frame is written, so that it has the final count of
-// elements and the epochs of that moment.
+// A frame is a head followed by elements. An element is a Raft message, or an Item of a request
+// that is forwarded to another node. Each new element joins the last frame until that is full.
+//
+// At first, space is only reserved for the head. Sealed fills it in just before the frame is
+// written. So the head has the final count of elements, and the sender's epochs at that moment, by
+// which a receiver refuses an outdated sender.
 type Outbox struct {
 	buf    []byte
 	frames []pendingFrame
@@ -27,8 +29,9 @@ type pendingFrame struct {
 	closed bool
 }
 
-// open begins a new frame unless the last one has space for an element with the given size and
-// number of log entries.
+// open makes sure that the last frame has space for an element with the given size and number of
+// log entries. It begins a new frame if necessary. frameTarget is the size at which a frame
+// is full.
 func (o *Outbox) open(size, entries int) {
 	if n := len(o.frames); n > 0 {
 		f := o.frames[n-1]
@@ -56,7 +59,7 @@ func (o *Outbox) AddMessage(m *wire.Message) {
 	o.added()
 }
 
-// AddItem appends one item of the forward lane.
+// AddItem appends one item of a forwarded request or its reply.
 func (o *Outbox) AddItem(it *Item) {
 	o.open(it.Size(), 0)
 	o.buf = it.Append(o.buf)
@@ -69,8 +72,8 @@ func (o *Outbox) AddNotice(n Notice) {
 	o.buf = appendNotice(o.buf, n)
 }
 
-// AddFrame appends a separate frame of count encoded elements. A frame without elements is
-// a beacon.
+// AddFrame appends a separate frame of count encoded elements. A frame without elements is a
+// beacon, which only shows that the sender is alive.
 func (o *Outbox) AddFrame(count int, elements []byte) {
 	o.frames = append(o.frames, pendingFrame{start: len(o.buf), count: count, closed: true})
 	o.buf = append(appendHead(o.buf), elements...)
@@ -82,11 +85,12 @@ func (o *Outbox) Len() int { return len(o.buf) }
 // Frames returns the number of frames.
 func (o *Outbox) Frames() int { return len(o.frames) }
 
-// Bytes returns all frames, valid until the next change. Call Sealed for each frame before
-// writing them.
+// Bytes returns all frames. The result is valid until o is changed. Call Sealed for each frame
+// before writing them.
 func (o *Outbox) Bytes() []byte { return o.buf }
 
-// Elements returns how many elements frame i has, and their bytes. Valid until the next change.
+// Elements returns how many elements frame i has, and their bytes. The bytes are valid until o is
+// changed.
 func (o *Outbox) Elements(i int) (count int, elements []byte) {
 	return o.frames[i].count, o.frame(i)[headBytes:]
 }
@@ -109,7 +113,7 @@ func (o *Outbox) Sealed(i int, s epoch.Stamp) []byte {
 	return frame
 }
 
-// Reset empties o and keeps its memory, unless a burst made it large.
+// Reset empties o. It keeps the buffer for reuse, unless that has grown beyond keepBuffer bytes.
 func (o *Outbox) Reset() {
 	if cap(o.buf) > keepBuffer {
 		o.buf = nil

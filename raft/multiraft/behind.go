@@ -9,21 +9,27 @@ import (
 
 // This file decides when a replica is behind. A healthy follower always lacks the very latest
 // entries, so those must not count. The leader therefore keeps a required index, which trails its
-// own applied index, and a replica is behind if it lacks that index. That is the only definition:
-// status, readiness, promotions, removals and hand-overs all follow it.
+// own applied index, and a replica is behind if it lacks that index. Status, readiness, promotions,
+// removals and hand-overs all use this one definition.
 //
-// An entry is required if the leader has applied it, and one of these holds:
+// An entry is required if the leader has applied it, and one of these rules holds:
 //
-//   - The leader applied it long enough ago. The age is checked every behindElections election
-//     timeouts, so the delay is between one and two such periods.
-//   - At least behindBytes of log follow it.
-//   - It has been compacted out of the leader's log, and a follower lacks it. That follower awaits
+//  1. The leader applied it long enough ago. Time is divided into periods of behindElections
+//     election timeouts. An entry that is applied in one period becomes required at the end of
+//     the next.
+//  2. At least behindBytes of log follow it.
+//  3. It has been compacted out of the leader's log, and a follower lacks it. That follower awaits
 //     a snapshot.
 //
 // The leader compares the required index with the match index of each follower, which is how far
-// that follower's log is known to agree. It also sends the required index with heartbeats and
-// appends, and each follower compares it with what its own machine has applied. A command that is
-// slow on all replicas puts none behind, because the leader has not applied it either.
+// that follower's log is known to agree with its own. It also sends the required index with
+// heartbeats and appends, and each follower compares it with what its own machine has applied. A
+// command that is slow on all replicas makes none of them behind, because the leader has not
+// applied it either.
+//
+// In the code, g.snaps is the group's state for snapshots and log compaction, and g.snaps.applied
+// is its copy of the applied index. g.unhealthyPeers().behind is the published list of the members
+// that are behind.
 
 // requiredTracker holds the required index. Followers maintain it too, because they may lead next.
 // Only the group's worker uses it.
@@ -34,8 +40,8 @@ type requiredTracker struct {
 	next wire.Index
 }
 
-// tickRequiredIndex advances the required index, and publishes which members are behind. Once no
-// follower is catching up any more, it asks for the compaction that was held back for them.
+// tickRequiredIndex is called on each tick. It advances the required index, and publishes which
+// members are behind. It also releases a compaction of the log that was held back for a follower.
 func (g *group) tickRequiredIndex() {
 	required := &g.required
 	applied := g.snaps.applied
@@ -52,15 +58,15 @@ func (g *group) tickRequiredIndex() {
 	if g.view.Load().role == raft.Leader {
 		byLog := max(g.snaps.log.before(behindBytes), g.compactedPastFollower())
 		required.index = max(required.index, min(applied, byLog))
-		// Tell the core the last committed entry that was handed out to be applied. Until the next
-		// tick, a learner that has this entry counts as caught up, however many entries have
-		// come since.
+		// Tell the core the last committed entry that was handed to the state machine. Until the
+		// next tick, the core treats a learner that has this entry as caught up, however many
+		// entries have come since.
 		g.core.SetRecent(g.handedOut)
 	}
 	g.publishBehind()
-	// followerCatchingUp has held back the compaction of the log, so that a follower can continue
-	// from its snapshot. Ask for the compaction once no snapshot is being sent and no member
-	// is behind.
+	// followerCatchingUp says that the compaction of the log is held back, so that a follower finds
+	// the entries after the snapshot that it receives. Ask for the compaction once no snapshot is
+	// being sent (s.sends) and no member is behind.
 	if s := &g.snaps; s.followerCatchingUp && len(s.sends)+len(g.unhealthyPeers().behind) == 0 {
 		s.followerCatchingUp, s.compact = false, true
 	}
@@ -69,9 +75,9 @@ func (g *group) tickRequiredIndex() {
 // compactedPastFollower returns the last compacted index of the leader's log if some follower lacks
 // it, or else 0.
 //
-// It does not wait until the core asks for a snapshot for that follower. The core does so only
-// after the follower has answered, and by then a node that has just started would have called
-// itself ready.
+// It looks at the match indexes, instead of waiting until the core asks for a snapshot for that
+// follower. The core asks only after the follower has answered. A node that has just started would
+// have declared itself ready by then.
 func (g *group) compactedPastFollower() wire.Index {
 	for _, match := range g.core.Matches() {
 		// A follower that has all applied entries cannot lack a compacted one.
@@ -103,6 +109,7 @@ func (g *group) membersBehind() (nodes []wire.NodeID) {
 	return nodes
 }
 
+// publishBehind makes the current list of members that are behind visible to other goroutines.
 func (g *group) publishBehind() {
 	if now, published := g.membersBehind(), g.unhealthyPeers(); !slices.Equal(now, published.behind) {
 		published.behind = now
@@ -114,9 +121,11 @@ func carriesRequiredIndex(m *wire.Message) bool {
 	return m.Type == wire.MsgHeartbeat || m.Type == wire.MsgAppend
 }
 
-// attachRequiredIndex writes the required index into a leader's message. It also marks the message
-// if a snapshot is being sent to its receiver and has become urgent, because the log has grown too
-// much meanwhile (yield.go). markUrgent records the same for this node.
+// attachRequiredIndex writes the required index into a leader's message.
+//
+// It also tells the receiver if the snapshot that is being sent to it has become urgent, because
+// the log has grown too much meanwhile (yield.go). An urgent transfer is not slowed down in favour
+// of other work. markUrgent notes at this node that there is such a transfer.
 func (g *group) attachRequiredIndex(m *wire.Message) {
 	// In heartbeats and appends, the field Hint carries the required index.
 	m.Hint = g.required.index
@@ -126,10 +135,10 @@ func (g *group) attachRequiredIndex(m *wire.Message) {
 	}
 }
 
-// receiveRequiredIndex reads what attachRequiredIndex has written from a message that the core has
-// accepted. It runs before the sender is published as the leader, so a status that names a leader
-// also says whether the replica is behind. A Hint of 0 is ignored, because leaders before release
-// 0.4 send no required index.
+// receiveRequiredIndex reads what attachRequiredIndex has written into m, after the core has
+// accepted m. It runs before the sender is published as the leader. So a status that names a leader
+// is also up to date on whether the replica is behind. A Hint of 0 is ignored, because leaders
+// before release 0.4 send no required index.
 func (g *group) receiveRequiredIndex(m *wire.Message) {
 	if m.Term < g.view.Load().term {
 		return

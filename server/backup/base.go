@@ -17,28 +17,42 @@ import (
 )
 
 const (
-	// maxJobs bounds the large objects that a node uploads concurrently. Each takes up to 64 MiB of
-	// memory. A job that saves the catalog does not wait for a free slot.
+	// maxJobs is the most jobs that a node runs concurrently. Each takes up to 64 MiB of memory. A
+	// job that saves the catalog may exceed the limit.
 	maxJobs = 2
 	// An upload may take jobTimeout, plus one second for each slowestUpload bytes.
 	jobTimeout    = 2 * time.Minute
 	slowestUpload = 256 << 10
-	// snapshotTimeout bounds the export of a group, whose size is not known before.
+	// snapshotTimeout is the time limit for saving a group that is not a keyspace. It is fixed,
+	// because the size of such a group is not known in advance.
 	snapshotTimeout = time.Hour
 	// jobBackoff is how long a group waits after its job has failed, so that it does not starve
 	// the others.
 	jobBackoff = 4 * shipInterval
 )
 
-// jobs tracks the uploads that are too large for the periodic shipping rounds, and run in the
-// background: the bases (full copies) of large keyspaces, and the snapshots of the other groups. A
-// group has at most one job.
+// jobs tracks the uploads that run in the background. A group has at most one such job.
+//
+// The Shipper uploads (ships) new data to the backup's bucket in short periodic rounds. Two kinds
+// of objects are too large for a round, and get a job: the base of a large keyspace, which is a
+// full copy of it, and the snapshot of a group that is not a keyspace.
+//
+// This file uses these terms of the package:
+//   - A target is the destination of the backup, with its settings.
+//   - An extent says which part of a group's history an object holds.
+//   - A position says how far a group has been shipped. After an upload, announce records the new
+//     position and tells the other nodes.
+//   - An audit compares the bucket with what should be there. It sets Baseless for a group whose
+//     base or snapshot is missing.
+//   - A parent hash is stored with an object, so that objects of different histories are not
+//     combined.
 type jobs struct {
 	mu      sync.Mutex
 	running map[flotilla.GroupID]bool
-	failed  map[flotilla.GroupID]time.Time
-	// saved is the last catalog that this node has saved, or nil. savedTo is the series of the
-	// backup that it was saved to.
+	// failed has the time at which a group's last job has failed.
+	failed map[flotilla.GroupID]time.Time
+	// saved is the last catalog that this node has saved, or nil. savedTo is the backup's Series at
+	// that time, a number that changes when the backup starts over.
 	saved   *catalog.View
 	savedTo uint64
 }
@@ -62,10 +76,11 @@ func (j *jobs) areIdle() bool {
 	return len(j.running) == 0
 }
 
-// beginJob runs do in the background for a group. It does nothing if the group has a job already,
-// if its last job has just failed, or if too many jobs run. The next round then asks again. The
-// last two limits do not apply to group 0, the catalog. work names the kind of job in reports
+// beginJob runs do in the background as the job of group g. work names the kind of job in reports
 // of errors.
+//
+// It does nothing if g has a job already. Unless g is group 0, it also does nothing if g's last job
+// has just failed, or if too many jobs run. The next round then tries again.
 func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duration, do func(context.Context) error) {
 	j := &s.jobs
 	j.mu.Lock()
@@ -99,12 +114,12 @@ func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duratio
 	})
 }
 
-// beginBase has a job ship the base of a large keyspace. The work counts towards the keyspace's
-// share of the processors.
+// beginBase starts a job that ships the base of a large keyspace. The work counts towards the
+// keyspace's share of the processors.
 //
-// at is the keyspace's position, which says how far it has been shipped. If restart is set, the
-// position moves to the base, and later changes follow the base. Otherwise the changes continue
-// from the old position, without a gap.
+// at is the keyspace's current position. If restart is set, the position moves to the base, and
+// shipping goes on with the changes after the base. Otherwise shipping goes on from at, so that the
+// backup's history has no gap.
 func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, restart bool) {
 	timeout := jobTimeout + time.Duration(m.Summary().Size/slowestUpload)*time.Second
 	s.beginJob(at.Group, workBases, timeout, func(ctx context.Context) error {
@@ -114,9 +129,12 @@ func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, restart boo
 		}
 		defer capture.Close()
 
+		// capture is a fixed state of the keyspace. e is the extent of its base, and after is the
+		// keyspace's position once the base is stored.
 		e, after := s.baseOf(capture, at, restart)
 		if restart {
-			// While the upload lasts, have the log kept from the base's index on.
+			// The changes after the base will be shipped from the Raft log. So keep the log from
+			// the base's index on while the upload lasts.
 			s.tracker.setPendingBase(at.Group, capture.Index, true)
 			defer s.tracker.setPendingBase(at.Group, 0, false)
 		}
@@ -135,12 +153,14 @@ func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, restart boo
 	})
 }
 
-// saveOtherGroups starts snapshots of the groups that are not keyspaces. The coordinator, which is
-// the node that maintains the whole backup, saves the catalog whenever it has changed in more than
-// the placement of replicas. Each other group is saved by its leader, at the configured interval,
-// if it has changed.
+// saveOtherGroups starts jobs that save snapshots of the groups that are not keyspaces.
 //
-// A node that has no such duty records a nil error for that work, which clears an earlier failure.
+// The catalog is saved by the coordinator, which is the node that maintains the whole backup. It
+// does so whenever the catalog has changed in more than the placement of replicas. Each other group
+// is saved by its leader, at the configured interval, if it has changed.
+//
+// A node that does not have one of these duties records a nil error for it, which clears an earlier
+// failure.
 func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 	if !s.isCoordinator() {
 		s.workErrors.record(workCatalog, nil)
@@ -150,6 +170,7 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 
 	leads := false
 	for g := range view.Live() {
+		// Only keyspaces have names.
 		if g.Name != "" || g.ID == wire.MetadataGroup {
 			continue
 		}
@@ -174,9 +195,11 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 	}
 }
 
-// savedBefore reports whether the group's last snapshot is at least age old, or has no credible
-// time. BaseAt and Shipped both hold the time of that snapshot. But BaseAt never decreases, so it
-// stays in the future after a clock was ahead, and Shipped is used then.
+// savedBefore reports whether the group's last snapshot is at least age old. It also reports true
+// if the snapshot's time lies in the future, and so cannot be trusted.
+//
+// BaseAt and Shipped both hold the time of that snapshot. But BaseAt never decreases, so it stays
+// in the future after a clock was ahead. Shipped is used then.
 func (p position) savedBefore(age time.Duration) bool {
 	last, now := p.BaseAt, time.Now().UnixMilli()
 	if isFuture(last, now) {
@@ -192,7 +215,7 @@ func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 	j.mu.Lock()
 	current := j.saved != nil && j.savedTo == t.settings.Series && !catalogsDiffer(j.saved, view)
 	if current {
-		j.saved = view // This lets the next comparison skip a table that has not changed.
+		j.saved = view // The next comparison is cheaper against a recent view.
 	}
 
 	j.mu.Unlock()
@@ -238,16 +261,17 @@ func catalogsDiffer(was, now *catalog.View) bool {
 	return was.Routing.Version != now.Routing.Version
 }
 
-// saveGroup stores the export of a group. The export's index is known only afterwards, so the
-// object's name has the index that was applied just before.
+// saveGroup uploads a snapshot of a group. The object's name must be chosen before the snapshot is
+// made, but the snapshot's log index is known only afterwards. So the name has the index that was
+// applied just before.
 func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID) error {
 	r, _ := s.host.Replica(id)
 	now := time.Now().UnixMilli()
 	e := extent{Kind: kindSnapshot, Group: id, To: r.Applied, First: now, Last: now}
 	after := position{Group: id, Shipped: now, BaseAt: now}
 	if id == wire.MetadataGroup {
-		// A catalog has no revision, so the field carries its count of deleted groups, which the
-		// retention needs.
+		// A catalog has no revision, so the field carries its count of deleted groups. The removal
+		// of expired objects from the backup needs that count.
 		e.Revision = deletions(s.host.View())
 	}
 

@@ -19,27 +19,28 @@ import (
 )
 
 const (
-	// agesFile keeps the timelines over a restart.
-	//
 	// Automatic compaction discards the history that is older than a keyspace's retention.
-	// Revisions carry no time, so the node's compactor keeps a timeline for each keyspace: samples
-	// that say which revision was current at which time. A node that has no samples must wait a
-	// whole retention before it compacts. If it restarts more often than that, it would never
-	// compact.
+	// Revisions carry no time, so the node's compactor keeps a timeline for each keyspace. A
+	// timeline is a list of samples, each of which says which revision was current at some time.
+	// timeline.policy.Age is the keyspace's retention, or 0 if it has none.
 	//
-	// So a timeline gets older samples from two places: from this file (load and save), and from
-	// the other voters (inheritAges). Both hold ages in place of times, as in "revision 500 is 20
-	// minutes old". An age that is too low only delays a compaction, but one that is too high
-	// discards history early.
+	// A node that has no samples must wait a whole retention before it compacts. If it restarts
+	// more often than that, it would never compact. So a timeline gets older samples from two
+	// places: from a file (load and save), and from the keyspace's other voters (inheritAges).
+	//
+	// Both give ages in place of times, as in "revision 500 is 20 minutes old". An age that is too
+	// low only delays a compaction, but one that is too high discards history early.
+	//
+	// agesFile is the name of that file.
 	agesFile = "history-ages"
-	// saveAgesInterval is the longest time between two saves, unless the file is large. A crash
-	// makes the revisions seem younger by up to this much.
+	// saveAgesInterval is the longest time between two saves, unless the file is large. After a
+	// crash, the revisions seem younger by up to this much.
 	saveAgesInterval = time.Minute
 	// agesBytesPerSecond bounds the mean rate at which the file is written.
 	agesBytesPerSecond = 64 << 10
-	// maxInheriting bounds the keyspaces whose ages one call of inheritAges asks for.
+	// maxInheriting is the most keyspaces whose ages one call of inheritAges asks for.
 	maxInheriting = 512
-	// peerTimeout bounds a request to the other nodes.
+	// peerTimeout is how long inheritAges waits for the other nodes.
 	peerTimeout = time.Second
 )
 
@@ -56,8 +57,8 @@ type keyspaceAges struct {
 	Ages  []revisionAge
 }
 
-// storedAges is the content of agesFile. A damaged age could discard history early, hence the
-// checksum.
+// storedAges is the content of agesFile. It has a checksum, because a damaged age could discard
+// history early.
 type storedAges struct {
 	Format  uint64
 	Cluster wire.ClusterID
@@ -65,8 +66,8 @@ type storedAges struct {
 	CRC     uint32
 }
 
-// timelineFile is agesFile in dir. savedAt, bytes and failing are the time, the size and the
-// outcome of the last try to write it.
+// timelineFile reads and writes agesFile in dir. savedAt is the time of the last attempt to write
+// it, bytes is the size at that attempt, and failing says that the attempt failed.
 type timelineFile struct {
 	dir     string
 	cluster wire.ClusterID
@@ -93,6 +94,7 @@ func (f *timelineFile) read() (all []keyspaceAges, err error) {
 		return nil, nil
 	case err != nil:
 		return nil, err
+	// The file cannot be decoded, has an unknown format number, or fails its checksum.
 	case agesCodec.Unmarshal(b, &file) != nil, file.Format != level.Numbered.Format(agesFile),
 		file.CRC != crc32.ChecksumIEEE(file.Ages), agesCodec.Unmarshal(file.Ages, &all) != nil:
 		return nil, errors.New("it is damaged")
@@ -130,14 +132,15 @@ func (c *compactor) load() {
 // save stores the timelines, unless writing the file again would gain nothing. An outdated file
 // does no harm, because it only understates ages.
 func (c *compactor) save() {
-	// If every sample was already as old as its retention (policy.Age) at the last save, the file
-	// allows every compaction that a newer file would. So save only if some timeline's newest
-	// sample was younger than that.
+	// The file allows every compaction that a newer file would, if all its samples were already
+	// older than their keyspace's retention when it was saved. So a save is needed only if some
+	// timeline has a sample that was younger than its retention then, or that was taken later.
 	needed := false
 	for _, timeline := range c.timelines {
 		needed = needed || timeline.policy.Age > 0 && c.file.savedAt.Sub(timeline.newest().at) < timeline.policy.Age
 	}
-	// The file is written only once the cluster has the upgrade level of version 0.4.
+	// The file is written only once the cluster has reached level.Numbered, which is upgrade
+	// level 4.
 	if !needed || c.node.host.View().Level() < level.Numbered {
 		return
 	}
@@ -160,13 +163,14 @@ func (c *compactor) agesOf(groups []flotilla.GroupID) (all []keyspaceAges) {
 	return all
 }
 
+// serveAges answers another node's inheritAges.
 func (c *compactor) serveAges(_ context.Context, _ flotilla.NodeID, q agesRequest) ([]keyspaceAges, error) {
 	return c.agesOf(q.Groups), nil
 }
 
-// inheritAges asks the other voters for their samples, once for each new timeline whose keyspace
-// has a retention. They know older samples if the replica has just moved here, or if this node
-// was down.
+// inheritAges asks the other voters for their samples. It does so once for each new timeline whose
+// keyspace has a retention, and then marks the timeline as inherited. The other voters have older
+// samples if the replica has just moved here, or if this node was down.
 func (c *compactor) inheritAges() {
 	n, peers := c.node, map[flotilla.NodeID]bool{}
 	var q agesRequest
@@ -190,7 +194,7 @@ func (c *compactor) inheritAges() {
 	defer c.mu.Unlock()
 
 	for _, g := range q.Groups {
-		// If no peer has answered, ask again in the next round.
+		// If there are peers and none has answered, the next call asks again.
 		c.timelines[g].inherited = len(replies) > 0 || len(peers) == 0
 	}
 	for _, reply := range replies {

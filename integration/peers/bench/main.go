@@ -1,8 +1,9 @@
-// Package bench runs the same loads over several systems in turn and reports medians.
+// Package bench runs the same loads on several systems in turn, and reports the medians.
 //
 // A system is one implementation of Raft. A shape is one load, such as writes by some number of
-// clients to some number of groups. A job starts one cluster of one system, and measures shapes on
-// it. Each measurement is a sample, and all jobs are repeated for several rounds.
+// clients to some number of groups. A job starts one cluster of one system, and measures several
+// shapes on it. Each measurement is a sample. A round runs every job once, and the benchmark has
+// several rounds.
 //
 // Each job has a process of its own, so that no cluster inherits the heap of another. The program
 // starts itself again for that, with the job in an environment variable.
@@ -26,10 +27,10 @@ import (
 	"flotilla/integration/peers/system"
 )
 
-// jobVariable carries a job to the process that runs it.
+// jobVariable is the environment variable that passes a job, as JSON, to the process that runs it.
 const jobVariable = "PEERS_JOB"
 
-// options are the flags.
+// options holds the command line's flags. The embedded settings are those that each job needs.
 type options struct {
 	settings
 	shapes, systems, json, svg string
@@ -73,7 +74,7 @@ func parseFlags() *options {
 	return &o
 }
 
-// run measures and reports. If a job fails, the others still run and are reported.
+// run runs all jobs, and prints the report. If a job fails, the others still run and are reported.
 func (o *options) run(systems []system.System) error {
 	if flag.NArg() > 0 || o.Time <= 0 || o.Idle <= 0 {
 		return errors.New("only flags are taken, and -time and -idle must be above 0: see -help")
@@ -110,8 +111,8 @@ func (o *options) run(systems []system.System) error {
 	return errors.Join(failures...)
 }
 
-// plan returns the jobs of all rounds. Each round begins with another system, so that none always
-// runs first.
+// plan returns the jobs of all rounds. The order of the systems rotates from round to round, so
+// that no system always runs first.
 func (o *options) plan(known []system.System) (jobs []job, err error) {
 	shapes, err := parseShapes(o.shapes)
 	if err != nil {
@@ -129,11 +130,12 @@ func (o *options) plan(known []system.System) (jobs []job, err error) {
 		for _, groups := range distinct(shapes, func(s shape) int { return s.Groups }) {
 			for n := range systems {
 				sys := systems[(round+n)%len(systems)]
-				own := slices.DeleteFunc(slices.Clone(shapes), func(s shape) bool {
+				// Keep the shapes with this number of groups that sys is able to run.
+				jobShapes := slices.DeleteFunc(slices.Clone(shapes), func(s shape) bool {
 					return s.Groups != groups || !s.suits(sys)
 				})
-				if len(own) > 0 {
-					jobs = append(jobs, job{settings: o.settings, System: sys.Name, Shapes: own})
+				if len(jobShapes) > 0 {
+					jobs = append(jobs, job{settings: o.settings, System: sys.Name, Shapes: jobShapes})
 				}
 			}
 		}
@@ -144,7 +146,7 @@ func (o *options) plan(known []system.System) (jobs []job, err error) {
 	return jobs, nil
 }
 
-// choose returns the systems that list names, or all if it is empty.
+// choose returns the systems that the comma-separated list names, or all if list is empty.
 func choose(known []system.System, list string) (chosen []system.System, err error) {
 	if list == "" {
 		return known, nil
@@ -160,7 +162,7 @@ func choose(known []system.System, list string) (chosen []system.System, err err
 	return chosen, nil
 }
 
-// distinct returns the keys of items in the order of their first use.
+// distinct returns the key of each item, without repetitions, in the order of first appearance.
 func distinct[T any, K comparable](items []T, key func(T) K) (keys []K) {
 	for _, item := range items {
 		if k := key(item); !slices.Contains(keys, k) {
@@ -188,8 +190,8 @@ func (j job) spawn(ctx context.Context, r *report) error {
 		return err
 	}
 
-	// Not every system respects a context, so the process is killed if it overruns. It gets one
-	// time limit for each shape, and one more for its start.
+	// Not every system stops when its context ends, so the process is killed if it takes too long.
+	// It may take j.limit() for each shape, and the same again for its start.
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(j.Shapes)+1)*j.limit())
 	defer cancel()
 	cmd := exec.CommandContext(ctx, self)

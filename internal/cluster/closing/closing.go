@@ -19,13 +19,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// closeElections is for how many election timeouts a deletion waits for its group to have a leader.
+// closeElections is how long Close tries to close a group, in election timeouts.
 const closeElections = 4
 
-// service has the leader of a group close it.
+// service is the call between nodes that asks a group's leader to close the group.
 var service = peerrpc.NewService("flotilla.close", peerrpc.GroupID, peerrpc.Empty)
 
-// Engine is the part of multiraft.Engine that closes a group, or finds it a leader that can.
+// Engine is the part of multiraft.Engine that a Closer uses. CloseGroup closes a group that this
+// node leads. LeadsAt returns nil if the node at leads the group. TransferLeaderAt asks the node at
+// to hand its leadership over.
 type Engine interface {
 	CloseGroup(context.Context, wire.GroupID) error
 	LeadsAt(ctx context.Context, at wire.NodeID, id wire.GroupID) error
@@ -41,15 +43,17 @@ type Closer struct {
 	View                       func() *catalog.View
 }
 
-// Serve has this node close the groups that it leads when a Closer asks.
+// Serve registers the handler with which this node answers the Closers of all nodes.
 func (c *Closer) Serve(at peerrpc.Server) { service.Serve(at, c.closeHere) }
 
+// closeHere closes group id if this node leads it. It gives its errors the codes that askToClose
+// tells apart.
 func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) (none peerrpc.None, _ error) {
 	if id == wire.MetadataGroup {
 		return none, &wire.Error{Code: wire.CodeBadRequest, Group: id}
 	}
 	err := c.Engine.CloseGroup(ctx, id)
-	// askToClose recognizes a replica that has lost its state by CodeConflict.
+	// The replica has lost its state. askToClose recognizes that by CodeConflict.
 	if errors.Is(err, multiraft.ErrNoState) {
 		return none, &wire.Error{
 			Code:   wire.CodeConflict,
@@ -76,11 +80,13 @@ func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) 
 // members, in rounds, until one succeeds or the time is up. In two cases it gives up on closing,
 // and lets the group be deleted unclosed:
 //
-//   - The leader is an "old leader", which runs an earlier version that cannot close a group. It is
-//     first asked to hand over to a voter that can. If there is none, Close waits until the old
-//     leader has led for an election timeout, which shows that it has a majority.
-//   - The group is "dead", and can never take a write again. Either so many voters are permanently
-//     out of service that the others are no majority, or no member has a state left.
+//   - The leader is an "old leader": it runs an earlier version, which cannot close a group. It is
+//     first asked to hand over to a voter with a newer version. If there is none, Close waits until
+//     the old leader has led for an election timeout, which shows that it has a majority.
+//   - The group is "dead", and can never take a write again. A replica is out of service
+//     (quarantined) after a permanent fault, and stateless while it waits for a peer to send it the
+//     group's state. The group is dead if the voters that are out of service leave no majority, or
+//     if every member is out of service or stateless.
 func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 	timeout := closeElections * c.ElectionTimeout
 	if deadline, ok := ctx.Deadline(); ok {
@@ -91,8 +97,9 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	// uncertain and stateless are set if any round has had them, and choose the error at the end.
-	// noOldLeaderAt is the last time at which a round has found no old leader.
+	// uncertain and stateless say whether any round has set the closeRound field of that name. They
+	// select the error that is returned at the end. noOldLeaderAt is the last time at which a round
+	// has found no old leader.
 	uncertain := false
 	stateless := false
 	noOldLeaderAt := time.Now()
@@ -115,8 +122,8 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 			// unclosed.
 			return nil
 		}
-		// A round that the deadline cuts short would leave the outcome unknown, so none begins just
-		// before it.
+		// Pause before the next round, or give up if the deadline is near. A round that the
+		// deadline cuts short would leave its outcome unknown.
 		if end, _ := ctx.Deadline(); time.Until(end) < 2*delay || syncutil.Sleep(ctx, delay) != nil {
 			break
 		}
@@ -148,14 +155,14 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 // closeRound is what the members of a group have answered to a request to close it.
 type closeRound struct {
 	closed bool
-	// dead says that the group can never take a write again. Either the voters that are out of
-	// service leave no majority, or every member is out of service or without a state.
+	// dead says that the group can never take a write again; see Close.
 	dead bool
 	// stateless says that a member is out of service until a peer sends it a state.
 	stateless bool
-	// uncertain says that a request has an unknown outcome.
+	// uncertain says that some member may have closed the group without confirming it.
 	uncertain bool
-	// oldLeader leads the group but cannot close it. capableVoter is a voter that could if it led.
+	// oldLeader is a node that leads the group but is too old to close it. capableVoter is a voter
+	// that could close it if it led. Each is wire.NoNode if there is none.
 	oldLeader, capableVoter wire.NodeID
 }
 
@@ -165,8 +172,9 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 	ctx, cancel := context.WithTimeout(ctx, 2*c.ElectionTimeout)
 	defer cancel()
 	entry, _ := c.View().FindGroup(id)
-	// Ask both the members that the group has reported to the catalog, and the voters that the
-	// catalog wants it to have. The report may lag behind a move.
+	// entry.Members is the membership that the group has reported to the catalog, and entry.Voters
+	// are the voters that the catalog wants it to have. Ask both, because the report may lag behind
+	// a move.
 	members := slices.Compact(slices.Sorted(slices.Values(slices.Concat(entry.Members.Members(), entry.Voters))))
 	voting := entry.Members.Voters
 	outOfService := map[wire.NodeID]bool{}
@@ -188,7 +196,8 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 		case code == wire.CodeNotLeader && entry.Members.IsVoter(a.Node):
 			// This voter has understood the request, so it could close the group if it led.
 			round.capableVoter = max(round.capableVoter, a.Node)
-		case code == wire.CodeUnreachable: // it is down, or too old: ask whether it leads
+		case code == wire.CodeUnreachable:
+			// the node is down or too old for this call: ask whether it leads
 			probes.Go(func() {
 				if c.Engine.LeadsAt(ctx, a.Node, id) == nil {
 					syncutil.StoreMax(&oldLeader, uint64(a.Node))
@@ -201,7 +210,7 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 	round.oldLeader = wire.NodeID(oldLeader.Load())
 	round.stateless = stateless > 0
 	// The catalog learns late of a change of the voters. So trust its list only if no change is
-	// under way.
+	// under way: the membership is not joint, and the actual voters are the wanted ones.
 	settled := !entry.Members.Joint() &&
 		slices.Equal(slices.Sorted(slices.Values(voting)), slices.Sorted(slices.Values(entry.Voters)))
 	noneServes := len(members) > 0 && len(outOfService)+stateless == len(members)

@@ -13,18 +13,23 @@ import (
 	"google.golang.org/grpc"
 )
 
-// A run deletes its keys, but their revisions take space until the owner of the tenant (the
-// keyspace or etcd under load) compacts. This file has the notes that say so before and after
-// the run.
+// A run of the benchmark writes keys into one or more tenants. A tenant is a keyspace or an etcd.
+// The run deletes its keys at the end, but their old revisions take space until the tenant's owner
+// compacts. This file makes the messages that tell the user so, before and after the run.
+//
+// b.noun is the word for a tenant in messages, "keyspace" or "etcd". t.before and t.after are a
+// tenant's usage before and after the run, or nil if it could not be read.
 
-// sizeTimeout bounds the reading of a tenant's size, which only adds figures to a note.
+// sizeTimeout is how long readUsage waits. It is short, because the result only adds figures to a
+// message.
 const sizeTimeout = 5 * time.Second
 
-// usage is the size that a tenant's quota counts. quota is zero if the server does not report it.
+// usage is a tenant's size, its quota and its current revision. quota is zero if the server does
+// not report it.
 type usage struct{ size, quota, revision int64 }
 
-// readUsage asks the first endpoint of t. It returns nil if that fails, as it may for a user
-// without the role root.
+// readUsage reads the usage of t from its first endpoint. It returns nil if that fails, as it may
+// for a user without the role root.
 func (b *loadRun) readUsage(ctx context.Context, t *tenant) (u *usage) {
 	ctx, cancel := context.WithTimeout(ctx, min(b.Timeout, sizeTimeout))
 	defer cancel()
@@ -55,6 +60,7 @@ func (b *loadRun) historyNote() string {
 		return t.before == nil || t.after == nil
 	})
 	text := "the history of this run stays until a compaction"
+	// These placeholders stay in the suggested command unless the run had a single tenant.
 	name := "NAME"
 	revision := "REVISION"
 	if len(measured) > 0 {

@@ -16,16 +16,25 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// clientUser is the common name of client certificates. If the tenant enables etcd's Auth, it is
-// the user that may manage users.
+// clientUser is the common name of the client certificates. If a keyspace turns on etcd's
+// authentication, etcd's API takes the common name for the user, and root may manage the
+// other users.
 const clientUser = "root"
 
-// keyPair is a certificate with its key: the CA of a resource, or a client certificate of that CA.
+// keyPair is a certificate with its private key. It is either a CA or a client certificate.
+//
+// The controller makes a CA for each Keyspace resource of Kubernetes, and has the keyspace trust
+// that CA. It then issues client certificates from the CA, and stores them in Secrets for the
+// keyspace's clients.
+//
+// Every certificate's NotBefore is set into the past by backdate, so that nodes whose clocks are
+// behind accept it.
 type keyPair struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 }
 
+// newCA returns a CA with a new key for the keyspace.
 func newCA(keyspace string, now time.Time) (*keyPair, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -46,6 +55,7 @@ func certifyCA(keyspace string, key *ecdsa.PrivateKey, now time.Time) (*keyPair,
 		MaxPathLenZero:        true,
 		KeyUsage:              x509.KeyUsageCertSign,
 	}
+	// The certificate is its own issuer.
 	return (&keyPair{template, key}).sign(template, key)
 }
 
@@ -61,8 +71,9 @@ func parseKeyPair(certPEM, keyPEM []byte) (*keyPair, error) {
 	return &keyPair{pair.Leaf, key}, nil
 }
 
-// issue returns a new client certificate. The name of its Secret is in the subject, for the
-// audit log.
+// issue returns a new client certificate, signed by the CA p. secret is the name of the Secret that
+// will hold it. That name is put into the subject, so that the audit log shows which Secret a
+// client has used.
 func (p *keyPair) issue(secret string, now time.Time, validity time.Duration) (*keyPair, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -77,6 +88,7 @@ func (p *keyPair) issue(secret string, now time.Time, validity time.Duration) (*
 	}, key)
 }
 
+// sign returns a certificate for key, made from template and signed by p.
 func (p *keyPair) sign(template *x509.Certificate, key *ecdsa.PrivateKey) (*keyPair, error) {
 	der, err := x509.CreateCertificate(rand.Reader, template, p.cert, key.Public(), p.key)
 	if err != nil {
@@ -86,7 +98,7 @@ func (p *keyPair) sign(template *x509.Certificate, key *ecdsa.PrivateKey) (*keyP
 	return &keyPair{cert, key}, err
 }
 
-// verify checks a client certificate as a node that trusts p does.
+// verify checks a client certificate in the same way as a node that trusts the CA p.
 func (p *keyPair) verify(client *x509.Certificate) error {
 	roots := x509.NewCertPool()
 	roots.AddCert(p.cert)
@@ -112,11 +124,10 @@ func certPEM(certs ...*x509.Certificate) (text []byte) {
 
 func fingerprint(c *x509.Certificate) string { return fmt.Sprintf("%x", sha256.Sum256(c.Raw)) }
 
-// validityOf returns for how long c was issued. That leaves out backdate, by which NotBefore is set
-// into the past for the sake of nodes whose clocks are behind.
+// validityOf returns the period for which c was issued, not counting backdate.
 func validityOf(c *x509.Certificate) time.Duration { return c.NotAfter.Sub(c.NotBefore) - backdate }
 
-// renewalOf returns when c is due for renewal, which is after a third of its validity. That leaves
-// the other two thirds for clients that use a copy of the Secret, or read it only when they
-// restart.
+// renewalOf returns when c is due for renewal, which is after a third of its validity. The old
+// certificate then stays valid for the other two thirds. That gives time to clients that use a copy
+// of the Secret, or read it only when they restart.
 func renewalOf(c *x509.Certificate) time.Time { return c.NotBefore.Add(backdate + validityOf(c)/3) }

@@ -17,12 +17,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// snapshotUrgency is the lowest priority: all other traffic goes first.
+// snapshotUrgency is the QUIC priority of snapshot streams. 7 is the lowest, so all other traffic
+// goes first.
 const snapshotUrgency = 7
 
-// Stream is the two-way byte stream of one snapshot transfer. Its user does the framing and the
-// epoch checks. One goroutine may read while another writes. SetDeadline and Reset may be called at
-// any time.
+// Stream is the two-way byte stream of one snapshot transfer. It carries plain bytes: the code that
+// uses it must divide them into messages, and check the peer's epoch. One goroutine may read while
+// another writes. SetDeadline and Reset may be called at any time.
 //
 // A connection has lanes, one for each kind of traffic. On the lane for snapshots, each transfer
 // has its own QUIC stream. The sender opens it with OpenSnapshot, and writes a preface that names
@@ -30,8 +31,11 @@ const snapshotUrgency = 7
 // Config.Snapshot. Both sides register their streams with the Transport, which limits the incoming
 // ones and resets all of them when it closes.
 //
-// Errors of Read and Write: io.EOF where the peer closed, os.ErrDeadlineExceeded, *ResetError when
-// either side has aborted the stream, *CloseError when the connection has ended.
+// Read and Write return these errors:
+//   - io.EOF if the peer has closed the stream.
+//   - os.ErrDeadlineExceeded after the deadline.
+//   - *ResetError if either side has aborted the stream.
+//   - *CloseError if the connection has ended.
 type Stream struct {
 	c        *conn
 	qs       *quic.Stream
@@ -50,7 +54,7 @@ type ResetError struct {
 	Remote bool
 }
 
-// Error names reason and side.
+// Error says which side has aborted the stream, and why.
 func (e *ResetError) Error() string {
 	if e.Remote {
 		return "snapshot stream reset by the peer: " + e.Reason.String()
@@ -61,8 +65,8 @@ func (e *ResetError) Error() string {
 // OpenSnapshot opens a snapshot stream to a peer. It does not wait for an answer: a peer that
 // refuses resets the stream. ctx bounds only the opening. The caller must call Close or Reset.
 //
-// Errors are *wire.Error: CodeUnreachable without a connection, CodeOverloaded if no stream becomes
-// free before ctx ends, CodeStopped.
+// An error is a *wire.Error. Its code is CodeUnreachable if there is no connection, CodeOverloaded
+// if no stream becomes free before ctx ends, and CodeStopped if the Transport is closed.
 func (t *Transport) OpenSnapshot(ctx context.Context, to wire.NodeID) (*Stream, error) {
 	c, err := t.route(to)
 	if err != nil {
@@ -103,8 +107,8 @@ func (t *Transport) OpenSnapshot(ctx context.Context, to wire.NodeID) (*Stream, 
 	return s, nil
 }
 
-// acceptSnapshots accepts the streams on which the peer sends snapshots. QUIC bounds how many
-// there are.
+// acceptSnapshots accepts the streams on which the peer sends snapshots, and serves each in a
+// goroutine. QUIC's limit on open streams bounds the number of those goroutines.
 func (c *conn) acceptSnapshots() {
 	for {
 		qs, err := c.qc.AcceptStream(c.ctx)
@@ -120,8 +124,8 @@ func (c *conn) acceptSnapshots() {
 func (c *conn) serveSnapshot(qs *quic.Stream) {
 	s := &Stream{c: c, qs: qs, incoming: true}
 	if err := c.checkPreface(qs); err != nil || c.ctx.Err() != nil {
-		// failFor closes the connection if err refuses the peer or is a breach of the protocol.
-		// Otherwise only this stream is given up.
+		// failFor closes the whole connection, and returns true, if err means that the peer is not
+		// admitted or has broken the protocol. Otherwise only this stream is given up.
 		if !c.failFor(err) {
 			s.Reset(ReasonBadFrame)
 		}
@@ -142,7 +146,7 @@ func (c *conn) serveSnapshot(qs *quic.Stream) {
 	c.t.cfg.Snapshot(ctx, c.peer, s)
 }
 
-// checkPreface checks the stream's preface and waits until the connection is in use.
+// checkPreface reads and checks the stream's preface, and waits until the connection is set up.
 func (c *conn) checkPreface(qs *quic.Stream) error {
 	p, err := readPreface(qs)
 	if err != nil {
@@ -227,9 +231,10 @@ func (s *Stream) Read(p []byte) (int, error) {
 
 // Write writes p; it waits while the peer does not read.
 func (s *Stream) Write(p []byte) (int, error) {
-	// The plain Write of quic-go v0.65.0 buffers its last bytes even if the peer has stopped
-	// reading. The stream then never completes and its credit is lost. WriteWithLimit does not
-	// buffer. See docs/internals/upstream/quic-go-credit.md.
+	// Avoid the plain Write of quic-go v0.65.0. It buffers its last bytes even if the peer has
+	// stopped reading. The stream then never completes, and counts against the connection's limit
+	// on streams for ever. WriteWithLimit does not buffer, and the function given to it imposes no
+	// limit. See docs/internals/upstream/quic-go-credit.md.
 	n, err := s.qs.WriteWithLimit(p, func(n int) int { return n })
 	s.c.t.counters.lanes[framing.LaneSnapshot].sentBytes.Add(uint64(n))
 	return n, streamError(err)

@@ -9,12 +9,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// command returns the handler of the administrative command c. It decodes the request, calls do,
-// and encodes the reply.
+// command returns the handler of the administrative command c. A command is an operation that a
+// client identifies by name, with an encoded request and reply. The handler decodes the request,
+// calls do, and encodes the reply. The *task that do gets is the client's request in progress.
 //
-// If do fails for lack of a leader, it is called again, so it must have had no effect then. Its
-// refusals should be *wire.Error, flotilla.ErrNoKeyspace or flotilla.ErrKeyspaceExists. Any other
-// error of a change counts as an unknown outcome.
+// If do fails because a group has no leader, it is called again, so it must have had no effect in
+// that case. To refuse a request, do should return a *wire.Error, flotilla.ErrNoKeyspace or
+// flotilla.ErrKeyspaceExists. If the command changes something, any other error is reported to the
+// client as an unknown outcome.
 //
 // subject returns the keyspace and the arguments that the audit log shows. It may be nil. It must
 // return no secret.
@@ -32,7 +34,8 @@ type commandCodec[Request, Reply any] interface {
 	EncodeReply(Reply) ([]byte, error)
 }
 
-// bindCommand is command for an ops.Command or an ops.PartCommand.
+// bindCommand implements command. It takes only the codec of the command, so that it serves both an
+// ops.Command and an ops.PartCommand.
 func bindCommand[Request, Reply any](
 	op *ops.Op,
 	c commandCodec[Request, Reply],
@@ -66,12 +69,14 @@ func bindCommand[Request, Reply any](
 			}
 			return c.EncodeReply(r)
 		})
+		// keyspaceReply reports a missing or existing keyspace in the reply's Outcome, and returns
+		// any other error as the refusal.
 		reply, refusal := keyspaceReply(protocol.Reply{Value: encoded}, err, toWireError)
 		reply.Kind = protocol.ReplyCommand
 		return reply, refusal
 	}
-	// An untimed command runs without the request's timeout, and the client gets keep-alives
-	// meanwhile.
+	// Normally serve is the handler itself (direct). A command with the flag Untimed runs without
+	// the request's timeout, and longRunning sends the client keep-alives meanwhile.
 	h := direct(op, serve)
 	if op.Has(ops.Untimed) {
 		h = longRunning(op, func(t *task, out *chunkWriter) (protocol.Reply, *wire.Error) {
@@ -97,7 +102,7 @@ func (t *task) tryCommand(ctx context.Context, do func() ([]byte, error)) ([]byt
 	return t.conn.server.withLeader(ctx, redirectsWaited, do)
 }
 
-// unknownCommand reports whether q is a command that this node lacks.
+// unknownCommand reports whether q is a command for which this node has no handler.
 func unknownCommand(q *protocol.Request) bool {
 	return q.Kind == protocol.KindCommand && handlers[ops.Named(q.Command)].serve == nil
 }

@@ -26,8 +26,8 @@ type handler struct {
 	// serve carries the operation out and returns its last reply. By then the caller's rights and
 	// the cluster's upgrade level have been checked, and the Host is known to be a real node.
 	serve func(context.Context, *task) (protocol.Reply, *wire.Error)
-	// administer is set if the operation is a single call of the interface Administration. It makes
-	// that call, and serve then only wraps it.
+	// administer is set if serve only passes the operation on to the interface Administration. A
+	// flotilla node implements that interface by calling this function.
 	administer adminFunc
 	// subject returns the keyspace and the arguments that the audit log shows. It may be nil. It
 	// must return no secret.

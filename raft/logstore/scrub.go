@@ -17,13 +17,14 @@ import (
 
 // Scrubbed is the result of one Scrub.
 type Scrubbed struct {
-	// Blobs and Bytes were read.
+	// Blobs and Bytes say how much was read. A blob is the data of one commit.
 	Blobs uint64
 	Bytes int64
 	// Damaged holds a *CorruptionError for each group that this pass quarantined.
 	Damaged map[wire.GroupID]error
-	// Renewed means that the active file is damaged and will be rotated early. The new file's state
-	// records are written from memory, which repairs all damage except lost entries.
+	// Renewed means that the file which takes the commits is damaged, and that the log will move to
+	// a new file early. A new file begins with the state of all groups, written from memory. That
+	// repairs all damage except lost entries.
 	Renewed bool
 	// Refreshed has the paths of the files that were repaired from the page cache.
 	Refreshed []string
@@ -33,27 +34,30 @@ type Scrubbed struct {
 // Such a group refuses reads until it is dropped, also after a restart. Its commits are still
 // accepted, since some may be in flight. The caller must take the replica out of service.
 //
-// The log is a sequence of files, the segments. Each begins with state records, which describe all
-// groups at that point, and goes on with blobs, one for each commit. A scrub has these steps:
+// The log is a sequence of bbolt files, the segments. Each begins with state records, which
+// describe all groups at that point. It goes on with blobs, one for each commit, which have
+// consecutive sequence numbers. A segment's base is the number of its first blob. Its source is the
+// open file, with a count of its users. To replay is to read the segments and rebuild each group's
+// state from them. A scrub has these steps:
 //
 //  1. It freezes the log: it notes the segments, the last blob and the state of each group.
-//  2. It replays the segments up to that blob, with the same code as a start.
+//  2. It replays the segments up to that blob, with the code that opens the log at a start.
 //  3. It compares the result with the frozen state, to find the entries that are lost.
 //  4. If the newest segment is damaged, it requests a rotation, which is the move to a new segment.
-//  5. If all is well, it compares the disk with the page cache. Damage on the disk below an intact
-//     cached page is repaired from that page.
+//  5. If all is well, it compares the disk with the page cache. If a page is damaged on the disk
+//     but intact in the cache, it is written again from the cache.
 //
-// pace is called with the size of each chunk read. It may sleep without delaying commits or reads,
-// and its error ends the pass. Other errors: ErrClosed, wire.ErrFenced and I/O errors. Run one
-// Scrub at a time.
+// pace is called with the size of each chunk that is read. It may sleep without delaying commits or
+// reads. If it returns an error, Scrub ends with that error. Scrub may also fail with ErrClosed,
+// wire.ErrFenced or an I/O error. Run one Scrub at a time.
 func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int) error) (Scrubbed, error) {
 	var out Scrubbed
 	if err := s.Fenced(); err != nil { // the store has halted
 		return out, err
 	}
 
-	// Do not hold s.writing during inspect, which keeps the files open. Close holds that lock while
-	// it waits for the files to be released.
+	// s.writing must not be held during inspect. Close holds that lock while it waits for the files
+	// to be released, and inspect keeps them open, so the two would deadlock.
 	lost, rotateEarly, found, err := s.inspect(&out, func(n int) error { return pace(ctx, n) })
 	// An I/O error in two scrubs in a row may be a bad sector. Move on to a new file, because a
 	// commit that touches such a sector halts the store.
@@ -77,8 +81,9 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 	return out, nil
 }
 
-// inspect replays the log as it was when the scrub began, with the same code as a start. It returns
-// the groups that have lost entries, whether to rotate to a new file early, and all damage found.
+// inspect carries out a scrub without changing the Store's state. It returns the groups that have
+// lost entries, whether to rotate to a new file early, and all damage found. It also fills in the
+// counts and Refreshed of out.
 func (s *Store) inspect(
 	out *Scrubbed,
 	pace func(n int) error,
@@ -111,7 +116,8 @@ func (s *Store) inspect(
 	return lost, rotateEarly, found, err
 }
 
-// rotateEarly requests a rotation as soon as the next file is prepared.
+// rotateEarly asks for a rotation although the current segment is not full. The housekeeper
+// prepares the next file in the background, and the rotation follows once that file is ready.
 func (s *Store) rotateEarly() {
 	s.writing.Lock() // guards the housekeeper
 	defer s.writing.Unlock()
@@ -124,10 +130,10 @@ func (s *Store) rotateEarly() {
 // frozenLog is the log at the moment when a scrub begins: its files, its end, and the state that a
 // replay should arrive at. Commits go on meanwhile.
 type frozenLog struct {
-	segments []segment // by number, their sources acquired
-	next     uint64    // sequence after the last blob
-	// groups points into the live index, to recognize each group later. records holds a copy of
-	// each group's state.
+	segments []segment // sorted by number; their files stay open until release
+	next     uint64    // the sequence number after that of the last blob
+	// groups has the Store's own, live *group values. They serve to notice later that a group was
+	// dropped and created again. records holds a copy of each group's state.
 	groups  map[wire.GroupID]*group
 	records map[wire.GroupID]groupRecord
 }
@@ -166,14 +172,15 @@ func (f *frozenLog) release() {
 	}
 }
 
-// replay replays segment i. An old segment is sealed: bbolt has closed it, and it is read from its
-// files, as at a start. A segment that bbolt still has open (source.active) is read through bbolt.
+// replay replays segment i. An old segment is sealed, which means that bbolt has closed it. It is
+// read directly from its files, as at a start. A segment that bbolt still has open (source.active)
+// is read through bbolt.
 func (f *frozenLog) replay(r *replay, i int) error {
 	seg := &f.segments[i]
 	replayed := &segment{num: seg.num, path: seg.path, bytes: seg.bytes}
 	if seg.source.active == nil {
 		err := r.replayFile(seg.num, seg.path) // opening it anew also checks its meta pages
-		if errors.Is(err, os.ErrNotExist) {    // unlinked meanwhile
+		if errors.Is(err, os.ErrNotExist) {    // the file was removed meanwhile
 			// Read from the files that are still open. Wrap them in a new value of type sealed,
 			// because the replay fills in that value's table of blobs, and readers are using the
 			// existing table.
@@ -227,10 +234,13 @@ func (f *frozenLog) active(r *replay, seg *segment, a *activeSegment, base, end 
 	}
 
 	r.end(seg, end)
-	// Flush the blobs that are only in the journal from memory to bbolt. The journal is then not
-	// needed, so any corruption in it is harmless. If the flush fails, the next commit reports
-	// that. Skip the flush if damage makes all groups suspect. bbolt's tree may then be damaged,
-	// and the flush could halt the store before a rotation repairs that.
+	// A commit first goes to the segment's journal file, and stays in memory until it is flushed to
+	// bbolt. Flush now. The journal is then not needed, so any corruption in it is harmless. If the
+	// flush fails, the next commit reports that.
+	//
+	// Skip the flush if the replay has found damage that may concern any group (allSuspect).
+	// bbolt's tree may then be damaged, and the flush could halt the store before a rotation
+	// repairs that.
 	if r.allSuspect == nil {
 		_ = a.flush(txExtras{})
 	}
@@ -253,6 +263,8 @@ func (f *frozenLog) findLosses(r *replay) (lost []loss, rotateEarly bool) {
 	// The replay has ended with damage that may concern some groups (suspects) or all of them
 	// (allSuspect), or with an unreadable last file (broken).
 	rotateEarly = len(r.suspects) > 0 || r.allSuspect != nil || r.broken != nil
+	// Make up the beginning of a next segment: its marker, which lists the groups, and their state
+	// records.
 	virtual := &segment{num: math.MaxUint32}
 	m := marker{version: formatVersion, segment: virtual.num, base: f.next}
 	records := stateValues{}
@@ -303,8 +315,8 @@ func (s *Store) quarantineLost(lost []loss) map[wire.GroupID]error {
 			continue
 		}
 		g.damage, out[g.id] = l.err, l.err
-		// Forget where the group's entries are, so that they do not keep useless files from being
-		// removed.
+		// Forget where the group's entries are (spans). A file is removed only when no entry is
+		// counted in it, and these entries must not keep their files for ever.
 		for i := range g.spans {
 			release(s.writer.counts, g.spans[i].segment)
 		}

@@ -16,11 +16,11 @@ const (
 	// queueBytes bounds the lines that wait for one file. The batch that is being written may hold
 	// the same amount again.
 	queueBytes = 2 << 20
-	// maxSources bounds the sources that are counted separately. Further sources share one count
-	// for each Kind.
+	// maxSources bounds the sources (see type source) that are counted separately. Further sources
+	// share one count for each Kind.
 	maxSources = 1 << 14
-	// batchDelay lets lines gather between two writes, and retryDelay follows a write that
-	// has failed.
+	// batchDelay is the pause after a write, in which further lines can gather. retryDelay is the
+	// pause after a write that has failed.
 	batchDelay = 50 * time.Millisecond
 	retryDelay = time.Second
 	// hungAfter is how long a write may take before the disk counts as hanging.
@@ -36,7 +36,8 @@ type source struct {
 	Kind     Kind   `json:"of"`
 	Keyspace string `json:"keyspace,omitempty"`
 	Role     string `json:"role,omitempty"`
-	// Action is set only for handshakes, which have a rate limit of their own.
+	// Action is set only for refused TLS handshakes. Anybody can cause those, so they have a lower
+	// limit of their own, handshakeBytes.
 	Action string `json:"action,omitempty"`
 }
 
@@ -52,7 +53,8 @@ type stream struct {
 	// rateLimit is the bytes that a source may add in one second, or 0 for no limit.
 	rateLimit int
 	wake      chan struct{}
-	lostEver  atomic.Uint64
+	// lostEver counts all dropped events since the start.
+	lostEver atomic.Uint64
 
 	mu    sync.Mutex
 	queue []byte
@@ -110,7 +112,8 @@ func (s *stream) add(e Event) {
 	s.used[bounded(s.used, from)] += len(s.queue) - before
 }
 
-// bounded returns the key for from in counts: from itself, or a shared key if counts is full.
+// bounded returns the key under which from is counted in counts. That is from itself, unless counts
+// is full and lacks it. It is then a key that all such sources of one Kind share.
 func bounded(counts map[source]int, from source) source {
 	if _, known := counts[from]; !known && len(counts) >= maxSources {
 		return source{Kind: from.Kind}

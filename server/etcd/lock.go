@@ -17,24 +17,29 @@ import (
 	"flotilla/mvcc/watch"
 )
 
+// errLockKeyLost ends a request whose key was deleted while it waited, normally because its lease
+// has expired. The text is etcd's.
 var errLockKeyLost = status.Error(codes.Unknown, "mutex: session is expired")
 
 // defaultLockTTL is the TTL in seconds of the lease that a lock key gets if its client names none.
 const defaultLockTTL = 60
 
-// lockKey is an entry in the queue for a lock or a leadership. As in package clientv3/concurrency,
-// it is the key NAME/LEASE with the lease in hexadecimal, and the oldest key holds the lock.
+// lockKey is an entry in the queue for a lock, or for the leadership in an election. As in etcd's
+// package clientv3/concurrency, it is the key NAME/LEASE with the lease in hexadecimal, and the
+// oldest key holds the lock.
 //
-// A request writes its key, and waits until all older keys of that name are deleted. A key that
-// nobody waits on would block the queue until its lease ends. So a request that fails or is
-// cancelled withdraws its key: it deletes the key, unless another request with the same lease
-// relies on it. The withdrawal must outlive the client's call, and so runs in a detached call.
+// A request writes its key, and waits until all older keys of that name are deleted. If the request
+// ended and left its key behind, that key would block the queue until its lease ends. So a request
+// that fails or is cancelled withdraws its key: it deletes the key, unless another request with the
+// same lease relies on it. The withdrawal must go on after the client's call has ended, and so runs
+// in a detached call (see detach).
 type lockKey struct {
 	name, key []byte
 	// created is the key's create revision, which is its position in the queue.
 	created int64
 	lease   int64
-	// request distinguishes the request that writes the key from others with the same lease.
+	// request is a random id of the request that writes the key. It tells that request from others
+	// with the same lease.
 	request uint64
 }
 
@@ -86,12 +91,12 @@ func (c *call) leaseOrNew(lease int64) (_ int64, err error) {
 	return lease, err
 }
 
-// acquire writes a lock key, waits until it is the oldest, and returns a revision at which it holds
-// the lock. If the request fails in any way, it withdraws the key.
+// acquire writes a lock key, and waits until it is the oldest. It returns the key, and a revision
+// at which the key holds the lock. If the request fails in any way, acquire withdraws the key.
 //
 // A request that is repeated with the same lease finds its key there, and so keeps its position in
-// the queue. It still writes the key again. That is how withdraw can tell that several requests
-// share the key.
+// the queue. It still writes the key again. That raises the key's version, from which withdraw can
+// tell that several requests share the key.
 func (c *call) acquire(r campaignRequest) (lock lockKey, revision int64, err error) {
 	lock.lease, err = c.leaseOrNew(r.lease)
 	if err != nil {
@@ -119,13 +124,14 @@ func (c *call) acquire(r campaignRequest) (lock lockKey, revision int64, err err
 	)
 	// The outcome of the write is unknown, so the key may exist without anybody waiting on it.
 	if mayHaveCommitted(err) {
-		c.abort(err) // the client need not wait for the withdrawal
+		c.abort(err) // answer the client now, before the withdrawal
 		detached.withdrawUnknown(lock)
 	}
 	if err != nil {
 		return lock, 0, err
 	}
 
+	// found has the results of the two reads: this request's key, and the oldest key.
 	own, holder := result.found[0], result.found[1]
 	lock.created = own.CreateRevision
 	revision = result.revision
@@ -139,8 +145,9 @@ func (c *call) acquire(r campaignRequest) (lock lockKey, revision int64, err err
 	return lock, revision, lockError(err)
 }
 
-// detach returns a call for the writes of a lock key, which must continue after the client has
-// left. That call ends an election timeout after the keyspace ends or the server begins to close.
+// detach returns a copy of c for the writes of a lock key, which must continue after the client has
+// left. The copy ignores the client's context. It ends one election timeout after the keyspace is
+// deleted or the server begins to close. The caller must call release.
 func (c *call) detach() (_ *call, release func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(c.keyspace.ctx))
 	detached := c.withContext(ctx)
@@ -171,6 +178,7 @@ func lockError(err error) error {
 // awaitOldest waits until lock is the oldest key, and returns a revision at which it is. It watches
 // only the next older key, so the release of a lock wakes only one waiter.
 func (c *call) awaitOldest(lock lockKey) (int64, error) {
+	// Turn the request around, so that it finds the newest of the keys that are older than lock.
 	previous := oldestLockKey(lock.name)
 	previous.SortOrder = pb.RangeRequest_DESCEND
 	previous.MaxCreateRevision = lock.created - 1

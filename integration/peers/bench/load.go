@@ -20,10 +20,11 @@ import (
 
 // sample holds the figures of one measurement, by name.
 //
-// A job measures one system on one cluster, under several shapes. A shape describes a load: its
-// Kind, the number of Clients, and the number of groups that they use (Busy). Each client repeats
-// one request on a key of its own. Besides rate and latency, a sample has the costs, such as CPU
-// time and syncs.
+// This benchmark compares Raft libraries, which it calls systems. A job measures one system on one
+// cluster, whose nodes all run in this process. It does so under several shapes. A shape describes
+// a load: its Kind, the number of Clients, and the number of groups that they use (Busy). Each
+// client repeats one request on a key of its own. Besides rate and latency, a sample has the costs
+// per request, such as CPU time and syncs.
 type sample map[string]float64
 
 // The names of the figures that are compared.
@@ -33,9 +34,9 @@ const (
 	tail   = "p99 ms"
 )
 
-// keptLatencies bounds the latencies that the clients of a load keep together. They share a heap
-// with the nodes, and millions of them would make the nodes' garbage collections rarer than they
-// really are.
+// keptLatencies bounds the number of latencies that all clients of a load keep in memory. The
+// clients share a heap with the nodes. Millions of latencies would enlarge that heap, and so make
+// garbage collections rarer than they are in real use.
 const keptLatencies = 1 << 16
 
 // client owns one key and has one request under way at a time.
@@ -43,7 +44,7 @@ type client struct {
 	cluster     system.Cluster
 	node, group int
 	key         uint64
-	last        []byte // the last acknowledged command
+	last        []byte // the latest write: the key, followed by the value
 	// took has the latencies of a random sample of the requests, in milliseconds. Its capacity is
 	// the size of that sample.
 	took     []float64
@@ -51,6 +52,8 @@ type client struct {
 	retries  int
 }
 
+// client returns client number n of a load. It talks to the leader of its group, or to a follower
+// if the shape asks for that.
 func (j *job) client(s shape, n int) *client {
 	c := &client{
 		cluster: j.cluster,
@@ -119,7 +122,8 @@ func (c *client) record(ms float64) {
 	}
 }
 
-// drive has all clients repeat op for d, each at least once.
+// drive has all clients repeat op for the duration d. Each calls op at least once, so a d of 0
+// means exactly once.
 func drive(ctx context.Context, clients []*client, d time.Duration, op func(*client, context.Context) error) error {
 	all, ctx := errgroup.WithContext(ctx)
 	began := time.Now()
@@ -139,7 +143,8 @@ func drive(ctx context.Context, clients []*client, d time.Duration, op func(*cli
 	return all.Wait()
 }
 
-// load warms up, measures, and checks that each client's last write can be read.
+// load measures one shape. It runs the load for a while to warm up, then measures it, and finally
+// checks that each client's last write can be read.
 func (j *job) load(ctx context.Context, s shape) (sample, error) {
 	clients, op := j.clients(s), (*client).write
 	// Each client first writes its key once, so that it has something to read.
@@ -196,7 +201,8 @@ func (j *job) wake(ctx context.Context, s shape) (sample, error) {
 	return sample{"first p50 ms": asleep, "second p50 ms": awake, "ratio": asleep / awake}, nil
 }
 
-// idle measures what the cluster costs while it gets no requests.
+// idle measures what the cluster costs while it gets no requests. The figure "birth s" is how long
+// the cluster took to start.
 func (j *job) idle() sample {
 	debug.FreeOSMemory() // Otherwise the start's garbage would be collected during the measurement.
 	var m runtime.MemStats
@@ -218,7 +224,8 @@ func (j *job) idle() sample {
 	return result
 }
 
-// costs returns what the process and the cluster used while f ran.
+// costs runs f, and returns the resources that were used meanwhile and the time that f took. The
+// resources are those of the process (usage) and the cluster's own counters, such as syncs.
 func (j *job) costs(f func()) (costs sample, seconds float64) {
 	counted := j.cluster.Counters()
 	before := usage()

@@ -17,8 +17,9 @@ import (
 )
 
 const (
-	// maxReopening bounds the replicas that are restored at the same time, and so their memory. It
-	// is two so that one large replica does not block all others.
+	// maxReopening bounds the number of replicas that are restarted at the same time, and so the
+	// memory that restoring their states takes. It is two so that one large replica does not block
+	// all others.
 	maxReopening = 2
 	// The backoff before an attempt begins at one heartbeat and doubles up to reopenElections
 	// election timeouts. It is also at least backoffFactor times as long as the last attempt took.
@@ -26,12 +27,13 @@ const (
 	reopenElections = 5
 	backoffFactor   = 3
 	// maxFailedAttempts is how many attempts in a row may meet an I/O error or fail to fetch a
-	// state. After that the replica counts as damaged, if its peers can replace it.
+	// state. After that the replica is marked as damaged, provided that its peers can replace it.
 	maxFailedAttempts = 6
 )
 
-// reopenState is the record of a replica that is, or lately was, out of service for a cause that
-// may be transient.
+// reopenState is the reopener's record of a replica that is, or lately was, out of service for a
+// cause that may be transient. running says that an attempt to restart it is under way. due is the
+// earliest time of the next attempt, and backoff is the current pause between attempts.
 type reopenState struct {
 	running  bool
 	backoff  time.Duration
@@ -42,23 +44,25 @@ type reopenState struct {
 // reopenResult is the outcome of an attempt to restart a replica.
 type reopenResult struct {
 	id wire.GroupID
-	// backoff is the minimum time until the next attempt, in view of what this one has cost.
+	// backoff is the minimum time until the next attempt. It grows with the time that this attempt
+	// has taken.
 	backoff time.Duration
 	// panicked says that the attempt ended in a panic.
 	panicked bool
 }
 
 // reopener restarts the replicas that are out of service for a cause that may be transient, such as
-// an I/O error. Its run method watches for failed replicas, starts each attempt in a goroutine, and
-// schedules the next attempt when one ends. Only run's goroutine uses records and running.
+// an I/O error. The cause is the field Err of the replica's status, which is nil while the replica
+// is in service. The run method watches for failed replicas, starts each attempt in a goroutine,
+// and schedules the next attempt when one ends. Only run's goroutine uses records and running.
 //
 // An attempt first gets the replica a usable state. It patches the damaged parts of the keyspace's
 // file, or, if there is no state at all, also tries to fetch one from a peer. Then it restarts the
 // replica, which keeps its log.
 //
 // After too many failures, an attempt may "give the replica up": it marks it as damaged. The
-// steward then removes the replica together with its log, and adds an empty one, which its
-// peers fill.
+// steward, which keeps this node's replicas in line with the catalog, then removes the replica
+// together with its log. It adds an empty one, which the peers fill.
 type reopener struct {
 	*Repairer
 	pacer    *throttle.Pacer
@@ -116,12 +120,14 @@ func (r *reopener) trackFailed(changed []wire.GroupID) {
 	}
 }
 
-// isRetryable reports whether a replica that is out of service because of why may come back. That
-// is so after a transient fault. It is also so for a keyspace's only replica whose state does not
-// fit its log (ErrInconsistent). No peer can replace that replica, and the file that it has set
-// aside as damaged may be readable later.
+// isRetryable reports whether a restart may help a replica that is out of service because of why.
+// It may in two cases:
+//   - The fault is transient (multiraft.Passing).
+//   - The replica is a keyspace's only one, and its state does not fit its log (ErrInconsistent),
+//     as after its file was set aside as damaged. No peer can replace the replica, and that file
+//     may be readable later.
 func (r *reopener) isRetryable(id wire.GroupID, why error) bool {
-	return multiraft.Passing(why) || // a transient fault
+	return multiraft.Passing(why) ||
 		errors.Is(why, raft.ErrInconsistent) &&
 			r.cfg.Catalog.IsKeyspace(id) &&
 			len(r.cfg.Catalog.Entry(id).Members.Members()) == 1
@@ -152,6 +158,8 @@ func (r *reopener) startDue(ctx context.Context) {
 		}
 		s, _ := r.cfg.Replicas.GroupStatus(id)
 		if s.Err == nil || !r.isRetryable(id, s.Err) {
+			// The replica is back, or a restart cannot help it. Forget earlier fetches of
+			// its state.
 			r.stateTransfers.forget(id)
 			if now.Sub(record.due) > r.maxBackoff() {
 				delete(r.records, id)
@@ -177,6 +185,7 @@ func (r *reopener) startDue(ctx context.Context) {
 			r.cfg.Catalog.View().DecidesWithout(r.cfg.Catalog.Entry(id), r.cfg.Self, r.cfg.Peers.Connected)
 		r.attempts.Go(func() {
 			end := reopenResult{id: id}
+			// Persist returns an error if the attempt panics, or is skipped after a recent panic.
 			fault := r.cfg.Guard.Persist(id, "the repair", func() error {
 				end = r.attempt(ctx, id, s.Err, markDamaged)
 				return nil
@@ -193,8 +202,9 @@ func (r *reopener) startDue(ctx context.Context) {
 // markDamaged allows attempt to give up if that fails. The restarted replica is then out of service
 // as damaged, so the steward replaces it with one that is filled from its peers.
 func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, markDamaged bool) reopenResult {
-	// Giving up is final, and the connected peers may have the same problem. So both branches below
-	// give up only if their repair has failed and another node is seen to lead the group.
+	// Giving up is final, and the peers, although connected, may have the same problem. So both
+	// branches below give up only if their repair has failed and another node is seen to lead the
+	// group (ledElsewhere).
 	//
 	// newMachine says that the restart must not reuse the replica's present state machine.
 	var patchTime time.Duration
@@ -214,9 +224,9 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 			return reopenResult{id: id, backoff: fetch.backoff}
 		}
 	} else {
-		// Try to patch the file before the restart. A restart alone may not help, because the
-		// replica's own snapshot may be unreadable, or restoring it may need the space that the
-		// damaged file takes.
+		// The replica has a state. Try to patch the damaged parts of its file before the restart. A
+		// restart alone may not help: it would rebuild the file from the replica's own snapshot,
+		// which may be unreadable, or may need the space that the damaged file takes.
 		var err error
 		patchTime, err = r.repairFile(ctx, id, repairapi.FileRepairer.Patch)
 		// The fault is not transient, so a restart is useless without a successful patch.
@@ -241,16 +251,17 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 			}
 			c.Campaign = false
 			if markDamaged {
-				// Use %s and not %w for the cause. A fault that wraps it would count as transient.
+				// Use %s and not %w for the cause. If the fault wrapped the transient cause, it
+				// would count as transient itself.
 				c.Fault = fmt.Errorf("%w: it cannot be repaired locally: %s", ErrDamaged, why)
 			}
 			return c
 		},
 		Pace: func(bytes int) error { return cmp.Or(context.Cause(ctx), r.pacer.Wait(ctx, bytes)) },
 	})
-	// The data directory may have been found to be an old copy of itself (reverted) during the
-	// restart. All replicas are then taken out of service, but that may have reached only this
-	// group's old replica. Take the new one out of service too.
+	// While the restart ran, the node may have found that its data directory was replaced by an old
+	// copy (Reverted). It then takes all replicas out of service, but may have caught only this
+	// group's replica from before the restart. Take the new one out of service too.
 	if reverted := r.cfg.Node.Reverted(); reverted != nil {
 		r.cfg.Replicas.Quarantine(id, reverted)
 	}

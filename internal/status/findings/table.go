@@ -1,7 +1,14 @@
 package findings
 
-// The troubleshooting guide says what each finding means. Within each level, the more urgent kinds
-// come first; see Rank.
+// A finding is a problem that `flotilla status` reports. This file declares each kind of finding.
+// docs/troubleshooting.md has a section for each, which says what it means and what to do.
+//
+// The function in a declaration gives the kind's level: outage, fault or warning. The first
+// argument is the kind's code, which appears in the output. Any further arguments name the
+// Prometheus alerts (deploy/prometheus/alerts.yaml) that report the same problem.
+//
+// The order matters. Within each level, the more urgent kinds come first, and findings are sorted
+// in this order (Rank).
 
 // Outages make the overall health "unavailable".
 var (
@@ -39,7 +46,8 @@ var (
 	GroupUnknown        = fault("group_unknown")
 )
 
-// These are warnings or faults, depending on the case; see Kind.FaultIf.
+// These kinds are warnings, but count as faults in serious cases. The code that reports one
+// decides, through Kind.FaultIf.
 var (
 	Panic          = faultOrWarning("panic", "FlotillaPanic")
 	ReplicaLagging = faultOrWarning("replica_lagging", "FlotillaReplicaBehind")

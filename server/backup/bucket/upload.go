@@ -13,12 +13,13 @@ import (
 )
 
 const (
-	// partBytes is the size of the parts of a large object. An upload reads and sends one at
-	// a time.
+	// partBytes is the size of the parts of a large object. An upload reads and sends one part at a
+	// time. s3.partBytes and s3.abortTimeout are copies of these constants.
 	partBytes = 32 << 20
-	// maxParts is S3's limit, so an object may have 312 GiB.
+	// maxParts is S3's limit on the parts of one object. So an object may have up to 312 GiB.
 	maxParts = 10_000
-	// abortTimeout is how long Put may outlast its context to abort an upload.
+	// abortTimeout bounds the request that aborts a failed upload. That request is made even if
+	// Put's context has ended.
 	abortTimeout = 3 * time.Second
 )
 
@@ -31,12 +32,15 @@ func md5Of(content []byte) string {
 	return base64.StdEncoding.EncodeToString(sum[:])
 }
 
-// Put uploads an object. One of less than partBytes takes a single request, and a larger one is
-// sent in parts, as a multipart upload.
+// Put uploads the content of r as the object key. An object of less than partBytes takes a single
+// request, and a larger one is sent in parts, as a multipart upload. Each request goes through
+// b.do, which repeats it while the server is throttling. explain adds the server's error code to
+// an error.
 //
-// minio's client could make the parts itself, but has three faults: it refuses to at Google's
-// endpoint, it takes io.ErrUnexpectedEOF from r for the end of the object, and it may outlast its
-// context by a minute.
+// minio, the S3 client, could split the object itself, but that has three drawbacks:
+//   - It refuses to do so for Google's endpoint.
+//   - It mistakes io.ErrUnexpectedEOF from r for the end of the object.
+//   - It may go on for a minute after its context has ended.
 //
 // If a multipart upload fails, Put aborts it. If that fails too, or the process dies, the parts
 // stay at the server. No listing of objects shows them. A lifecycle rule of the bucket can
@@ -73,7 +77,8 @@ func (b *s3) Put(ctx context.Context, key string, r io.Reader) error {
 	return explain(err)
 }
 
-// putParts sends part and the rest, and completes the upload.
+// putParts sends part, which Put has already read, and then everything in rest. It then completes
+// the multipart upload whose id is upload.
 func (b *s3) putParts(ctx context.Context, key, upload string, part []byte, rest io.Reader) error {
 	core := minio.Core{Client: b.client}
 	var sent []minio.CompletePart

@@ -5,11 +5,15 @@ import (
 	"strings"
 )
 
-// nodeFlag is a flag that every command with a node's settings has, such as serve, and no other. So
-// it tells whether a command is one of those.
+// This file has the advice for users who type etcd's flags or etcdctl's commands at flotilla. The
+// command line is still refused, but the error says what to use instead, as in "etcd's
+// --max-txn-ops: use --etcd-max-txn-ops".
+//
+// nodeFlag identifies the commands that take a node's settings, such as serve. They all have this
+// flag, and no other command has it.
 const nodeFlag = "etcd-listen"
 
-// equivalent tells a user who has typed a flag of etcd or etcdctl what to use instead.
+// equivalent is one row of advice. It says what to use instead of some flags of etcd or etcdctl.
 type equivalent struct {
 	// theirs has etcd's flag names, separated by spaces. A name that ends in * is a prefix.
 	theirs string
@@ -18,8 +22,9 @@ type equivalent struct {
 	ours, text string
 }
 
-// advice says what to do. spell writes the name of a flag in the form that the user has used: with
-// dashes for the command line, as a key of the configuration file, or as an environment variable.
+// advice returns the text for the user. spell returns the name of a flag in the form that the user
+// has used: with dashes for the command line, as a key of the configuration file, or as an
+// environment variable.
 func (e equivalent) advice(spell func(flag string) string) string {
 	if e.ours == "" {
 		return e.text
@@ -41,10 +46,12 @@ func (table equivalents) find(name string) (equivalent, bool) {
 	return equivalent{}, false
 }
 
-// answerAll returns a line of advice for each of names that is in the table and is not among known,
-// the command's own flags. So a user who has pasted a whole command line of etcd gets all of it
-// translated in one run. The first name is the one that was refused, and if there is no advice for
-// it, answerAll returns "".
+// answerAll returns a line of advice for each of names that is in the table. It skips the names in
+// known, which are the command's own flags. So a user who has pasted a whole command line of etcd
+// gets all of it translated in one run.
+//
+// names[0] is the flag that has caused the error. If there is no advice for that flag, answerAll
+// returns "".
 func (table equivalents) answerAll(names, known []string, spell func(flag string) string) string {
 	var lines []string
 	for i, name := range names {
@@ -135,8 +142,8 @@ var etcdctlFlags = equivalents{
 	{"keepalive-time keepalive-timeout", "", "leave it out"},
 }
 
-// etcdctlCommandFlags has the flags of single commands of etcdctl, by the command of flotilla at
-// which people type them.
+// etcdctlCommandFlags has the flags that only some commands of etcdctl take. The key is the command
+// of flotilla with which users are likely to try them.
 var etcdctlCommandFlags = map[string]equivalents{
 	"etcd": {
 		{"print-value-only", "output", " raw"},

@@ -27,8 +27,8 @@ type metadata struct{ host *Host }
 
 var _ Durable = (*metadata)(nil)
 
-// Apply implements StateMachine. The catalog commits first, so the fence and the transport follow
-// only durable changes.
+// Apply implements StateMachine. It commits the commands to the catalog's file before it calls
+// onChange, so the fence and the transport act only on durable changes.
 func (m *metadata) Apply(batch []Command) ([][]byte, error) {
 	cmds := make([]catalog.Command, len(batch))
 	for i, c := range batch {
@@ -50,6 +50,7 @@ func (m *metadata) Applied() Index { return m.host.catalog.View().Applied }
 // is published only after it is on disk.
 func (m *metadata) Freeze() (Frozen, error) { return frozenMetadata{m.host.catalog.View()}, nil }
 
+// frozenMetadata presents a view of the catalog as the content of a snapshot.
 type frozenMetadata struct{ *catalog.View }
 
 func (f frozenMetadata) WriteTo(w io.Writer) (int64, error) { return f.WriteState(w) }
@@ -91,8 +92,8 @@ func (m *metadata) onChange(before *catalog.View) {
 	if self, _ := now.Topology.Find(m.host.identity.NodeID); self.State == catalog.NodeRemoved {
 		m.host.stopRemoved(fmt.Errorf("node %d: %w", self.ID, ErrRemoved))
 	}
-	// A new cluster raises its upgrade level before any node has registered. That is no upgrade, so
-	// it is not logged.
+	// The upgrade level says which features all nodes may use. A new cluster raises it before any
+	// node has registered in the catalog. That is no upgrade, so it is not logged.
 	if now.Level() != before.Level() && before.AnyRegistered() {
 		m.host.logLevel("the cluster's upgrade level rose")
 	}
@@ -112,9 +113,12 @@ func (m *metadata) dialPeers() {
 	for _, n := range m.host.catalog.View().Topology.Nodes {
 		switch {
 		case n.ID == m.host.identity.NodeID:
+			// A node does not dial itself.
 		case n.State == catalog.NodeRemoved:
 			m.host.transport.RemovePeer(n.ID)
 		default:
+			// addrChange.Addr returns the address in the catalog, unless the node was started with
+			// a newer list of addresses.
 			m.host.transport.SetPeer(n.ID, m.host.addrChange.Addr(n))
 		}
 	}
@@ -133,19 +137,20 @@ func (m *metadata) wantsVoter(g GroupID, id NodeID) bool {
 	return placement.Promotable(m.host.catalog.View(), g, id)
 }
 
-// View is the catalog as applied here.
+// View returns the catalog as this node has applied it.
 func (m *metadata) View() *catalog.View { return m.host.catalog.View() }
 
 // CatchUp implements steward.Meta. It makes an empty linearizable query, which returns once the
-// catalog here is current. It needs a leader of group 0, unless ctx comes from
-// catalogsync.BestEffort.
+// catalog here is current. It fails if group 0 has no leader, unless ctx comes from
+// catalogsync.BestEffort, by which a caller accepts a catalog that may be out of date.
 func (m *metadata) CatchUp(ctx context.Context) error {
 	_, err := m.host.engine.Query(ctx, wire.MetadataGroup, nil)
 	return m.host.catalogSync.TolerateNoLeader(ctx, err)
 }
 
 // SubmitHere implements steward.Meta. It queues a command for group 0 without blocking, and returns
-// a function that waits for the outcome. That fails if this node does not lead.
+// a function that waits for the outcome. The command is not forwarded, so it fails if this node
+// does not lead group 0.
 func (m *metadata) SubmitHere(ctx context.Context, command []byte) func() error {
 	wait := m.host.engine.SubmitHere(ctx, wire.MetadataGroup, command)
 	return func() error {

@@ -18,12 +18,13 @@ import (
 //
 // A connection has one control lane, several lanes for Raft's appends, and one for forwarded
 // requests. Each lane begins with a preface, which identifies the sender, and then carries frames.
-// A frame begins with a stamp, which has the sender's epochs. A frame of the control lane may also
-// carry a notice, which is a message that belongs to no group.
+// A frame begins with a stamp, which has the sender's epochs. The epoch counts the leaderships of
+// group 0, and the "fence" refuses frames whose epoch is outdated. A frame of the control lane may
+// also carry a notice, which is a message that belongs to no group.
 //
 // The connection comes into use in two steps:
-//  1. This side accepts the first preface that arrives. It answers with its own first frame, a
-//     beacon, and closes c.validated.
+//  1. This side accepts the first preface that arrives. It answers with its own first frame, an
+//     empty one (a beacon), and closes c.validated.
 //  2. The peer's first control frame shows that the peer has accepted this side too. c.ready is
 //     then closed, and the other lanes are read.
 func (c *conn) acceptLanes() {
@@ -45,12 +46,13 @@ func (c *conn) readLane(s *quic.ReceiveStream) {
 	}
 }
 
-// failFor closes the connection if err is a refusal of the peer or a breach of the protocol. It
-// reports whether the connection is ending.
+// failFor closes the connection if err says that this node refuses the peer, or that the peer has
+// broken the protocol. It reports whether the connection is ending.
 func (c *conn) failFor(err error) bool {
 	var refused *CloseError
 	switch {
 	case c.ctx.Err() != nil:
+		// The connection has ended already.
 	case errors.As(err, &refused):
 		c.fail(refused.Reason, refused.Text)
 	case errors.Is(err, framing.ErrBadFrame):
@@ -84,7 +86,7 @@ func (c *conn) serveLane(s *quic.ReceiveStream) error {
 	return r.serve()
 }
 
-// timedReader is the receiving half of a QUIC stream of either kind.
+// timedReader is the receiving half of a QUIC stream, whether one-way or two-way.
 type timedReader interface {
 	io.Reader
 	SetReadDeadline(time.Time) error
@@ -121,8 +123,8 @@ func (c *conn) acceptPreface(p *framing.Preface) error {
 		if err := c.t.validate(c); err != nil {
 			return err
 		}
-		// No frame is sent on a connection before this one, so it tells the peer that it has been
-		// accepted.
+		// This beacon is the first frame that this side sends, and so tells the peer that it has
+		// been accepted.
 		if err := c.beacon(); err != nil {
 			return fmt.Errorf("first frame: %w", err)
 		}
@@ -131,7 +133,7 @@ func (c *conn) acceptPreface(p *framing.Preface) error {
 
 	gate := c.ready
 	if p.Lane == framing.LaneControl {
-		// the control lane must not wait for c.ready, which its first frame closes
+		// The control lane must not wait for c.ready, because its own first frame closes that.
 		gate = c.validated
 	}
 	return c.waitForGate(gate)
@@ -181,6 +183,7 @@ func (c *conn) identify(p *framing.Preface) error {
 		}
 	}
 
+	// Compare the preface with what this node's catalog says about the peer.
 	if end := t.requirementsFor(p.Node).refuse(p); end != nil {
 		return end
 	}
@@ -237,6 +240,8 @@ func (l *laneReader) serve() error {
 			if err := l.c.t.establish(l.c); err != nil {
 				return err
 			}
+			// Remember the peer's present start. Its number of commits is not known yet, hence
+			// the 0.
 			l.c.recordStart(0)
 			l.c.emit(EventConnected, nil)
 			close(l.c.ready)
@@ -292,7 +297,7 @@ func (l *laneReader) handleFrame(frame []byte) error {
 	}
 
 	if cap(l.msgs) > wire.MaxBatchMessages/16 {
-		l.msgs = nil // a burst does not stay in memory
+		l.msgs = nil // free the large buffer that a burst of messages has left
 	}
 	return nil
 }

@@ -8,11 +8,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// reads are the linearizable reads that wait for a read index (thesis section 6.4). On a leader
-// each passes through:
+// reads holds the linearizable reads that wait for a read index (thesis section 6.4). The read
+// index is the leader's commit index, and is valid once the leader has confirmed that it still
+// leads. On a leader, each read passes through two lists:
 //
 //	waiting   until an entry of this term is committed, and the next Ready is taken
-//	started   in a round, until a majority has answered it
+//	started   in a round, until a majority has answered that round
 //
 // A round is a heartbeat to all followers under a number that this core never reuses. It confirms
 // only reads that arrived before it began. Later heartbeats repeat the latest number, so a lost
@@ -26,13 +27,13 @@ type reads struct {
 	round   uint64 // the latest round
 	waiting []readRequest
 	started []readRequest // by rising round
-	// forwarded are the reads that were sent to the leader by this follower.
+	// forwarded holds the reads that this node, as a follower, has sent to the leader.
 	forwarded []readRequest
 	// nonce numbers the forwarded reads. It starts at random, so that a reply from before a restart
 	// matches no new read.
 	nonce uint64
-	// leaderCommit is the highest read index that this follower has got from its present leader. It
-	// is committed.
+	// leaderCommit is the highest read index that this follower has got from its present leader.
+	// The entries up to that index are known to be committed.
 	leaderCommit wire.Index
 	// done are this node's own finished reads, which the next Ready hands out.
 	done []Read
@@ -40,8 +41,8 @@ type reads struct {
 
 // readRequest is one read without an answer.
 type readRequest struct {
-	from    wire.NodeID // this node or a follower
-	counts  bool        // that follower counts towards the quorum of this read
+	from    wire.NodeID // the asker: this node or a follower
+	counts  bool        // the asker is a follower that counts as having answered
 	context uint64      // the asker's number for the read
 	round   uint64      // if started, the round that confirms it; if forwarded, the nonce sent
 	// index is the read index: the leader's commit index when the read was started.
@@ -84,7 +85,7 @@ func (c *Core) ReadIndex(context uint64) {
 	}
 }
 
-// handleReadIndex handles a follower's read.
+// handleReadIndex queues a follower's request for a read index at the leader.
 func (c *Core) handleReadIndex(m wire.Message) error {
 	if c.reads.waitingCount() >= maxWaitingReads {
 		return c.refuseReadIndex(m)
@@ -98,7 +99,7 @@ func (c *Core) handleReadIndex(m wire.Message) error {
 	return nil
 }
 
-// refuseReadIndex tells a follower to ask somebody else.
+// refuseReadIndex answers a follower's request for a read index with a refusal.
 func (c *Core) refuseReadIndex(m wire.Message) error {
 	c.finishRead(readRequest{from: m.From, context: m.Context}, 0, c.notLeader())
 	return nil
@@ -122,16 +123,17 @@ func (c *Core) handleReadIndexReply(m wire.Message) error {
 	return nil
 }
 
-// commitReadIndex raises a follower's commit index to the latest read index, as far as its log is
-// known to match the leader's. A read then need not wait for the leader to announce the commit in a
-// message that may be lost. It also runs after an append, because a read index can arrive before
-// its entries.
+// commitReadIndex raises a follower's commit index to the latest read index, but not beyond
+// c.verified, the index up to which its log is known to match the leader's. A read then need not
+// wait for the leader to announce the commit in a message that may be lost. commitReadIndex also
+// runs after an append, because a read index can arrive before its entries.
 func (c *Core) commitReadIndex() {
 	c.setCommit(max(c.commit, min(c.reads.leaderCommit, c.verified)))
 }
 
-// shouldStartReadRound reports whether a round should begin: reads wait, and an entry of this term
-// is committed, so that the commit index covers everything any earlier leader acknowledged.
+// shouldStartReadRound reports whether a leader should begin a round. Some reads must be waiting,
+// and the first entry of this term (termStart) must be committed. Only then does the commit index
+// cover everything that earlier leaders have acknowledged.
 func (c *Core) shouldStartReadRound() bool {
 	return c.role == Leader && len(c.reads.waiting) > 0 && c.commit >= c.lead.termStart
 }
@@ -164,9 +166,9 @@ func (c *Core) confirmReads() {
 	c.reads.started = slices.DeleteFunc(c.reads.started, c.confirmRead)
 }
 
-// confirmRead answers req if a quorum has been in this term since the read began, and reports
-// whether it did. That holds for this node, for the asker, and for the followers that have answered
-// req's round.
+// confirmRead answers req if a quorum is known to have been in this term after the read began, and
+// reports whether it has answered. This node, the asker, and the followers that have answered req's
+// round all count towards that quorum.
 func (c *Core) confirmRead(req readRequest) bool {
 	// confirmed is the highest round that a majority has answered. The leader itself, and an asker
 	// that counts, are taken to have answered req.round.
@@ -199,7 +201,8 @@ func (c *Core) Spare(m *wire.Message) bool {
 	return f != nil && f.Late && m.Context > f.Round()
 }
 
-// finishRead ends a read, here or at the follower that asked.
+// finishRead ends a read with the read index i, or with err. A follower's read gets a reply, and
+// this node's own read goes into the next Ready.
 func (c *Core) finishRead(req readRequest, i wire.Index, err *wire.Error) {
 	if req.from != c.self {
 		m := newMessage(req.from, wire.MsgReadIndexReply)

@@ -34,13 +34,14 @@ type keyRequest struct {
 // sets it, and DELETE removes it.
 //
 // Like httpGet and httpWrite, kv either writes the response itself and returns nil, or returns an
-// error for the caller to write. Both reserve memory for a large value first (bodyReservation),
-// from a budget that all downloads or all uploads share.
+// error for the caller to write. httpGet and httpWrite reserve memory for a large value
+// (bodyReservation), from a budget that all downloads or all uploads share.
 func (s *Server) kv(w http.ResponseWriter, r *http.Request) *wire.Error {
 	// parameter is the only query parameter that the method accepts.
 	serve, parameter := s.httpGet, "consistency"
 	switch r.Method {
 	case http.MethodGet, http.MethodHead:
+		// Keep the defaults from above.
 	case http.MethodPut, http.MethodDelete:
 		if s.refuseHeaders(w, r) {
 			return nil
@@ -55,6 +56,7 @@ func (s *Server) kv(w http.ResponseWriter, r *http.Request) *wire.Error {
 	if err != nil {
 		return err
 	}
+	// answering fails unless the node takes requests.
 	if err := s.answering(); err != nil {
 		return notServing(err)
 	}
@@ -76,6 +78,8 @@ func badRequest(detail string) *wire.Error {
 	return &wire.Error{Code: wire.CodeBadRequest, Detail: detail}
 }
 
+// parseKeyRequest parses the key, the query and the conditions of r. parameter is the only query
+// parameter that is allowed.
 func parseKeyRequest(r *http.Request, parameter string) (q keyRequest, err *wire.Error) {
 	q.key, err = parseKey(r)
 	if err != nil {
@@ -93,7 +97,8 @@ func parseKeyRequest(r *http.Request, parameter string) (q keyRequest, err *wire
 	return q, err
 }
 
-// parseKey returns the key in the path. It may hold any byte, percent-encoded where it must be.
+// parseKey returns the key in the path of r. A key may hold any byte, which the client must
+// percent-encode where a URL requires it.
 func parseKey(r *http.Request) ([]byte, *wire.Error) {
 	escaped := r.URL.EscapedPath()[len(kvPrefix):]
 	if escaped == "" {
@@ -107,7 +112,7 @@ func parseKey(r *http.Request) ([]byte, *wire.Error) {
 	return key, checkKey(key)
 }
 
-// parseQuery refuses parameters that are repeated or not known.
+// parseQuery parses the query of r. It refuses a parameter that is repeated, or is not among known.
 func parseQuery(r *http.Request, known ...string) (url.Values, *wire.Error) {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -131,7 +136,8 @@ func parseConsistency(query url.Values) (protocol.Consistency, *wire.Error) {
 	return 0, badRequest("consistency is linearizable or stale")
 }
 
-// httpGet answers with a value, or returns the error to answer with.
+// httpGet serves a GET or a HEAD. It writes the key's value, or returns an error for the caller
+// to write.
 func (s *Server) httpGet(w http.ResponseWriter, r *http.Request, q keyRequest) *wire.Error {
 	consistency, err := parseConsistency(q.query)
 	if err != nil {
@@ -143,7 +149,8 @@ func (s *Server) httpGet(w http.ResponseWriter, r *http.Request, q keyRequest) *
 	memory := bodyReservation{gate: s.downloads}
 	defer memory.release()
 
-	// With redirectsWaited, this node retries the read itself instead of redirecting the client.
+	// redirectsWaited makes this node retry the read itself, instead of sending the client to
+	// another node.
 	g, query := s.groupOf(q.key), kv.AppendGet(nil, q.key)
 	it, found, err := s.get(ctx, g, redirectsWaited, query, consistency)
 	// A value's size is known only after reading it, so the memory is reserved afterwards. If none
@@ -173,7 +180,7 @@ func (s *Server) httpGet(w http.ResponseWriter, r *http.Request, q keyRequest) *
 		w.Header().Set("Content-Type", "application/octet-stream")
 		w.Header().Set("Content-Length", strconv.Itoa(len(it.Value)))
 		setRevision(w, it.Revision, true)
-		_, _ = w.Write(it.Value) // a client that is gone is the only error
+		_, _ = w.Write(it.Value) // this fails only if the client is gone
 	}
 	return nil
 }
@@ -188,6 +195,8 @@ func setRevision(w http.ResponseWriter, r kv.Revision, exists bool) {
 	}
 }
 
+// writeConflict answers that a condition has failed. present is the key's revision, or 0 if the key
+// does not exist.
 func writeConflict(w http.ResponseWriter, present kv.Revision) {
 	setRevision(w, present, present != 0)
 	writeProblem(w, http.StatusPreconditionFailed, protocol.Problem{
@@ -198,7 +207,7 @@ func writeConflict(w http.ResponseWriter, present kv.Revision) {
 	})
 }
 
-// httpWritten is the answer to a write.
+// httpWritten is the JSON response to a successful write.
 type httpWritten struct {
 	Key         string       `json:"key"`
 	KeyEncoding string       `json:"key_encoding,omitempty"`
@@ -227,7 +236,7 @@ func (s *Server) httpWrite(w http.ResponseWriter, r *http.Request, q keyRequest)
 		c.Op = kv.OpPut
 		c.Value, err = s.readValue(r, &memory)
 		if err != nil {
-			// Otherwise net/http would read the rest of the body before it answers.
+			// Close the connection, or net/http would read the rest of the body before it answers.
 			w.Header().Set("Connection", "close")
 			return err
 		}

@@ -9,8 +9,12 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// leases holds the leases that a tenant keeps alive. They share one stream, which carries one
-// renewal at a time.
+// leases holds the leases that one tenant of the load keeps alive. A tenant is a simulated user of
+// a keyspace, and its Mix says which requests it makes.
+//
+// The tenant first grants Mix.Leases leases, and then renews them in turn. All renewals share one
+// gRPC stream, which carries one at a time. turn counts the renewals, and so selects the next of
+// ids. cancel ends the stream.
 type leases struct {
 	mu     sync.Mutex
 	ids    []int64
@@ -19,16 +23,19 @@ type leases struct {
 	cancel context.CancelFunc
 }
 
+// grant creates a lease with the TTL of r, and returns its id. call sends the request over one of
+// the tenant's connections.
 func (t *tenant) grant(ctx context.Context, r *Request) (id int64, err error) {
 	request := &pb.LeaseGrantRequest{TTL: int64(cmp.Or(r.TTL, defaultTTL).Seconds())}
 	granted, err := call(ctx, t, pb.NewLeaseClient, pb.LeaseClient.LeaseGrant, request)
 	return granted.GetID(), err
 }
 
-// keepAlive renews the tenant's next lease, taking them in turn, and returns the kind of request
-// that it has made. Until the tenant has Mix.Leases leases, each call grants one instead.
-// Load.Prepare does not grant them, because the leases of the first tenants could expire before the
-// last tenant is ready.
+// keepAlive renews the tenant's next lease. But until the tenant has Mix.Leases leases, it grants a
+// new one instead. It returns the kind of request that it has made, KeepAlive or Grant.
+//
+// The leases are not granted in advance by Load.Prepare, because those of the first tenants could
+// expire before the last tenant is ready.
 func (t *tenant) keepAlive(ctx context.Context, r *Request) (_ Kind, err error) {
 	l := &t.leases
 	l.mu.Lock()
@@ -68,7 +75,7 @@ func (t *tenant) renew(id int64) (err error) {
 		}
 	}
 
-	_ = l.stream.Send(&pb.LeaseKeepAliveRequest{ID: id}) // Recv gets the error too
+	_ = l.stream.Send(&pb.LeaseKeepAliveRequest{ID: id}) // if Send fails, Recv returns the error
 	answer, err := l.stream.Recv()
 	if err == nil && (answer.ID != id || answer.TTL <= 0) {
 		return t.wrong("the renewal of lease %x gave %d s to lease %x", id, answer.TTL, answer.ID)

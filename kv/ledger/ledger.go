@@ -13,17 +13,18 @@ import (
 
 var _ flotilla.Durable = (*Ledger)(nil)
 
-// Ledger is the state machine for one group's accounts. It keeps them in the Book, a bbolt file
-// that all groups of a node share.
+// Ledger is the state machine for one group's accounts. An account is a number with a balance. A
+// command either deposits an amount in an account, or transfers an amount between two. The accounts
+// are kept in the Book, a bbolt file that all groups of a node share.
 //
-// The group has one bucket there. That bucket holds the head, with the applied index and the number
-// of accounts, and a nested bucket with the balances. There are two possible nested buckets, and
-// head.bucket names the one in use. Empty accounts are not stored, so that equal states encode to
-// equal bytes.
+// The group has one bucket there. That bucket holds the head, a record with the applied index and
+// the number of accounts, and a nested bucket with the balances. The nested bucket has one of two
+// names, and head.bucket returns the one in use. Empty accounts are not stored, so that equal
+// states encode to equal bytes.
 type Ledger struct {
 	book *Book
-	name []byte // of the group's bucket
-	head head   // as on disk
+	name []byte // the name of the group's bucket
+	head head   // a copy of the head that is on disk
 	// fault is the error of a failed transaction. It stops all writes, because only a restart shows
 	// what reached the disk.
 	fault error
@@ -79,7 +80,7 @@ func (l *Ledger) update(change func(*bbolt.Tx) error) error {
 	return l.fault
 }
 
-// sheet gives access to the accounts within a transaction. It keeps the first error.
+// sheet gives access to the accounts within a transaction. err is the first error of a write.
 type sheet struct {
 	*bbolt.Bucket
 	// used is the number of accounts that are not empty.
@@ -87,11 +88,11 @@ type sheet struct {
 	err  error
 }
 
-// execute applies a command entirely or not at all. The result is the status and a balance: the
-// source's for a transfer, the target's for a deposit.
+// execute applies the command c entirely or not at all. The result is one byte with the status,
+// followed by a balance: the source's for a transfer, and the target's for a deposit.
 func (s *sheet) execute(c []byte) []byte {
-	// A command has one byte each for the version and the operation, and then three numbers of
-	// 8 bytes.
+	// A command has one byte each for the version and the operation, and then three numbers of 8
+	// bytes. from and to stay encoded, because they are the accounts' keys.
 	op, from, to, amount := c[1], c[2:10], c[10:18], binary.BigEndian.Uint64(c[18:])
 	status := Done
 	fromBalance := balance(s.Bucket, from)
@@ -99,6 +100,7 @@ func (s *sheet) execute(c []byte) []byte {
 	toItself := op == opTransfer && string(from) == string(to)
 	switch {
 	case op == opTransfer && fromBalance < amount:
+		// The source's balance is too low.
 		status = Short
 	case !toItself && (toBalance > math.MaxUint64-amount || toBalance == 0 && amount > 0 && s.used >= MaxAccounts):
 		// The target's balance would overflow, or it would be one account too many.
@@ -143,7 +145,8 @@ func (s *sheet) set(account []byte, was, now uint64) {
 	}
 }
 
-// Query implements flotilla.StateMachine.
+// Query implements flotilla.StateMachine. The request is the number of an account, and the answer
+// is its balance. Both have 8 bytes.
 func (l *Ledger) Query(request []byte) (answer []byte, err error) {
 	if len(request) != 8 {
 		return nil, fmt.Errorf("a request of %d bytes: AppendQuery makes one", len(request))
@@ -167,8 +170,8 @@ func (l *Ledger) accounts(tx *bbolt.Tx) *bbolt.Bucket {
 	return nil
 }
 
-// Close implements io.Closer. It deletes the accounts of a replica that has ended. The Book keeps
-// the file open.
+// Close implements io.Closer. It is called when the replica has ended, and deletes its accounts.
+// The Book keeps the file open.
 func (l *Ledger) Close() error {
 	return l.book.update(func(tx *bbolt.Tx) error {
 		if tx.Bucket(l.name) == nil {

@@ -28,7 +28,8 @@ var ErrReopen = errors.New("the state machine is to be opened again")
 // ErrNoState, if a replica's fault wraps it, says that the log is intact but cannot be applied:
 // both the machine's state and the local snapshots end before the log begins. RestartGroup succeeds
 // once a snapshot that closes this gap has been fetched from any peer. The error occurs only in
-// groups with GroupConfig.Referable.
+// groups whose snapshots may refer to the machine's file instead of copying it
+// (GroupConfig.Referable).
 var ErrNoState = errors.New("the replica waits for the state of a peer")
 
 // ErrLogUnread, if a replica's fault wraps it, says that the disk failed a read of the log, and
@@ -50,7 +51,7 @@ func afterFailedRead(m StateMachine) error {
 	return ErrReopen
 }
 
-// startError is why a replica could not be brought up from its machine, snapshots and log.
+// startError says why a replica could not be started from its machine, snapshots and log.
 type startError struct {
 	cause error
 	// cfg describes the machine as the failed start has left it, so that the next start can use
@@ -88,21 +89,23 @@ func Obstacle(err error) bool {
 
 // Restart says how RestartGroup makes the new replica.
 type Restart struct {
-	// Config returns the new replica's configuration. It is called once nothing uses the earlier
-	// machine. RestartGroup does not close that machine. If the machine can serve again, intact is
-	// a configuration that contains it. Otherwise intact is nil.
+	// Config returns the new replica's configuration. It is called once nothing uses the old
+	// replica's machine. RestartGroup does not close that machine. If the machine can serve again,
+	// intact is a configuration that contains it. Otherwise intact is nil.
 	Config func(intact *GroupConfig) GroupConfig
-	// Pace is called with the size of each chunk that is read from a snapshot. It may wait, and its
-	// error ends the attempt.
+	// Pace is called with the size of each chunk that is read from a snapshot. It may sleep to
+	// limit the rate. If it returns an error, the restart fails.
 	Pace func(bytes int) error
 }
 
 // RestartGroup does for one replica that is out of service what a restart of the node would do. The
-// replica keeps its log and so its votes, and needs no peer. It stays out of service until the new
-// one is restored, which takes as long as a snapshot takes to load. A nil error means that the new
-// replica has taken the old one's place; its status says whether it serves. The engine must be
-// started.
+// replica keeps its log, and with it its votes, and needs no peer. It stays out of service until
+// the new replica is restored, which takes as long as a snapshot takes to load. A nil error means
+// that the new replica has taken the old one's place. Its status then says whether it serves. The
+// engine must have been started.
 func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) error {
+	// Keep other creations, restarts and removals of the group out. Nobody needs a callback at
+	// the end.
 	done, ok := e.lockGroup(id, func(error) {})
 	if !ok {
 		return busyError(id)
@@ -122,7 +125,8 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 		return err
 	}
 
-	// The earlier machine can serve again if its start met only a transient obstacle.
+	// The old machine can serve again if the old replica failed to start for a transient reason,
+	// unless that reason (ErrReopen) itself asks for a new machine.
 	var intact *GroupConfig
 	if start, ok := errors.AsType[*startError](fault); ok && Passing(fault) && !errors.Is(fault, ErrReopen) {
 		intact = new(start.cfg)
@@ -164,9 +168,9 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 	})
 }
 
-// quiesce calls onDone once the machine of g, which has a fault, is no longer called and its core's
-// last updates are in the log. Without that wait, the next core could start from a log that changes
-// under it.
+// quiesce waits for a quarantined replica g to come to rest. It calls onDone once g's machine is no
+// longer called, and the last updates of g's Raft core are in the log. Without that wait, the new
+// replica could start from a log that is still changing.
 func (g *group) quiesce(onDone func(error)) {
 	e := g.e
 	flushLog := func(w *worker) {
@@ -178,12 +182,14 @@ func (g *group) quiesce(onDone func(error)) {
 		// An empty update is durable once all earlier updates of the group are.
 		w.commitUpdates(func() { onDone(nil) }, wire.LogUpdate{Group: g.id})
 	}
+	// The function runs after all jobs that are still queued for g's machine.
 	queued := e.appliers.submitLast(g, func() {
 		// Wait for the concurrent queries in progress. Later ones see the fault.
 		release := g.excludeReaders()
 		release()
-		// The fault has queued a task that evicts g from its worker, so that task runs before
-		// flushLog. The core's last updates are then submitted ahead of flushLog's.
+		// The quarantine has already queued a task that takes g off its worker, and submits the
+		// core's last updates. That task runs before flushLog, so those updates reach the log
+		// before flushLog's empty one.
 		e.enqueueTask(g.id, onDone, flushLog)
 	})
 	if !queued {

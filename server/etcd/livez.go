@@ -12,15 +12,17 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// check is one line of /livez or /readyz. It has the name that etcd uses, and can be run alone, as
-// /livez/NAME or /readyz/NAME.
+// check is one health check of /livez or /readyz. These endpoints work as in etcd: each runs a list
+// of named checks, and answers "ok" or the first failure. A client can run a single check, as
+// /livez/NAME or /readyz/NAME, leave one out with ?exclude=NAME, and get a line for each with
+// ?verbose.
 type check struct {
 	name string
 	run  func() error
 }
 
-// livez serves /livez. It checks only the node, because no keyspace's problem should get the node
-// restarted.
+// livez serves /livez. A probe that fails gets the node restarted. So livez checks only the node
+// itself, and ignores the problems of keyspaces.
 func (s *Server) livez(w http.ResponseWriter, r *http.Request) {
 	alive := func() error {
 		if s.host.Health().Alive != nil {
@@ -37,9 +39,9 @@ func (s *Server) livez(w http.ResponseWriter, r *http.Request) {
 	serveChecks(w, r, check{name, alive})
 }
 
-// readyz serves /readyz, with the checks that etcd has. s.probe reads the alarms of the client's
-// keyspace. With true, that read is stale and needs no leader, and two of the checks share its
-// result. With false, it is linearizable.
+// readyz serves /readyz, with the same checks as etcd. The checks call s.probe, which reads the
+// alarms of the client's keyspace. If its last argument is true, the read may be stale and needs no
+// leader, and two of the checks share that result. Otherwise the read is linearizable.
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	stale := sync.OnceValues(func() ([]string, error) { return s.probe(r, true) })
 	serveChecks(w, r,
@@ -58,7 +60,8 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 			}
 			return err
 		}},
-		check{"non_learner", func() error { return nil }}, // every node takes every request
+		// always passes: any node takes any request
+		check{"non_learner", func() error { return nil }},
 	)
 }
 

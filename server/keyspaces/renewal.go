@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// maxRenewals bounds the keep-alives in one call, and maxRenewalBytes each of them.
+	// maxRenewals is the largest number of keep-alives in one call to the leader, and
+	// maxRenewalBytes is the largest size of one keep-alive.
 	maxRenewals     = 256
 	maxRenewalBytes = 2 << 10
 	// renewTimeout bounds one call to the leader, and the time for which a keep-alive waits to be
@@ -23,7 +24,8 @@ const (
 	renewTimeout = 500 * time.Millisecond
 )
 
-// renewRequest has commands of mvccwire.OpLeaseRenew.
+// renewRequest carries keep-alives to a keyspace's leader. A keep-alive is a client's request to
+// renew a lease, and is encoded as a command of mvccwire.OpLeaseRenew.
 type renewRequest struct {
 	Group    flotilla.GroupID
 	Commands [][]byte
@@ -33,14 +35,15 @@ type renewRequest struct {
 // the log.
 type renewReply struct{ Answers [][]byte }
 
-// renewals carries keep-alives to their leaders, which renew the leases in memory
+// renewals carries keep-alives to their keyspaces' leaders, which renew the leases in memory
 // (expiry.Queue.Extend). That saves a write to the log for each keep-alive. It is allowed only for
 // short leases, because a new leader gives those their full time anyway, and so need not know of
 // the renewal.
 //
-// A keyspace has one call in progress, and the keep-alives that come meanwhile share the next. The
-// goroutine that makes these calls is the keyspace's "sender". So a busy keyspace costs few calls
-// and few confirmations of the leadership, and takes no calls away from other keyspaces.
+// Each keyspace has at most one call to its leader in progress. The keep-alives that arrive
+// meanwhile wait, and share the next call. The goroutine that makes these calls is the keyspace's
+// "sender". So a busy keyspace needs few calls, and its leader seldom has to confirm its
+// leadership. Nor can it use up the calls that other keyspaces need.
 //
 // Whatever goes wrong, the response is empty, which means "use the log": the caller then proposes
 // the keep-alive as an ordinary command. That is always right. The log orders the keep-alive
@@ -60,8 +63,8 @@ type renewal struct {
 	since   time.Time
 }
 
-// renewInMemory returns the response to a command of mvccwire.OpLeaseRenew, or nothing if the
-// command must go through the log.
+// renewInMemory has the leader carry out the keep-alive in command, and returns the response. It
+// returns nil if the command must go through the log instead.
 func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command []byte) []byte {
 	var ttl int64
 	guard.Locked(&l.mu, func() {
@@ -77,6 +80,7 @@ func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command [
 	// Copy the command, because the caller may return before it is sent.
 	r := renewal{command: slices.Clone(command), answer: make(chan []byte, 1), since: time.Now()}
 	delay, sending := l.renewals.add(g.ID(), r)
+	// guard.Do turns a panic into an error.
 	sendGuarded := func() {
 		err := l.node.guard.Do(g.ID(), "renewing leases", func() error {
 			l.sendRenewals(g)
@@ -102,9 +106,13 @@ func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command [
 	}
 }
 
+// leaseOf returns the id of the lease that a keep-alive renews. The command is one byte for the
+// operation, followed by etcd's request. Decode stores that request's numeric fields in an array,
+// indexed by field number.
 func leaseOf(command []byte) int64 {
 	var fields [etcdfield.LeaseKeepAliveRequestID + 1]int64
-	_ = mvccwire.Decode(command[1:], fields[:], nil) // the machine refuses a malformed one
+	// the state machine refuses a malformed command later
+	_ = mvccwire.Decode(command[1:], fields[:], nil)
 	return fields[etcdfield.LeaseKeepAliveRequestID]
 }
 
@@ -119,7 +127,8 @@ func (r *renewals) add(g flotilla.GroupID, one renewal) (delay time.Duration, se
 	return delay, sending
 }
 
-// take returns the next keep-alives of g. If there are none, the caller stops being the sender.
+// take removes and returns the next batch of keep-alives of g. If there are none, the caller stops
+// being the sender.
 //
 // Keep-alives that have waited longer than renewTimeout are told to use the log. Such a backlog
 // arises with a distant leader, since one round trip carries at most maxRenewals. The log has no
@@ -139,7 +148,7 @@ func (r *renewals) take(g flotilla.GroupID) []renewal {
 	return waiting[:n]
 }
 
-// dropWaiting sends all waiting keep-alives of g to the log.
+// dropWaiting tells all waiting keep-alives of g to use the log.
 func (r *renewals) dropWaiting(g flotilla.GroupID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -149,7 +158,8 @@ func (r *renewals) dropWaiting(g flotilla.GroupID) {
 	r.waiting[g] = nil
 }
 
-// abandon is dropWaiting for a sender that has panicked. The next keep-alive starts another.
+// abandon is like dropWaiting, but is called when the sender has panicked. It also records that g
+// has no sender, so that the next keep-alive starts a new one.
 func (r *renewals) abandon(g flotilla.GroupID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -185,6 +195,8 @@ func (l *leases) sendRenewals(g *flotilla.Group) {
 	}
 }
 
+// askLeader has the leader of g carry out the keep-alives, and returns a response for each. The
+// leader may be this node.
 func (l *leases) askLeader(g *flotilla.Group, commands [][]byte) (_ [][]byte, err error) {
 	ctx, cancel := context.WithTimeout(l.node.ctx, renewTimeout)
 	defer cancel()
@@ -209,6 +221,7 @@ func (l *leases) askLeader(g *flotilla.Group, commands [][]byte) (_ [][]byte, er
 	return reply.Answers, err
 }
 
+// serveRenew handles another node's renewRequest.
 func (l *leases) serveRenew(ctx context.Context, _ flotilla.NodeID, q renewRequest) (renewReply, error) {
 	notRenewal := func(command []byte) bool {
 		return len(command) == 0 || mvccwire.Op(command[0]) != mvccwire.OpLeaseRenew
@@ -223,10 +236,13 @@ func (l *leases) serveRenew(ctx context.Context, _ flotilla.NodeID, q renewReque
 	return renewReply{answers}, err
 }
 
-// extend carries out keep-alives at the leader. It first asks the machine with OpMayRenew whether
-// each lease exists and its caller may renew it. The answer to that query is the response to the
-// keep-alive. The first query is a linearizable read, which confirms the leadership for all and
-// brings the machine up to date. An empty answer says that the keep-alive must go through the log.
+// extend carries out keep-alives at the leader, and returns a response for each. An empty response
+// says that the keep-alive must go through the log.
+//
+// extend first asks the state machine, with OpMayRenew, whether each lease exists and its caller
+// may renew it. The answer to that query also serves as the response to the keep-alive. Only the
+// first query is a linearizable read. It confirms the leadership for the whole batch, and brings
+// the machine up to date. extend then moves the deadlines of the leases in l.queue.
 func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]byte) (answers [][]byte, err error) {
 	leader, term := l.updateLeader(g)
 	if leader != l.node.host.NodeID() {
@@ -270,10 +286,11 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 	for i, command := range commands {
 		ttl, refusal := readRenewal(answers[i])
 		l.changeLocked(g, func() {
-			// Extend renews the lease in memory. If it cannot, the keep-alive must use the log. So
-			// must a keep-alive for a keyspace that a restore has replaced (ErrRetired). An
-			// operator may have resumed that keyspace, and only the proposing node can mark the
-			// command as allowed.
+			// Extend renews the lease in memory. If it cannot, the keep-alive must use the log.
+			//
+			// The log is also needed if a restore has replaced the keyspace (ErrRetired). An
+			// operator may have allowed such a keyspace to be used again, and only the node that
+			// proposes a command can mark it accordingly.
 			if refusal == mvccwire.ErrRetired || ttl > 0 && !l.queue.Extend(g, leaseOf(command), term, l.now()) {
 				answers[i] = nil
 			}

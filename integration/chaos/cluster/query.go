@@ -25,14 +25,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// httpTimeout bounds a request over HTTP. It leaves room for Survey, in which the node waits two
-// seconds for a silent peer.
+// httpTimeout is the timeout of an HTTP request to a node. It leaves room for Survey, in which the
+// node may wait two seconds for a silent peer.
 const httpTimeout = 5 * time.Second
 
 // connectTimeout bounds the handshake and the first login of etcd's client.
 const connectTimeout = 20 * time.Second
 
-// bearer adds the nodes' token to requests.
+// bearer is an HTTP transport that adds to each request the token that the nodes require.
 type bearer struct {
 	token string
 	*http.Transport
@@ -45,15 +45,15 @@ func (b bearer) RoundTrip(r *http.Request) (*http.Response, error) {
 	return b.Transport.RoundTrip(r)
 }
 
-// Ready returns nil if the node says that it should get requests.
+// Ready returns nil if the node's /readyz reports it ready for requests.
 func (n *Node) Ready(ctx context.Context) error {
 	_, err := n.Get(ctx, "/readyz?verbose")
 	return err
 }
 
-// RollingRestartSafe returns nil if the node says that a rolling restart may go on. A node that
-// does not know the parameter "whole", such as etcd or an old release, answers as it does
-// for Ready.
+// RollingRestartSafe returns nil if the node reports that a rolling restart may go on to the next
+// node. It asks /readyz with the parameter "whole". A node that does not know that parameter, such
+// as etcd or an old release, answers as it does for Ready.
 func (n *Node) RollingRestartSafe(ctx context.Context) error {
 	_, err := n.Get(ctx, "/readyz?verbose&whole")
 	return err
@@ -79,8 +79,8 @@ func (n *Node) Groups(ctx context.Context) (map[string]protocol.GroupStatus, err
 	return groups, nil
 }
 
-// Survey returns the status of the whole cluster, as the node sees it. Version 0.1 reports
-// no health.
+// Survey returns the status of the whole cluster, which the node gathers from all nodes that it
+// reaches. A node of version 0.1 includes nothing about health.
 func (n *Node) Survey(ctx context.Context) (*protocol.Status, error) {
 	return n.status(ctx, "/v1/status")
 }
@@ -94,8 +94,8 @@ func (n *Node) status(ctx context.Context, path string) (*protocol.Status, error
 	return status, json.Unmarshal(body, status)
 }
 
-// Leads returns the groups that the node believes it leads, each with its term. Etcd's only group
-// is 0.
+// Leads returns the groups that the node believes it leads, as a map from group id to Raft term. If
+// the node is etcd, its only group has the id 0.
 func (n *Node) Leads(ctx context.Context) (map[uint64]uint64, error) {
 	terms := map[uint64]uint64{}
 	if n.cluster.IsEtcd() {
@@ -113,6 +113,7 @@ func (n *Node) Leads(ctx context.Context) (map[uint64]uint64, error) {
 	return terms, nil
 }
 
+// etcdLeads is Leads for a node of etcd. It adds group 0 to terms if the node is the leader.
 func (n *Node) etcdLeads(ctx context.Context, terms map[uint64]uint64) error {
 	body, err := n.Request(ctx, http.MethodPost, "/v3/maintenance/status", "{}")
 	if err != nil {
@@ -135,8 +136,9 @@ func (n *Node) etcdLeads(ctx context.Context, terms map[uint64]uint64) error {
 	return nil
 }
 
-// Asleep returns nil if all the node's replicas sleep, with two exceptions. Group 0 never sleeps.
-// linked names a keyspace that follows a source, which keeps it awake.
+// Asleep returns nil if all of the node's voting replicas sleep, as those of idle groups do. Two
+// groups are exempt. Group 0 never sleeps. The keyspace named linked follows a source in another
+// cluster, which keeps it awake.
 func (n *Node) Asleep(ctx context.Context, linked string) error {
 	status, err := n.status(ctx, "/v1/status?local")
 	if err != nil {
@@ -167,11 +169,12 @@ func number(text, prefix string) (float64, error) {
 	return 0, fmt.Errorf("no line begins with %q", prefix)
 }
 
-// Usage is what one process holds at one moment.
+// Usage is the resources that one process holds at one moment. Files is the number of its open file
+// descriptors.
 type Usage struct {
 	Pid               int
 	Goroutines, Files float64
-	// MemoryMiB leaves out mapped files, whose pages the kernel can take back.
+	// MemoryMiB is the resident memory without mapped files, whose pages the kernel can take back.
 	MemoryMiB float64
 }
 
@@ -190,7 +193,8 @@ func (n *Node) Usage(ctx context.Context) (u Usage, err error) {
 	return u, errors.Join(err, filesErr, statusErr, memoryErr)
 }
 
-// Dial returns a connection to a keyspace at the node's etcd port.
+// Dial returns a gRPC connection to a keyspace at the node's etcd port. The keyspace is selected by
+// the host name that rig.ServerName returns.
 func (n *Node) Dial(keyspace string) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+n.Addr, grpc.WithNoProxy(), grpc.WithAuthority(rig.ServerName(keyspace)),
 		grpc.WithTransportCredentials(credentials.NewTLS(n.cluster.EtcdTLS)))
@@ -225,7 +229,8 @@ func (c *Cluster) Connect(at []*Node, keyspace, user, password string) (*clientv
 	})
 }
 
-// Export exports a keyspace through the given nodes, and returns nil if the file has the value.
+// Export exports a keyspace to a file through the nodes at, and checks that the file contains
+// value. If it does not, the error wraps ErrStaleExport.
 func (c *Cluster) Export(ctx context.Context, at []*Node, keyspace, value string) error {
 	path := c.bed.Path("export-" + keyspace)
 	defer os.Remove(path)
@@ -243,8 +248,8 @@ func (c *Cluster) Export(ctx context.Context, at []*Node, keyspace, value string
 // ErrStaleExport says that an export has succeeded, but lacks a write that was acknowledged before.
 var ErrStaleExport = errors.New("an export is stale")
 
-// Run runs a command of the program under test, and returns what it printed. testbed.ExitCode reads
-// the error.
+// Run runs the program under test with the given arguments, and returns its standard output. If the
+// program fails, testbed.ExitCode gets the exit code from the error.
 func (c *Cluster) Run(ctx context.Context, args ...string) (string, error) {
 	out, err := c.bed.Run(ctx, args...)
 	if err != nil && out != "" {
@@ -259,14 +264,15 @@ func (c *Cluster) Command(ctx context.Context, at []*Node, args ...string) error
 	return err
 }
 
-// Output is Command, and also returns what the command printed.
+// Output is like Command, but also returns what the command printed.
 func (c *Cluster) Output(ctx context.Context, at []*Node, args ...string) (string, error) {
 	return c.Run(ctx, c.bed.ClientArgs(
 		testbed.Map(at, func(n *Node) string { return n.Peer }), 10*time.Second, args...,
 	)...)
 }
 
-// Credentials issues a certificate for one keyspace, and returns its directory.
+// Credentials issues a client certificate for one keyspace, and returns the directory that
+// holds it.
 func (c *Cluster) Credentials(ctx context.Context, keyspace string) (string, error) {
 	return c.bed.Certificate(ctx, "link-"+keyspace, "--keyspace", keyspace)
 }

@@ -24,16 +24,21 @@ var (
 	noisyMiB     = flag.Int("noisy-mib", 128, "noisy: about the size of the import")
 )
 
-// listedKeys is the number of keys in each list of the lister.
+// listedKeys is the number of keys that each request of the lister reads.
 const listedKeys = 10_000
 
-// noisy measures how much a busy tenant slows quiet keyspaces down. It measures the quiet keyspaces
-// alone, and then beside each kind of busy tenant in -noisy-loads: a writer, a lister of many keys,
-// or an import. The busy tenant's load is the "noise".
+// noisy measures how much a busy tenant slows quiet keyspaces down. A quiet keyspace gets puts at a
+// low, fixed rate. noisy measures the quiet keyspaces alone, and then beside each kind of busy
+// tenant in -noisy-loads: a writer, a lister of many keys, or an import. The busy tenant's load is
+// the "noise".
 //
 // The noise runs at two targets. Target 0 is another keyspace of the same cluster. Target 1 is a
 // separate etcd that shares only the machine with the quiet keyspaces, and serves as the baseline.
+//
+// c.measure runs the quiet load for as long as its last argument runs, and returns the load's
+// figures, such as its p99 latency.
 func noisy(ctx context.Context, c *cluster) (err error) {
+	// The 0 is the number of watches.
 	quiet, err := c.quietTenants(ctx, *neighbours, 0)
 	if err != nil {
 		return err
@@ -58,7 +63,7 @@ func noisy(ctx context.Context, c *cluster) (err error) {
 			return err
 		}
 
-		var results [2][]result // of the quiet keyspaces
+		var results [2][]result // the figures of the quiet keyspaces, for each round
 		var rates [2][]float64
 		// In each round the busy tenant runs at both targets in turn. i indexes targets, results
 		// and rates.
@@ -86,8 +91,8 @@ func noisy(ctx context.Context, c *cluster) (err error) {
 	return nil
 }
 
-// noiseFunc runs a busy tenant at a cluster, and returns its requests, or the MiB of its import,
-// per second.
+// noiseFunc runs a busy tenant at a cluster, and returns its rate: requests per second, or MiB per
+// second for an import.
 type noiseFunc func(context.Context, *cluster) (perSecond float64, err error)
 
 // prepareNoise writes the data that a kind of busy tenant needs, and returns the function that runs
@@ -97,6 +102,7 @@ func prepareNoise(ctx context.Context, kind string, targets [2]*cluster) (noiseF
 	case "import":
 		file := filepath.Join(targets[0].Dir, "noise.db")
 		noise := func(ctx context.Context, c *cluster) (float64, error) { return c.importNoise(ctx, file) }
+		// Write a snapshot with as many keys as add up to about -noisy-mib.
 		return noise, saveSnapshot(ctx, file, *noisyMiB<<20/(*importValue+pairOverhead))
 	case "lister":
 		for _, c := range targets {
@@ -109,7 +115,7 @@ func prepareNoise(ctx context.Context, kind string, targets [2]*cluster) (noiseF
 			}
 		}
 	case "writer":
-	// It needs no data.
+	// A writer needs no data.
 	default:
 		return nil, fmt.Errorf("no load is called %q", kind)
 	}
@@ -118,8 +124,8 @@ func prepareNoise(ctx context.Context, kind string, targets [2]*cluster) (noiseF
 	}, nil
 }
 
-// importNoise imports file as a new keyspace. For etcd, it restores one data directory from it for
-// each node.
+// importNoise imports file as a new keyspace. etcd has no import, so there it restores one data
+// directory for each node from the file.
 func (c *cluster) importNoise(ctx context.Context, file string) (mibPerSecond float64, err error) {
 	began := time.Now()
 	name := fmt.Sprint("noise-", began.UnixMilli())
@@ -141,12 +147,12 @@ func (c *cluster) importNoise(ctx context.Context, file string) (mibPerSecond fl
 	return float64(*noisyMiB) / time.Since(began).Seconds(), err
 }
 
-// noiseVariable is the variable of the environment that makes this program a busy client. Its value
-// is the kind of client, a space, and the endpoints.
+// noiseVariable is the environment variable that makes this program run makeNoise instead of a
+// benchmark. Its value is the kind of busy tenant, a space, and the endpoints.
 const noiseVariable = "BENCH_NOISE_AT"
 
-// noiseFromSubprocess runs a busy client at full speed in another process. In this process, the
-// quiet clients would have to wait for the busy clients' goroutines.
+// noiseFromSubprocess runs a busy tenant at full speed, in a second process of this program. If it
+// ran in this process, the quiet clients would have to wait for its goroutines.
 func noiseFromSubprocess(ctx context.Context, kind string, endpoints ...string) (perSecond float64, err error) {
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
 	cmd.Env = append(os.Environ(), noiseVariable+"="+kind+" "+strings.Join(endpoints, ","))
@@ -157,7 +163,9 @@ func noiseFromSubprocess(ctx context.Context, kind string, endpoints ...string) 
 	return strconv.ParseFloat(out, 64)
 }
 
-// makeNoise is the process that noiseFromSubprocess starts. It prints its requests per second.
+// makeNoise is the main function of the process that noiseFromSubprocess starts. noiseSpec is the
+// value of noiseVariable. makeNoise prints its requests per second. Besides "writer" and "lister"
+// it knows the kind "guesser", which floods the server with guessed passwords.
 func makeNoise(ctx context.Context, noiseSpec string) error {
 	kind, endpoints, _ := strings.Cut(noiseSpec, " ")
 	client, err := rig.Client(rig.Default, strings.Split(endpoints, ",")...)

@@ -18,6 +18,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// groupRecoverCommand returns the command "flotilla group recover".
 func groupRecoverCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "recover", ArgsUsage: "[GROUP]",
@@ -29,14 +30,17 @@ func groupRecoverCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// groupRecover recovers groups of the plain store (kv) whose majority was removed from the cluster.
-// It asks for a plan for each group, has the user confirm the losses, and carries the plans out.
+// groupRecover recovers the groups of kv, the simple store, that have no quorum because most of
+// their voters were removed from the cluster. It asks for a plan for each group, has the user
+// confirm the losses, and carries the plans out.
 //
-// One type, ops.GroupRecovery, is both the plan and the result. Done says that the group has a
-// quorum. Source is the node with the most up-to-date surviving replica, from which the group is
-// recovered. A group without a quorum and without a Source has no replica left, and can only be
-// replaced by an empty group, its Successor. Backup.Ahead says that the backup has more of the
-// group than the survivors.
+// One type, ops.GroupRecovery, is both the plan and the result:
+//   - Done says that the group has a quorum.
+//   - Source is the node with the most up-to-date surviving replica, from which the group is
+//     recovered. KeptUpTo is the last log entry that this replica has.
+//   - A group without a quorum and without a Source has no replica left. It can only be replaced by
+//     an empty group, its Successor.
+//   - Backup.Ahead says that the backup has later writes of the group than the survivors have.
 func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	var named []wire.GroupID
 	if len(s.Args) > 0 {
@@ -52,6 +56,8 @@ func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			return err
 		}
 
+		// loss is what the user must confirm. Each of its Costs is one sentence about what would
+		// be lost.
 		loss := shell.Loss{
 			Question: "Are the removed nodes stopped, and may any writes that only they have be lost?",
 			Strict:   true,
@@ -65,6 +71,7 @@ func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			}
 			switch {
 			case plan.Done:
+				// The group has its quorum, and loses nothing.
 			case plan.Source == wire.NoNode:
 				empty = append(empty, plan.Group)
 				cost := fmt.Sprintf("group %d loses all its keys: no replica is left", plan.Group)
@@ -81,7 +88,8 @@ func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 
 		switch {
 		case dryRun, len(loss.Costs) == 0:
-			// Only print the plans. If there is no cost, no group needs a recovery.
+			// Change nothing, and only print the plans below. Without costs, no group needs a
+			// recovery.
 		case len(empty) > 0 && !acceptEmpty:
 			return exit.New(
 				exit.Refused,
@@ -112,6 +120,7 @@ func recoverGroups(c connect.Connection, plans []ops.GroupRecovery) error {
 	return failed
 }
 
+// groupRecoveryText describes the plans, or their results, to the user.
 func groupRecoveryText(groups []ops.GroupRecovery) string {
 	if len(groups) == 0 {
 		return "no group of kv has lost its quorum to removed nodes; nodes that are only down do not count"

@@ -12,11 +12,15 @@ import (
 // Recovery records the occasions on which group 0 permanently lost a majority of its voters, and
 // the surviving nodes went on without them (ADR 0032).
 //
-// The lost nodes were a majority, so they may have committed changes that no survivor has seen: a
-// higher epoch, new groups, new routes. A lost node may also come back. The command Recover
-// therefore does three things. It removes the lost nodes and lists them in Gone, so that every node
-// refuses them. It moves each counter far beyond any value that they can have used, so that no
-// number gets two meanings. And it records a Fork, which says where the two histories have parted.
+// The lost nodes were a majority, so they may have committed changes that no survivor has seen: new
+// groups, new routes, or a higher epoch, which is the number that counts group 0's leaderships. A
+// lost node may also come back. The command Recover therefore does three things:
+//
+//   - It removes the lost nodes and lists them in Gone, so that every node refuses them.
+//   - It moves each counter far beyond any value that they can have used, so that no number gets
+//     two meanings. The counters are the epoch, the versions of topology and routing, and the next
+//     group id.
+//   - It records a Fork, which says where the two histories have parted.
 //
 // If there has never been a recovery, all fields are zero except perhaps Gone, which ShutOut
 // also sets.
@@ -84,11 +88,12 @@ type Recover struct {
 	Gone []wire.NodeID
 	// Observed is the highest epoch that a survivor has heard of.
 	Observed epoch.Epoch `max:"spent"`
-	// Unknown are the groups that a survivor has a replica of, and did not find in its catalog.
+	// Unknown lists the groups of which a survivor has a replica, but that are not in its catalog.
+	// Changes that are lost have created them.
 	Unknown []wire.GroupID
 	// Applied is the highest index of group 0 that a survivor has applied, and becomes Fork.Shared.
-	// The recovery also keeps the entries after it. But those may be from a deposed leader, and the
-	// lost nodes may have committed others in their place.
+	// The recovery also keeps the entries after it, but they do not count as shared. They may be
+	// from a deposed leader, and the lost nodes may have committed others in their place.
 	Applied wire.Index
 }
 
@@ -96,8 +101,8 @@ type Recover struct {
 func (c Recover) Append(dst []byte) []byte { return appendChange(dst, kindRecover, &c) }
 
 func (c Recover) apply(s *pendingView, term wire.Term) Result {
-	// The command repeats an interrupted recovery if there has been a recovery before, and all of
-	// its lost nodes are removed already.
+	// repeated says that the command repeats an interrupted recovery. That is so if there has been
+	// a recovery before, and all nodes in c.Gone are removed already.
 	repeated := s.Recovery().Index != 0
 	for _, id := range c.Gone {
 		// The catalog does not know a lost node if the change by which it joined was lost too. Add
@@ -105,6 +110,7 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 		if _, found := s.Topology.Find(id); !found {
 			ListNode{ID: id, Addr: "unknown:0"}.apply(s, term)
 		}
+		// The outcome Done means that the node was not removed before.
 		if (SetNodeState{ID: id, State: NodeRemoved}).apply(s, term).Outcome == Done {
 			repeated = false
 		}
@@ -115,7 +121,7 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 	s.Epoch = max(s.Epoch+recoveryEpochJump, c.Observed+1)
 	s.Topology.Version += recoveryTopologyJump
 	s.Routing.Version += recoveryRoutingJump
-	s.Tokens = nil // a lost change may have used up any of these join tokens
+	s.Tokens = nil // the join tokens, any of which a lost change may have used up
 
 	meta, _ := s.FindGroup(wire.MetadataGroup)
 	recovery := &meta.Recovery
@@ -146,8 +152,9 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 	return Result{Done, uint64(s.Epoch)}
 }
 
-// ShutOut removes nodes that are permanently lost while group 0 has its majority, and adds them to
-// Recovery.Gone. Group 0 has lost no change, so no counter jumps and no Fork is recorded.
+// ShutOut is the command for nodes that are permanently lost while group 0 keeps its majority. It
+// removes them, and adds them to Recovery.Gone. Group 0 has lost no change, so no counter jumps and
+// no Fork is recorded.
 type ShutOut struct{ Gone []wire.NodeID }
 
 // Append implements Change.

@@ -18,27 +18,31 @@ import (
 //
 // Each new node computes the initial catalog separately, with Of. So the plan must be the same at
 // each node. The cluster's id is derived from the plan, so that nodes with different plans refuse
-// each other. Package property lists which fields of the catalog a restore keeps, and its method
-// Carry copies those.
+// each other.
+//
+// Package property lists which fields of the catalog each kind of restore keeps.
+// Carry(property.WholeCluster, to, from, nil) copies those that a restore of a whole cluster keeps.
+// property.Cluster has the cluster-wide fields, and property.Tenant those of one group.
 //
 // The embedded Plan names the new cluster and its nodes. Plan.Groups and Plan.Replication are not
 // used; they are taken from Old.
 type Refounding struct {
 	Plan
-	// Old is group 0's state of the saved cluster. Archive is the archive's checksum.
+	// Old is the catalog of the saved cluster. Archive is the archive's checksum.
 	Old     *catalog.View
 	Archive [32]byte
-	// OldID is the id of the saved cluster, which group 0's state does not have.
+	// OldID is the id of the saved cluster, which Old does not contain.
 	OldID wire.ClusterID
-	// Epoch is the initial epoch. It must exceed every epoch of the saved cluster.
+	// Epoch is the initial epoch, the number by which nodes recognize outdated peers. It must
+	// exceed every epoch of the saved cluster.
 	Epoch epoch.Epoch
-	// BumpRevision is what was added to the revision of each keyspace.
+	// BumpRevision is the amount by which the restore has raised the revision of each keyspace.
 	BumpRevision int64
 	// BumpTime is 0, or a time in Unix microseconds. If it is set, each keyspace's revision was
 	// raised to at least the revision that a restore derives from the clock at that time.
 	BumpTime int64
-	// Standbys is the number of keyspaces that go on following a source. Missing lists the
-	// properties of keyspaces that the restore does not bring back.
+	// Standbys is the number of keyspaces that go on following another cluster after the restore.
+	// Missing lists the properties of keyspaces that the restore does not bring back.
 	Standbys int
 	Missing  []catalog.Missing
 }
@@ -87,6 +91,8 @@ func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
 //   - whether there are Standbys, because version 0.4 restores those keyspaces differently
 func (r *Refounding) ClusterID() wire.ClusterID {
 	numbers := binary.BigEndian.AppendUint64(nil, uint64(r.Epoch))
+	// The following numbers are hashed only if they are set, so that a plan without them has the
+	// same id in versions that do not know them.
 	if r.BumpRevision != 0 || r.BumpTime != 0 {
 		numbers = binary.BigEndian.AppendUint64(numbers, uint64(r.BumpRevision))
 	}
@@ -100,8 +106,8 @@ func (r *Refounding) ClusterID() wire.ClusterID {
 }
 
 // Groups returns the group table of the new cluster. It places the groups of Old round robin, so
-// that the nodes' numbers of replicas differ by one at most. Otherwise the planner would move
-// replicas right after the restore.
+// that the nodes' numbers of replicas differ by one at most. Otherwise the cluster would begin to
+// rebalance its replicas right after the restore.
 func (r *Refounding) Groups() []catalog.Group {
 	plan := r.Plan
 	plan.Replication = min(int(r.Old.Replication()), len(plan.Nodes))
@@ -125,9 +131,10 @@ func (r *Refounding) Groups() []catalog.Group {
 		out[0].Missing = catalog.WithMissing(meta.Missing, missing...)
 	}
 
-	// ReplaceAfter returns 0 if the old cluster never replaced dead nodes. That may be only its
-	// default, because version 0.2 or older has bootstrapped it. A new cluster has another default,
-	// so store "never" explicitly. The setting needs upgrade level 3 (Upgraded).
+	// ReplaceAfter is how long a node may be down before its replicas are replaced, and 0 if they
+	// never are. That may be only the old cluster's default, if version 0.2 or older has
+	// bootstrapped it. A new cluster has another default, so store "never" explicitly in its
+	// settings (Wishes). The setting needs upgrade level 3 (Upgraded).
 	if r.Old.Upgraded && r.Old.ReplaceAfter() == 0 {
 		out[0].Wishes.ReplaceAfter = catalog.Never
 	}
@@ -148,6 +155,7 @@ func (r *Refounding) Groups() []catalog.Group {
 			if g.Name != "" && r.Old.Level() >= level.Version05 {
 				restored.Tenant = g.TenantID(r.OldID)
 			}
+			// Founded makes the new voters the group's initial membership.
 			out = append(out, restored.Founded())
 			n += plan.Replication
 		}
@@ -155,14 +163,15 @@ func (r *Refounding) Groups() []catalog.Group {
 	return out
 }
 
-// Base is where a log begins: after an entry of Term at Index.
+// Base is the point at which a restored group's log begins. Its first entry will follow the entry
+// at Index, whose term is Term.
 type Base struct {
 	Group wire.GroupID
 	Index wire.Index
 	Term  wire.Term
 }
 
-// basesPerCommit bounds what is written at once: it is one batch, held in memory.
+// basesPerCommit is how many logs are created in one commit, which is held in memory.
 const basesPerCommit = 1024
 
 // CreateBases creates one log per base in an empty store. Each begins after its base, with the
@@ -184,7 +193,8 @@ func CreateBases(store Logs, groups []catalog.Group, bases []Base) error {
 	return nil
 }
 
-// beginsAfter returns the updates that create a log which begins after b.
+// beginsAfter returns the two updates that make a log which begins after b. The first creates an
+// empty log. The second moves its start to b, marks that as committed, and sets the members.
 func beginsAfter(b Base, members wire.Membership) []wire.LogUpdate {
 	return []wire.LogUpdate{
 		{Group: b.Group, Create: true, SetMembership: true},

@@ -17,16 +17,15 @@ import (
 )
 
 const (
-	// A request that fails is repeated for outageTimeout after the last progress, with a backoff
-	// from minBackoff to maxBackoff.
+	// A request to the bucket that fails is repeated until outageTimeout has passed without
+	// progress. The wait between the tries doubles from minBackoff up to maxBackoff.
 	outageTimeout          = 30 * time.Second
 	minBackoff, maxBackoff = 50 * time.Millisecond, 4 * time.Second
 	// stallTimeout is how long a download may bring no byte before it counts as broken.
 	stallTimeout = 30 * time.Second
 )
 
-// errUndelivered marks an object that the bucket has not delivered. That says nothing about its
-// content.
+// errUndelivered marks an object that could not be downloaded. The object itself may be intact.
 var errUndelivered = errors.New("it cannot be downloaded from the bucket")
 
 // retryingBucket is a bucket whose downloads and listings resume after a failure. A recovery makes
@@ -39,7 +38,8 @@ type outage struct {
 	backoff time.Duration
 }
 
-// shouldRetry sleeps after a failure, and reports whether to try again.
+// shouldRetry records the failure err, and reports whether to try again. If so, it sleeps first. A
+// lack of permission is not retried.
 func (o *outage) shouldRetry(ctx context.Context, err error) bool {
 	if o.since.IsZero() {
 		o.since = time.Now()
@@ -56,7 +56,8 @@ func (b retryingBucket) Get(ctx context.Context, key string, offset, length int6
 	return &download{ctx: ctx, from: b.Bucket, key: key, offset: offset, end: offset + length}, nil
 }
 
-// download reads a range of an object with as many requests as that takes.
+// download reads the bytes from offset to end of an object. If a request breaks, it makes a new one
+// for the remaining bytes. err is the error with which it has given up.
 type download struct {
 	ctx         context.Context
 	from        bucket.Bucket
@@ -86,6 +87,7 @@ func (d *download) Read(b []byte) (int, error) {
 		case errors.Is(err, bucket.ErrMissing):
 			d.err = err
 		case errors.Is(err, storage.ErrArchived):
+			// The object is in cold storage. Getting it back takes hours, so do not retry.
 			d.err = fmt.Errorf("%w: %w", errUndelivered, err)
 		case failing.shouldRetry(d.ctx, err):
 			// shouldRetry has slept, and the loop tries again.
@@ -108,6 +110,7 @@ func (d *download) try(b []byte) (n int, err error) {
 	if fresh {
 		ctx, d.cancel = context.WithCancel(ctx)
 	}
+	// Cancel the request if this call takes longer than stallTimeout.
 	defer time.AfterFunc(stallTimeout, d.cancel).Stop()
 	if fresh {
 		d.body, err = d.from.Get(ctx, d.key, d.offset, d.end-d.offset)
@@ -135,13 +138,15 @@ func (d *download) Close() (err error) {
 	return err
 }
 
-// List restarts a listing that fails. It yields the objects of a folder only when it has them all,
-// so that the next try can skip the folders that were already yielded.
+// List lists the objects below folder, and starts over if the listing fails. It yields the objects
+// of each subfolder only when it has them all, so that the next try can skip the subfolders that
+// were already yielded.
 func (b retryingBucket) List(ctx context.Context, folder string) iter.Seq2[bucket.Object, error] {
 	return func(yield func(bucket.Object, error) bool) {
 		var failing outage
-		// yieldedIn has the try in which each folder was yielded. Within one try a folder can come
-		// up again after its subfolders, and must then not be skipped.
+		// yieldedIn has the number of the try in which each folder was yielded. Within one try a
+		// folder can come up twice, as "a" does in the listing a/1, a/b/2, a/c. It must then not be
+		// skipped.
 		yieldedIn := map[string]int{}
 		for try := 0; ; try++ {
 			listing := withProgress(ctx, b.Bucket.List(ctx, folder))
@@ -168,8 +173,8 @@ func (b retryingBucket) List(ctx context.Context, folder string) iter.Seq2[bucke
 	}
 }
 
-// withProgress reports the objects of a listing to whoever watches ctx. The end of the listing
-// counts as one, so that an empty folder is progress too.
+// withProgress returns listing unchanged, but reports each object to the progress callback in ctx,
+// if there is one. It also reports the end of the listing, so that an empty folder is progress too.
 func withProgress(ctx context.Context, listing iter.Seq2[bucket.Object, error]) iter.Seq2[bucket.Object, error] {
 	return func(yield func(bucket.Object, error) bool) {
 		report := saved.Progress(ctx)
@@ -183,7 +188,8 @@ func withProgress(ctx context.Context, listing iter.Seq2[bucket.Object, error]) 
 	}
 }
 
-// eachFolder passes the objects of a listing to visit, folder by folder, until that returns false.
+// eachFolder calls visit with each run of consecutive objects that lie in the same folder, until
+// visit returns false.
 func eachFolder(listing iter.Seq2[bucket.Object, error], visit func(string, []bucket.Object) bool) error {
 	var name string
 	var objects []bucket.Object

@@ -22,11 +22,12 @@ const (
 	// about a second, each further step doubles that, and nothing can interrupt it. etcd's default
 	// is 10.
 	maxCost = 14
-	// Checking passwords may keep half of the processors busy, and checking the signatures of
-	// tokens an eighth.
+	// passwordShare is the part of the processors that checking passwords may keep busy, and
+	// signatureShare the same for checking the signatures of tokens.
 	passwordShare, signatureShare = 0.5, 0.125
-	// waitingPasswords and waitingSignatures are how many checks may wait in one queue. The second
-	// is higher because a client may send many requests at once with a new token.
+	// waitingPasswords and waitingSignatures are how many checks of each kind may wait in one
+	// queue. A keyspace has separate queues for callers with and without a certificate.
+	// waitingSignatures is higher because a client may send many requests at once with a new token.
 	waitingPasswords, waitingSignatures = 1024, 4096
 	// loginTimeout is how long a login waits for the check of its password. It is longer than a
 	// request's timeout, because etcd's Go client does not repeat its first login.
@@ -40,7 +41,8 @@ func init() {
 	probe.SkipDecoyHashes = func(server any) { server.(*Server).skipDecoyHashes() }
 }
 
-// skipDecoyHashes is for tests; see probe.SkipDecoyHashes.
+// skipDecoyHashes makes the check against decoyHash fail immediately, which speeds up tests with
+// many failed logins.
 func (s *Server) skipDecoyHashes() {
 	s.compareHash = func(hash, password []byte) error {
 		if string(hash) == decoyHash {
@@ -60,20 +62,21 @@ var errCostlyHash = status.Errorf(
 // the client sends with its later requests.
 //
 // A login also chooses the keyspace, since its name may have the form USER@KEYSPACE. So the call
-// begins without a keyspace, and c.keyspace is only the placeholder that holds the limits of such
+// begins without a keyspace, and c.keyspace is only a placeholder that holds the limits of such
 // calls. The steps are:
 //
-//  1. chooseForLogin finds the keyspace. to.shortName is the name without its suffix, if the suffix
-//     names that keyspace. to.namesOtherKeyspace says that the suffix names another keyspace than
-//     the client's certificate or host name does.
-//  2. findUser reads the user's password hash from the keyspace.
-//  3. If the keyspace has Auth (etcd's users and roles) on, the password is checked, and the token
-//     is signed. With Auth off, the token is unsigned and only names the keyspace.
+//  1. chooseForLogin finds the keyspace. In its result, shortName is the name without its suffix,
+//     if the suffix names that keyspace. namesOtherKeyspace says that the suffix names another
+//     keyspace than the client's certificate or host name does.
+//  2. findUser reads the user's password hash from the keyspace, together with the state of its
+//     Auth, which is etcd's system of users and roles.
+//  3. If the keyspace has Auth on, the password is checked, and the token is signed. With Auth off,
+//     the token is unsigned and only names the keyspace.
 //  4. enter makes the last check of access, and assigns the connection to the keyspace.
 //
 // An anonymous caller is one without a client certificate. It must not learn which keyspaces and
-// users exist. So a wrong keyspace gives it the placeholder, whose group is nil, and its login then
-// fails like one with a wrong password.
+// users exist. So if it names a keyspace that does not exist, it gets the placeholder, whose group
+// is nil. Its login then fails like one with a wrong password.
 func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	var request pb.AuthenticateRequest
 	if err := decode(message, &request); err != nil {
@@ -102,7 +105,8 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	counted := owner.count(c.server.methods[pb.Auth_Authenticate_FullMethodName])
 	defer func() { counted.end(statusOf(err)) }()
 
-	// The read is linearizable (not stale), so that a changed password counts immediately.
+	// The argument false makes the read linearizable, so that a changed password takes effect
+	// immediately.
 	user, state, err := owner.findUser(request.Name, to.shortName, false)
 	defer func() { c.auditLogin("Authenticate", k, user, state, err) }()
 	if err != nil {
@@ -110,7 +114,8 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	}
 
 	owner.stopwatch.Enter(diagnose.Execution)
-	// Note whether the login must fail because the keyspace admits nobody by password alone.
+	// Tell the operator if this login must fail because the keyspace has users but Auth is off, and
+	// the caller has no certificate.
 	c.recordLockout(k, state)
 	t := token{keyspace: k.name, clusterID: k.clusterID}
 	if c.needsNoPassword(k, state) {
@@ -118,10 +123,9 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 		case to.namesOtherKeyspace:
 			return nil, errTwoKeyspaces
 		case state.HasUsers && to.shortName == "":
-			// The keyspace has users, so the login is taken for a real one and not for a mere
-			// choice of keyspace. Answer as etcd does while Auth is off. The client continues
-			// without a token, and needs none to find its keyspace, because its login has no suffix
-			// @KEYSPACE.
+			// The keyspace has users, and the name has no suffix @KEYSPACE. So this is a real
+			// login, and not a mere choice of keyspace. Answer as etcd does while Auth is off. The
+			// client then continues without a token, and finds its keyspace as this call has.
 			return nil, rpctypes.ErrGRPCAuthNotEnabled
 		}
 	} else {
@@ -129,6 +133,8 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 			return nil, err
 		}
 		counted.login = user // only after the check, since people may type a password as the name
+		// Tell the operator if the login seems to come through a proxy that lends its own
+		// certificate's rights to callers who do not log in.
 		c.recordUnsafeProxy(k)
 		t, err = c.server.issue(k, user, state.Revision)
 		if err != nil {
@@ -142,10 +148,12 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	return encode(&pb.AuthenticateResponse{Header: owner.header(state.keyRevision), Token: t.text()})
 }
 
-// issue returns a signed token for a user. login is the Auth revision, which counts the changes of
-// users and roles, at which the password was found right. A token that was issued a moment ago
-// (k.issued) is handed out again. k.tokens, the tokens in use at this node, gets the token, so that
-// its signature need not be checked here.
+// issue returns a signed token for a user. login is the keyspace's Auth revision when the password
+// was checked. That revision counts the changes of users and roles.
+//
+// If the same token was issued a moment ago, it is taken from k.issued instead of being signed
+// again. The token is added to k.tokens, the tokens in use at this node, so that this node need not
+// check its signature.
 func (s *Server) issue(k *keyspace, user string, login uint64) (token, error) {
 	t, found := k.issued.find(user, login)
 	if !found {
@@ -206,8 +214,9 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 	}
 
 	err = c.checkPassword(k, name, state.Credentials, password)
-	// Scrapes come every few seconds, so audit only the first of a series, and the failures. To
-	// recognize a series, record it among the tokens in use. No real token has this prefix.
+	// Scrapes come every few seconds, so audit only the failures, and the first of a series of
+	// successful scrapes with one password. k.tokens forgets an entry that has not been used for a
+	// while, so a made-up entry there tracks the series. No real token begins with "scrape ".
 	series := digestOf("scrape " + string(state.Hash))
 	if err != nil || !k.tokens.use(series, time.Now()) {
 		c.auditLogin(scrapeAction, k, user, state, err)
@@ -224,9 +233,9 @@ func (c *call) needsNoPassword(k *keyspace, state authState) bool {
 	return !state.Enabled && k.group != nil && c.admittedTo(k)
 }
 
-// findUser returns the user of a login: the one with the whole name, or else the one with the short
-// name, which lacks the suffix @KEYSPACE and may be empty. stale allows a read from a replica that
-// is behind. For the placeholder keyspace it finds nobody.
+// findUser looks up the user of a login. It tries the whole name first, and then short, which is
+// the name without the suffix @KEYSPACE, or "" if there is none. stale allows a read from a replica
+// that is behind. For the placeholder keyspace it finds nobody.
 func (c *call) findUser(whole, short string, stale bool) (user string, state authState, err error) {
 	if c.keyspace.group == nil {
 		return "", state, nil
@@ -283,14 +292,15 @@ func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials
 	return err
 }
 
-// checkToken reports whether a node has issued t for k, and t has not expired. It verifies the
-// signature only when this node first sees the token. After that the token's digest is in k.tokens,
-// the tokens in use, and each use extends its time there. The keyspace decides with each request
-// whether the login is still valid, and what its user may do.
+// checkToken reports whether a node has issued the token t for k, and t has not expired. It
+// verifies the signature only when this node first sees the token. After that the token's digest is
+// in k.tokens, the tokens in use, and each use extends its time there. What the token's user may do
+// is not checked here, but by the keyspace, with each request.
 func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (verified bool, _ error) {
 	s := c.server
 	c.tokenDigest = digest
 	if k.tokens.use(digest, time.Now()) {
+		// From time to time, make sure that the login is still valid.
 		if k.tokens.dueForRecheck(digest, time.Now()) && c.loginHasEnded(k, t) {
 			k.tokens.forget(digest)
 			return false, nil
@@ -303,7 +313,8 @@ func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (verified bo
 		return false, err
 	}
 	defer queue.leave()
-	// Count what gRPC may buffer of the call's message while the call waits in the queue.
+	// While the call waits in the queue, gRPC may buffer its message. Reserve memory for that in
+	// the connection's account.
 	if err := c.window.open(c.conn.account.Load()); err != nil {
 		return false, statusOf(err)
 	}

@@ -21,17 +21,17 @@ import (
 // and compressed.
 const scrapeMemory = 2 << 20
 
-// metrics serves /metrics: the figures of the client's keyspace under etcd's names, so that alerts
-// and dashboards made for etcd work. It wakes no sleeping group. docs/reference/keyspaces.md lists
-// the names.
+// metrics serves /metrics. It reports on the client's keyspace under the names of etcd's metrics,
+// so that alerts and dashboards made for etcd work. It wakes no sleeping group.
+// docs/reference/keyspaces.md lists the names.
 //
 // A scrape is handled as a call, like any request of etcd's API. It finds its keyspace, and counts
-// against that keyspace's limits on requests, memory and CPU. The figures come from three places: a
+// against that keyspace's limits on requests, memory and CPU. The values come from three places: a
 // replica of the keyspace (addReplica), this node (addNode), and the counters of the clients' calls
-// (addTraffic). They are gathered anew for each scrape, in a series.
+// (addTraffic). They are gathered anew for each scrape, in a list of type series.
 func (s *Server) metrics(w http.ResponseWriter, r *http.Request) {
 	c := s.httpCall(r)
-	// Answer even if this node knows no leader, whatever the client has asked for.
+	// A client can ask that its call fail if there is no leader. Ignore that for a scrape.
 	c.needsLeader = false
 	if err := c.serveMetrics(w, r); err != nil {
 		// Put the refusal into the audit log, unless the call is there already.
@@ -62,16 +62,16 @@ func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) 
 	c.memory = c.keyspace.tenant.Memory.Reservation()
 	defer c.memory.Close()
 	defer c.releaseResponse()
-	// A client without a certificate must be a user of the keyspace, if Auth is on. As in etcd, a
-	// client with a certificate needs no login.
+	// A client without a certificate must have logged in as a user of the keyspace, if the keyspace
+	// has users and roles (Auth) on. As in etcd, a client with a certificate needs no login.
 	if c.conn.isAnonymous() {
 		if _, err := c.permit(mvccwire.NeedUser, nil, nil); err != nil {
 			return err
 		}
 	}
 
-	// The caller is let in. A nil caller stands for the keyspace's owner, whose rights are not
-	// checked, so the figures can be read whatever rights the real caller has.
+	// The caller has passed the checks. Go on with a nil caller, which has all rights, so that the
+	// values can be read whatever rights the real caller has.
 	c.caller = nil
 	var all series
 	c.addReplica(&all)
@@ -123,7 +123,7 @@ func (c *call) addReplica(all *series) {
 	ask.isDiagnostic = true
 	defer ask.releaseResponse()
 
-	// true asks for a stale read, which needs no leader.
+	// The argument true asks for a stale read, which needs no leader.
 	summary, err := ask.summary(true)
 	if err != nil {
 		return
@@ -140,7 +140,7 @@ func (c *call) addReplica(all *series) {
 		float64(summary.Compacted))
 }
 
-// addNode adds what the keyspace has at this node.
+// addNode adds the metrics that describe this node, and the keyspace's use of it.
 func (c *call) addNode(all *series) {
 	s, k := c.server, c.keyspace
 	all.gauge("etcd_server_id", "This node's id, in hexadecimal.",
@@ -163,9 +163,10 @@ func (c *call) addNode(all *series) {
 	)
 }
 
-// addTraffic adds the metrics of the calls that the keyspace's clients have made at this node. From
-// its first call on, a method has a series for every status code, because Prometheus's rate()
-// misses an error that begins a new series.
+// addTraffic adds the metrics of the calls that the keyspace's clients have made at this node.
+//
+// Once a method has been called, it gets a counter for every status code, even those that are 0. If
+// a counter appeared only with its first error, Prometheus's rate() would miss that error.
 func (c *call) addTraffic(all *series) {
 	t, total := &c.keyspace.traffic, c.keyspace.tenant.Meter.Total()
 	all.counter("etcd_network_client_grpc_received_bytes_total", "Bytes of messages from clients.",
@@ -195,7 +196,7 @@ func (c *call) addTraffic(all *series) {
 		}
 
 		all.counter("grpc_server_started_total", "Calls that have begun.", float64(counts.started.Load()), labels...)
-		if !m.isLongLived() { // the wait for a lock does not count as slow
+		if !m.isLongLived() { // a call such as Lock waits by design, and would distort the times
 			all.histogram("grpc_server_handling_seconds", "Time per call.", counts.took.Counts(), labels...)
 		}
 	}
@@ -242,8 +243,8 @@ func describe(name, help string, labels []string) *prometheus.Desc {
 	return prometheus.NewDesc(name, help, nil, named)
 }
 
-// Describe implements prometheus.Collector. A collector that describes nothing may collect
-// anything.
+// Describe implements prometheus.Collector. It sends nothing, which makes the registry accept any
+// metrics from Collect.
 func (series) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.

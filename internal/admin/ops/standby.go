@@ -11,10 +11,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The commands about a standby: a cluster that keeps copies of the keyspaces of another cluster,
-// its source. A declaration (catalog.Standby) names the source and the keyspaces (ADR 0048).
+// These are the administrative commands for a standby, which is a cluster that keeps copies of the
+// keyspaces of another cluster, its source. An operator sets it up with a declaration
+// (catalog.Standby), which names the source and the keyspaces to copy (ADR 0048).
+//
+// Each command has the types of its request and reply, and an Op that says who may call it and how.
+// inPart says that the command is carried out by an optional part of the node, here Standbys.
 var (
-	// ShowStandby compares the cluster with its declared source.
+	// ShowStandby compares the cluster with its declared source, and replies with what is left
+	// to do.
 	ShowStandby = NewCommand[StandbyRequest, StandbyPlan](Op{
 		Name:   "standby show",
 		Action: "compare the standby with its source",
@@ -24,8 +29,8 @@ var (
 		Audit:  Quiet,
 		Traits: LongTimeout,
 	}).inPart(partRow[StandbyRequest, StandbyPlan]{part: standbyPart})
-	// PlanStandby is ShowStandby for a declaration that is not stored yet. It makes a node present
-	// credentials to an address of the caller's choice, so it needs all rights.
+	// PlanStandby is like ShowStandby, for a declaration that is not stored yet. It makes a node
+	// present credentials to an address of the caller's choice, so only administrators may call it.
 	PlanStandby = NewCommand[catalog.Standby, StandbyPlan](Op{
 		Name:   "standby declare --dry-run",
 		Action: "check the standby",
@@ -35,7 +40,7 @@ var (
 		Audit:  Quiet,
 		Traits: LongTimeout,
 	}).inPart(partRow[catalog.Standby, StandbyPlan]{part: standbyPart})
-	// SetStandby stores a declaration. The zero value takes it away.
+	// SetStandby stores a declaration. The zero value removes the stored one.
 	SetStandby = NewCommand[catalog.Standby, None](Op{
 		Name:   "standby declare",
 		Action: "declare the standby",
@@ -44,7 +49,8 @@ var (
 		Retry:  Idempotent,
 		Audit:  LogChange,
 	}).inPart(partRow[catalog.Standby, None]{part: standbyPart, subject: standbyText})
-	// SetIssuers gives a restored keyspace its catalog.Access.Issuers back.
+	// SetIssuers sets the other clusters whose certificates a keyspace accepts
+	// (catalog.Access.Issuers). A restore uses it to bring that setting back.
 	SetIssuers = NewCommand[IssuersRequest, None](Op{
 		Name:   "keyspace issuers",
 		Action: "trust other clusters in keyspace",
@@ -81,10 +87,10 @@ type IssuersRequest struct {
 
 // StandbyPlan says what a cluster still has to do to match a declaration.
 type StandbyPlan struct {
-	// Declared is the declaration as it would be stored, with the present Life of the source. It is
-	// zero if there is none.
+	// Declared is the declaration as it would be stored. Its Life identifies the source's present
+	// history, as in Site. It is zero if there is no declaration.
 	Declared catalog.Standby
-	// Failure says why the source cannot be read. All below is empty then.
+	// Failure says why the source cannot be read. If it is set, all following fields are empty.
 	Failure string
 	// These four lists name the keyspaces that the declaration covers:
 	//   - Copy: there is no complete copy here yet.
@@ -92,11 +98,12 @@ type StandbyPlan struct {
 	//   - Current: there is a copy, and it matches.
 	//   - Primary: the keyspace takes its writes here.
 	Copy, Update, Current, Primary []string
-	// Orphans are copies of keyspaces that the source says it has deleted. Conflicts will get no
-	// copy unless an operator acts.
+	// Orphans lists the copies of keyspaces that the source says it has deleted. Conflicts lists
+	// the keyspaces that cannot be copied until an operator acts, for example because a keyspace of
+	// that name has its own data here.
 	Orphans, Conflicts []string
-	// Problems say what keeps the declaration from becoming true. Warnings say what clients would
-	// notice after a failover.
+	// Problems describe what keeps the cluster from matching the declaration. Warnings describe
+	// what clients would notice after a failover.
 	Problems, Warnings []string
 }
 
@@ -104,10 +111,11 @@ type StandbyPlan struct {
 // request is the Digest that the standby already has, if any.
 const SiteMethod = "/flotilla.Site/Describe"
 
-// Site is all that a standby needs to know of a cluster, from one state of its catalog.
+// Site is the description of a cluster that its standby reads. It is made from one state of the
+// cluster's catalog.
 type Site struct {
-	// Digest is a hash of the other fields, except for the sizes of keyspaces. If the caller has it
-	// already, nothing else is set.
+	// Digest is a hash of the other fields, except for the sizes of keyspaces. If the request has
+	// the same digest, nothing has changed, and no other field is set.
 	Digest  []byte
 	Cluster wire.ClusterID
 	// Life identifies the cluster's present history, which changes when it is rebuilt or restored
@@ -117,17 +125,19 @@ type Site struct {
 	// of those, in the same order.
 	Description Description
 	Tenants     []Tenant
-	// Issuers are the cluster's own CAs.
+	// Issuers lists the cluster's own CAs. Revocations lists its revoked certificates. Bindings
+	// says to which keyspace the clients of each trusted CA are routed by default.
 	Issuers     []catalog.Issuer
 	Revocations []catalog.Revocation
 	Bindings    []certauth.Bound
 	// Former are the names of deleted keyspaces.
 	Former []string
-	// Nodes counts the nodes that take replicas, and Zones are their zones.
+	// Nodes is the number of nodes that can hold replicas, and Zones lists their zones.
 	Nodes uint64
 	Zones []string
 	Port  Port
-	// RevokedNames are the further revocations, as the catalog packs them.
+	// RevokedNames has further revocations, each of all certificates of one keyspace, in the
+	// catalog's packed form.
 	RevokedNames catalog.RevokedNames `binary:"page" record:",optional"`
 }
 
@@ -139,19 +149,21 @@ func (s *Site) AllRevocations() []catalog.Revocation {
 // Tenant is what the replicas of a keyspace report about it from memory. It may be slightly out
 // of date.
 type Tenant struct {
-	// ID is catalog.Group.TenantID.
+	// ID identifies the keyspace across restores (catalog.Group.TenantID).
 	ID uint64
 	// Known is false if no replica has answered.
 	Known bool
-	// Link is an encoded linkwire.Link.
+	// Link is the encoded linkwire.Link, which says whether the keyspace itself follows a source.
 	Link []byte
-	// Fenced says that the keyspace has the alarm CORRUPT of a switch, and Empty that nothing was
-	// ever written to it.
+	// Fenced says that another keyspace has taken over from this one, and has stopped its writes
+	// with the alarm CORRUPT. Empty says that nothing was ever written to the keyspace.
 	Fenced, Empty bool
 }
 
 // Port describes the etcd port of the node that has made a Site.
 type Port struct {
+	// Serves says that the node has an etcd port, TLS that the port uses TLS, and Passwords that it
+	// admits clients without a certificate.
 	Serves, TLS, Passwords bool
 	// Chain is the server certificate that clients are shown, with its intermediates, in DER. Names
 	// are all host names that it covers.
@@ -164,7 +176,8 @@ type Port struct {
 	TxnOps       int64 `record:",optional"`
 }
 
-// siteCodec lets clusters of different versions follow each other.
+// siteCodec skips fields that it does not know, so that clusters of different versions can follow
+// each other.
 var siteCodec = record.Codec{Limits: limits, SkipUnknown: true}
 
 // Encode returns the reply of SiteMethod.

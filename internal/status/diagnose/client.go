@@ -6,15 +6,17 @@ import (
 )
 
 // client records the requests of one client (an Identity) over the last few minutes, and the keys
-// and ranges that it reads most. It has a fixed size, so a Table can reuse it for another client
-// without an allocation.
+// and ranges that it reads most. It has a fixed size, so the Table of a keyspace's clients can
+// reuse it for another client without an allocation.
 //
 // All counts are kept in rings with one slot for each minute. When a minute begins, beginMinute
 // empties the oldest slot, so the sum of a ring covers the last few minutes.
 //
-// There is room for only a few keys and ranges. Each has a weight, which is the estimated cost (the
-// load) of reading it, and a new one replaces the lightest.
+// There is room for only a few keys and ranges. Each has a weight, which is the estimated CPU time
+// (the load) of reading it. A new one replaces the one with the lowest weight.
 type client struct {
+	// peer describes the client's connection, and login is the user that it has logged in as. since
+	// is when this record began.
 	peer  *Peer
 	login text
 	since time.Time
@@ -27,8 +29,8 @@ type client struct {
 	gets  [maxGets]rangeCount
 }
 
-// text holds the beginning of a key or name, without a pointer. It has one byte more than is shown,
-// which tells whether the key goes on.
+// text holds the beginning of a key or name in an array, which needs no allocation. A report shows
+// at most maxKeyBytes of a key. text holds one byte more, which tells whether the key is longer.
 type text struct {
 	size uint8
 	data [maxKeyBytes + 1]byte
@@ -37,10 +39,12 @@ type text struct {
 func (t *text) set(b []byte)  { t.size = uint8(copy(t.data[:], b)) }
 func (t *text) bytes() []byte { return t.data[:t.size] }
 
-// majority finds the client's TCP port that causes more than half of the load, if there is one, by
-// the Boyer-Moore majority vote. Otherwise it holds a recent port. The port tells apart the
-// processes or connections of one client. lead is by how much the load of port exceeds that of the
-// other ports since it took over.
+// majority finds the client's TCP port that causes more than half of the load, if there is one. The
+// port tells apart the processes or connections of one client.
+//
+// It uses the Boyer-Moore majority vote. port is the current candidate. Its own load raises lead,
+// and the load of any other port lowers it. When lead is used up, that other port becomes the
+// candidate. If no port has a majority, the result is just some recent port.
 type majority struct {
 	port uint16
 	lead int64
@@ -70,6 +74,7 @@ type rangeCount struct {
 	weight      int64
 }
 
+// reset makes c an empty record for the client that has sent r.
 func (c *client) reset(r *Request) {
 	*c = client{}
 	c.peer = r.Peer
@@ -139,8 +144,8 @@ func (c *client) ranges(yield func(*rangeCount) bool) {
 }
 
 // beginMinute empties a slot of the rings for a new minute, and computes each weight again from the
-// remaining minutes. It also restarts the votes on ports, or a connection that has ended would keep
-// its lead.
+// remaining minutes. It also restarts the votes on ports. Otherwise the port of a connection that
+// has ended would stay the candidate for a long time.
 func (c *client) beginMinute(slot int) {
 	c.counts[slot], c.port.lead = Counts{}, 0
 	for r := range c.ranges {

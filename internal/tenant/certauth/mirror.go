@@ -8,17 +8,19 @@ import (
 	"flotilla/catalog"
 )
 
-// Bound is the binding of one CA, in the form in which a cluster sends it to its standby. A binding
-// says which keyspace the CA's clients reach if they name none, and that keyspace is its Home. If a
-// certificate has several CAs, the binding with the lowest Rank wins. See Binding.
+// Bound is the Binding of one CA, in the form in which a cluster sends it to its standby, the
+// cluster that keeps copies of its keyspaces. A binding says which keyspace the CA's clients reach
+// if they name none, and that keyspace is its Home. If a certificate has several CAs in its chain,
+// the binding with the lowest Rank wins.
 type Bound struct {
 	CA   ID
 	Home string `max:"note"`
 	Rank uint64 `max:"number"`
 }
 
-// Bindings returns the bindings of all CAs, in the order of their IDs. A CA has the binding that is
-// stored for it, or else inherits one from the keyspaces that trust it.
+// Bindings returns the bindings of all CAs, in the order of their IDs. A CA normally has a binding
+// stored in the catalog. If it has none, one is derived ("inherited") from the keyspaces that
+// trust it.
 func Bindings(v *catalog.View) (all []Bound) {
 	ids := map[catalog.Authority]ID{}
 	bindings := map[ID]Binding{}
@@ -33,8 +35,8 @@ func Bindings(v *catalog.View) (all []Bound) {
 
 	// The empty ID stands for certificates that cannot be parsed.
 	delete(bindings, "")
-	// Stored bindings replace the inherited ones. The name of such a record has the CA's ID after
-	// the prefix.
+	// Stored bindings replace the inherited ones. The name of a stored binding's record consists of
+	// caPrefix, the CA's ID, and from the offset generationAt on a counter.
 	for _, r := range records(v, caPrefix) {
 		id := ID(r.Name[len(caPrefix):generationAt])
 		bindings[id], _ = Find(v, id)
@@ -49,35 +51,37 @@ func Bindings(v *catalog.View) (all []Bound) {
 // Compare orders bindings as Bindings does.
 func (b Bound) Compare(o Bound) int { return cmp.Compare(b.CA, o.CA) }
 
-// LeadsTo reports whether the keyspace of this name is the home.
+// LeadsTo reports whether b routes clients to the named keyspace.
 func (b Bound) LeadsTo(keyspace string) bool { return Binding{home: b.Home}.LeadsTo(keyspace) }
 
 // Mirror is what a standby copies from the catalog of its source, besides the access of each
-// keyspace (ADR 0048): revocations, bindings, and reserved names. Changes compares these with the
-// standby's own catalog.
+// keyspace (ADR 0048): revocations of certificates, bindings, and reserved names. Changes compares
+// these with the standby's own catalog.
 //
 // The catalog stores bindings and reserved names in its list of revocations, as "records" that
 // revoke nothing. The key of a binding's record begins with caPrefix. A reserved name is recorded
 // like the name of a deleted keyspace, under deletedPrefix.
 //
-// Two clusters may be each other's standby. So a copied revocation names its origin, the cluster
-// that made it. In that cluster itself, Origin is 0. The origin does not copy the revocation back,
-// and only the origin can end it. A source that was rebuilt has a new identity, and so ends no
-// earlier revocation.
+// Two clusters may be each other's standby, and must not copy a revocation back and forth. So a
+// copied revocation names its Origin, the cluster that made it. In that cluster itself, Origin is
+// 0. A cluster does not copy a revocation whose origin it is, and ends a copied one only when the
+// origin has ended it. A source that was rebuilt has a new identity, so it cannot end earlier
+// revocations by having lost them.
 type Mirror struct {
 	// Source and Self identify the two clusters, as in catalog.Revocation.Origin.
 	Source, Self uint64
 	// Revocations are all revocations of the source, without the records of this package (see
 	// IsRecord).
 	Revocations []catalog.Revocation
-	// Copies reports whether the source's revocation of all certificates of a keyspace applies to
-	// this cluster too. It does not if the keyspace's name belongs to another tenant here.
+	// Copies reports whether this cluster should copy the source's revocation of all certificates
+	// of a keyspace. It should not if the keyspace's name belongs to another tenant here.
 	Copies func(keyspace string) bool
 	// Bindings are the source's bindings. They replace those of the same CAs in this cluster.
 	Bindings []Bound
-	// Reserved are the names of the source's keyspaces that have no copy here, but whose clients
-	// another keyspace's copy may accept. Unless such a name is recorded, this cluster would ignore
-	// it in a host name, and route those clients to the wrong keyspace.
+	// Reserved lists the source's keyspaces that have no copy here, but whose clients' certificates
+	// the copy of another keyspace may accept. A client names its keyspace in the host name that it
+	// dials. If this cluster did not know such a name, it would ignore it, and route the client to
+	// that other keyspace.
 	Reserved []string
 }
 
@@ -91,6 +95,8 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 	local := Revocations(v.Revocations())
 	toCopy := map[string]catalog.Revocation{}
 	var ended []catalog.Revocation
+	// Sort the differences into revocations to copy and revocations to end. Restricts means that
+	// the source revokes more than this cluster, and Widens that it lacks a revocation.
 	for _, c := range slices.AppendSeq(m.adoptions(local), CompareRevocations(local, m.Revocations)) {
 		switch r := c.Revocation; {
 		case !appliesHere(r):
@@ -122,11 +128,13 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 		if copied {
 			continue
 		}
-		// Leave an existing record alone: an operator may have had the name forgotten.
+		// Add a record only if the name has none, and no keyspace here has that name. An existing
+		// record may say that an operator wants the name forgotten.
 		if b, found := find(v, deletedKey(name)); !found && !IsKeyspaceName(v, name) {
 			room--
 			b.home = shorten(name)
-			// The version makes a later record rank higher, as for the name of a deleted keyspace.
+			// Adding the topology's version, which only rises, gives a later record a higher rank,
+			// as for the name of a deleted keyspace.
 			b.rank = inheritedRank + v.Topology.Version
 			changes = append(changes, store(v, deletedKey(name), b)...)
 		}
@@ -140,7 +148,8 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 		}
 	}
 
-	// End the revocations that came from the source, and that the source has ended.
+	// End the revocations that came from the source, and that the source has ended. BeforeUnrevoke
+	// keeps a deleted keyspace's name reserved.
 	for _, r := range ended {
 		changes = append(changes, BeforeUnrevoke(v, r)...)
 		changes = append(changes, catalog.Unrevoke{Kind: r.Kind, Name: r.Name})
@@ -148,8 +157,9 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 	return changes
 }
 
-// adoptions returns the revocations that the source has made itself, and that this cluster has
-// copied from another origin. They are copied again, so that the source can end them.
+// adoptions returns the revocations that the source has made itself, but that this cluster has
+// copied from another origin, such as the source before it was rebuilt. They are copied again with
+// the source as their origin, so that the source can end them.
 func (m Mirror) adoptions(local Revocations) (d Difference) {
 	ofAnother := func(r catalog.Revocation) bool { return r.Origin != 0 && r.Origin != m.Source }
 	if !slices.ContainsFunc(local, ofAnother) {
@@ -164,5 +174,6 @@ func (m Mirror) adoptions(local Revocations) (d Difference) {
 			again = append(again, r)
 		}
 	}
+	// Comparing with an empty list turns each revocation into a change that restricts.
 	return slices.Collect(CompareRevocations(nil, again))
 }

@@ -10,9 +10,19 @@ import (
 	"flotilla/internal/sys/pagecache"
 )
 
-// Inspect returns the newest commit of a file that nobody writes, with its metadata. It needs no
-// permission to write. The file is returned with one reference (see File.Hold), so the caller must
-// Retire and Release it.
+// This file checks that a tree's file is intact on the disk.
+//
+// The file begins with two headers, which point to the roots of the latest commits. The tree's
+// nodes follow, from the offset firstNode on. A ref locates a node and has its checksum. A Version
+// is the tree as of one commit, and a window is a buffer for reading nodes.
+//
+// An ordinary read may be served from the operating system's page cache, which hides damage on the
+// disk until the next reboot. So the checks here read the disk itself. If data is corrupt on the
+// disk but intact in the page cache, they write it again from there, which is called refreshing it.
+//
+// Inspect opens a file that nobody writes, for reading only, and returns its newest commit with
+// that commit's metadata. The File counts its users, and the caller is the first. To close it, the
+// caller must call both Retire and Release.
 func Inspect(path string) (Version, []byte, error) {
 	pool := new(Pool)
 	v, metadata, err := pool.Load(path)
@@ -28,8 +38,8 @@ func Inspect(path string) (Version, []byte, error) {
 	return v, metadata, nil
 }
 
-// CompareHeaders verifies that the disk has the headers that Inspect has got from the page cache.
-// The headers are the bytes before firstNode.
+// CompareHeaders verifies that the headers on the disk equal those in the page cache, from which
+// Inspect has read them.
 func (f *File) CompareHeaders() (err error) {
 	cached := make([]byte, firstNode)
 	stored := make([]byte, firstNode)
@@ -47,11 +57,9 @@ func (f *File) CompareHeaders() (err error) {
 // has read limit bytes. next is the key to go on with, or nil at the end. The caller must keep the
 // file open (File.Hold).
 //
-// An ordinary read may be served from the operating system's page cache, which hides damage on the
-// disk until the next reboot. So Check reads the disk itself, and neither uses nor fills a cache.
-// If a node is corrupt on the disk but intact in the page cache, Check writes it again from there,
-// which is called refreshing it; see Refreshed. In a file that Inspect has opened, nothing may be
-// written, so such a node counts as damage.
+// Check neither uses nor fills a cache. It refreshes a node that is corrupt only on the disk; see
+// Refreshed. In a file that Inspect has opened, nothing may be written, so such a node counts
+// as damage.
 func (v Version) Check(from []byte, limit int64) (next []byte, bytes int64, err error) {
 	c := check{file: v.File, limit: limit}
 	if v.root.size > 0 {
@@ -63,7 +71,8 @@ func (v Version) Check(from []byte, limit int64) (next []byte, bytes int64, err 
 	return c.next, c.bytes, err
 }
 
-// check is the state of one pass that verifies nodes on the disk, past the page cache.
+// check is the state of one call of Check. bytes counts what it has read, and next is the key at
+// which it has stopped. leaves is the buffer for reading leaves.
 type check struct {
 	file         *File
 	disk         *pagecache.UncachedReader
@@ -109,7 +118,8 @@ func (c *check) node(at ref, from []byte, buffer *window) error {
 	return nil
 }
 
-// fetch is File.fetch, and makes sure that the disk has the node too.
+// fetch reads the node at from the disk itself, and verifies its checksum. If the node is bad,
+// fetch refreshes it from the page cache, unless the file is read-only.
 func (c *check) fetch(at ref, buffer *window) (node, error) {
 	end := c.file.beginRead()
 	n, err := buffer.read(c.disk, at)
@@ -149,8 +159,8 @@ func (f *File) recordRefresh(rewritten bool, err error) error {
 // the page cache.
 func (f *File) Refreshed() bool { return f != nil && f.refreshed.Swap(false) }
 
-// CheckHeader verifies that a start would find v, the last commit, at the file's path. Only the
-// file's writer may call it.
+// CheckHeader verifies that opening the file's path again, as after a restart, would find v, the
+// last commit. Only the file's writer may call it.
 func (v Version) CheckHeader() error {
 	f := v.File
 	defer f.beginRead()()
@@ -175,8 +185,9 @@ func (f *File) RefreshHeaders() error {
 	return f.readError(ref{}, err)
 }
 
-// Incoherent reports whether err is damage that a caller has found in intact nodes, such as a
-// missing entry. No checksum shows such damage.
+// Incoherent reports whether err is damage that no checksum shows: the nodes are intact, but a
+// caller has found their content to be wrong, for example by a missing entry. That is any
+// ErrDamaged other than a bad node or header (*damage) or a missing file (errGone).
 func Incoherent(err error) bool {
 	return errors.Is(err, ErrDamaged) && !errors.As(err, new(*damage)) && !errors.Is(err, errGone)
 }
@@ -185,8 +196,8 @@ func Incoherent(err error) bool {
 // path has returned. Recheck returns nil if it was transient, and otherwise the damage:
 //
 //   - If earlier is about a node, Recheck reads that node once more.
-//   - If it is about the headers (its ref is zero), Recheck makes sure that the disk has them.
-//   - If it is Incoherent, it stands.
+//   - If it is about the headers (its ref is zero), Recheck refreshes them.
+//   - If it is Incoherent, Recheck returns it unchanged.
 //   - Any other error counts as transient.
 func Recheck(path string, earlier error) error {
 	d, ok := errors.AsType[*damage](earlier)

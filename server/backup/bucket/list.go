@@ -13,18 +13,27 @@ import (
 	"flotilla/server/backup/internal/storage"
 )
 
-// The pages of one listing can only be fetched one after the other. So once a listing has passed
-// longListing objects, it goes on with listsAtOnce of its subfolders side by side. That costs a
-// request for each subfolder, and so is done only if they have largeSubfolder objects on average.
+// S3 has no real folders. A listing returns the keys with a given prefix, in order and in pages,
+// and the pages of one listing can only be fetched one after the other. That is slow for a
+// large backup.
+//
+// So List begins with a single listing. Once that has returned longListing objects, List switches
+// to listing the remaining subfolders separately, listsAtOnce at a time (listRest). That costs a
+// request for each subfolder, so it is done only if the subfolders so far had at least
+// largeSubfolder objects on average.
+//
+// A "child" of a folder is one of its subfolders, or an object that lies directly in it.
 const (
 	longListing    = 2000
 	largeSubfolder = 100
 	listsAtOnce    = 16
 )
 
+// List yields all objects below folder, including those in its subfolders.
 func (b *s3) List(ctx context.Context, folder string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
-		// seen has the subfolders and the objects directly in the folder that were yielded.
+		// seen has the children that have been yielded. The switch to listRest (split) happens only
+		// at the start of a new child, so each child in seen is complete.
 		seen := map[string]bool{}
 		count, split := 0, false
 		err := b.list(ctx, folder, true, func(o Object) bool {
@@ -46,7 +55,8 @@ func (b *s3) List(ctx context.Context, folder string) iter.Seq2[Object, error] {
 	}
 }
 
-// childOf returns the subfolder of folder that has a key, or the key itself if there is none.
+// childOf returns the child of folder that contains key. For the folder "a/", the key "a/b/c" gives
+// "a/b/", and the key "a/b" gives "a/b".
 func childOf(folder, key string) string {
 	if i := strings.IndexByte(strings.TrimPrefix(key, folder), '/'); i >= 0 && strings.HasPrefix(key, folder) {
 		return key[:len(folder)+i+1]
@@ -57,6 +67,8 @@ func childOf(folder, key string) string {
 // list passes the objects below a folder to visit, until that returns false. Unless it is
 // recursive, it passes each subfolder in place of its objects.
 func (b *s3) list(ctx context.Context, folder string, recursive bool, visit func(Object) bool) error {
+	// first and last are the first and the highest key so far. After a failure, the listing is
+	// retried from last, for as long as it makes progress.
 	var first, last string
 	return b.doWhileAdvancing(ctx, &last, func() error {
 		for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{
@@ -71,11 +83,14 @@ func (b *s3) list(ctx context.Context, folder string, recursive bool, visit func
 				return errors.New("the endpoint repeats the first page of a listing")
 			}
 			first, last = cmp.Or(first, o.Key), max(last, o.Key)
-			// Consoles and copying tools create such objects for folders.
+			// Skip the objects that web consoles and copying tools create to stand for folders. In
+			// a listing that is not recursive, such keys are the subfolders, which must be kept.
 			if strings.HasSuffix(o.Key, "/") && (recursive || o.Key == b.prefix+folder) {
 				continue
 			}
 			key := strings.TrimPrefix(o.Key, b.prefix)
+			// Report the object's storage class and time to a caller that has asked for them
+			// in ctx.
 			storage.Listed(ctx, key, storage.Class(o.StorageClass), o.LastModified)
 			if !visit(Object{key, o.Size}) {
 				return nil
@@ -85,12 +100,13 @@ func (b *s3) list(ctx context.Context, folder string, recursive bool, visit func
 	})
 }
 
-// listRest passes the objects below a folder to visit, except for the children in seen. It lists
-// the subfolders ahead of their turn.
+// listRest passes the objects below a folder to visit, except for those of the children in seen. It
+// keeps their order, but fetches the next listsAtOnce subfolders concurrently.
 func (b *s3) listRest(ctx context.Context, folder string, seen map[string]bool, visit func(Object) bool) error {
 	var children []Object
 	err := b.list(ctx, folder, false, func(o Object) bool {
-		// A server that ignores the delimiter names the objects in place of their subfolder.
+		// A server that does not support listings without recursion returns the objects in place of
+		// their subfolder.
 		o.Key = childOf(folder, o.Key)
 		if !seen[o.Key] {
 			seen[o.Key] = true
@@ -111,6 +127,7 @@ func (b *s3) listRest(ctx context.Context, folder string, seen map[string]bool, 
 		objects []Object
 		err     error
 	}
+	// ahead[i] delivers the listing of children[i]. The listings before begun have been started.
 	ahead := make([]chan listing, len(children))
 	begun := 0
 	for i := range children {

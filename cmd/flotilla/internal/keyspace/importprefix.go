@@ -13,8 +13,10 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// readImportPrefix returns --prefix. It refuses an empty prefix, as from a script's unset variable,
-// because that would import every tenant.
+// readImportPrefix returns the value of --prefix, or "" if the flag is not given. It records two
+// mistakes as errors in s. One is a value that is inherited from the environment, and so was not
+// chosen for this import. The other is an empty value, as from a script's unset variable, which
+// would import the keys of every tenant.
 func readImportPrefix(s *cmdline.Settings) string {
 	switch x := s.Find("prefix"); {
 	case !s.Given("prefix"):
@@ -28,8 +30,10 @@ func readImportPrefix(s *cmdline.Settings) string {
 	return ""
 }
 
-// importPrefix imports the keys with one prefix from the snapshot of an etcd that several tenants
-// share. It filters the snapshot on this machine, so that the keys of other tenants never reach the
+// importPrefix imports the keys with one prefix into the keyspace name. They come from the snapshot
+// of an etcd that several tenants share. sent shows the progress of the upload.
+//
+// It filters the snapshot on this machine, so that the keys of other tenants never reach the
 // cluster. The result is written to a temporary file first, and uploaded afterwards. Filtering
 // during the upload could leave long pauses, and a node gives up an import that stalls.
 func importPrefix(
@@ -56,13 +60,14 @@ func importPrefix(
 		return imported, err
 	}
 
-	// State tells the cluster that the upload is in flotilla's own format, and not etcd's.
+	// o.State tells the cluster that the upload is in flotilla's own format, which PrefixToState
+	// has written, and not in etcd's.
 	sent.Total, o.State = shell.SizeOf(filtered), true
 	imported, err = c.RestoreKeyspace(
 		c.BaseCtx, name, io.TeeReader(io.NewSectionReader(filtered, 0, sent.Total), sent), o,
 	)
-	// Warn if the snapshot has data beyond the nodes' default limits on requests. This is checked
-	// here, because no node sees the original file.
+	// read.Largest describes the largest data in the snapshot. Warn if that exceeds the nodes'
+	// default limits on requests. This is checked here, because no node sees the original file.
 	for _, excess := range keyspaces.DefaultRequestLimits().Excess(read.Largest) {
 		read.Notes = append(read.Notes, "unless the nodes' limits are raised already: "+excess)
 	}

@@ -8,61 +8,69 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// Reason is why a connection ended. Most reasons are sent as QUIC application error codes, so their
-// numbers never change.
+// Reason says why a connection ended. The node that closes a connection sends its reason to the
+// other as a QUIC application error code, so the numbers must never change. The comments below
+// speak from the point of view of the node that closes: "the other side" is the node that is told
+// the reason.
 type Reason uint8
 
-// ReasonNone ends a snapshot stream whose owner is done with it. A connection to a peer never ends
-// with this reason.
+// ReasonNone is used to end a snapshot stream that is not needed any more. A connection to a peer
+// never ends with this reason.
 const ReasonNone Reason = 0
 
 // The reasons that are sent to the peer.
 const (
-	// ReasonShutdown: the node that closed is stopping on purpose.
+	// ReasonShutdown means that the closing node is stopping on purpose.
 	ReasonShutdown Reason = 1
-	// ReasonStaleEpoch: the other side kept sending frames of an epoch that is over, or claimed an
-	// implausible one.
+	// ReasonStaleEpoch means that the other side kept sending frames with an outdated epoch, or
+	// claimed an implausible one. The epoch counts the leaderships of group 0.
 	ReasonStaleEpoch Reason = 2
-	// ReasonWrongCluster: the other side belongs to another cluster.
+	// ReasonWrongCluster means that the other side belongs to another cluster.
 	ReasonWrongCluster Reason = 3
-	// ReasonDuplicate: another connection of the same pair of nodes is kept.
+	// ReasonDuplicate means that the two nodes have a second connection, which is kept instead.
 	ReasonDuplicate Reason = 4
-	// ReasonBadFrame: the other side sent something that is not the protocol.
+	// ReasonBadFrame means that the other side has violated the protocol.
 	ReasonBadFrame Reason = 5
-	// ReasonOverload: the other side does not read, or there are too many connections.
+	// ReasonOverload means that the other side does not read what it is sent, or that there are too
+	// many connections.
 	ReasonOverload Reason = 6
-	// ReasonRemoved: the other side is no longer a member of the cluster.
+	// ReasonRemoved means that the other side has been removed from the cluster.
 	ReasonRemoved Reason = 7
-	// ReasonVersion: the ranges of wire versions are disjoint.
+	// ReasonVersion means that the two nodes have no version of the wire protocol in common.
 	ReasonVersion Reason = 8
-	// ReasonGeneration: the other side's data directory is not the one known under its id.
+	// ReasonGeneration means that the other side runs from another data directory than the one that
+	// is registered for its node id.
 	ReasonGeneration Reason = 9
-	// ReasonIdentity: the certificate is revoked, or names another node than the preface does.
+	// ReasonIdentity means that the other side's certificate is revoked, or names another node than
+	// the one that it claims to be in its first message (the preface).
 	ReasonIdentity Reason = 10
-	// ReasonSilence: nothing was received for too long, or the other side's port is closed and it
-	// does not answer.
+	// ReasonSilence means that nothing was received for too long, or that the other side's port is
+	// closed and it does not answer.
 	ReasonSilence Reason = 11
-	// ReasonRefused: this node does not serve the protocol asked for.
+	// ReasonRefused means that the closing node does not serve the protocol that the other side has
+	// asked for.
 	ReasonRefused Reason = 12
-	// ReasonReverted: the data directory of the node that closed is an older copy or a clone.
+	// ReasonReverted means that the closing node has found its own data directory to be an older
+	// copy or a clone.
 	ReasonReverted Reason = 17
-	// ReasonClone: another process of the other side's node is connected, and has proved to
-	// be alive.
+	// ReasonClone means that another process with the other side's node id is already connected,
+	// and has proved to be alive.
 	ReasonClone Reason = 18
-	// ReasonShutOut: the operator has declared the other side permanently lost, and the cluster
-	// goes on without it.
+	// ReasonShutOut means that the operator has declared the other side permanently lost, and that
+	// the cluster goes on without it.
 	ReasonShutOut Reason = 19
 )
 
-// The reasons that are only seen locally.
+// The reasons that are never sent. A node derives them from the way in which a connection ended.
 const (
-	// ReasonIdle: QUIC's own idle timeout.
+	// ReasonIdle means that QUIC's own idle timeout has expired.
 	ReasonIdle Reason = 13
-	// ReasonReset: the other side's process is gone and a new one says so.
+	// ReasonReset means that the peer's process is gone. A new process at its address does not know
+	// the connection, and has answered with QUIC's stateless reset.
 	ReasonReset Reason = 14
-	// ReasonKilled: this transport was killed.
+	// ReasonKilled means that this node's transport was killed.
 	ReasonKilled Reason = 15
-	// ReasonOther: anything else, network errors above all.
+	// ReasonOther stands for any other cause, which is usually a network error.
 	ReasonOther Reason = 16
 
 	numReasons = 20
@@ -112,8 +120,8 @@ func (r Reason) sendable() bool {
 	return r >= ReasonShutdown && r <= ReasonRefused || r == ReasonReverted || r == ReasonClone || r == ReasonShutOut
 }
 
-// reasonOf reads a QUIC error code. It returns fallback if the code is not that of a
-// sendable reason.
+// reasonOf converts a QUIC application error code to a Reason. It returns fallback if the code is
+// not that of a sendable reason.
 func reasonOf(code uint64, fallback Reason) Reason {
 	if code < numReasons && Reason(code).sendable() {
 		return Reason(code)
@@ -121,7 +129,8 @@ func reasonOf(code uint64, fallback Reason) Reason {
 	return fallback
 }
 
-// closeWithReason closes a connection, and tells the other side why.
+// closeWithReason closes a connection, and tells the other side why. A reason that may not be sent
+// is replaced with ReasonNone.
 func closeWithReason(qc *quic.Conn, r Reason, text string) {
 	_ = qc.CloseWithError(quic.ApplicationErrorCode(reasonOf(uint64(r), ReasonNone)), text)
 }
@@ -129,13 +138,13 @@ func closeWithReason(qc *quic.Conn, r Reason, text string) {
 // CloseError says how a connection ended.
 type CloseError struct {
 	Reason Reason
-	// Remote is true when the other side closed.
+	// Remote is true if the peer has closed the connection, and false if this node has.
 	Remote bool
 	// Text is the closing side's explanation.
 	Text string
 }
 
-// Error names reason, side and text.
+// Error returns a message that says which side has closed the connection, and why.
 func (e *CloseError) Error() string {
 	side := "closed here"
 	if e.Remote {
@@ -148,7 +157,7 @@ func (e *CloseError) Error() string {
 	return s
 }
 
-// closeErrorOf translates what QUIC says about the end of a connection.
+// closeErrorOf converts the error with which QUIC reports the end of a connection to a CloseError.
 func closeErrorOf(err error) *CloseError {
 	var (
 		app   *quic.ApplicationError
@@ -181,5 +190,5 @@ func closeErrorOf(err error) *CloseError {
 	return &CloseError{Reason: ReasonOther, Text: err.Error()}
 }
 
-// endOf returns how qc ended; call it once its context is done.
+// endOf returns how the connection qc has ended. It must be called only after qc's context is done.
 func endOf(qc *quic.Conn) *CloseError { return closeErrorOf(context.Cause(qc.Context())) }

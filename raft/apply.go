@@ -17,25 +17,28 @@ type applyTracker struct {
 	// handedOut is the last index that the host was given in Ready.Committed. applied is the last
 	// index that it has reported through Core.Applied.
 	handedOut, applied wire.Index
-	// batches are the batches handed out and not yet applied; bytes is their total size.
-	// Config.MaxCommittedBytes bounds it, so a slow state machine cannot fill the memory.
+	// batches are the batches of entries that were handed out and are not yet applied, and bytes is
+	// their total size. Config.MaxCommittedBytes limits that size, so that a slow state machine
+	// cannot fill the memory.
 	batches []applyBatch
 	bytes   int
 	// lastAtStart is the log's last index when the core was created. The core has not read the
 	// entries up to that index, so it discovers the membership changes among them only as it hands
 	// them out.
 	lastAtStart wire.Index
-	// changes are the indexes of the known membership changes that have not taken effect, rising.
+	// changes has the indexes of the known membership changes that have not taken effect yet, in
+	// rising order.
 	changes []wire.Index
 }
 
-// applyBatch is the entries of one Ready.Committed: the last index, and their total size.
+// applyBatch describes the entries of one Ready.Committed, by their last index and their
+// total size.
 type applyBatch struct {
 	last  wire.Index
 	bytes int
 }
 
-// addChange records a change of the membership at i.
+// addChange records that the entry at index i is a change of the membership.
 func (a *applyTracker) addChange(i wire.Index) {
 	if at, found := slices.BinarySearch(a.changes, i); !found {
 		a.changes = slices.Insert(a.changes, at, i)
@@ -66,7 +69,8 @@ func (c *Core) hasCommitted() bool {
 		(a.bytes == 0 || a.bytes < c.cfg.MaxCommittedBytes)
 }
 
-// takeCommitted hands out entries to apply: only what is durable here, in order, each once.
+// takeCommitted puts the entries that the host may apply into rd.Committed. An entry is handed out
+// only once, in order, and only when it is both committed and on this node's disk.
 func (c *Core) takeCommitted(rd *Ready) {
 	a := &c.apply
 	bytes := 0
@@ -96,7 +100,8 @@ func (c *Core) takeCommitted(rd *Ready) {
 	c.trimLog()
 }
 
-// markHandedOut counts entries as handed out and returns their bytes.
+// markHandedOut records that entries have been handed out, and returns their total size. It also
+// records the membership changes among them that are newer than the current membership.
 func (c *Core) markHandedOut(entries []wire.Entry) int {
 	bytes := 0
 	for i := range entries {
@@ -116,8 +121,8 @@ func (c *Core) markHandedOut(entries []wire.Entry) int {
 	return bytes
 }
 
-// Applied tells the core that the state machine has applied everything up to and including i. A
-// lower i than before is ignored.
+// Applied tells the core that the state machine has applied all entries up to and including i. The
+// call is ignored if i is not higher than in an earlier call.
 func (c *Core) Applied(i wire.Index) {
 	a := &c.apply
 	assert.That(i <= a.handedOut, "I7: applied what was never handed out")

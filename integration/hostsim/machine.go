@@ -27,9 +27,9 @@ type machine struct {
 	h     *host
 	group wire.GroupID
 	state flotilla.Snapshotter
-	count int        // number of commands that led to the state
+	count int        // the number of commands that led to the state
 	at    wire.Index // last applied index
-	// fails makes the next call fail.
+	// fails is an injected fault. If it is set, Apply returns errMachine.
 	fails bool
 }
 
@@ -60,14 +60,17 @@ func (m *machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 		return nil, err
 	}
 
+	// Check that the batch lies after the machine's last index, and that the machine of an imported
+	// group has the imported state by now.
 	s.failIf("snapshots", s.checks.snapshots.Applies(m.h.id, m.group, m.at, batch[0].Index))
 	s.failIf("imports", s.checks.imports.Applies(m.h.id, m.group, m.at))
 	m.at = batch[len(batch)-1].Index
-	// A durable machine saves its state after 300 in 1000 batches.
+	// If the run has durable machines, save the state, with a chance of 300 in 1,000.
 	defer m.persist(300)
 
 	for i := range batch {
-		// The models see each command once, from the first node that applies it.
+		// The models must see each command only once. So record it only if this node is the first
+		// to apply it.
 		if s.applied(m.h, m.group, m.count, &batch[i], results[i]) {
 			r := recorded{batch[i], results[i], s.now}
 			s.recordForDisaster(m.group, r)
@@ -81,8 +84,9 @@ func (m *machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 // Query implements multiraft.StateMachine.
 func (m *machine) Query(request []byte) ([]byte, error) { return m.state.Query(request) }
 
-// withoutSessions is a sabotage: it strips the sessions from commands, so that repetitions
-// take effect.
+// withoutSessions implements the sabotage noSessions. Package kv uses a command's session to apply
+// a repeated write only once. withoutSessions strips the sessions from the commands, so that
+// repeated writes take effect again.
 func withoutSessions(batch []multiraft.Command) []multiraft.Command {
 	out := make([]multiraft.Command, 0, len(batch))
 	for _, c := range batch {
@@ -95,10 +99,11 @@ func withoutSessions(batch []multiraft.Command) []multiraft.Command {
 	return out
 }
 
-// applied reports to the checkers that h has applied c as command number n of group g. fresh says
-// that no node has applied it before.
+// applied reports to the checkers that h has applied c as command number n of group g, and adds
+// that to the run's trace. fresh says that no node has applied the command before.
 func (s *Sim) applied(h *host, g wire.GroupID, n int, c *multiraft.Command, result []byte) (fresh bool) {
-	// The history of a lost node may rightly differ from that of the survivors.
+	// After a disaster, the history of a lost node may rightly differ from that of the survivors.
+	// It is then not checked.
 	if h.forked(g) {
 		return false
 	}
@@ -118,14 +123,18 @@ func (s *Sim) applied(h *host, g wire.GroupID, n int, c *multiraft.Command, resu
 	return fresh
 }
 
-// recorded is a data command, its result, and when the first node applied it.
+// recorded is a command of a data group, with its result and the time at which the first node
+// applied it.
 type recorded struct {
 	multiraft.Command
 	result []byte
 	at     time.Duration
 }
 
-// recordCommand reports a data command to the checkers.
+// recordCommand updates the checkers' models of data group g with a command. For a group of package
+// kv, there are three: sessions decides whether the command takes effect or is a repetition,
+// registers has the values of the keys, and outcomes notes which of a client's attempts were
+// applied. The value of a put identifies the attempt that wrote it.
 func (s *Sim) recordCommand(g wire.GroupID, c *recorded) {
 	if s.isKeyspace(g) {
 		s.recordKeyspaceCommand(c)
@@ -172,10 +181,13 @@ func (s *Sim) watch(h *host, g wire.GroupID, next wire.Index) {
 	}
 }
 
-// metadata is group 0's machine: the catalog without its file. Each call is durable, like the
-// catalog's transaction. The simulation can make a transaction fail, through h.catalogOutcome. With
-// outcomeLost it fails and changes nothing. With outcomeKept it reports a failure although its
-// changes have reached the disk.
+// metadata is the simulated machine of group 0. It applies commands to the product's catalog.View,
+// which it keeps in h.catalog and not in a file. Each call of Apply is one transaction, and its
+// changes survive a crash.
+//
+// The simulation can make a transaction fail, through h.catalogOutcome. With outcomeLost it fails
+// and changes nothing. With outcomeKept it reports a failure although its changes have reached
+// the disk.
 type metadata struct{ h *host }
 
 // Apply implements multiraft.StateMachine.
@@ -183,7 +195,7 @@ func (m *metadata) Apply(batch []multiraft.Command) ([][]byte, error) {
 	h, s := m.h, m.h.s
 	s.watch(h, wire.MetadataGroup, batch[0].Index)
 	switch {
-	case h.disk.full && h.disk.noReserve: // the log and the catalog share a file system
+	case h.disk.full && h.disk.noReserve: // a disk that is full for the log is full for the catalog
 		return nil, wire.ErrNoSpace
 	case h.catalogOutcome == outcomeLost:
 		return nil, errMachine
@@ -224,8 +236,8 @@ func (m *metadata) Apply(batch []multiraft.Command) ([][]byte, error) {
 // advance makes next the host's catalog.
 func (m *metadata) advance(next catalog.View) {
 	h, s := m.h, m.h.s
-	// Only a recovery changes FirstFree. A recovery raises the epoch by more than one, so tell the
-	// checker to allow that leap.
+	// Only a recovery of the cluster changes FirstFree, the first group id that may be used after
+	// it. A recovery raises the epoch by more than one, so tell the checker to allow that leap.
 	if next.Recovery().FirstFree != h.catalog.Recovery().FirstFree {
 		s.checks.epochs.Leap(next.Epoch, next.EpochTerm)
 	}
@@ -239,8 +251,9 @@ func (m *metadata) advance(next catalog.View) {
 	}
 }
 
-// commit ends the catalog's transaction. The node's epoch fence gets the catalog's epoch only if
-// the transaction is known to have succeeded. h.known is that epoch.
+// commit ends the catalog's transaction. Only if the transaction is known to have succeeded does
+// the node begin to refuse messages from epochs before the catalog's (h.fence). h.known remembers
+// that epoch for the checkers.
 func (m *metadata) commit() error {
 	if m.h.catalogOutcome == outcomeKept {
 		return errMachine

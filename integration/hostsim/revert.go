@@ -9,18 +9,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file reverts a node's disk to an older copy, as restoring a virtual machine's image would.
-// It does so in three steps: an image is taken (takeImage), the node runs until every peer has seen
-// it get further than the image, and the image is put back (revertOnceDetectable). Meanwhile
-// s.loss.image holds the image.
+// This file simulates a node whose disk is reverted to an older copy, as when a virtual machine's
+// image is restored. It does so in three steps: an image is taken (takeImage), the node runs until
+// every peer has seen it get further than the image, and the image is put back
+// (revertOnceDetectable). Meanwhile s.loss.image holds the image. Afterwards s.loss.victim is
+// the node.
 //
-// The product's starts.Record must detect the reverted disk at its next connection. Each node
-// records how far its own directory has come, and how far it has seen each peer's come. "How far"
-// is a wire.Start: the number of process starts (Incarnation), and the number of durable writes of
-// the log (Commits). A node whose peer has seen it further than its own record goes is reverted.
+// The product must detect the reverted disk at the node's next connection, by means of a
+// starts.Record (h.starts). In that record a node notes how far its own directory has come, and how
+// far it has seen each peer's come. "How far" is a wire.Start: the number of process starts
+// (Incarnation), and the number of durable writes of the log (Commits). If a peer has seen a node
+// get further than the node's own record goes, the node is reverted.
 //
-// The simulator knows which directory is reverted, and fails the run if the record misses it or
-// accuses another.
+// The simulator knows which directory is reverted (h.reverted). It fails the run if the product
+// misses that directory, or accuses another.
 
 // obsolete reports whether h runs from a directory that was replaced or reverted.
 func (h *host) obsolete() bool { return h.onStaleDir || h.reverted }
@@ -31,7 +33,7 @@ func (s *Sim) reverting() bool {
 	return s.loss.image != nil || s.loss.victim != nil && s.loss.victim.reverted
 }
 
-// savedStarts returns the record of starts on d.
+// savedStarts returns the record of starts that is saved on d, or an empty one.
 func (s *Sim) savedStarts(d *disk) starts.Record {
 	if d.starts == nil {
 		return starts.Record{}
@@ -41,7 +43,7 @@ func (s *Sim) savedStarts(d *disk) starts.Record {
 	return r
 }
 
-// openStarts adds the start of h to its record.
+// openStarts loads the record of h, which is starting, adds this start to it, and saves it.
 func (s *Sim) openStarts(h *host) {
 	h.starts = s.savedStarts(h.disk)
 	h.starts.Begin(wire.Start{
@@ -53,14 +55,17 @@ func (s *Sim) openStarts(h *host) {
 	h.disk.starts = h.starts.Encode()
 }
 
+// ownStart returns how far h has come. It first updates the count of commits in h's record
+// (Reached).
 func (h *host) ownStart() wire.Start {
 	h.starts.Reached(h.disk.commits)
 	return h.starts.Own()
 }
 
-// handshake has each end of l compare its own record with the point at which its peer last saw it.
-// Then each end notes where its peer is now. handshake reports whether the connection may open. A
-// node that finds itself reverted rejoins instead.
+// handshake is the check with which a connection on the link l begins. Each of the two hosts
+// compares its own record with the point at which its peer last saw it. Then each notes where its
+// peer is now. handshake reports whether the connection may open. It may not if a host finds itself
+// reverted, and that host rejoins.
 func (s *Sim) handshake(l *link) bool {
 	ends := [...]*host{l.a, l.b}
 	for _, h := range ends {
@@ -79,6 +84,8 @@ func (s *Sim) handshake(l *link) bool {
 	}
 
 	for _, h := range ends {
+		// Note reports whether the peer is a new process. Only then is the record saved
+		// immediately.
 		if peer := l.other(h); h.starts.Note(peer.id, peer.ownStart()) {
 			h.disk.starts = h.starts.Encode()
 		}
@@ -129,6 +136,7 @@ func (s *Sim) revertOnceDetectable(h *host) {
 		return
 	}
 
+	// Return unless every other member has seen this directory of h get further than the image.
 	for _, peer := range s.remainingMembers() {
 		if peer.up {
 			peer.disk.starts = peer.starts.Encode() // a real node saves its record every second
@@ -140,8 +148,9 @@ func (s *Sim) revertOnceDetectable(h *host) {
 			return
 		}
 	}
-	// A revert amounts to the loss of the disk, so wait until every group would survive that. An
-	// import that is about to become a group, with its only replica on h, would not.
+	// A revert amounts to the loss of the disk, so wait until every group would survive that loss.
+	// Also wait while h is announcing the end of an import, because the imported group would have
+	// its only replica on h.
 	if !s.lossIsSurvivable() || s.announcing(h) {
 		return
 	}
@@ -155,8 +164,8 @@ func (s *Sim) revertOnceDetectable(h *host) {
 	s.startFrom(h, image)
 }
 
-// rejoin wipes a reverted directory that was detected. The node joins again as if it had lost
-// its disk.
+// rejoin wipes the directory of h, which has found out that it is reverted. The node then joins
+// again, as if it had lost its disk.
 func (s *Sim) rejoin(h *host) {
 	s.stats.Reverted++
 	s.crash(h)

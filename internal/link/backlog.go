@@ -16,16 +16,19 @@ import (
 )
 
 // The backlog is the revisions that the source has and that the copy, the keyspace which follows
-// it, lacks. Normally the link's runner gets them through a session, which is one watch at a member
-// of the source. This file decides whether to catch up from a snapshot instead, and
-// implements that.
+// it, lacks. The runner, r, keeps the copy up to date. It normally gets the backlog through a
+// session, which is one watch at a member of the source. This file decides whether to catch up from
+// a snapshot instead, and implements that.
 //
-// etcd sends a watch that is behind watchBatch (1,000) revisions at a time. For each such batch,
-// etcd reads the whole remaining backlog again, and applies no writes meanwhile. So the cost of a
-// watch grows with the square of the backlog. A snapshot has the same revisions, blocks no writes,
-// and costs the same for any backlog. If it is cheaper, the runner replays the backlog out of a
+// If a watch is behind, etcd sends it batches of watchBatch (1,000) revisions. For each batch, etcd
+// reads the whole remaining backlog again, and applies no writes meanwhile. So the cost of a watch
+// grows with the square of the backlog. A snapshot has the same revisions, blocks no writes, and
+// costs the same for any backlog. If it is cheaper, the runner replays the backlog out of a
 // snapshot. The keyspace stays the same group, so the watches of its clients go on. What the source
 // writes meanwhile is the next, shorter backlog.
+//
+// A source that was restored from a backup may have another history than the copy. restoredf and
+// errOtherRevision make the errors that say so.
 
 // errLongBacklog ends a session, so that the runner can call replayBacklog.
 var errLongBacklog = errors.New("the copy is so far behind that a snapshot costs the source less than a watch")
@@ -34,6 +37,7 @@ var errLongBacklog = errors.New("the copy is so far behind that a snapshot costs
 // the size of a backlog.
 type sample struct{ revisions, events, bytes int64 }
 
+// sampleOfCopy returns the sample of some consecutive events from the copy's history.
 func sampleOfCopy(events []mvcc.Event) (s sample) {
 	for _, e := range events {
 		s.revisions = e.Revision - events[0].Revision + 1
@@ -43,6 +47,7 @@ func sampleOfCopy(events []mvcc.Event) (s sample) {
 	return s
 }
 
+// sampleOfWatch returns the sample of the events in a response of the source's watch.
 func sampleOfWatch(events []*mvccpb.Event) (s sample) {
 	for _, e := range events {
 		s.revisions = e.Kv.ModRevision - events[0].Kv.ModRevision + 1
@@ -59,7 +64,8 @@ func watchCost(backlog int64, sampled sample, minBytes int64) float64 {
 	scale := float64(backlog) / float64(max(sampled.revisions, 1))
 	events := scale * float64(max(sampled.events, 1))
 	bytes := max(scale*float64(sampled.bytes), float64(minBytes))
-	// The first revisions are read once, and the last ones once for every batch. Take the average.
+	// etcd reads the first revisions of the backlog once, and the last ones once for every batch.
+	// passes is the average. For 9,000 revisions, which are 9 batches, it is 5.
 	passes := (float64(backlog)/watchBatch + 1) / 2
 	// In one pass, an event costs as much as eventCost bytes of a snapshot, and each of its bytes
 	// half a byte. Sending the events counts as sendPasses further passes.
@@ -67,8 +73,8 @@ func watchCost(backlog int64, sampled sample, minBytes int64) float64 {
 }
 
 // checkBacklog returns errLongBacklog if a snapshot would cost the source less than sending backlog
-// revisions through a watch. That never applies to a flotilla source, which reads only the
-// revisions that it sends.
+// revisions through a watch. That is never so for a single batch. Nor is it if the source is a
+// flotilla cluster, which reads only the revisions that it sends.
 func (s *session) checkBacklog(ctx context.Context, backlog int64, sampled sample) error {
 	if backlog <= watchBatch || leaderStateOf(s.r.link()).Flotilla {
 		return nil
@@ -88,9 +94,12 @@ func (s *session) checkBacklog(ctx context.Context, backlog int64, sampled sampl
 	return nil
 }
 
-// checkLiveBacklog is checkBacklog for a watch that has just delivered events. If this node has
-// stalled, the source's revision as it last saw it is out of date, so it asks the source again
-// before it reads on. That pause costs etcd nothing, because it does no work for a watch that is
+// checkLiveBacklog calls checkBacklog for a running watch, which has just delivered events. It
+// returns only errLongBacklog or nil.
+//
+// stalled says that this node has made no progress for a while. The last revision that it has seen
+// at the source is then out of date, so it first asks the source for the current one (probe). The
+// watch waits meanwhile. That costs etcd nothing, because etcd does no work for a watch that is
 // not read.
 func (s *session) checkLiveBacklog(ctx context.Context, events []*mvccpb.Event, stalled bool) error {
 	if stalled && !leaderStateOf(s.r.link()).Flotilla {
@@ -108,8 +117,9 @@ func (s *session) checkLiveBacklog(ctx context.Context, events []*mvccpb.Event, 
 	return nil // ignore other errors: on a slow network, the answer may be stuck behind events
 }
 
-// replayBacklog replays the revisions that the copy lacks out of a snapshot, and takes the users
-// and roles from it too. It checks the source's history as a session does.
+// replayBacklog replays the revisions that the copy lacks out of a snapshot of the source, and
+// takes the users and roles from the snapshot too. Before it replays anything, it checks that the
+// snapshot continues the copy's history (backlogReplay).
 func (r *runner) replayBacklog(ctx context.Context) error {
 	return r.withSnapshot(ctx, func(snapshot io.Reader, revision int64) error {
 		reservation := r.tenant.Memory.Reservation()
@@ -134,12 +144,14 @@ func (r *runner) replayBacklog(ctx context.Context) error {
 	})
 }
 
-// backlogReplay replays the records of a snapshot, which come in the order of their revisions:
+// backlogReplay replays the records of a snapshot. Each record is one event, and they come in the
+// order of their revisions:
 //
 //	... skipped ... | from ... copied | copied+1 ... through
 //	                  must equal known  replayed into the copy
 //
-// The middle part proves that the source continues the copy's history.
+// The middle part has revisions that the copy has already. If they equal the copy's own events,
+// called known, the source continues the copy's history.
 type backlogReplay struct {
 	r *runner
 	// copied is the revision of the copy at the start. Records before revision from are skipped;
@@ -222,7 +234,8 @@ func (b *backlogReplay) add(ctx context.Context, head state.Head, record state.R
 	return nil
 }
 
-// flush replays the events so far. The history has been checked by then.
+// flush replays the buffered events into the copy. It is called only after the snapshot has
+// repeated all known events.
 func (b *backlogReplay) flush(ctx context.Context) error {
 	// Compact first, to free space if the quota is full.
 	if err := b.r.compactTo(ctx, b.compacted); err != nil {
@@ -234,8 +247,8 @@ func (b *backlogReplay) flush(ctx context.Context) error {
 	return err
 }
 
-// finish replays the remaining events. The source had reached revision before it made the snapshot,
-// so the snapshot must reach it too.
+// finish replays the remaining events, after the snapshot's last record. revision is one that the
+// source had reached before it made the snapshot, so the snapshot's history must reach it too.
 func (b *backlogReplay) finish(ctx context.Context, revision int64) error {
 	if b.from == 0 { // a compaction has left no record at all
 		return errNeedsSnapshot

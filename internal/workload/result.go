@@ -10,34 +10,35 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Result is what one call of Play measured. Latencies are those of the requests that succeeded.
+// Result holds the measurements of one call of Load.Play, which sends a load of requests to the
+// servers for some time. The latencies are those of the requests that succeeded.
 //
-// A paced load sends its requests on a schedule, at a fixed rate. Its latencies begin when a
-// request was due, not when it was sent. So a server that stalls is charged for every request that
-// had to wait.
+// A paced load sends its requests on a schedule, at a fixed rate. Its latencies count from the time
+// at which a request was due, not from when it was sent. So if a server stalls, the delay of every
+// request that had to wait is included.
 type Result struct {
-	// Took lasts until the last answer.
+	// Took is the time from the start until the last answer.
 	Took time.Duration
-	// All covers the requests of every kind but Progress. Writes covers Put, Update, Create
-	// and Delete.
+	// All is the latency of the requests of every kind except Progress, which asks for a watch's
+	// progress. Writes is that of the kinds Put, Update, Create and Delete.
 	All, Writes Latency
-	// Kinds has the kinds that were sent.
+	// Kinds has the latency of each kind of request that was sent.
 	Kinds map[Kind]Latency
-	// Events has the times from sending a write until a watch has its event. Deletions and values
-	// of less than 8 bytes are not timed.
+	// Events is the latency from sending a write until a watch has received its event. Deletions,
+	// and writes of values shorter than 8 bytes, are not timed.
 	Events Latency
-	// Failed counts the requests that failed and the streams of watches that broke. Causes divides
-	// them by the text of the error.
+	// Failed counts the requests that failed and the watch streams that broke. Causes has the same
+	// count, broken down by the text of the error.
 	Failed int64
 	Causes map[string]int64
 
-	// The rest is zero unless the load is paced.
+	// The following fields are zero unless the load is paced.
 
-	// Due counts the requests of the schedule. Missed are those that were never sent, because too
-	// many waited before them.
+	// Due counts the requests on the schedule. Missed counts those that were never sent, because
+	// too many earlier ones were still waiting.
 	Due, Missed int64
-	// Lateness is how late the generator noticed that a request was due. This part of the latencies
-	// is not the servers' doing.
+	// Lateness is the delay with which the load's generator noticed that a request was due. This
+	// part of the latencies is not caused by the servers.
 	Lateness Latency
 	// Saturated says that the answers did not keep up with the schedule. The latencies then grow
 	// with the length of the run.
@@ -47,7 +48,8 @@ type Result struct {
 // Rate returns the successful requests per second.
 func (r Result) Rate() float64 { return float64(r.All.Count) / max(r.Took, 1).Seconds() }
 
-// counters has the counters of one call of Play. It is safe for concurrent use.
+// counters collects the measurements while Play runs. Its method result turns them into a Result.
+// It is safe for concurrent use.
 type counters struct {
 	all, writes, events, lateness histogram
 	kinds                         [kinds]histogram
@@ -74,6 +76,8 @@ func (c *counters) succeed(kind Kind, took time.Duration) {
 	c.succeeded.Add(1)
 }
 
+// fail counts a failure. Once there are maxCauses different causes, it counts any new one under
+// "other causes".
 func (c *counters) fail(cause string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -86,7 +90,7 @@ func (c *counters) fail(cause string) {
 
 func causeOf(err error) string {
 	if status.Code(err) == codes.DeadlineExceeded {
-		return "no answer within the timeout" // gRPC has several texts for it
+		return "no answer within the timeout" // gRPC has several texts for a timeout
 	}
 	return status.Convert(err).Message()
 }

@@ -10,18 +10,21 @@ import (
 	"flotilla/raft/wire"
 )
 
-// joinGrace is how long Close waits, after ctx has ended, for goroutines that are inside the disk
-// or a machine.
+// joinGrace is how long Close waits, after its ctx has ended, for goroutines that are still in a
+// call to the disk or to a state machine.
 const joinGrace = 5 * time.Second
 
-// Close refuses new work, hands leaderships over and lets requests finish, until ctx ends or two
-// election timeouts have passed. Then it fails the remaining requests with CodeStopped or
-// CodeUnknownOutcome and waits for every goroutine. It may be called repeatedly; each call returns
-// when the engine has stopped. An error means that a goroutine is stuck in the disk or in a
-// machine.
+// Close stops the engine gracefully. It refuses new work, hands its leaderships over to other
+// nodes, and lets requests finish, until ctx ends or two election timeouts have passed. Then it
+// fails the remaining requests with CodeStopped or CodeUnknownOutcome, and waits for every
+// goroutine.
+//
+// Close may be called repeatedly, and each call returns when the engine has stopped. An error means
+// that a goroutine is stuck in a call to the disk or to a state machine.
 func (e *Engine) Close(ctx context.Context) error { return e.stop(ctx) }
 
-// Kill stops as a crash would, as far as peers and callers can tell, and waits for every goroutine.
+// Kill stops the engine without handing over leaderships or finishing requests. To peers and
+// callers, that looks like a crash. Kill waits for every goroutine.
 func (e *Engine) Kill() {
 	e.once.killed.Do(func() { close(e.killed) })
 	_ = e.stop(context.Background())
@@ -88,11 +91,11 @@ func (e *Engine) beginDrain() {
 }
 
 // checkDrained closes w.drained if no leadership is left to hand over and no entry is left to wait
-// for. It looks only at the groups that are awake (w.ticking).
+// for. It looks only at the groups in w.ticking, and so leaves out those that are asleep.
 func (w *worker) checkDrained() {
 	for _, g := range w.ticking {
-		// Nothing can finish at a replica that is out of service (it has no core), or after the log
-		// has failed permanently.
+		// Do not wait for a replica that is out of service, which has no core, or for any replica
+		// after the log has failed permanently (halted). Their requests can never finish.
 		if g.core == nil || w.halted {
 			continue
 		}
@@ -109,8 +112,8 @@ func (w *worker) checkDrained() {
 	close(w.drained)
 }
 
-// shutDown closes the queues, joins the goroutines and fails the waiting requests. A closed queue
-// accepts nothing, so no request can slip in afterwards and stay unanswered.
+// shutDown closes the queues, waits for the goroutines to end, and fails the waiting requests. A
+// closed queue accepts nothing, so no request can slip in afterwards and stay unanswered.
 func (e *Engine) shutDown(ctx context.Context) error {
 	e.cancel(errStopped)
 	remaining := make([]inboxItems, len(e.workers))
@@ -139,7 +142,8 @@ func (e *Engine) shutDown(ctx context.Context) error {
 	return err
 }
 
-// join waits for the goroutines that call the disk and the machines.
+// join waits for the goroutines that call the disk and the state machines. It gives up with an
+// error joinGrace after ctx has ended.
 func (e *Engine) join(ctx context.Context) error {
 	if !e.started.Load() {
 		return nil

@@ -12,24 +12,25 @@ import (
 	"flotilla/internal/tenant/fair"
 )
 
-// slowWork runs computations that anybody can ask for and that cost far more than the request:
+// slowWork runs computations that anybody can ask for, and that cost far more than the request:
 // hashes of passwords, and checks of signatures. They must not take all of the node's processors,
-// and one keyspace's flood must not delay another's login.
+// and a flood of them for one keyspace must not delay a login to another.
 //
-// So a computation passes three gates, each of which is a semaphore that serves its waiters
-// in turn:
-//  1. Its queue's permits. Each keyspace has its own queues, and a queue has permits for only half
-//     of the slots. So a flood waits here, and other queues still get their turn.
-//  2. slots, which all queues share. They bound the work to its share of the processors. If there
-//     are more slots than that share, a slot stays idle for a while after each computation.
-//  3. computing, which keeps one processor free. Go polls its sockets only every 10 ms while all
-//     processors are busy, and each step of every tenant's write would wait for that.
+// A caller first joins a queue of its keyspace. Its computation then passes three gates, each of
+// which is a semaphore that serves its waiters in turn:
+//  1. It gets one of its queue's permits. A queue has only half as many permits as there are slots.
+//     So a flood waits here, and other queues still get their turn.
+//  2. It gets one of the slots, which all queues share. They limit the work to its share of the
+//     processors. If there are more slots than that share allows, a slot stays idle for a while
+//     after each computation, which is its cooldown.
+//  3. It passes computing, which keeps one processor free. While all processors are busy, Go polls
+//     its sockets only every 10 ms, and each step of every tenant's write would wait for that.
 type slowWork struct {
 	slots *fair.Gate
-	// half is half of the slots.
+	// half is half the number of slots, and so the number of permits of each queue.
 	half int64
-	// computing bounds the running computations, to leave one processor free. It is tighter than
-	// slots only with two processors or fewer.
+	// computing limits the running computations, to leave one processor free. That limit is lower
+	// than the number of slots only on a machine with two processors or fewer.
 	computing *fair.Gate
 	// cooldown is how long a slot stays taken after a computation, as a multiple of the time that
 	// it took.
@@ -38,29 +39,30 @@ type slowWork struct {
 	maxQueued int
 
 	mu sync.Mutex
-	// queues has only those that are in use.
+	// queues has the queues that are in use. A queue is deleted when its last user leaves.
 	queues map[queueName]*workQueue
 }
 
-// queueName identifies a queue. A keyspace has one for anonymous callers and one for callers that
-// it knows, so that a flood from outside does not delay the latter.
+// queueName identifies a queue. A keyspace has one queue for anonymous callers and one for callers
+// that it knows, so that a flood from strangers does not delay the known callers.
 type queueName struct {
 	keyspace  flotilla.GroupID
 	anonymous bool
 }
 
+// workQueue is one queue of a slowWork.
 type workQueue struct {
 	work *slowWork
 	name queueName
-	// permits admits the calls that have a slot or are next to get one. Its size is the queue's
-	// half of the slots.
+	// permits is the first gate. A call holds a permit while it waits for a slot, and while it
+	// has one.
 	permits *fair.Gate
 	// users counts the calls in the queue, and its slots that are cooling down. slowWork.mu
 	// guards it.
 	users int
 }
 
-// newSlowWork returns work that keeps at most the fraction share of the processors busy.
+// newSlowWork returns a slowWork that keeps at most the fraction share of the processors busy.
 func newSlowWork(share float64, processors, maxQueued int) *slowWork {
 	// allowed is the number of processors that the work may keep busy, and may be a fraction. There
 	// are at least two slots, so that one queue cannot hold them all. If that exceeds allowed, each
@@ -78,7 +80,8 @@ func newSlowWork(share float64, processors, maxQueued int) *slowWork {
 	}
 }
 
-// join enters a queue, or fails at once if that is full. The caller must call leave.
+// join adds the caller to the named queue, or fails immediately if that queue is full. After a
+// success, the caller must call leave.
 func (w *slowWork) join(name queueName) (*workQueue, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -96,6 +99,7 @@ func (w *slowWork) join(name queueName) (*workQueue, error) {
 
 func (q *workQueue) leave() { q.count(-1) }
 
+// count adds n to the queue's users, and deletes the queue if none are left.
 func (q *workQueue) count(n int) {
 	q.work.mu.Lock()
 	defer q.work.mu.Unlock()
@@ -105,7 +109,8 @@ func (q *workQueue) count(n int) {
 	}
 }
 
-// run calls compute once it has a slot. It reports false if ctx has ended before.
+// run calls compute once it has passed the three gates. If ctx ends first, it returns false without
+// the call.
 func (q *workQueue) run(ctx context.Context, compute func()) bool {
 	w := q.work
 	if q.permits.Acquire(ctx, 1) != nil {
@@ -124,8 +129,9 @@ func (q *workQueue) run(ctx context.Context, compute func()) bool {
 		release()
 		return false
 	}
-	// Afterwards the processor is free at once, but the slot stays taken during its cooldown. It
-	// counts as a user of the queue meanwhile, so that the queue is not deleted.
+	// When compute returns, free the processor immediately, but keep the slot and the permit until
+	// the cooldown has passed. The slot counts as a user of the queue meanwhile, so that the queue
+	// is not deleted.
 	defer func(began time.Time) {
 		w.computing.Release(1)
 		q.count(1)
@@ -138,7 +144,8 @@ func (q *workQueue) run(ctx context.Context, compute func()) bool {
 	return true
 }
 
-// compute runs f in q. It fails if it gets no slot within the timeout of a request.
+// compute runs f in the queue q, on behalf of the client's call c. It fails if f does not get its
+// turn within the timeout of a request.
 func (c *call) compute(q *workQueue, f func()) error {
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.requestTimeout())
 	defer cancel()

@@ -8,33 +8,41 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Direction tells whether this node receives or sends.
+// Direction says whether this node is the receiver or the sender of a snapshot.
 type Direction string
 
-// The directions.
+// In means that this node receives the snapshot, and Out that it sends it.
 const (
 	In  Direction = "in"
 	Out Direction = "out"
 )
 
-// Transfer is a snapshot on its way to or from a peer.
+// Transfer describes the progress of a snapshot that is being sent to or received from a peer.
+// Index is the snapshot's log index, and Since is when the transfer began.
+//
+// The body of a snapshot is its content, without the header. A transfer can resume an interrupted
+// one, so the receiver may have a part of the body from the beginning.
 type Transfer struct {
 	Group     wire.GroupID
 	Peer      wire.NodeID
 	Direction Direction
 	Index     wire.Index
-	// Done is how many bytes of the body are durable at the receiver, and Before how many were when
-	// the transfer began. Total is the body's length, or 0 while unknown.
+	// Done is how many bytes of the body are durable at the receiver. Before is how many were
+	// durable when the transfer began. Total is the body's length, or 0 while that is unknown.
 	Done, Before, Total uint64
 	Since               time.Time
 }
 
-// activeTransfer is a row in the table of running transfers. Only the transfer's own goroutine
-// changes it.
+// activeTransfer is a row in the Courier's table of running transfers. The transfer's goroutine
+// calls track to add the row, size and advance as it makes progress, and end to remove it. Each
+// transfer emits exactly one TransferStarted and one TransferEnded.
+//
+// Only that goroutine changes the row, so it reads the row without a lock. It holds the Courier's
+// mutex for a change, because Courier.Transfers reads the row too.
 type activeTransfer struct {
 	c     *Courier
-	begun bool     // TransferStarted was emitted
-	x     Transfer // the Courier's mutex guards changes
+	begun bool     // whether TransferStarted has been emitted
+	x     Transfer // the row's data
 }
 
 // track adds a new transfer to the table.
@@ -56,8 +64,9 @@ func (t *activeTransfer) change(f func(row *Transfer)) {
 // size records the body's length.
 func (t *activeTransfer) size(total uint64) { t.change(func(row *Transfer) { row.Total = total }) }
 
-// advance records how much is durable at the receiver and returns the increase. The first call sets
-// the baseline and returns 0.
+// advance records how many bytes are durable at the receiver, and returns the increase since the
+// last call. The first call gives the bytes that the receiver had already, and returns 0. If there
+// are any, the transfer counts as resumed.
 func (t *activeTransfer) advance(durable uint64) (more uint64) {
 	if !t.begun {
 		if durable > 0 {
@@ -85,7 +94,8 @@ func (t *activeTransfer) begin(before uint64) {
 	})
 }
 
-// end removes the transfer from the table and emits TransferEnded.
+// end removes the transfer from the table and emits TransferEnded. If advance was never called, it
+// emits TransferStarted first.
 func (t *activeTransfer) end(err error) {
 	row := &t.x
 	switch {
@@ -111,7 +121,7 @@ func (t *activeTransfer) end(err error) {
 	})
 }
 
-// Transfers returns what is in progress, by group and peer.
+// Transfers returns the transfers that are in progress, sorted by group and then by peer.
 func (c *Courier) Transfers() []Transfer {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -10,8 +10,16 @@ import (
 	"flotilla/server/survey"
 )
 
-// warningSet collects the warnings of a plan, so that one which applies to a thousand keyspaces is
-// given once.
+// This file words the warnings of a plan. The command "flotilla apply" reads a File that declares
+// the cluster's settings and keyspaces. It makes a plan, which lists each difference from the
+// cluster as a Change: one Field of a keyspace or of the cluster, which goes From one value To
+// another.
+//
+// A change has a "cost" if the operator gives something up by it: redundancy, history, or auditing.
+// A plan lists its costs, so that they can be confirmed before it is carried out.
+//
+// warningSet collects the warnings of a plan. It groups equal ones, so that a warning that applies
+// to a thousand keyspaces is shown once.
 type warningSet struct {
 	// texts are the distinct warnings about keyspaces, in order. keyspaces maps each to the
 	// keyspaces that it applies to.
@@ -39,6 +47,7 @@ func (w *warningSet) add(keyspace, text string) {
 	w.keyspaces[text] = append(w.keyspaces[text], keyspace)
 }
 
+// sentences returns one sentence for each distinct warning, those about the cluster first.
 func (w *warningSet) sentences() []string {
 	all := w.cluster
 	for _, text := range w.texts {
@@ -47,8 +56,9 @@ func (w *warningSet) sentences() []string {
 	return all
 }
 
-// toggleEffects has the warning for each change of "open" and "suspended". A key is the field and
-// its new value. Auth is etcd's own authentication with users and passwords.
+// toggleEffects has the warning for each change of a keyspace's fields "open" and "suspended". A
+// key is the field's name and its new value. In the texts, Auth is etcd's own authentication with
+// users and passwords.
 var toggleEffects = map[string]string{
 	"open true":       "while Auth is off, callers without a certificate may read and change all keys, and lock others out by switching Auth on",
 	"open false":      "while Auth is off, callers without a certificate are locked out, even with a password",
@@ -56,15 +66,14 @@ var toggleEffects = map[string]string{
 	"suspended false": "the suspension ends, and clients are let in again",
 }
 
-// costlySettings are the settings whose change can have a cost. A cost is something that the
-// operator gives up: redundancy, history, or auditing. A plan lists its costs, so that they can be
-// confirmed before it is carried out.
+// costlySettings has the settings whose change can have a cost, by name.
 var costlySettings = map[string]struct {
-	// mayCost reports whether a change to this value can have a cost, if the current value is
-	// unknown.
+	// mayCost reports whether a change to this value can have a cost. It is used when the current
+	// value is unknown.
 	mayCost func(value string) bool
-	// cost says what a change gives up, or returns "". settingCost has already replaced "default"
-	// in the change's From and To by the cluster's value.
+	// cost describes what a change gives up, or returns "" if it gives up nothing. The caller,
+	// settingCost, has already replaced "default" in the change's From and To with the
+	// cluster's value.
 	cost func(Change) string
 }{
 	"replication":   {isAnyValue, replicationCost},
@@ -78,9 +87,9 @@ func isAnyValue(string) bool     { return true }
 func isOff(value string) bool    { return strings.TrimSpace(value) == "off" }
 func isNotOff(value string) bool { return !isOff(value) }
 
-// settingCost says what a change of a setting gives up, or returns "". A keyspace with the value
-// "default" uses the cluster's value. before and after have the cluster's values before and after
-// the plan.
+// settingCost describes what a change of a setting gives up, or returns "" if it gives up nothing.
+// A keyspace with the value "default" uses the cluster's value. The maps before and after have the
+// cluster's values before and after the plan is carried out.
 func settingCost(c Change, before, after map[string]string) string {
 	if c.From == "default" {
 		c.From = before[c.Field]
@@ -143,7 +152,8 @@ func mayCost(settings map[string]string) bool {
 	return false
 }
 
-// faultTolerance says how many failures a group with this many voters does not survive.
+// faultTolerance describes the smallest failure that a group with this many voters does not
+// survive.
 func faultTolerance(voters int) string {
 	switch voters {
 	case 1:
@@ -154,13 +164,15 @@ func faultTolerance(voters int) string {
 	return fmt.Sprintf("the failure of %d nodes loses the quorum", (voters+1)/2)
 }
 
-// compactionCost says which history a change of the setting "compaction" discards.
+// compactionCost describes the history that a change of the setting "compaction" discards, or
+// returns "" if it discards none. A value can be inherited ("default" or "unset"), which here means
+// that the nodes' flags decide.
 func compactionCost(c Change) string {
 	if retention.Inherits(c.To) && c.From != c.To {
 		return "compaction then follows the nodes' --etcd-auto-compaction-retention, which discards older history if it is set"
 	}
-	// Parse fails for an inherited value, and returns the zero Policy, which keeps everything. That
-	// is assumed because the nodes' flags, which would decide, are unknown here.
+	// Parse fails for an inherited value, and returns the zero Policy, which keeps all history.
+	// That is the best guess, because the nodes' flags are unknown here.
 	earlier, _ := retention.Parse(c.From)
 	next, _ := retention.Parse(c.To)
 	if !next.KeepsLess(earlier) {

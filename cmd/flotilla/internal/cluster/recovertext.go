@@ -14,23 +14,24 @@ import (
 	"flotilla/raft/wire"
 )
 
-// maxShownGroups limits the rows in the table of groups. A dry run shows all.
+// maxShownGroups limits the rows in the table of groups. A dry run shows all groups.
 const maxShownGroups = 20
 
-// recoveryReport is the JSON form of "flotilla cluster recover". The rest of this file makes
-// its text.
+// recoveryReport is the JSON output of "flotilla cluster recover". The rest of this file makes the
+// command's text output.
 //
 // A recovery lets a cluster go on without nodes that are permanently lost (Gone). The other nodes
 // are the survivors. The lost nodes are shut out, which means that the survivors refuse them if
-// they come back. A disaster.Result is the plan of a recovery or its outcome, and has two parts:
+// they come back. A disaster.Result is the plan of a recovery, or its outcome if Done is set. It
+// has two parts:
 //   - Group 0 has either kept its quorum (KeptQuorum), or goes on from the most advanced surviving
 //     replica, at the node Source. Changes after the entry KeptUpTo of that replica's log may
 //     be lost.
 //   - Groups lists the other groups that had no quorum. Each comes back from a survivor, from the
 //     backup, or empty (From). One that has a Problem does not come back.
 //
-// Apart from that, a keyspace can follow a source, which is another cluster that it copies, and can
-// be in the middle of a switch, in which it takes over from that source (Follows, Switching).
+// A group in that list may be a keyspace that Follows a source, which is another cluster that it
+// copies. It may also be Switching, which means that it was just taking over from that source.
 type recoveryReport struct {
 	disaster.Result
 	Groups       []groupReport `json:"groups,omitzero"`
@@ -38,6 +39,7 @@ type recoveryReport struct {
 	Next         []string      `json:"next"`
 }
 
+// groupReport is the JSON output for one group.
 type groupReport struct {
 	ops.GroupRecovery
 	MayBeMissing string `json:"may_be_missing"`
@@ -58,16 +60,17 @@ func reportOf(r *disaster.Result) recoveryReport {
 	return report
 }
 
-// recoveryText describes a recovery for people: its outcome if ran is set, and else its plan.
-// Unless all is set, a long table keeps only the groups that need attention.
+// recoveryText returns the text output for a recovery. It describes the outcome if ran is true, and
+// the plan otherwise. Unless all is true, a long table of groups is cut down to those that need
+// attention.
 func recoveryText(r *disaster.Result, ran, all bool) string {
 	return recoveryAccount(r, ran, all) + "\nnext: " + replaceLost
 }
 
 const replaceLost = "replace the lost nodes: start new ones with new ids and --join, and the replicas spread by themselves"
 
-// recoveryAccount is recoveryText without the advice to replace the lost nodes, which the Helm
-// chart does automatically.
+// recoveryAccount is recoveryText without the advice to replace the lost nodes. It is for the Helm
+// chart, which replaces them automatically.
 func recoveryAccount(r *disaster.Result, ran, all bool) string {
 	lines := []string{catalogLine(r)}
 	if r.Finalizes {
@@ -110,6 +113,7 @@ func recoveryAccount(r *disaster.Result, ran, all bool) string {
 	if slices.ContainsFunc(r.Groups, keyspaceFromSurvivor) {
 		lines = append(lines, "a keyspace goes on at a higher revision without its history, unless it follows a source: its clients list again, and log in again")
 	}
+	// NewIncarnation says that the backup has begun a new life, which is a separate history.
 	if slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.NewIncarnation }) {
 		lines = append(lines, newLifeText)
 	}
@@ -145,8 +149,8 @@ func catalogLine(r *disaster.Result) string {
 		r.Source, survivors, ops.NodePhrase(r.Gone))
 }
 
-// countGroups returns a line that counts the groups by what they come back from. ran chooses the
-// wording for an outcome over that for a plan.
+// countGroups returns a line that counts the groups by the source from which they come back. The
+// line describes an outcome if ran is true, and a plan otherwise.
 func countGroups(r *disaster.Result, ran bool) string {
 	if len(r.Groups) == 0 && len(r.Gone) == 0 {
 		return "keyspaces and other groups: all have their quorum"
@@ -217,8 +221,8 @@ func missingIn(g *ops.GroupRecovery) string {
 	case g.From == ops.FromEmpty:
 		return "all its keys"
 	case g.From == ops.FromBackup && g.Keyspace != g.Backup.Name && g.Backup.Name != "":
-		// The keyspace has another name now than in the backup, because a restore has set it
-		// aside since.
+		// The keyspace has another name now than in the backup. That means that a restore has
+		// replaced it since, and has given it a temporary name.
 		return "the keyspace itself: a restore has replaced it, so it is deleted, and stays only in the backup"
 	case g.From == ops.FromBackup:
 		return fmt.Sprintf("writes after %s, which were not backed up yet",
@@ -234,7 +238,7 @@ func missingIn(g *ops.GroupRecovery) string {
 	return after
 }
 
-// mayBeMissing says what the catalog may lack after the recovery.
+// mayBeMissing says what the catalog, which is the state of group 0, may lack after the recovery.
 func mayBeMissing(r *disaster.Result) string {
 	if r.KeptQuorum {
 		return "nothing of group 0, which has kept its quorum"

@@ -15,15 +15,17 @@ import (
 	kube "sigs.k8s.io/controller-runtime/pkg/client"
 )
 
-// recordDataKey is the key of the JSON in a record's Secret.
+// recordDataKey is the key under which a Secret's data has a record, as JSON.
 const recordDataKey = "record.json"
 
 // recordStore stores the records, and decides whether a record may grow within the limits of its
 // namespace.
 //
-// A resource is a tenant's Keyspace object in Kubernetes. Its record says what it owns, with one
-// claim for each keyspace. A record is stored as JSON in a Secret in the controller's namespace.
-// Its usage is the keyspaces and the storage that its claims count against the limits.
+// A resource is a tenant's Keyspace object in Kubernetes, and a reconcile is one pass of the
+// controller over one resource. A resource's record says what it owns, with one claim for each
+// keyspace. A record is stored as JSON in a Secret in the namespace of the release, which is the
+// controller's installation. A record's usage is the keyspaces and the storage that its claims
+// count against the limits.
 //
 // Reconciles of one namespace run concurrently, and two of them must not both be given what is left
 // under its limits. So the store keeps all usages in memory, and decides under one lock. A usage
@@ -31,13 +33,14 @@ const recordDataKey = "record.json"
 //
 // The usages in memory can be trusted for three reasons: only the elected controller writes
 // records, it loads them after its election, and one resource is never reconciled twice at a time.
-// A record that a restore adds later causes a reconcile, which counts it.
+// If a restore of Kubernetes' objects adds a record later, that causes a reconcile, which counts
+// the record.
 type recordStore struct {
 	api     kube.Client
 	release Release
 
 	mu sync.Mutex
-	// usages is nil until load has succeeded.
+	// usages has the usage of each resource's record. It is nil until load has succeeded.
 	usages map[types.NamespacedName]recordUsage
 }
 
@@ -47,6 +50,7 @@ func (store *recordStore) load(ctx context.Context) error {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	usages := map[types.NamespacedName]recordUsage{}
+	// List the Secrets page by page. The last page sets store.usages, which ends the loop.
 	for next := ""; store.usages == nil; {
 		var page corev1.SecretList
 		err := store.api.List(ctx, &page,
@@ -85,6 +89,8 @@ func decodeRecord(s *corev1.Secret) (*record, error) {
 	return r, nil
 }
 
+// asksToRevoke reports whether the operator has annotated a record's Secret, to end the access of a
+// resource that is absent.
 func asksToRevoke(record kube.Object) bool {
 	return record.GetAnnotations()[revokeAnnotation] == "true"
 }
@@ -106,15 +112,16 @@ func (store *recordStore) read(ctx context.Context, resource types.NamespacedNam
 	return r, nil
 }
 
-// write stores r, or deletes it if it has no claims. It returns the step that it took, or "" if r
-// is unchanged.
+// write stores r, or deletes it if it has no claims. It returns the kind of write that it made,
+// recordSaved or recordDeleted, or "" if none was needed.
 func (store *recordStore) write(ctx context.Context, r *record) (step, error) {
 	encoded, err := json.Marshal(r)
 	if err != nil {
 		return "", err
 	}
-	// r.stored and r.version are what the API server has, and are empty for a new record. r.revoke
-	// says that the Secret has the operator's revokeAnnotation, which a write removes.
+	// r.stored is the JSON that the API server has, and r.version is the Secret's resource version.
+	// Both are empty for a new record. r.revoke says that the Secret has the operator's
+	// revokeAnnotation. The record is then written even if it is equal, to remove that annotation.
 	unchanged := string(encoded) == r.stored && !r.revoke
 	newAndEmpty := len(r.Claims) == 0 && r.version == ""
 	if unchanged || newAndEmpty {
@@ -166,8 +173,8 @@ func (store *recordStore) count(r *record) {
 	}
 }
 
-// reserve is check, but also gives r the claims and counts them if they are allowed. The caller
-// then writes r.
+// reserve makes the same decision as check. If the claims are allowed, it also sets them in r and
+// counts them in memory, under the same lock. The caller must then write r.
 func (store *recordStore) reserve(r *record, held, claims []*claim, limit namespaceLimits) error {
 	store.mu.Lock()
 	defer store.mu.Unlock()
@@ -179,8 +186,8 @@ func (store *recordStore) reserve(r *record, held, claims []*claim, limit namesp
 	return err
 }
 
-// check decides whether a resource may grow from the claims in held to those in claims. Only growth
-// is refused, so a namespace whose limits were lowered keeps what it has.
+// check returns an error if the resource owner may not go from the claims in held to those in
+// claims. Only growth is refused, so a namespace whose limits were lowered keeps what it has.
 func (store *recordStore) check(owner types.NamespacedName, held, claims []*claim, limit namespaceLimits) error {
 	store.mu.Lock()
 	defer store.mu.Unlock()
@@ -209,6 +216,8 @@ func (store *recordStore) checkLocked(owner types.NamespacedName, held, claims [
 		}
 	}
 
+	// Check the limit on the quota of a single keyspace, for each claim that is new or larger than
+	// before. A limit of 0 means none.
 	for _, c := range claims {
 		grows := !slices.ContainsFunc(held, func(had *claim) bool {
 			return had.Keyspace == c.Keyspace && had.Bytes >= c.Bytes
@@ -220,6 +229,7 @@ func (store *recordStore) checkLocked(owner types.NamespacedName, held, claims [
 		}
 	}
 
+	// Check the namespace's totals, each only if this resource asks for more of it.
 	const next = "shards and retained data count too; ask for less, or ask the operator to raise the limit"
 	if count > limit.keyspaces && len(wants.keyspaces) > len(has.keyspaces) {
 		return refuse(reasonLimitExceeded, "the namespace would have %d keyspaces, and may have %d: %s",

@@ -7,12 +7,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Absence says how a voter goes missing. That determines of which set the other voters must be a
-// majority.
+// Absence is the way in which a group is to do without one of its voters: the voter is either wiped
+// or departs. The catalog uses it to check, before it allows either, that the group keeps its
+// quorum. After a wipe, the other voters must be a majority of all voters. After a departure, they
+// need only be a majority of those that remain.
 //
-// The two kinds differ on purpose. Take a group of two voters. One may depart: it helps to commit
-// its own removal, and the other is then a majority of one. But neither may be wiped, because the
-// other could never commit that removal alone.
+// Take a group of two voters. One may depart: it helps to commit its own removal, and the other is
+// then a majority of one. But neither may be wiped, because the other could never commit that
+// removal alone.
 type Absence uint8
 
 const (
@@ -25,13 +27,15 @@ const (
 	Departed
 )
 
-// QuorumWithout reports whether g still has a quorum when node n is absent. A voter counts towards
-// the quorum unless it was removed from the cluster, has lost its replica, or is not alive. If n is
-// no voter, the answer is true.
+// QuorumWithout reports whether g still has a quorum when node n is absent in the way that how
+// says. It goes by the group's actual members (g.Members). A voter counts towards the quorum unless
+// it was removed from the cluster, has lost its replica (g.Lost), or is not alive. If n is no
+// voter, the answer is true.
 //
-// Replicas of the catalog use the answer to refuse commands when they apply them, and may run
-// different releases. So for each group that a catalog can hold, the answer must never change
-// between releases. A catalog holds no group in a joint configuration.
+// Each replica of the catalog uses the answer to decide whether to refuse a command when it applies
+// it. The replicas may run different releases, and must all decide alike. So for each group that a
+// catalog can hold, the answer must never change between releases. Groups in a joint configuration
+// are exempt, because a catalog holds none.
 func (s *View) QuorumWithout(g *Group, n wire.NodeID, how Absence, alive func(wire.NodeID) bool) bool {
 	if !g.Members.IsVoter(n) {
 		return true
@@ -55,8 +59,8 @@ func (s *View) QuorumWithout(g *Group, n wire.NodeID, how Absence, alive func(wi
 	return voters.CountMembers(&members, factsOf).HasQuorum()
 }
 
-// afterDeparture returns the voters that need a quorum for n to depart. A sole voter stays until it
-// has added its successor.
+// afterDeparture returns the voters among which a quorum is needed if n is to depart: ids without
+// n. A sole voter is not taken out, because it stays until it has added its successor.
 func afterDeparture(ids []wire.NodeID, n wire.NodeID) []wire.NodeID {
 	if len(ids) == 1 {
 		return ids
@@ -64,8 +68,8 @@ func afterDeparture(ids []wire.NodeID, n wire.NodeID) []wire.NodeID {
 	return slices.DeleteFunc(slices.Clone(ids), func(x wire.NodeID) bool { return x == n })
 }
 
-// DecidesWithout reports whether g has a quorum without n's replica: it is QuorumWithout with
-// Wiped. alive is not called for n.
+// DecidesWithout reports whether g has a quorum if n's replica is lost. It is short for
+// QuorumWithout with Wiped. alive is not called for n.
 func (s *View) DecidesWithout(g *Group, n wire.NodeID, alive func(wire.NodeID) bool) bool {
 	return s.QuorumWithout(g, n, Wiped, alive)
 }
@@ -81,9 +85,10 @@ func (s *View) LostVoters(g *Group) (lost int) {
 }
 
 // VotersDue returns a function that says how many voters a group needs in order not to be
-// under-replicated. That is the replication factor, or the number of nodes in a smaller cluster. It
-// is never less than the number of voters that placement wants for the group (g.Voters). Draining
-// nodes count as nodes, although placement has stopped using them.
+// under-replicated. That is the group's replication factor, or the number of nodes if the cluster
+// has fewer. It is never less than the number of voters that placement wants for the group
+// (g.Voters). Draining nodes are counted, although placement has stopped using them. So with three
+// nodes and a factor of 3, a group is still due three voters while one node is drained.
 func (s *View) VotersDue() func(*Group) int {
 	var nodes uint64
 	for _, n := range s.Topology.Nodes {

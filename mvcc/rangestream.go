@@ -10,16 +10,18 @@ import (
 // This file serves etcd's RangeStream, which returns a range of keys in several responses, called
 // chunks. It has two sides. StreamRange runs at the node that serves the client, and sends one
 // query for each chunk. Each query begins after the last key of the chunk before. rangeChunk
-// answers such a query at a replica, from a draft, which is a working copy of the keyspace's state.
+// answers such a query at a replica. It reads from a draft, which is one goroutine's view of the
+// keyspace's state, and builds the response in that draft.
 //
-// A pair is an encoded key and value. A hit is a key that the range has matched, with what the
-// index knows about it (its version).
+// A pair is an encoded key and value. A hit is a key that the range has matched, together with its
+// version, which is what the index knows about it, such as the size of its pair.
 
 // chunkBytes is the size at which a chunk of a range ends.
 const chunkBytes = 1 << 20
 
-// rangeChunk answers with the first pairs of a range, up to chunkBytes or the request's limit.
-// Unlike a Range, it reports as its count only the pairs that it returns.
+// rangeChunk answers a query for one chunk, with the first pairs of the range r, up to chunkBytes
+// or the request's limit. The count in its response is the number of pairs that it returns, whereas
+// an ordinary Range counts all keys in the range.
 func (d *draft) rangeChunk(r *rangeRequest) error {
 	revision, err := d.readAt(r.revision)
 	if err != nil {
@@ -35,27 +37,30 @@ func (d *draft) rangeChunk(r *rangeRequest) error {
 		} else {
 			size += v.size + pairFraming
 		}
-		// Stop before this key if the chunk is full. The first key is always taken, however large,
-		// so that the stream advances. For the same reason a limit of 0, which means none, never
-		// matches.
+		// Stop before this key if the chunk is full or the limit is reached. The first key is
+		// always taken, however large, so that the stream advances. A limit of 0 means no limit,
+		// and never matches because hits is not empty here.
 		more = len(hits) > 0 && (size > chunkBytes || int64(len(hits)) == r.limit)
 		if !more {
 			hits = appendHit(hits, hit{key, v})
 		}
 		return !more
 	})
+	// Build the response from the hits. keepHits saves their slice for reuse by the next range.
 	defer d.keepHits(hits)
 	err = d.appendHits(r, hits)
 	d.endRange(more, int64(len(hits)))
 	return err
 }
 
-// StreamRange serves etcd's RangeStream for a RangeRequest. It calls query once for each chunk, so
-// it works on any node, and a slow client holds no resources. All chunks are read at one revision,
-// and a compaction past it ends the stream with ErrCompacted. Only the last chunk has the fields
-// More and Count, and send should add a response header only to that chunk.
+// StreamRange serves etcd's RangeStream for the RangeRequest in message. For each chunk it calls
+// query, which asks a replica, and then send. So it works on any node, and no replica holds
+// resources for a slow client. All chunks are read at one revision, and a compaction past it ends
+// the stream with ErrCompacted. Only the last chunk has the fields More and Count, and send should
+// add a response header only to that chunk.
 //
-// A request is refused if it names a sort order other than ascending keys, or filters by revisions.
+// A request is refused if it names a sort order other than ascending keys (ordered), or filters by
+// revisions (filtered).
 func StreamRange(
 	message []byte,
 	query func(query []byte) ([]byte, error),
@@ -94,8 +99,9 @@ func StreamRange(
 			r.revision = firstRevision
 		}
 
-		// Go on after this chunk, with the rest of the limit. A request without a limit has 0,
-		// which goes negative here and so never reaches 0 again.
+		// Prepare the next query: it begins after this chunk, with the rest of the limit. If the
+		// request has no limit, r.limit begins at 0 and goes negative here. So from now on it is 0
+		// only if a real limit is used up.
 		count += c.count
 		r.key = c.next
 		r.limit -= c.count
@@ -118,7 +124,7 @@ func StreamRange(
 	}
 }
 
-// chunk is a RangeResponse, taken apart.
+// chunk is a decoded RangeResponse.
 type chunk struct {
 	revision, count int64
 	more            bool

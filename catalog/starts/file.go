@@ -18,11 +18,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// FileName is the name of the record in a data directory.
+// FileName is the name of the file in a data directory that holds the Record.
 const FileName = "starts"
 
-// saveInterval is how long a new count of commits may stay unsaved. The news that a peer has
-// restarted does not wait for it, but is saved immediately.
+// saveInterval is how often a changed count of commits is saved. If a peer has restarted, or the
+// directory is found to be reverted, that is saved immediately.
 const saveInterval = time.Second
 
 // Config is what a File is opened with. All fields are required.
@@ -32,10 +32,11 @@ type Config struct {
 	// Generation and Incarnation are those of the process that is starting.
 	Generation  wire.Generation
 	Incarnation wire.Incarnation
-	// Commits returns how many commits the log has made durable. It must not block.
+	// Commits returns how many writes the node's log has made durable, which has nothing to do with
+	// Raft's commit index. It must not block.
 	Commits func() uint64
-	// Trouble is the error callback. It is called for a damaged file, and for the first of a series
-	// of saves that fail.
+	// Trouble is called with errors that do not stop the File: if the file is damaged, and for the
+	// first of a series of saves that fail.
 	Trouble func(error)
 }
 
@@ -99,7 +100,8 @@ func Open(cfg Config) (*File, error) {
 	return f, f.Save()
 }
 
-// Own returns the start of this process, with the commits that are durable now.
+// Own returns the present point in this directory's history: this process, with the number of
+// commits that are durable now.
 func (f *File) Own() wire.Start {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -10,9 +10,10 @@ import (
 )
 
 const (
-	// The second half of the node's limit on a resource is reserved for light users. Those are the
-	// keyspaces that hold at most 1/lightUseDivisor of their own limit. So a few busy keyspaces
-	// cannot shut out the rest.
+	// Once half of the node's limit on a resource is in use, the rest is reserved for light users.
+	// Those are the keyspaces that hold at most 1/lightUseDivisor of their own limit. So a few busy
+	// keyspaces cannot shut out the others. For example, if a node allows 10,000 requests and a
+	// keyspace 640, then beyond 5,000 requests at the node no keyspace can get more than 10.
 	lightUseDivisor = 64
 	// A node allows watchesPerCall times as many watches as streams (Limits.Calls), because a watch
 	// costs much less than a stream.
@@ -28,24 +29,26 @@ const (
 // keyspace's gauge passes the amount on to the node's.
 type usage struct {
 	requests, streams, requestBytes gauge
-	// lookups are the calls that wait to learn whether their keyspace exists. Until then they count
-	// in a usage for calls without a keyspace, as do the logins of all tenants. Anybody can cause a
-	// lookup, so they have a gauge of their own, and cannot use up the requests for those logins.
+	// lookups counts the calls that wait to learn whether their keyspace exists. Such calls count
+	// in a special usage for calls without a keyspace, in which the logins of all tenants count
+	// too. Anybody can cause a lookup. So lookups have a gauge of their own, and cannot fill the
+	// gauge requests, which those logins need.
 	lookups gauge
 	// unread and unreadLists are the bytes of responses that their clients have not read yet.
 	// unreadLists counts the responses to scans, which are reads of many keys, and unread
 	// all others.
 	unread, unreadLists gauge
-	// watches counts the watches, each with a weight for what it costs. stalled are the bytes held
-	// for watch streams that their clients do not read.
+	// watches counts the watches, each with a weight for what it costs. stalled counts the bytes
+	// that are held for watch streams whose clients do not read.
 	watches, stalled gauge
 	// scans bounds how many scans run at the same time.
 	scans *fair.Gate
-	// writes bounds the changes of keys that are being proposed. It is nil without
-	// Limits.KeyspaceWrites.
+	// writes bounds how many changes of keys are being proposed at the same time. It is nil if
+	// Limits.KeyspaceWrites is 0.
 	writes *fair.Gate
 }
 
+// nodeUsage returns the usage of the whole node.
 func nodeUsage(l Limits) usage {
 	return usage{
 		requests:     gauge{limit: l.Calls},
@@ -58,6 +61,7 @@ func nodeUsage(l Limits) usage {
 	}
 }
 
+// keyspaceUsage returns the usage of one keyspace, whose gauges also count in those of the node.
 func (s *Server) keyspaceUsage() usage {
 	l, all := s.cfg.Limits, &s.usage
 	var writes *fair.Gate
@@ -79,8 +83,9 @@ func (s *Server) keyspaceUsage() usage {
 	}
 }
 
-// connUsage has half the limits of a keyspace, so that a client that floods or hangs leaves
-// capacity for the others.
+// connUsage returns the usage of one connection. It has half the limits of a keyspace, so that a
+// client that floods or hangs leaves capacity for the others. But it always allows one message of
+// the largest size.
 func connUsage(cfg *Config) usage {
 	l := cfg.Limits
 	half := func(n int) int { return n - n/2 }
@@ -93,7 +98,7 @@ func connUsage(cfg *Config) usage {
 	}
 }
 
-// gauge is an amount with a limit.
+// gauge counts how much of one resource is in use, and has a limit for that amount.
 type gauge struct {
 	amount atomic.Int64
 	limit  int
@@ -105,6 +110,7 @@ type gauge struct {
 // gauge g.
 func (g *gauge) part(limit int) gauge { return gauge{limit: limit, sum: g} }
 
+// add adds n without checking any limit. A negative n releases that much.
 func (g *gauge) add(n int) {
 	g.amount.Add(int64(n))
 	if g.sum != nil {
@@ -112,7 +118,7 @@ func (g *gauge) add(n int) {
 	}
 }
 
-// fits reports whether n more fit.
+// fits reports whether n could be added to g now, and changes nothing.
 func (g *gauge) fits(n int) bool { return g.allows(g.amount.Load()+int64(n), n) }
 
 // allows reports whether g may grow by n, to a total of amount. For a keyspace's gauge it also
@@ -121,9 +127,10 @@ func (g *gauge) allows(amount int64, n int) bool {
 	if amount > int64(g.limit) {
 		return false
 	}
-	// A gauge without a sum has no other limit. A keyspace with an amount of 0 always passes:
-	// unread responses are added without a check, so those of other keyspaces can overfill the
-	// node, and that must not stop this one.
+	// Only a keyspace's gauge has the node's limit to check as well. Skip that check if the
+	// keyspace holds nothing and asks for nothing. Unread responses are added without a check, so
+	// those of other keyspaces can put the node over its limit, and that must not stop this
+	// keyspace.
 	if g.sum == nil || amount == 0 {
 		return true
 	}
@@ -136,7 +143,7 @@ func (g *gauge) allows(amount int64, n int) bool {
 	return g.sum.amount.Load()+int64(n) <= int64(capacity)
 }
 
-// take adds n if that fits.
+// take adds n if the limits allow it, and reports whether it has.
 func (g *gauge) take(n int) bool {
 	if !g.allows(g.amount.Add(int64(n)), n) {
 		g.amount.Add(int64(-n))
@@ -180,7 +187,9 @@ func (a gaugePair) take(n int) bool {
 	return true
 }
 
-// awaitReaders waits a while for clients to read their responses, if too many bytes are unread.
+// awaitReaders holds a call back while its connection or keyspace has too many bytes of unread
+// responses. If the clients do not read them within the time that a call may wait for a leader, it
+// returns an error.
 func (c *call) awaitReaders(unread gaugePair) error {
 	const step = 20 * time.Millisecond
 	// fits(0) is false while a gauge is over its limit.

@@ -31,6 +31,11 @@ const openRounds = 4
 //
 // Besides the clients, one watch of all keys records every event of the keyspace. In this file,
 // "the log" is that record, seen.Log, and not Raft's log.
+//
+// Rounds are a part of the Load l, which has two contexts. l.running ends when the clients are to
+// stop, and l.ctx ends later, when even the final reads are given up. l.pace sleeps, also through
+// the run's quiet periods, and reports whether its context is still live. l.board collects what the
+// judges find.
 type round struct {
 	*keyspace
 	began time.Time // the zero of the history's times
@@ -39,11 +44,12 @@ type round struct {
 	// revisions checks that the keyspace's revision never falls.
 	revisions *judge.Monotonic
 	logged    atomic.Int64 // the revision up to which seen.Log is complete
-	// seats is the number of writers, and also of readers and of watchers: each seat has one of
-	// each. rate is the requests per second of all writers and readers together.
+	// seats is the number of writers, which is also the number of readers and of watchers. Each
+	// seat has one client of each kind, connected to one node. rate is the requests per second of
+	// all writers and readers together.
 	seats int
 	rate  float64
-	// moves is set if the keyspace moves between two clusters, of which one follows the other as a
+	// moves is true if the keyspace moves between two clusters, of which one follows the other as a
 	// standby. Compactions are then left out of the history. A standby learns of a compaction only
 	// at its next poll. Until then it answers reads of compacted revisions, which etcd's model
 	// would reject if it knew of the compaction. The content of those answers is still checked.
@@ -55,6 +61,7 @@ type round struct {
 	seen judge.Round
 }
 
+// startRounds begins to play rounds in the background.
 func (l *Load) startRounds(context.Context) error {
 	if l.cfg.Etcd {
 		l.tasks.Go(func() {
@@ -100,7 +107,8 @@ func (l *Load) keepPlayingRounds() {
 	}
 }
 
-// createKeyspace tries until the keyspace exists or the clients are to stop.
+// createKeyspace tries to create the keyspace until it exists or the clients are to stop, and
+// reports whether it exists.
 func (l *Load) createKeyspace(name string) bool {
 	for pause := time.Duration(0); l.pace(l.running, pause); pause = retryDelay {
 		_, err := l.request(
@@ -137,7 +145,8 @@ func (l *Load) newRound(k *keyspace) *round {
 	}
 }
 
-// run runs the clients until await returns, calls played, and judges the round.
+// run plays and judges the round. The clients run until the function await returns. played is
+// called as soon as they have stopped, or could not start, and before the judging begins.
 func (r *round) run(await, played func()) {
 	l := r.load
 	defer r.conns.close()
@@ -184,7 +193,8 @@ func (r *round) play(await func()) {
 	l := r.load
 	ctx, cancel := context.WithCancel(l.running)
 	defer cancel()
-	// The writer and the reader of each seat share the rate.
+	// There are 2*r.seats writers and readers. Each pauses between its requests for so long that
+	// together they reach r.rate.
 	nodes, pause := r.nodes(), pauseFor(2*r.seats, r.rate)
 	var clients sync.WaitGroup
 	for seat := range r.seats {

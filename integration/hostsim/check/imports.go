@@ -11,8 +11,10 @@ import (
 // Imports checks that an import is atomic (ADR 0008). An import makes a new group from an existing
 // state. One node reserves a group id (Begun), and restores the state into its own replica
 // (Restored). Only then does the group appear in the catalog (Made). An import can also be
-// cancelled before that (Ended). The simulation reports each of these steps, and Imports checks
-// these rules:
+// cancelled before that (Ended).
+//
+// The simulation calls the method of that name at each of these steps. A method returns an error if
+// one of these rules is broken:
 //   - The id of an import is used once.
 //   - An import becomes a group only after its first replica has the state.
 //   - No machine applies a command before it has the state, and nothing is acknowledged before the
@@ -20,7 +22,8 @@ import (
 //   - An import that was reported as failed never becomes a group, and a cancelled one leaves
 //     no files.
 type Imports struct {
-	// groups is indexed by group id, through the function at.
+	// groups is indexed by group id. at(&c.groups, g) returns a pointer to the element of g, which
+	// is zero for a group that was never imported.
 	groups []imported
 }
 
@@ -30,8 +33,8 @@ type imported struct {
 	stage importStage
 	node  wire.NodeID
 	index wire.Index
-	// has lists the nodes that have restored the state. The state has one key that no client
-	// overwrites, and sum is the digest of its value. So sum shows at any later time whether a
+	// has lists the nodes that have restored the state. sum is the digest of the value of one key
+	// in that state, which no client overwrites. So that key shows at any later time whether a
 	// replica has got the imported state.
 	has []wire.NodeID
 	sum uint64
@@ -57,8 +60,8 @@ func (c *Imports) Created(g wire.GroupID) error {
 	return nil
 }
 
-// Begun records that id g was reserved for node's import of a state at index. sum is what
-// CheckValue must see later. idUsed says that a group has or had that id.
+// Begun records that node has reserved the id g to import a state whose log index is index. sum is
+// the digest that CheckValue must see later. idUsed is true if a group has or has had that id.
 func (c *Imports) Begun(g wire.GroupID, node wire.NodeID, index wire.Index, sum uint64, idUsed bool) error {
 	i := at(&c.groups, g)
 	if i.stage != importNone || idUsed {
@@ -83,18 +86,19 @@ func (c *Imports) Restored(node wire.NodeID, g wire.GroupID, index wire.Index) {
 	}
 }
 
-// Applies checks that a machine has the imported state before it applies a command. was is the
-// index that the machine has reached.
-func (c *Imports) Applies(node wire.NodeID, g wire.GroupID, was wire.Index) error {
-	if i := at(&c.groups, g); was < i.index {
+// Applies is called before node's machine of g applies a command, and checks that the machine has
+// the imported state. applied is the index that the machine has reached.
+func (c *Imports) Applies(node wire.NodeID, g wire.GroupID, applied wire.Index) error {
+	if i := at(&c.groups, g); applied < i.index {
 		return fmt.Errorf("node %d's machine of group %d is at %d and is given a command, and the group begins with a state at %d",
-			node, g, was, i.index)
+			node, g, applied, i.index)
 	}
 	return nil
 }
 
-// Made records that g has become a group. first is the first index of its log on the importing
-// node, or 0.
+// Made records that the import g has become a group. It checks that the importing node has the
+// state, and that its log begins after that state. first is the first index of that log, or 0 if
+// there is none.
 func (c *Imports) Made(g wire.GroupID, first wire.Index) error {
 	i := at(&c.groups, g)
 	switch {
@@ -110,11 +114,11 @@ func (c *Imports) Made(g wire.GroupID, first wire.Index) error {
 	return nil
 }
 
-// Ended records that g was deleted or its import cancelled. working says that the importing node
-// has cancelled the import while it was still carrying it out, which is a violation.
-func (c *Imports) Ended(g wire.GroupID, working bool) error {
+// Ended records that g was deleted or its import cancelled. stillRunning is true if the importing
+// node has cancelled the import while it was still carrying it out, which is a violation.
+func (c *Imports) Ended(g wire.GroupID, stillRunning bool) error {
 	i := at(&c.groups, g)
-	if working {
+	if stillRunning {
 		return fmt.Errorf("node %d takes back the import of group %d, on which it works", i.node, g)
 	}
 	switch i.stage {
@@ -136,7 +140,8 @@ func (c *Imports) Refused(g wire.GroupID) error {
 	return nil
 }
 
-// Acknowledged checks that g is a group when a command or the import is acknowledged.
+// Acknowledged is called when a command of g, or its import, is acknowledged to a client. It checks
+// that g has become a group by then.
 func (c *Imports) Acknowledged(g wire.GroupID) error {
 	if i := at(&c.groups, g); i.stage == importBegun || i.stage == importCancelled {
 		return fmt.Errorf("something of group %d is acknowledged, which is no group yet", g)
@@ -154,8 +159,8 @@ func (c *Imports) CheckValue(node wire.NodeID, g wire.GroupID, sum uint64) error
 }
 
 // Healed checks a node at the end of a run, when all faults are over. Its catalog v must have no
-// unfinished import. strays, the groups of which it has a snapshot but no replica, and staged, its
-// temporary files, must be empty.
+// unfinished import. strays are the groups of which the node has a snapshot but no replica, and
+// staged are its temporary files. Both lists must be empty.
 func (Imports) Healed(v *catalog.View, strays []wire.GroupID, staged []string) error {
 	switch {
 	case len(v.Imports) > 0:

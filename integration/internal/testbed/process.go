@@ -13,7 +13,10 @@ import (
 	"syscall"
 )
 
-// Process is one run of a server. Its methods are safe for concurrent use.
+// Process is one run of a server's program. Its output is appended to a log file. One goroutine
+// copies the standard output there, and looks for the "ready line", which flotilla prints once it
+// is ready to serve. That goroutine then waits for the process to end, and records the Exit. The
+// methods of Process are safe for concurrent use.
 type Process struct {
 	cmd     *exec.Cmd
 	logPath string
@@ -27,12 +30,13 @@ type Process struct {
 type Exit struct {
 	// Code is the exit code, or 128 plus the number of the signal, as in a shell.
 	Code int
-	// LastLines are the last two lines of the log: the program's error, and the next step that it
-	// advises.
+	// LastLines are the last two lines of the log. If flotilla has failed, they hold its error and
+	// its advice on what to do.
 	LastLines string
 }
 
-// The exit codes of a process that a signal has ended.
+// If a signal has ended a process, its exit code is signaled plus the signal's number. terminated
+// and Killed are the codes for SIGTERM and SIGKILL.
 const (
 	signaled   = 128
 	terminated = signaled + int(syscall.SIGTERM)
@@ -73,7 +77,7 @@ func start(cmd *exec.Cmd, logPath string, exited func(Exit)) (*Process, error) {
 	return p, nil
 }
 
-// copyOutput copies standard output to its end, and watches for the ready line.
+// copyOutput copies stdout to log until it ends. It closes p.ready when the ready line passes.
 func (p *Process) copyOutput(log io.Writer, stdout io.Reader) {
 	for lines := bufio.NewScanner(io.TeeReader(stdout, log)); lines.Scan(); {
 		if strings.HasPrefix(lines.Text(), "ready ") {
@@ -84,10 +88,11 @@ func (p *Process) copyOutput(log io.Writer, stdout io.Reader) {
 	_, _ = io.Copy(log, stdout)
 }
 
-// reap waits for the process, sets p.exit, and reports whether the process has ended without Kill
-// or Stop. That includes a process that fails just before SIGKILL reaches it.
+// reap waits for the process and sets p.exit. It returns true if the process has ended for another
+// reason than Kill or Stop. A process counts as such if it has failed on its own just before the
+// SIGKILL of Kill reached it.
 func (p *Process) reap() (unasked bool) {
-	_ = p.cmd.Wait() // the state has the result
+	_ = p.cmd.Wait() // ProcessState has the result
 	lines := strings.Split(p.logTail(), "\n")
 	p.exit = Exit{Code: p.cmd.ProcessState.ExitCode(), LastLines: strings.Join(lines[max(0, len(lines)-2):], " ")}
 	if status := p.cmd.ProcessState.Sys().(syscall.WaitStatus); status.Signaled() {
@@ -110,7 +115,8 @@ func (p *Process) logTail() string {
 	return strings.TrimSpace(string(tail))
 }
 
-// WaitReady blocks until flotilla has printed its ready line, the process has ended, or ctx has.
+// WaitReady blocks until flotilla has printed its ready line. It returns an error if the process or
+// ctx ends first.
 func (p *Process) WaitReady(ctx context.Context) error {
 	select {
 	case <-p.ready:
@@ -148,7 +154,7 @@ func (p *Process) end(sig syscall.Signal) error {
 	return p.Signal(sig)
 }
 
-// Kill is kill -9, and waits until the process is gone.
+// Kill sends SIGKILL, and waits until the process is gone.
 func (p *Process) Kill() error {
 	err := p.end(syscall.SIGKILL)
 	<-p.done

@@ -7,10 +7,13 @@ import (
 	"slices"
 )
 
-// This file puts a damaged leaf together again. The leaf's parent holds its size and checksum, so a
-// guess at its content can be tested. The material comes from the leaf's own readable entries and
-// from donors, which are other files with much the same entries. Any of them may be damaged too, or
-// be of an earlier or later state.
+// This file puts a damaged leaf together again. A leaf is a sorted list of entries, each a key and
+// a value. It is encoded as a head, a table with a 4-byte offset for each entry and one more for
+// the end, and the entries.
+//
+// The leaf's parent holds its size and checksum, so a guess at its content can be tested. The
+// material comes from the leaf's own readable entries and from donors, which are other files with
+// much the same entries. Any donor may be damaged too, or hold an earlier or later state.
 //
 //   1. Each key gets a slot with its candidate values, the likeliest first.
 //   2. A search tries combinations of candidates until one has the right size and checksum.
@@ -18,24 +21,28 @@ import (
 //      computes such bits from the checksum. A correction can match the checksum by chance, so it
 //      is accepted only if it is plausible.
 //
-// The payload of a value is those bytes at its end that are equal in all files that have the key
-// (Donors.Payload gives their number). The bytes before the payload may differ from file to file.
+// A value may have two parts. Its payload is those bytes at its end that are equal in all files
+// that have the key (Donors.Payload gives their number). The bytes before the payload may differ
+// from file to file.
 
 const (
-	// maxUncertainKeys is for how many keys of a leaf another candidate than the likeliest
-	// is tried.
+	// maxUncertainKeys is the largest number of keys for which one combination uses another
+	// candidate than the likeliest.
 	maxUncertainKeys = 10
-	// maxTrials bounds the checksums of one search. A wrong leaf passes one with odds of 1 in 2^32.
+	// maxTrials bounds how many checksums one search computes. Each has a chance of 1 in 2^32 of
+	// accepting a wrong leaf.
 	maxTrials = 256
 	// maxSteps bounds the combinations of candidates that one search tries. Most give a leaf of the
 	// wrong size, and cost no checksum.
 	maxSteps = 1 << 16
 )
 
-// reconstructLeaf returns the original bytes of the leaf at the given place, or nil. damaged is
-// what the file has there, or nil if that cannot be read. It searches again after each donor. As a
-// last resort it looks for flipped bits by the checksum.
+// reconstructLeaf returns the original bytes of a leaf, or nil if it cannot find them. at has the
+// leaf's size and checksum, and the range of its keys. damaged is what the file has in the leaf's
+// place, or nil if that cannot be read. It fetches the entries of one donor after the other, and
+// searches again after each. As a last resort it looks for flipped bits by the checksum.
 func reconstructLeaf(at nodeRange, damaged node, donors Donors) node {
+	// By key, own has the value in the damaged leaf, and donated the values of the donors so far.
 	own := map[string][]byte{}
 	donated := map[string][][]byte{}
 	for _, e := range damaged.guessEntries() {
@@ -68,9 +75,10 @@ func reconstructLeaf(at nodeRange, damaged node, donors Donors) node {
 // plausible reports whether there is evidence for a correction. n is the leaf after the correction,
 // and bits has the positions of the one or two bits that were flipped.
 //
-// For a flip in the leaf's table of offsets, it is enough that n is well formed. A flip in an entry
-// should be confirmed by a donor that has the corrected value. But bytes outside the payload may
-// exist in this file alone, so one unconfirmed flip is allowed there.
+// A flip in the leaf's table of offsets needs no evidence beyond n being well formed, which the
+// caller has checked. A flip in an entry should be confirmed by a donor that has the corrected
+// value. But bytes outside the payload may exist in this file alone, so one unconfirmed flip is
+// allowed there.
 func (n node) plausible(bits []int, donated map[string][][]byte, payload func(Entry) int) bool {
 	guessed := 0
 	for _, bit := range bits {
@@ -102,23 +110,24 @@ func (n node) plausible(bits []int, donated map[string][][]byte, payload func(En
 type preference int
 
 const (
-	// preferMajority begins with the value that most files have, and with the leaf's own among
-	// equals. It suits a leaf that has lost entries.
+	// preferMajority begins with the value that most files have, or with the leaf's own if there is
+	// no majority. It suits a leaf that has lost entries.
 	preferMajority preference = iota
-	preferOwn                 // for donors that have another state
-	preferDonors              // for a leaf that is mostly garbage
+	preferOwn                 // begins with the leaf's own value; suits donors with another state
+	preferDonors              // begins with the last donor's; suits a leaf that is mostly garbage
 )
 
-// slot is a key with its candidate values, the likeliest first. A nil candidate says that the leaf
-// lacks the key.
+// slot is a key with its candidate values, the likeliest first. A nil candidate stands for the
+// guess that the original leaf did not have the key. chosen is the index of the candidate that the
+// search is trying.
 type slot struct {
 	key        []byte
 	candidates [][]byte
 	chosen     int
 }
 
-// size returns the bytes that the chosen candidate takes in a leaf: an offset, the varint of the
-// key's length, the key and the value.
+// size returns the bytes that the chosen candidate takes in a leaf: 4 for its offset, the key's
+// length as a varint with 7 bits in each byte, the key and the value.
 func (s *slot) size() int {
 	value := s.candidates[s.chosen]
 	if value == nil {
@@ -127,6 +136,8 @@ func (s *slot) size() int {
 	return 4 + (bits.Len(uint(len(s.key)))+6)/7 + len(s.key) + len(value)
 }
 
+// sameCandidate reports whether a and b are equal. Unlike bytes.Equal, it tells nil from an
+// empty value.
 func sameCandidate(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
 
 // newSlot lists the candidates for a key. own is its value in the damaged leaf, or nil, and donated
@@ -179,8 +190,9 @@ func newSlot(key, own []byte, donated [][]byte, payload func(Entry) int, prefer 
 	return s
 }
 
-// majority returns the bitwise majority of a and the first and last of others. If there are not
-// three values of one length, it returns a.
+// majority returns a value in which each bit is set as in at least two of these three: a, the first
+// of others, and the last of others. If there are not three such values of one length, it
+// returns a.
 func majority(a []byte, others [][]byte) []byte {
 	if len(others) < 2 || len(others[0]) != len(a) || len(others[len(others)-1]) != len(a) {
 		return a
@@ -195,7 +207,7 @@ func majority(a []byte, others [][]byte) []byte {
 }
 
 // blends returns all values that take each byte from either a or b. It returns none unless the two
-// are small, have the same length, and differ in at most three bytes.
+// have the same length, of at most maxFlipped bytes, and differ in at most three bytes.
 func blends(a, b []byte) (all [][]byte) {
 	if len(a) != len(b) || len(a) > maxFlipped {
 		return nil
@@ -217,8 +229,9 @@ func blends(a, b []byte) (all [][]byte) {
 	return all
 }
 
-// search looks for the combination of candidates that gives a leaf the wanted size and checksum. It
-// tries first the combinations that depart from the likeliest candidate in the fewest slots.
+// search looks for the combination of candidates that gives a leaf the size and checksum in want.
+// It tries first the combinations that depart from the likeliest candidate in the fewest slots. The
+// fields entries and leaf are buffers in which it builds each leaf that it tries.
 type search struct {
 	want  ref
 	slots []*slot

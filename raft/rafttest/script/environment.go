@@ -10,9 +10,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file has the script commands that control the environment of the Raft cores (network, disks
-// and state machines), and those that show their state. The method cmdX implements the command x,
-// and commands.go gives the syntax of each.
+// A script is a text that drives a simulated cluster of Raft cores, one command to a line. This
+// file has the commands that control the environment of the cores (network, disks and state
+// machines), and those that show their state. The method cmdX implements the command x, and
+// commands.go gives the syntax of each.
 //
 // A message that a core sends waits in s.net as a packet, until a command delivers or drops it.
 // Such a command takes a selection, like "1->2 type=append", and a.matcher returns the test for
@@ -61,7 +62,8 @@ func (s *Script) cmdDup(a arguments) {
 	}
 }
 
-// cmdHold keeps packets back until release; deliver and settle pass them over.
+// cmdHold keeps the selected packets back until the command release. The commands that deliver
+// packets skip them meanwhile.
 func (s *Script) cmdHold(a arguments) {
 	match, n := a.matcher(), 0
 	for i := range s.net {
@@ -85,6 +87,7 @@ func (s *Script) cmdRelease(a arguments) {
 	}
 }
 
+// cmdNet prints the packets in the network.
 func (s *Script) cmdNet(arguments) {
 	for i := range s.net {
 		p := &s.net[i]
@@ -119,12 +122,13 @@ func (s *Script) cmdCut(a arguments) {
 	}
 }
 
+// cmdHeal undoes all cuts.
 func (s *Script) cmdHeal(arguments) {
 	clear(s.cuts)
 }
 
-// cmdPersist makes a node's queued writes durable, and tells its core. cmdSync and cmdNotify do
-// these two things separately.
+// cmdPersist makes a node's queued writes durable, and tells its core. An optional second argument
+// limits the number of writes. cmdSync and cmdNotify do the two things separately.
 func (s *Script) cmdPersist(a arguments) {
 	n := a.node(0)
 	for range a.count(1, 1<<30) {
@@ -145,17 +149,21 @@ func (s *Script) cmdSync(a arguments) {
 	s.synced[a.node(0)] = token
 }
 
+// cmdNotify tells a node's core that the write of the last cmdSync is durable.
 func (s *Script) cmdNotify(a arguments) {
 	s.cluster.Call(a.node(0), func(c *raft.Core) { c.Persisted(s.synced[a.node(0)]) })
 }
 
+// cmdDisk sets whether a node's writes wait for the command persist ("manual"), or become durable
+// automatically.
 func (s *Script) cmdDisk(a arguments) {
 	s.manualDisk[a.node(0)] = a.word(1) == "manual"
 }
 
-// errUnreadable is what a broken disk answers.
+// errUnreadable is the error that a broken disk returns.
 var errUnreadable = errors.New("unreadable sector")
 
+// cmdBreak makes a node's disk fail with errUnreadable, until cmdRepair.
 func (s *Script) cmdBreak(a arguments) {
 	s.cluster.Disk(a.node(0)).Break(errUnreadable)
 }
@@ -164,6 +172,8 @@ func (s *Script) cmdRepair(a arguments) {
 	s.cluster.Disk(a.node(0)).Break(nil)
 }
 
+// cmdApply has two forms. "apply N auto" and "apply N manual" set whether node N's state machine
+// applies committed entries automatically. "apply N [COUNT]" makes it apply now.
 func (s *Script) cmdApply(a arguments) {
 	n := a.node(0)
 	switch w := a.word(1); w {
@@ -211,6 +221,7 @@ func (s *Script) cmdViolated(arguments) {
 	s.expected = true
 }
 
+// chosenNodes returns the node that the first argument names, or all nodes if there is none.
 func (s *Script) chosenNodes(a arguments) []wire.NodeID {
 	if len(a.words()) > 0 {
 		return []wire.NodeID{a.node(0)}
@@ -218,6 +229,7 @@ func (s *Script) chosenNodes(a arguments) []wire.NodeID {
 	return s.cluster.Nodes()
 }
 
+// cmdLog prints the log on the disk of each chosen node.
 func (s *Script) cmdLog(a arguments) {
 	for _, n := range s.chosenNodes(a) {
 		d := s.cluster.Disk(n)
@@ -248,6 +260,7 @@ func (s *Script) cmdLog(a arguments) {
 	}
 }
 
+// cmdMachine prints the entries that the state machine of each chosen node has applied.
 func (s *Script) cmdMachine(a arguments) {
 	for _, n := range s.chosenNodes(a) {
 		fmt.Fprintf(&s.out, "%s applied: %s\n", n, rafttest.FormatEntries(s.cluster.Machine(n)))

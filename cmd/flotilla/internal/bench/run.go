@@ -28,9 +28,10 @@ import (
 // or keyspaces behind.
 const cleanUpTimeout = 30 * time.Second
 
-// loadRun is one run of "bench keyspaces" or "bench etcd". A tenant is one keyspace or etcd under
-// load. The tenants are either temporary keyspaces, which the run creates and deletes, or
-// existing ones.
+// loadRun is one run of "bench keyspaces" or "bench etcd". The embedded loadPlan has the values of
+// the command's flags. A tenant is one keyspace or etcd under load. The tenants are either
+// temporary keyspaces, which the run creates and deletes, or existing ones. The command calls
+// execute with a function that sets the tenants up and calls measure.
 //
 // Existing tenants may hold somebody's data, so a run keeps these rules:
 //   - It writes only below a prefix that it has seen empty.
@@ -39,7 +40,7 @@ const cleanUpTimeout = 30 * time.Second
 //   - However it ends, it removes what it has created, or says what is left.
 //
 // Removing the keys does not remove their history, which takes up quota until the next compaction.
-// The run tells the user so, before and after.
+// The run tells the user so, both before it writes and at its end.
 type loadRun struct {
 	loadPlan
 	sh *shell.Shell
@@ -48,15 +49,16 @@ type loadRun struct {
 	tenants []*tenant
 	// temporary says that the run creates its own keyspaces.
 	temporary bool
-	meter     serverMeter
-	progress  *progress.Progress
+	// meter reads the servers' CPU time and memory from their metrics.
+	meter    serverMeter
+	progress *progress.Progress
 
 	notes []string
 	// leavesHistory says that the run has begun to write to existing tenants.
 	leavesHistory bool
 	// result is nil until something was measured.
 	result *loadResult
-	// leftovers says what could not be removed.
+	// leftovers is the error that says which keys or keyspaces could not be removed, or nil.
 	leftovers *exit.Error
 }
 
@@ -78,8 +80,8 @@ func (b *loadRun) execute(ctx context.Context, work func(context.Context) error)
 	ctx, stop := shell.UntilSignal(ctx)
 	defer stop()
 	// Neither a closed terminal (SIGHUP) nor a closed pipe (SIGPIPE) may end the process before it
-	// has cleaned up. A closed pipe is likely, because Ctrl-C also ends the reader in "flotilla
-	// bench | tee".
+	// has cleaned up. So SIGHUP only cancels ctx, and SIGPIPE is caught and ignored. A closed pipe
+	// is likely, because Ctrl-C also ends the reader in "flotilla bench | tee".
 	if !signal.Ignored(syscall.SIGHUP) {
 		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
 		defer stop()
@@ -128,8 +130,8 @@ func (b *loadRun) measure(ctx context.Context) error {
 	}
 	defer b.closeConnections()
 
-	// Read the metrics once now, so that an unreachable server times out before the warmup and not
-	// after it.
+	// Read the metrics once now. If a server's metrics are unreachable, the wait for the timeout
+	// then comes before the warmup, and not between it and the measurement.
 	b.meter.read(ctx)
 	if err := b.forTenants(ctx, "connecting", b.connect); err != nil {
 		return err
@@ -175,8 +177,8 @@ func (b *loadRun) measure(ctx context.Context) error {
 	return cmp.Or(err, stopped)
 }
 
-// newLoad builds the workload. For existing tenants it limits the growth, and leaves out
-// compactions unless --compact is given.
+// newLoad builds the workload. For existing tenants it limits how many bytes the load may add
+// (MaxGrowth), and leaves out compactions unless --compact is given.
 func (b *loadRun) newLoad() (*workload.Load, error) {
 	if b.compacts() && !b.temporary && !b.compact {
 		b.Mix = b.Mix.Without(workload.Compact)
@@ -261,9 +263,9 @@ func (b *loadRun) cleanUp(ctx context.Context, step string, remove func(context.
 	var consecutiveFailures atomic.Int64
 	// One failure does not stop the cleanup of the other tenants.
 	_ = b.forTenants(ctx, step, func(ctx context.Context, t *tenant) error {
-		// Skip a tenant that has nothing to remove. Also give up if many keyspaces fail in a row.
-		// They are all in one cluster, which is then probably gone, and a timeout for each of a
-		// thousand tenants would take a quarter of an hour.
+		// Skip a tenant that has nothing to remove. If the tenants are keyspaces, also give up
+		// after many failures in a row. Keyspaces are all in one cluster, which is then probably
+		// gone, and waiting for a timeout for each of a thousand would take a quarter of an hour.
 		if !t.needsCleanup || b.noun == "keyspace" && consecutiveFailures.Load() >= connect.MaxParallel {
 			return nil
 		}
@@ -283,7 +285,8 @@ func (b *loadRun) cleanUp(ctx context.Context, step string, remove func(context.
 	b.leftovers = b.leftoverError(cause)
 }
 
-// forTenants runs do for each tenant, several at a time. After a failure it starts no more calls.
+// forTenants runs do for each tenant, several at a time, and shows the progress under the name
+// step. After a failure it starts no more calls.
 func (b *loadRun) forTenants(ctx context.Context, step string, do func(context.Context, *tenant) error) (err error) {
 	var done atomic.Int64
 	b.withProgress(func() string { return fmt.Sprintf("%s: %d of %d", step, done.Load(), len(b.tenants)) }, func() {
@@ -303,7 +306,7 @@ func (b *loadRun) forTenants(ctx context.Context, step string, do func(context.C
 	return err
 }
 
-// withProgress runs work, and meanwhile shows its state once a second.
+// withProgress runs work, and meanwhile shows the text that state returns, once a second.
 func (b *loadRun) withProgress(state func() string, work func()) {
 	working, done := context.WithCancel(context.Background())
 	var shown sync.WaitGroup

@@ -35,6 +35,10 @@ func DebugCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
+// debugBundle carries out "flotilla debug bundle". It collects diagnostic files from all nodes into
+// one archive, and writes that to the file that the argument names, or to standard output for "-".
+// A file appears under its name only once it is complete. If something cannot be collected, such as
+// the files of a node that is down, the command only warns.
 func debugBundle(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	path := collect.Name(time.Now()) + ".tar.gz"
 	force := s.On("force")
@@ -50,6 +54,8 @@ func debugBundle(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		write := func(w io.Writer) (collect.Manifest, error) {
 			p := sh.Progress()
 			p.Waiting("the nodes record their profiles")
+			// BaseCtx has no timeout. The flag --timeout (c.Timeout) applies to each single
+			// request.
 			m, err := collect.Bundle(c.BaseCtx, w, collect.Options{
 				Endpoints: cfg.Endpoints,
 				TLS:       cfg.TLS,

@@ -32,15 +32,24 @@ func Command(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// A node that bootstraps a cluster first waits for the members of an earlier cluster to dial it.
-// Such a peer notices a dead node within an election timeout, and dials it within redialBackoff.
-// maxBootstrapWait bounds that wait.
+// A node that is told to bootstrap a cluster may really be a member of an existing one that has
+// lost its data. So it first waits to see whether a former peer dials it. Such a peer notices a
+// dead node within an election timeout, and dials it within redialBackoff more. The wait is the sum
+// of the two, but at most maxBootstrapWait.
 const (
 	redialBackoff    = 1500 * time.Millisecond
 	maxBootstrapWait = 10 * time.Second
 )
 
-// run runs a node until a signal or its failure.
+// run carries out "flotilla serve". It sets up the process, starts the node, and then handles these
+// events until the node stops:
+//   - When the certificates' files change, it reloads them.
+//   - When the node is ready, it prints the "ready" line, for which scripts wait.
+//   - When the node fails, it returns the error. But if the node's data directory is superseded, it
+//     starts the node again, which then joins the cluster with an empty directory.
+//   - SIGHUP reloads the certificates and the log level. SIGINT and SIGTERM stop the node.
+//
+// If systemd has started the process, run also reports each change of state to it (manager).
 func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) {
 	o := readOptions(s)
 	o.version = sh.Version
@@ -52,6 +61,8 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 	timerslack.Widen()
 	level := new(slog.LevelVar)
 	level.Set(o.logLevel)
+	// The log and standard output go through queues, so that a reader that stalls cannot block the
+	// node. stalled reports whether the log's reader has.
 	log, stalled := sh.QueuedLogger(o.logFormat, level)
 	o.flags = flagsDocument(s.All, level)
 	o.logStalled = stalled
@@ -66,6 +77,7 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 	defer signal.Stop(signals)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	// Set Go's memory limit now, and restore the old one on return.
 	defer o.memory.limitHeap(log)()
 
 	go returnIdleMemory(ctx)
@@ -88,13 +100,14 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 		case <-retry:
 			retry = renew(n)
 		case <-ready:
+			// A nil channel is never ready, so this case runs once for each start of the node.
 			ready = nil
 			fmt.Fprintln(sh.Out, readyLine(n))
 			manager.ready(readyLine(n))
 		case <-n.Host.Failed():
 			err := n.Host.Err()
-			// The node has lost its disk, or data that it needs. Restart it, so that it
-			// joins again.
+			// The node has lost its disk, or data that it needs. Restart it within this process, so
+			// that it joins the cluster again.
 			if errors.Is(err, flotilla.ErrSuperseded) {
 				log.Warn("the data on this disk is no longer usable, or the cluster knows this node with another disk: joining again",
 					"reason", err)
@@ -128,8 +141,8 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 // ignores SIGPIPE. Commands that only print keep that default.
 func ignoreSIGPIPE() { signal.Ignore(syscall.SIGPIPE) }
 
-// startUnlessStopped is startNode, but a signal interrupts it. A joining node may wait long for its
-// cluster.
+// startUnlessStopped calls startNode, and lets a signal interrupt it. That is needed because a
+// joining node may wait long for its cluster.
 func startUnlessStopped(ctx context.Context, o options, log *slog.Logger) (*node.Node, error) {
 	ctx, stop := shell.UntilSignal(ctx)
 	defer stop()
@@ -140,6 +153,8 @@ func startUnlessStopped(ctx context.Context, o options, log *slog.Logger) (*node
 	return n, err
 }
 
+// certificateFiles returns the paths to watch for renewed certificates. dir is the directory with
+// the node's own.
 func certificateFiles(s *cmdline.Settings, dir string) []string {
 	return []string{
 		filepath.Join(dir, pki.CAFile), filepath.Join(dir, pki.NodeFile),
@@ -148,9 +163,9 @@ func certificateFiles(s *cmdline.Settings, dir string) []string {
 	}
 }
 
-// renew reloads certificates whose files have changed. If that fails, it returns when to try again:
-// a file's mode may be corrected, or a certificate may become valid, without another change of the
-// contents.
+// renew reloads the certificates. It returns nil if that succeeds, and otherwise a channel that
+// fires when it is time to try again. A retry may succeed although the files' contents stay the
+// same, because a file's mode may be corrected, or a certificate may become valid.
 func renew(n *node.Node) (retry <-chan time.Time) {
 	if n.ReloadCertificates() != nil {
 		return time.After(time.Minute)
@@ -171,7 +186,8 @@ func reload(s *cmdline.Settings, n *node.Node, level *slog.LevelVar, log *slog.L
 		var l slog.Level
 		err = l.UnmarshalText([]byte(x.Value))
 		if err == nil {
-			// Log the change if either the old or the new level allows it.
+			// Use the more verbose of the two levels for one line, so that the change is logged if
+			// either of them allows it.
 			level.Set(min(l, level.Level()))
 			log.Info("log level", "level", l, "from", x.Origin)
 			level.Set(l)
@@ -183,7 +199,8 @@ func reload(s *cmdline.Settings, n *node.Node, level *slog.LevelVar, log *slog.L
 	return errors.Join(certErr, err)
 }
 
-// awaitingRestart names the settings that have changed, and that a reload does not apply.
+// awaitingRestart returns the names of the settings that differ between running and fresh, and that
+// a reload does not apply.
 func awaitingRestart(running, fresh []cmdline.Setting) (names []string) {
 	for _, x := range fresh {
 		unchanged := func(old cmdline.Setting) bool { return old.Name == x.Name && old.Value == x.Value }
@@ -194,8 +211,8 @@ func awaitingRestart(running, fresh []cmdline.Setting) (names []string) {
 	return names
 }
 
-// captureLibraries redirects what net/http and quic-go write through package log to log, as
-// warnings.
+// captureLibraries redirects the output of the standard package log, which net/http and quic-go
+// use, to the given logger, as warnings.
 func captureLibraries(log *slog.Logger) {
 	slog.SetLogLoggerLevel(slog.LevelWarn)
 	slog.SetDefault(log.With("from", "library"))

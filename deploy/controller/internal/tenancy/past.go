@@ -17,14 +17,18 @@ import (
 
 // checkPast keeps the controller from replacing a lost keyspace with an empty one.
 //
-// The controller creates the keyspaces that a Kubernetes resource (p.resource) declares. If the
-// backup shows that such a name has had data, the keyspace may have been lost, and its clients
-// would take the empty one for their data. checkPast then returns a refusal.
+// The controller creates the keyspaces that a Kubernetes resource (p.resource) declares. file lists
+// those keyspaces, and plan.State has the ones that exist. If the backup shows that a missing
+// keyspace has once had data, it may have been lost, and its clients would take a new, empty one
+// for their data. checkPast then returns a refusal, an error that is shown in the
+// resource's status.
 //
 // The exception is a keyspace that was deleted while no resource used it. Even that deletion may
-// have been a mistake, so checkPast returns a warning for each, which says how to restore it.
+// have been a mistake, so checkPast returns a warning for each such keyspace, which says how to
+// restore it.
 //
-// The check lists the backup's bucket, which is costly. So its refusals are remembered for a while.
+// The check itself is plan.CheckPast. It lists the backup's bucket, which is costly, so its
+// refusals are remembered for a while in p.pastRefusals.
 func (p *reconciliation) checkPast(
 	ctx context.Context,
 	plan *declared.Plan,
@@ -66,8 +70,9 @@ type pastQuestion struct {
 	missing  string
 }
 
-// pastRefusals remembers refusals for resyncInterval, so that a waiting resource does not have the
-// bucket listed at each retry. It is safe for concurrent use.
+// pastRefusals remembers each refusal for resyncInterval. A refused resource is tried again and
+// again, and would otherwise cause a listing of the bucket each time. It is safe for
+// concurrent use.
 type pastRefusals struct {
 	mu  sync.Mutex
 	all map[pastQuestion]pastRefusal
@@ -78,6 +83,7 @@ type pastRefusal struct {
 	expires time.Time
 }
 
+// find returns the refusal that is remembered for q, or nil.
 func (r *pastRefusals) find(q pastQuestion) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -87,6 +93,7 @@ func (r *pastRefusals) find(q pastQuestion) error {
 	return nil
 }
 
+// add remembers the refusal err for q, and forgets those that have expired.
 func (r *pastRefusals) add(q pastQuestion, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

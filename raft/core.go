@@ -10,9 +10,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Core is one replica's consensus: everything that Raft knows and decides for one group on one
-// node, as a state machine without time or I/O of its own. doc.go tells how to drive it and numbers
-// its invariants.
+// Core is the Raft algorithm of one replica: everything that Raft knows and decides for one group
+// on one node. It has no clock and does no I/O. Its caller, the host, gives it messages, proposals
+// and ticks, and collects a Ready with what to send, store and apply. doc.go describes that cycle.
+// It also lists the invariants to which comments refer as I2, I16 and so on. "The thesis" is Diego
+// Ongaro's dissertation on Raft.
+//
+// Each write to the disk that the core asks for has a token, which is a rising number. The host
+// reports which token is durable, and a message that depends on a write is held back until then.
 //
 // A Core is not safe for concurrent use; successive calls may come from different goroutines.
 type Core struct {
@@ -27,13 +32,14 @@ type Core struct {
 	vote wire.NodeID
 	log  raftLog
 
-	// Time, in ticks. The small fields stand together, so that the struct has no padding.
+	// Time, counted in ticks. The four one-byte fields are here too, next to each other, so that
+	// the struct has no padding.
 	ticks           uint64 // since New
 	elapsed         int    // since a leader was heard or the last election began
-	electionTimeout int    // drawn again at each change of role
+	electionTimeout int    // random; chosen anew at each change of role
 	asleep          bool   // the group is idle, and its time does not pass (sleep.go)
 	unfit           bool   // this replica declines to lead (unfit.go)
-	// transferElection says that no leader is known because the last one is handing over its
+	// transferElection says that no leader is known because the last leader is handing over its
 	// leadership, and has told a follower to campaign (transfer.go).
 	transferElection bool
 	// expediteTicks counts down the ticks for which this replica hurries to elect a successor,
@@ -46,9 +52,10 @@ type Core struct {
 	// which this replica joined (rebuilt.go).
 	leaderKnowsSince bool
 	leader           wire.NodeID
-	// incarnation is how often the last leader has removed this node from the group in its term, as
-	// that leader's appends say (progress.Follower.Life). Replies to appends repeat the number, so
-	// that the leader can ignore those of an earlier replica on this node.
+	// incarnation counts how often the last leader has removed this node from the group during that
+	// leader's term. It is not the count of the node's starts. The leader puts the number into its
+	// appends (progress.Follower.Life), and this replica repeats it in its replies. So the leader
+	// can ignore the replies of an earlier replica on this node.
 	incarnation uint64
 	membership  wire.Membership
 	commit      wire.Index
@@ -69,7 +76,7 @@ type Core struct {
 	rescue  *rescue // nil unless this replica campaigns or leads in a rescue (rescue.go)
 
 	out           []wire.Message // messages that may leave immediately
-	prevSoftState softState      // what the last Ready said
+	prevSoftState softState      // the softState that the last Ready reported
 }
 
 // softState is the role, term and leader that a Ready reports to the host when they change.
@@ -108,8 +115,8 @@ func New(cfg Config) (*Core, error) {
 		vote:       cfg.HardState.Vote,
 		membership: cfg.Membership,
 	}
-	// The odd constant spreads the group ids, so that each pair of group and node gets its own
-	// sequence.
+	// Multiplying by a large odd constant spreads the group ids, so that each pair of group and
+	// node gets its own sequence of random numbers.
 	c.rng.Seed(cfg.Seed, uint64(cfg.Group)*0x9e3779b97f4a7c15+uint64(cfg.Self))
 	if err := c.restore(cfg.HardState.Commit); err != nil {
 		return nil, fmt.Errorf("restore group %d on node %d: %w", cfg.Group, cfg.Self, err)
@@ -117,7 +124,8 @@ func New(cfg Config) (*Core, error) {
 	return c, nil
 }
 
-// restore checks what came from disk and starts from it.
+// restore checks that the log, the stored commit index and the state machine's applied index fit
+// together, and initializes the core from them as a follower.
 func (c *Core) restore(storedCommit wire.Index) error {
 	first, last := c.cfg.Log.Bounds()
 	switch {
@@ -149,7 +157,7 @@ func (c *Core) restore(storedCommit wire.Index) error {
 }
 
 // Err returns the error that stopped the core, such as a failed read of the log, or nil. A stopped
-// core does nothing, and the group must be quarantined on this node.
+// core does nothing, and the host must take the replica out of service (quarantine it).
 func (c *Core) Err() error { return c.err }
 
 // fail stops the core permanently.
@@ -184,8 +192,7 @@ func (c *Core) Tick() {
 	}
 
 	c.tickExpedited()
-	// An election for a transfer of leadership counts as in progress for one election timeout
-	// at most.
+	// Clear transferElection once an election timeout has passed without a new leader.
 	c.transferElection = c.transferElection && c.elapsed < c.cfg.ElectionTicks
 	// A replica that is unfit to lead delays its campaign, to let the others go first.
 	if c.elapsed >= c.electionTimeout+c.campaignDelay() && c.electable() {
@@ -193,7 +200,8 @@ func (c *Core) Tick() {
 	}
 
 	// A voter forgets a silent leader when it campaigns. A learner never campaigns, so it must
-	// forget the leader here, or its reads would wait for that leader forever.
+	// forget the leader here, or its reads would wait for that leader forever. With nil,
+	// refuseReads fails them with the error that this replica is not the leader.
 	if c.elapsed >= c.electionTimeout && c.leader != wire.NoNode && !c.membership.IsVoter(c.self) {
 		c.leader = wire.NoNode
 		c.refuseReads(nil)
@@ -210,8 +218,8 @@ func (c *Core) becomeFollower(term wire.Term, leader wire.NodeID) {
 	c.setRole(Follower, leader)
 }
 
-// setRole changes the role within the current term. It resets timers, the tally, reads and the
-// leader's state.
+// setRole changes the role within the current term. It resets the timers, the tally of votes and
+// the leader's state, and fails the pending reads.
 func (c *Core) setRole(r Role, leader wire.NodeID) {
 	c.role, c.leader = r, leader
 	if r != Leader {
@@ -237,15 +245,15 @@ func (c *Core) soleVoter() bool {
 	return len(voters) == 1 && voters[0] == c.self
 }
 
-// send queues m for its To, in the present term. It leaves immediately, or as soon as the term is
-// on disk (I2).
+// send queues m for the node m.To, in the present term. The message leaves as soon as the term and
+// the vote (the hard state) are on disk, which may be immediately (I2).
 func (c *Core) send(m wire.Message) {
 	m.Term = c.term
 	c.sendAfter(m, c.persist.hardStateToken())
 }
 
-// sendAfter queues m, to leave once the write with token need is durable. Tokens number the writes
-// to the disk in order. With need 0 the message leaves immediately. From and Group are filled in.
+// sendAfter queues m, to leave once the write with the token need is durable. If need is 0, the
+// message leaves immediately. sendAfter fills in From and Group.
 func (c *Core) sendAfter(m wire.Message, need Token) {
 	assert.That(m.To != c.self && m.To != wire.NoNode, "I17: message to nobody or to itself")
 	m.Group, m.From = c.group, c.self

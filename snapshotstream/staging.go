@@ -14,13 +14,14 @@ import (
 // staging is a group's partly received snapshot. It outlives restarts, so that a broken transfer
 // can resume. The group's lock guards it.
 //
-// A snapshot's body arrives in chunks. A session, which is one attempt to receive it, is a
-// Receiver. It writes two files in recv/:
-//
+// A snapshot's body arrives in chunks. A session is one attempt to receive it, and has the type
+// Receiver. In a Receiver, s is the Store, and g the Store's record of the group, whose field
+// staged is the staging. A session writes two files in the directory recv/:
 //   - The part has the snapshot's header and the chunks so far.
-//   - The checkpoint records up to which offset the part is durable. Its file has two slots, which
-//     are written in turn, so that one is always intact. Its state is "receiving", and becomes
-//     "sealed" once the part is complete and verified.
+//   - The checkpoint records up to which offset of the body the part is durable. Its file has two
+//     slots, which are written in turn, so that one is always intact. The higher seq marks the
+//     newer slot. Its state is "receiving", and becomes "sealed" once the part is complete and
+//     verified.
 //
 // A new session resumes at the checkpoint. If the previous session may have ended abruptly, the new
 // one first reads the chunks around the checkpoint, to find where the intact ones really end.
@@ -35,12 +36,14 @@ type staging struct {
 	owner *Receiver
 }
 
-// Accept opens a session to receive the snapshot of h. If a part of it is here, from any sender,
-// the session resumes there. A part of a different snapshot of the group is deleted. An open
-// session of the group is taken over, because its connection is most likely dead.
+// Accept opens a session to receive the snapshot with the header h. If a part of that snapshot is
+// here, from any sender, the session resumes there. A part of a different snapshot of the group is
+// deleted. If the group has an open session, the new one replaces it, because the old one's
+// connection is most likely dead.
 //
-// Errors: ErrHeld, ErrOvertaken, *QuarantinedError, *fileutil.LowSpaceError, ErrHeader, or the file
-// system's.
+// Accept fails with ErrHeld if the store has this snapshot already, and with ErrOvertaken if it has
+// a newer one. Other errors are *QuarantinedError, *fileutil.LowSpaceError, ErrHeader, and those of
+// the file system.
 func (s *Store) Accept(h Header) (*Receiver, error) {
 	r := &Receiver{s: s, g: s.group(h.Group), header: h}
 	err := h.Validate()
@@ -67,9 +70,11 @@ func (r *Receiver) open() error {
 
 	if st := r.g.staged; st != nil && st.header.sameContent(&r.header) {
 		offered := r.header
-		r.header = st.header // use the header in the file: the offer's may have another epoch
+		// Keep the header that is in the file. The new offer may differ from it in the epoch, which
+		// is not part of the content.
+		r.header = st.header
 		err := r.resume(st)
-		// Return the result of resuming, success included. Only if the files are gone,
+		// Return the result of resume, nil or not. Only if its files are gone, go on and
 		// start afresh.
 		if !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -85,8 +90,8 @@ func (r *Receiver) open() error {
 	return err
 }
 
-// start creates the part and the checkpoint. A crash before their names are durable leaves at most
-// orphaned files, which Open removes.
+// start creates the files of the part and the checkpoint. A crash before their names are durable
+// leaves at most orphaned files, which are removed when the Store is next opened.
 func (r *Receiver) start() (err error) {
 	// Require space for the whole part, and for the two slots of the checkpoint file. The second
 	// slot begins at checkpointStride.
@@ -146,7 +151,8 @@ func (r *Receiver) start() (err error) {
 
 // resume opens the part and the checkpoint. After a restart or a takeover it rechecks the chunks.
 func (r *Receiver) resume(st *staging) (err error) {
-	// Require space for the rest of the part.
+	// Require space for the rest of the part. Header.at converts an offset in the body to a
+	// position in the file.
 	if err := r.s.checkSpace(r.header.FileSize()-r.header.at(st.checkpoint.offset), r.header.BodyLength); err != nil {
 		return err
 	}
@@ -192,8 +198,9 @@ func (r *Receiver) recheck(st *staging) error {
 	return r.saveCheckpoint(st, receiving)
 }
 
-// goodUpTo returns where the intact chunks end. It reads from recheckBytes before offset on. If the
-// first of those chunks is bad, it searches further back.
+// goodUpTo returns the offset in the body at which the intact chunks end. It starts reading
+// recheckBytes before offset, and goes forward until it meets a bad chunk. If the very first chunk
+// is bad, it starts again further back.
 func (r *Receiver) goodUpTo(offset uint64) (uint64, error) {
 	for start := offset; ; {
 		// Step back by recheckBytes, but not below 0, and round down to the start of a chunk.
@@ -201,6 +208,7 @@ func (r *Receiver) goodUpTo(offset uint64) (uint64, error) {
 		start -= start % uint64(r.header.ChunkSize)
 		switch end, err := intactIn(r.part, &r.header, start, r.header.BodyLength); {
 		case unreadable(err):
+			// This is an I/O error. Any other error only marks the first bad chunk.
 			return 0, err
 		case end > start || start == 0:
 			// At least one chunk was intact, or there is nothing further back.
@@ -267,9 +275,10 @@ func (g *group) addCorruption(h *Header, cause error) int {
 }
 
 // checkQuarantine returns a *QuarantinedError if an offer of h must be refused. After
-// refusalsBeforeRetry refusals it allows one more try. A permanent quarantine could block the
-// group: it may be unable to commit until this node has caught up, and its leader would then never
-// have a newer snapshot to offer.
+// refusalsBeforeRetry refusals it allows one more try.
+//
+// A permanent quarantine could block the group. The group may be unable to commit until this node
+// has caught up, and without commits its leader never has a newer snapshot to offer.
 func (g *group) checkQuarantine(h *Header) error {
 	i := slices.IndexFunc(g.corruptions, func(s corruptionRecord) bool { return s.id == h.ID })
 	if i < 0 || g.corruptions[i].count <= corruptionsAllowed {

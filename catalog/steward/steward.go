@@ -17,7 +17,8 @@ import (
 
 // Config configures a steward. A field is required unless its comment allows nil.
 type Config struct {
-	Self   wire.NodeID
+	Self wire.NodeID
+	// Engine gives access to this node's replicas, and Meta to group 0, whose state is the catalog.
 	Engine Engine
 	Meta   Meta
 	// Peers returns the connected nodes with the generations of their data directories.
@@ -26,41 +27,45 @@ type Config struct {
 	// keeps restarting is put on probation, and gets no leadership for a while. If Incarnations is
 	// nil, no node is.
 	Incarnations func() map[wire.NodeID]wire.Incarnation
-	// Silence is the peer timeout: how long the connection of a dead peer may stay open.
+	// Silence is the peer timeout: how long a peer may be silent before its connection is closed.
 	Silence time.Duration
-	// Administrable returns an error if this node must not act for the cluster, because its epoch
-	// is behind.
+	// Administrable returns an error if this node must not act for the cluster, because it has
+	// heard of a leadership of group 0 (an epoch) that its catalog does not have yet.
 	Administrable func() error
-	// Base returns where a joining node's log of group 0 is to begin, if its catalog begins as
-	// view. It fails if the log was compacted beyond view or the membership is changing.
+	// Base returns the point at which a joining node's log of group 0 is to begin, if that node
+	// starts with the catalog view. It fails if the log was compacted beyond view, or the
+	// membership is changing.
 	Base func(view *catalog.View) (Base, error)
 	// TLS holds this node's credentials.
 	TLS *pki.Source
-	// Authority returns the cluster's certificate authority, for nodes that come with a token. It
-	// fails if this node lacks the key.
+	// Authority returns the cluster's certificate authority, which issues certificates to nodes
+	// that join with a token. It fails if this node lacks the key.
 	Authority func() (*pki.Authority, error)
 	// Replace asks the cluster to replace this node's disk, after it has lost the log of group 0.
 	// May be nil.
 	Replace func(context.Context) error
 	// Imports creates groups from exported states.
 	Imports Importer
-	// StageState is Importer.Stage for a machine's bare state. Admin.FoundGroup needs it.
+	// StageState stores a state on this node's disk for a group that is yet to be created. Unlike
+	// Importer.Stage, it takes the machine's state alone, and not an export. Admin.FoundGroup
+	// needs it.
 	StageState func(ctx context.Context, state io.Reader) (Staged, error)
-	// Events receives failed steps. It is called concurrently and must not block. May be nil.
+	// Events is called for each step that has failed. It is called concurrently and must not block.
+	// May be nil.
 	Events func(StepFailed)
-	// Keyspaces is nil if the program has none.
+	// Keyspaces gives access to the keyspaces. It is nil if the program has none.
 	Keyspaces KeyspaceHost
 	// Upgraded reports whether a node, which may be this one, said at its last connection that its
 	// version is later than 0.2. May be nil.
 	Upgraded func(catalog.Node) bool
-	// TopLevel returns the highest upgrade level that a node said it knows, or 0 if it named none.
-	// May be nil.
+	// TopLevel returns the highest upgrade level that a node has said it supports, or 0 if it has
+	// named none. May be nil.
 	TopLevel func(catalog.Node) catalog.Level
 	// Raised is called when a request at this node has raised the cluster's upgrade level. It must
 	// not block. May be nil.
 	Raised func(to catalog.Level, cause string)
-	// NodeOfSerial returns the running node whose certificate has a serial, in hexadecimal, or
-	// NoNode. It may be nil.
+	// NodeOfSerial returns the running node whose certificate has the given serial number, in
+	// hexadecimal, or NoNode. May be nil.
 	NodeOfSerial func(serial string) wire.NodeID
 	// EtcdFiles imports and exports keyspaces as etcd's files. May be nil.
 	EtcdFiles EtcdFiles
@@ -69,13 +74,14 @@ type Config struct {
 	Close func(context.Context, wire.GroupID) error
 	// AdmitKeyspace returns an error if the disks have no space for another keyspace. May be nil.
 	AdmitKeyspace func(context.Context) error
-	// Overdue is called for a node that has just been down for catalog.View.ReplaceAfter. It must
-	// not block. May be nil.
+	// Overdue is called once a node has been down for catalog.View.ReplaceAfter, the time after
+	// which its replicas are rebuilt elsewhere. It must not block. May be nil.
 	Overdue func(wire.NodeID)
 	// Full returns the nodes that had no space for a new replica when they were last asked, sorted.
 	// It must not block. May be nil.
 	Full func() []wire.NodeID
-	// Gauge measures the load of the nodes. If it is nil, nothing moves for load or disk space.
+	// Gauge measures the load of the nodes. If it is nil, no replica or leader is moved because of
+	// load or disk space.
 	Gauge Gauge
 }
 
@@ -94,7 +100,8 @@ type StepFailed struct {
 // is called. It has these steps:
 //
 //  1. observe takes the next groups from the queue, and gathers what the node knows of them. A
-//     group is queued when it has changed or was touched, so a stable group costs nothing.
+//     group is queued when it has changed, or when it was touched, which means marked for another
+//     look. So a stable group costs nothing.
 //  2. Decide, which does no I/O, turns that Observation into tasks. A task is a list of actions for
 //     one group.
 //  3. start runs each task in a goroutine, if the schedule allows it. The schedule limits the
@@ -104,23 +111,27 @@ type StepFailed struct {
 // should be. A plan depends on the topology, and on the nodes' conditions, such as being down or
 // full. It is costly, so it is skipped while neither has changed.
 type Steward struct {
-	cfg        Config
-	restorer   Restorer // nil unless cfg.EtcdFiles implements Restorer
-	woken      chan struct{}
-	stopped    chan struct{} // closed when Run ends
-	tasks      sync.WaitGroup
-	chooser    sharedChooser
+	cfg      Config
+	restorer Restorer // nil unless cfg.EtcdFiles implements Restorer
+	woken    chan struct{}
+	stopped  chan struct{} // closed when Run ends
+	tasks    sync.WaitGroup
+	// chooser picks the nodes for new groups.
+	chooser sharedChooser
+	// precedence keeps a plan for many groups from undoing an operator's command.
 	precedence precedence
-	loadState  loadState
-	probation  probation
+	// loadState holds the nodes' latest reports of their load.
+	loadState loadState
+	// probation tracks the peers that keep failing.
+	probation probation
 	// balanced is the latest version of the topology for which a plan found nothing to move.
-	// conditions are the nodes' conditions at that time. absences tracks since when nodes are down.
-	// Only Run uses these three fields.
+	// conditions are the nodes' conditions at that time. absences tracks how long each node has
+	// been down. Only Run uses these three fields.
 	balanced   uint64
 	conditions placement.Conditions
 	absences   Absences
-	// Only Run uses queue and planned, too. planned says that the cluster is large, and has been
-	// planned since the last tick.
+	// queue holds the groups to examine. planned says that the cluster has very many groups, and
+	// has been planned since the last tick. Only Run uses these two fields.
 	queue   *Agenda
 	planned bool
 
@@ -128,7 +139,8 @@ type Steward struct {
 		sync.Mutex
 		schedule *Schedule
 		touched  map[wire.GroupID]bool // groups to examine that are not in queue yet
-		// imports holds the tokens of the imports that this process is running.
+		// imports holds the token of each import that this process is running. An import creates a
+		// group from an exported state.
 		imports map[uint64]bool
 	}
 }
@@ -177,7 +189,8 @@ func (s *Steward) Run(ctx context.Context) {
 	// woken says that the pass was caused by Wake rather than by the ticker.
 	for woken := true; ctx.Err() == nil; {
 		s.startDueTasks(ctx)
-		// In a cluster with very many groups, let changes accumulate before the next pass.
+		// In a cluster with very many groups, let changes accumulate before the next pass. v is the
+		// catalog that the last pass has seen.
 		v := s.queue.view
 		if woken && placement.Large(v) && syncutil.Sleep(ctx, time.Duration(len(v.Groups))*batchDelayPerGroup) != nil {
 			return
@@ -209,12 +222,13 @@ func (s *Steward) startDueTasks(ctx context.Context) {
 		o := s.observe()
 		d := Decide(o)
 		s.balanced = d.Balanced
-		// A large cluster is planned at most once for each tick. o.Planning tells Decide not to
-		// plan, so if it was false, this pass has had its chance.
+		// A large cluster is planned at most once for each tick. Decide may plan only if o.Planning
+		// is false, so in that case this tick's chance is used up.
 		s.planned = placement.Large(o.View) && (s.planned || !o.Planning)
 		// Look at the unfinished groups again after the next tick.
 		s.queue.Keep(&d)
-		// Decide has evaluated the nodes' latest reports of load, so they are no longer new.
+		// Weighed says that Decide has evaluated the nodes' latest reports of load. Mark those
+		// reports as used.
 		if d.Weighed {
 			s.loadState.change(func() { s.loadState.loadReported = false })
 		}
@@ -240,12 +254,13 @@ func (s *Steward) observe() *Observation {
 	o.Planning = s.planned || s.mu.schedule.Running(PlanKey())
 	freeSlots := s.mu.schedule.Room()
 	s.mu.Unlock()
-	// Read the view only after asking whether a plan is running. If the plan has ended, the view
-	// then shows its effects.
+	// Read the catalog only after asking whether a plan is running. If the plan has ended, the
+	// catalog then shows its effects.
 	o.View = s.cfg.Meta.View()
-	// A deleted group stays in the catalog for a while, as a tombstone. Spent changes when
-	// tombstones are dropped, and the queue may never have seen them. So look directly for local
-	// files of such groups (Leftovers), and have the schedule forget their failed tasks.
+	// A deleted group stays in the catalog for a while, as a tombstone. View.Spent changes when
+	// tombstones are dropped ("swept"). The queue may never have seen those tombstones, so look
+	// directly for local files of deleted groups (Leftovers). Also have the schedule forget the
+	// failed tasks of those groups.
 	if o.View.Spent != s.queue.view.Spent {
 		for _, id := range placement.Leftovers(o.View, s.cfg.Engine.Held()) {
 			s.queue.Touch(id)
@@ -255,8 +270,8 @@ func (s *Steward) observe() *Observation {
 		s.mu.Unlock()
 	}
 
-	// Gather the conditions of the nodes. If they have changed, o.Balanced becomes 0, which has the
-	// placement planned again.
+	// Gather the conditions of the nodes. If they have changed, reset o.Balanced to 0, which makes
+	// Decide plan again.
 	o.Conditions = s.absences.Observe(o.View, o.Alive, time.Now())
 	if s.cfg.Incarnations != nil {
 		o.Conditions.Unsteady = s.probation.observe(s.cfg.Incarnations(), s.cfg.Silence, time.Now())
@@ -269,7 +284,8 @@ func (s *Steward) observe() *Observation {
 		s.conditions, o.Balanced = o.Conditions, 0
 	}
 
-	// Take as many groups from the queue as there are free slots for tasks.
+	// Queue the groups that have changed (Follow). Then take as many groups from the queue as there
+	// are free slots for tasks.
 	s.queue.Follow(o.View, o.Alive, s.cfg.Engine.Changed())
 	o.Groups = s.queue.Take(freeSlots)
 	for _, id := range o.Groups {
@@ -288,9 +304,11 @@ func (s *Steward) observe() *Observation {
 	return o
 }
 
-// start runs t in a new goroutine, if the schedule allows it. It does not if the group was touched
-// since this pass began, as it is when one of its tasks ends. t was then decided on old facts, and
-// may repeat that task's work, so the group is left to the next pass.
+// start runs t in a new goroutine, if the schedule allows it.
+//
+// It does not run t if the group was touched since this pass began, which happens when one of its
+// tasks ends. t was then decided on old facts, and may repeat the work of the task that has ended.
+// The group is left to the next pass.
 func (s *Steward) start(ctx context.Context, t *Task) {
 	s.mu.Lock()
 	begun := !s.mu.touched[t.Key.Group] && s.mu.schedule.Begin(t, time.Now())
@@ -312,6 +330,7 @@ func (s *Steward) start(ctx context.Context, t *Task) {
 	})
 }
 
+// runTask performs the actions of t in order, until the result of one ends the task (Task.Stops).
 func (s *Steward) runTask(ctx context.Context, t *Task) error {
 	ctx, cancel := context.WithTimeout(ctx, taskTimeout)
 	defer cancel()
@@ -323,7 +342,8 @@ func (s *Steward) runTask(ctx context.Context, t *Task) error {
 	return nil
 }
 
-// perform carries out one action of a task on group id. r is zero except after Propose.
+// perform carries out one action of a task on group id. r is group 0's result for the action
+// Propose, and zero for any other.
 func (s *Steward) perform(ctx context.Context, id wire.GroupID, a Action) (r catalog.Result, err error) {
 	switch a := a.(type) {
 	case CreateReplica:
@@ -354,9 +374,9 @@ func (s *Steward) propose(ctx context.Context, c catalog.Change) (catalog.Result
 	if err != nil {
 		return catalog.Result{}, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
-	// Raise the cluster's upgrade level if c needs that. Since that cannot be undone, reachLevelFor
-	// first tries c out. If c would fail or change nothing, it returns that outcome, and c is not
-	// proposed.
+	// Raise the cluster's upgrade level if c needs a higher one. Since that cannot be undone,
+	// reachLevelFor first tries c out. If c would fail or change nothing, it returns that outcome,
+	// and c is not proposed. An Outcome of 0 means that c is to be proposed.
 	if result, err := s.reachLevelFor(ctx, c); err != nil || result.Outcome != 0 {
 		return result, err
 	}
@@ -368,8 +388,8 @@ func (s *Steward) propose(ctx context.Context, c catalog.Change) (catalog.Result
 }
 
 // proposeAll proposes commands in batches, and stops after a batch with an error. The commands
-// within a batch are in no order. A command that failed or was not proposed has the zero result. If
-// any outcome is unknown, the error says so.
+// within a batch may take effect in any order. A command that failed or was not proposed has the
+// zero result. If the outcome of any command is unknown, that is the error that is returned.
 func (s *Steward) proposeAll(ctx context.Context, commands []catalog.Change) (results []catalog.Result, err error) {
 	results = make([]catalog.Result, len(commands))
 	for first := 0; first < len(commands) && err == nil; first += maxProposing {

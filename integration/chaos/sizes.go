@@ -9,8 +9,12 @@ import (
 	"flotilla/integration/chaos/disk"
 )
 
-// measure is a kind of size that a run tracks. The report shows the largest value of each, so that
-// a reader sees which of flotilla's code paths for large data the run has reached.
+// Flotilla handles large data with other code than small data, so a run with only small data leaves
+// that code untested. The run therefore tracks the largest value that it has seen of several sizes.
+// The report compares each with the thresholds at which the code changes, and so shows what the run
+// has covered.
+//
+// measure is one kind of size. The table thresholds has the name of each.
 type measure int
 
 const (
@@ -22,20 +26,22 @@ const (
 	logSize
 	baseSize
 	memorySize
-	measures
+	measures // the number of measures
 )
 
+// nodeMemory is the memory that each node is told it has, in bytes. Some thresholds are a share
+// of it.
 const nodeMemory = cluster.MemoryMiB << 20
 
 // threshold is a size above which flotilla takes another code path, given the flags that the nodes
-// have here. path describes that code path.
+// have here. path is a short label for that code path in the report.
 type threshold struct {
 	bytes int64
 	path  string
 }
 
-// thresholds has the name and the thresholds of each measure. The numbers mirror constants of the
-// packages that the comments name.
+// thresholds has the name and the thresholds of each measure. The numbers are copies of constants
+// in the packages that the comments name.
 var thresholds = [measures]struct {
 	name string
 	list []threshold
@@ -60,7 +66,7 @@ var thresholds = [measures]struct {
 	memorySize: {"memory of a node", nil},
 }
 
-// sizes has the largest that the run has seen of each measure, in bytes.
+// sizes holds the largest value of each measure that the run has seen, in bytes.
 type sizes struct {
 	mu      sync.Mutex
 	largest [measures]int64
@@ -72,17 +78,20 @@ func (s *sizes) observe(m measure, bytes int64) {
 	s.largest[m] = max(s.largest[m], bytes)
 }
 
+// observeFiles records the sizes of the largest files on a node's disk.
 func (s *sizes) observeFiles(d *disk.Disk) {
 	s.observe(fileSize, d.Largest(disk.Keyspace))
 	s.observe(snapshotSize, d.Largest(disk.Snapshot))
 	s.observe(logSize, d.Largest(disk.Log))
 }
 
-// lines gives each size with the thresholds that it has passed, and those that it has not.
+// lines returns a line of the report for each measure: its largest value, and for each threshold
+// whether the value was above it.
 func (s *sizes) lines() (lines []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.largest[keyspaceSize] == 0 { // This is the case when the subject is etcd.
+	// No sizes are recorded if the run tests etcd instead of flotilla.
+	if s.largest[keyspaceSize] == 0 {
 		return nil
 	}
 
@@ -107,11 +116,13 @@ func mib(bytes int64) string {
 	return fmt.Sprintf("%.1f MiB", float64(bytes)/(1<<20))
 }
 
-// judgeMemory judges one sample of a node's memory. Go's limit is soft, and a garbage collector
-// that gets no processor exceeds it for a moment, so a node may hold one and a half times
-// its limit.
+// judgeMemory checks one sample of a node's memory against its limit. It reports to the judge of
+// the same name on r.board, which collects the run's verdicts. Go's memory limit is soft, and is
+// exceeded for a moment if the garbage collector gets no processor. So a node may hold one and a
+// half times its limit.
 func (r *run) judgeMemory(n *cluster.Node, u cluster.Usage) {
-	// A node that still runs a released version is not judged.
+	// Version is empty for the program under test. A node that still runs an older release is
+	// not judged.
 	if n.Version() != "" {
 		return
 	}

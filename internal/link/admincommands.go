@@ -14,8 +14,8 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// reportTimeout bounds the wait for the progress of a link. The keyspace's leader reports that, and
-// does not answer while the keyspace is suspended.
+// reportTimeout limits how long Show waits for a report on the progress of a link. The report comes
+// from the keyspace's leader, which does not answer while the keyspace is suspended.
 const reportTimeout = time.Second
 
 // Admin serves the administrative commands about links at one node, such as follow, compare, switch
@@ -26,9 +26,10 @@ const reportTimeout = time.Second
 // keyspace fences the source, by raising an alarm there that refuses writes, and then takes the
 // writes itself. A promotion is a switch without the source (SourceLost). Finish ends the link.
 //
-// If a switch is aborted, the keyspace's leader lifts the fence again. No leader does that for a
-// keyspace that is deleted or suspended. So these operations first settle the link: they wait for a
-// switch that is under way, and lift the fences of aborted ones.
+// If a switch is aborted, the keyspace's leader lifts the fence again. But a keyspace that is
+// deleted or suspended does no such work, and its source would stay fenced. So a deletion or
+// suspension first settles the link: it waits for a switch that is under way, and lifts the fences
+// of aborted ones.
 type Admin struct {
 	Keyspaces *keyspaces.Node
 	// Manager returns nil while the node starts. The methods of ops.Links are not called then.
@@ -51,8 +52,8 @@ func planPromotion(links ops.Links, ctx context.Context, q ops.SwitchRequest) (o
 	return links.PlanSwitch(ctx, q)
 }
 
-// promote sets SourceLost, whatever the request says. The client retries this command
-// automatically, so it must never run a planned switch, which must not be retried.
+// promote runs a switch with SourceLost set, whatever the request says. The client retries this
+// command automatically. That is safe for a promotion, but not for a planned switch.
 func promote(links ops.Links, ctx context.Context, q ops.SwitchRequest) (ops.Switchover, error) {
 	q.SourceLost = true
 	return links.Switch(ctx, q)
@@ -67,15 +68,17 @@ func (a Admin) find(ctx context.Context, name string) (flotilla.GroupID, error) 
 	return g.ID(), nil
 }
 
-// linksAllowed reports whether the cluster's upgrade level allows links. Below that level, replicas
-// of an earlier release may not know the query for a link.
+// linksAllowed reports whether the cluster's upgrade level is at least that of version 0.4, which
+// is named Numbered. Below that level there are no links, and replicas of an earlier release may
+// not know the query that reads one.
 func (a Admin) linksAllowed() bool { return a.Keyspaces.Host().View().Level() >= level.Numbered }
 
 // Follow implements ops.Links.
 func (a Admin) Follow(ctx context.Context, q ops.FollowRequest) (ops.Followed, error) {
 	host := a.Keyspaces.Host()
 	_, exists := host.View().Keyspace(q.Keyspace)
-	// If a deleted keyspace had this name, its clients may come back, and the reply warns of that.
+	// reused says that a deleted keyspace had this name. Its clients may come back and reach the
+	// new keyspace, and the reply warns of that.
 	reused := !exists && host.View().HadTenant(q.Keyspace)
 	options := Options{
 		Endpoints:   q.Source.Endpoints,
@@ -84,8 +87,9 @@ func (a Admin) Follow(ctx context.Context, q ops.FollowRequest) (ops.Followed, e
 		Quota:       q.Quota,
 		Anew:        q.Anew,
 	}
-	// Log the warning before Follow. Follow sends the password even if it then fails, and a failed
-	// command shows no notes.
+	// Warn if the source's password would be sent without TLS. The warning goes into the notes of
+	// the reply, but a failed command shows no notes, and may have sent the password all the same.
+	// So also log the warning first.
 	exposed := source.PasswordWarning(options.Endpoints, options.Credentials)
 	for _, warning := range exposed {
 		a.Manager().log.Warn("a source is dialled without TLS", "keyspace", q.Keyspace, "detail", warning)
@@ -94,6 +98,7 @@ func (a Admin) Follow(ctx context.Context, q ops.FollowRequest) (ops.Followed, e
 	made, err := a.Manager().Follow(ctx, q.Keyspace, options)
 	if err == nil {
 		made.Notes = append(made.Notes, exposed...)
+		// Add the warnings from a first check of the new link by the keyspace's leader.
 		made.Notes = append(made.Notes, a.Manager().surveyNotes(ctx, made.Group)...)
 	}
 	if err == nil && reused {
@@ -155,7 +160,8 @@ func (a Admin) switchOver(ctx context.Context, q ops.SwitchRequest, o SwitchOpti
 	o.Failover = q.Failover
 	o.Rehearsed = q.Rehearsed
 	if q.IgnoreWriters {
-		// A negative value allows the switch although clients are writing at the source.
+		// Quiet is how long the source must have been without writes. A negative value allows the
+		// switch although clients are writing there.
 		o.Quiet = -1
 	}
 
@@ -179,7 +185,8 @@ func (a Admin) switchOver(ctx context.Context, q ops.SwitchRequest, o SwitchOpti
 	return reply, err
 }
 
-// Finish implements ops.Links. It succeeds without a link, so that it can be repeated.
+// Finish implements ops.Links. It also succeeds if the keyspace has no link, so that it can be
+// repeated.
 func (a Admin) Finish(ctx context.Context, q ops.FinishRequest) (ops.Finished, error) {
 	id, err := a.find(ctx, q.Keyspace)
 	if err != nil {
@@ -187,8 +194,8 @@ func (a Admin) Finish(ctx context.Context, q ops.FinishRequest) (ops.Finished, e
 	}
 	notes, err := a.Manager().Finish(ctx, id, FinishOptions{Force: q.Force})
 	if errors.Is(err, ErrNoLink) {
-		// A restore may have recorded the keyspace's link as missing. Finish says that no link is
-		// wanted, so remove that record.
+		// A restore does not bring a link back, and records it as missing so that status warns of
+		// it. By calling Finish, the operator says that no link is wanted, so remove that record.
 		err = a.Keyspaces.Host().Admin().SettleMissing(ctx, q.Keyspace, property.Link)
 		return ops.Finished{Notes: []string{"it had no link, so nothing was changed"}}, err
 	}

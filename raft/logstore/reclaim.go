@@ -6,50 +6,53 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Reclaim begins only if at least 1/reclaimShare of a full file (RotateBytes) is dead. Less is not
-// worth starting a new file with its journal.
+// Reclaim begins only if the dead entries take at least 1/reclaimShare of the size of a full file
+// (RotateBytes). Reclaiming may have to start a new file, and less space is not worth that.
 const reclaimShare = 32
 
 // Reclaim takes one step to free the space of dead entries, those that were compacted or dropped.
 // It is for a caller whose disk is short of space, and reports whether another step should follow.
 //
-// The log is a series of files, and only the newest, the active one, is written. Files are removed
-// oldest first. Before that, the oldest file is drained: its live entries are copied to the active
-// file, a few with each commit. Normally that happens only as commits fill new files. Reclaim makes
-// empty commits to drive it.
+// The log is a series of files, also called segments. Only the newest, the active one, is written.
+// A commit goes to that file's journal first, and is later flushed to its bbolt database. To rotate
+// is to begin a new active file. Files are removed oldest first. Before that, the oldest file is
+// drained: its live entries are copied to the active file, a few with each commit. Normally that
+// happens only as commits fill new files. Reclaim makes empty commits to drive it.
 //
 // Reclaiming begins when at least a third of the log is dead, and the disk has space to copy the
 // live entries of the oldest file. Reclaim may be called at any time. A step delays a Commit no
 // longer than another Commit would.
 func (s *Store) Reclaim() (more bool) { return s.reclaim(2) }
 
-// Shrink is like Reclaim, for a disk that has space. It begins only when most of the log is dead,
-// so it copies less than it frees. It is for a log that is written so slowly that its next file is
-// hours away.
+// Shrink is like Reclaim, for a disk that is not short of space. It begins only when at least half
+// of the log is dead, so it copies no more than it frees. It is for a log that is written so slowly
+// that it would not rotate for hours.
 func (s *Store) Shrink() (more bool) { return s.reclaim(1) }
 
 // reclaim takes one step of Reclaim or Shrink: a commit without updates, which copies live entries
 // out of the oldest file (see drain.go). It begins only if the log has at least one dead byte for
-// every livePerDead live ones.
+// every livePerDead live ones. So 2 means that a third of the log is dead, and 1 means half.
 func (s *Store) reclaim(livePerDead int64) (more bool) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	w := &s.writer
-	// Do nothing if the log has halted (Fenced), is closed or has no files. Also do nothing while
-	// damaged files are preserved by hard links, because removing a file would then free no space.
+	// Do nothing if the log has failed permanently (Fenced), is closed or has no files. Also do
+	// nothing while hard links preserve the files as evidence of damage, because removing a file
+	// would then free no space.
 	if s.Fenced() != nil || s.isClosed() || len(w.oldestFirst) == 0 || w.hasDamagedLinks {
 		return false
 	}
-	// No file is being emptied at present, so decide whether to begin with the oldest.
+	// w.reclaiming says that an earlier step has decided to remove the oldest file, and w.drain is
+	// the draining in progress, if any. Unless both are set, decide whether to begin.
 	if !w.reclaiming || w.drain == nil {
 		w.reclaiming = s.worthReclaiming(livePerDead)
 		if !w.reclaiming {
 			return false
 		}
 		s.chooseDrain()
-		// The oldest file is the active one, which cannot be drained. Have the housekeeper prepare
-		// the next file in the background, and wait for it (collect). The commit below then
-		// rotates: it makes that file the active one.
+		// chooseDrain has started nothing, so the oldest file is the active one, which cannot be
+		// drained. Have the housekeeper, which does the file work in the background, prepare the
+		// next file, and wait for that (collect). The commit below then rotates to it.
 		if w.drain == nil {
 			s.housekeeper.prepare(s)
 			s.housekeeper.rotateEarly = true
@@ -60,8 +63,10 @@ func (s *Store) reclaim(livePerDead int64) (more bool) {
 		}
 	}
 
-	// Check that the copies of one commit fit, in both the journal and bbolt. The reserve is free
-	// space that ordinary entries may not use. This work frees space, so it may use half of it.
+	// Check that there is space for the entries that one commit copies, at most moveBytesPerCommit.
+	// They are written twice (copiesPerBlob), to the journal and to bbolt. ReserveBytes is free
+	// space that ordinary entries may not use. This work frees space, so it may use half of that
+	// reserve.
 	_, err := s.checkSpace(s.opts.ReserveBytes/2 + copiesPerBlob*moveBytesPerCommit)
 	if err == nil {
 		err = s.checkFlush(moveBytesPerCommit)
@@ -74,7 +79,8 @@ func (s *Store) reclaim(livePerDead int64) (more bool) {
 	// The step has made progress if it copied entries (w.recs has the commit's records), removed
 	// the oldest file, or rotated.
 	more = err == nil && (len(w.recs) > 0 || w.oldestFirst[0] != oldest || w.segment != active)
-	// Once the oldest file is gone, the next step decides anew whether the next one is worth it.
+	// Once the oldest file is gone, the next step decides anew whether the following file is worth
+	// draining.
 	w.reclaiming = more && w.oldestFirst[0] == oldest
 	return more
 }

@@ -10,8 +10,16 @@ import (
 	"flotilla/client/protocol"
 )
 
-// orders has the figure behind each order of Sorted. Keyspaces with the same figure are sorted
-// by name.
+// orders maps the name of each sort order to a function that returns the number to sort a keyspace
+// by, its figure. Sorted puts the highest figure first, and sorts keyspaces with equal figures by
+// name. Some figures need a word:
+//   - "name" is the same for all keyspaces, which leaves only the order by name.
+//   - "state" is highest for the worst state.
+//   - "latency" is the mean time of a request, in microseconds.
+//   - "lag" and "backup" say how far a keyspace is behind the source that it follows, and how far
+//     its backup is behind. They are -1 if there is no source or backup, which sorts last.
+//
+// Usage.Recent has the totals of the last protocol.LoadSeconds seconds.
 var orders = map[string]func(*protocol.KeyspaceStatus) float64{
 	"name":  func(*protocol.KeyspaceStatus) float64 { return 0 },
 	"load":  work,
@@ -49,17 +57,20 @@ var orders = map[string]func(*protocol.KeyspaceStatus) float64{
 	},
 }
 
-// work returns the reads, writes and refusals of k in a second. Writes are its new revisions or its
-// clients' proposals, whichever are more: a replica applies writes that came through other nodes,
-// and the renewal of a lease makes no revision.
+// work returns the number of reads, writes and refused requests of k per second.
+//
+// There are two counts of writes, and each misses some, so work takes the higher one.
+// WritesPerSecond counts new revisions, but the renewal of a lease makes none. recent.Writes counts
+// the requests of clients, but not those that came through a node that has not reported.
 func work(k *protocol.KeyspaceStatus) float64 {
 	recent := &k.Usage.Recent
 	return float64(recent.Reads+recent.Refusals)/protocol.LoadSeconds +
 		max(k.WritesPerSecond, float64(recent.Writes)/protocol.LoadSeconds)
 }
 
-// Sorted returns a copy of list with the highest of a figure first, such as "reads". The order
-// "name" is alphabetical. A "-" before the order reverses it. The error names all orders.
+// Sorted returns a sorted copy of list. order names what to sort by, such as "reads", and the
+// highest value comes first. The order "name" is alphabetical. A "-" before the order reverses it.
+// For an unknown order, the error lists the known ones.
 func Sorted(list []protocol.KeyspaceStatus, order string) ([]protocol.KeyspaceStatus, error) {
 	name, reversed := strings.CutPrefix(order, "-")
 	figure := orders[name]

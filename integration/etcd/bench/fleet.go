@@ -23,9 +23,14 @@ var (
 	neighbours   = flag.Int("neighbours", 50, "noisy, import: quiet keyspaces")
 )
 
-// tenants creates n keyspaces with the keys and watches of mix. It returns a load in which each
-// keyspace has one client, which sends the request r, rate times a second. connect returns a client
-// for each of the keyspaces that it is given.
+// The scenarios in this file measure a fleet, which is a cluster with very many keyspaces. The code
+// also calls these keyspaces tenants. A load is a set of clients with the requests that they send.
+// cluster.measure plays a load, and returns its speed and what it cost the nodes. The help text of
+// each flag above begins with the scenarios that use the flag.
+//
+// tenants creates n keyspaces, and gives each the keys and watches that mix describes. It returns a
+// load in which each keyspace has one client, which sends the request r, rate times a second.
+// connect returns a client for each of the keyspaces that it is given.
 func (c *cluster) tenants(
 	ctx context.Context,
 	n int,
@@ -46,6 +51,7 @@ func (c *cluster) tenants(
 		return nil, err
 	}
 
+	// separate builds a load in which each client has keys of its own.
 	l := pool(clients).separate(n, rate, mix, r)
 	if l.err != nil {
 		return nil, l.err
@@ -56,6 +62,7 @@ func (c *cluster) tenants(
 	}
 	fmt.Printf("%d keyspaces created in %.1f s, and given %d keys each in %.1f s\n",
 		n, created.Sub(began).Seconds(), mix.Keys, time.Since(created).Seconds())
+	// Wait until the nodes have finished the work that the preparation has caused.
 	return l, c.awaitCPUIdle()
 }
 
@@ -66,8 +73,9 @@ func (c *cluster) quietTenants(ctx context.Context, n, watches int) (*load, erro
 	return c.tenants(ctx, n, c.connect, float64(*fleetRate), mix, workload.Request{Kind: workload.Put})
 }
 
-// steady runs the load l for the time of the flag -settle, without keeping the result. It then
-// makes -rounds measurements of -window each, records them, and returns their medians.
+// steady measures the load l in its steady state. It first plays l for the time of the flag
+// -settle, and discards that result. It then makes as many measurements as the flag -rounds says,
+// each as long as the flag -window. It writes them to the JSON report, and returns their medians.
 func (c *cluster) steady(ctx context.Context, name string, l *load) (result, error) {
 	if _, err := c.measure(ctx, name+"-settling", l, sleepFor(*settle)); err != nil {
 		return result{}, err
@@ -112,11 +120,12 @@ func fleet(ctx context.Context, c *cluster) error {
 
 	fmt.Printf("%d watches each: %s\n%s, %.0f µs of CPU per write\n", *fleetWatches, r.speed(), r.cost(), r[cpuPerOp])
 	fmt.Printf("%.2f syncs of the logs per write, with those of the settling\n", (after-before)/float64(l.succeeded))
+	// Verify the results of the load.
 	_, err = l.Check(ctx)
 	return err
 }
 
-// first connects to a keyspace and makes one request.
+// first opens a new connection to a keyspace, and sends op as its first request.
 func (c *cluster) first(ctx context.Context, keyspace string, op clientv3.Op) error {
 	ctx, cancel := context.WithTimeout(ctx, rig.Timeout)
 	defer cancel()
@@ -127,7 +136,8 @@ func (c *cluster) first(ctx context.Context, keyspace string, op clientv3.Op) er
 	return err
 }
 
-// create times the command that creates a keyspace, a new connection and the first write.
+// create is the scenario that measures how soon a new keyspace can be used. Each sample is the
+// total time of the command that creates it, a new connection and the first write.
 func create(ctx context.Context, c *cluster) error {
 	var ms []float64
 	for i := range *samples {

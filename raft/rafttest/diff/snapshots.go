@@ -9,13 +9,16 @@ import (
 
 // This program compares our Raft core with etcd's, which is called the reference. Each simulated
 // node is a pair of two halves, or sides: ours and theirs. Both get the same inputs, and their
-// outputs are compared after each step. p.before and p.now are our half's state before and after
-// the present step. This file has the actions that take snapshots, compact logs, and report what
-// became of a snapshot that was sent.
+// outputs are compared after each step. simulation.act runs one such step. p.before and p.now are
+// our half's state before and after the present step.
+//
+// This file has the actions that take snapshots, compact logs, and report what became of a snapshot
+// that was sent.
 
-// snapshot lets both halves of p store the same snapshot, provided that they have applied the same
-// entries, and more than the last snapshot has.
+// snapshot makes both halves of p store the same snapshot. It does so only if both have applied the
+// log up to the same index, and that index is beyond the last snapshot.
 func (w *simulation) snapshot(p *pair) {
+	// If one half is ahead, let the other catch up by completing the pending writes.
 	w.equalizeApplied(p)
 	if !p.alive || p.ours.applied != p.theirs.applied || p.ours.applied <= p.ours.snap.Index {
 		return
@@ -33,6 +36,7 @@ func (w *simulation) snapshot(p *pair) {
 // first. Our core decides how much is really discarded, and the reference's storage is then
 // compacted to the same index.
 func (w *simulation) compact(p *pair) {
+	// Make all pending writes of p durable.
 	w.sync(p, all)
 	if !p.alive || w.failure != nil {
 		return
@@ -49,11 +53,13 @@ func (w *simulation) compact(p *pair) {
 		to -= wire.Index(n)
 	}
 	w.describe("compact %d to %d", p.id, to)
+	// Entries up to the second argument of Compact are always discarded. A leader may keep the last
+	// one, to, for a follower that lacks it.
 	w.act(p, &stimulus{kind: doCompact}, func() { p.ours.core.Compact(to, to-1) })
 }
 
-// lag makes p need a snapshot. The leader gets some proposals, up to 40 messages are delivered
-// while those to p are lost, and the leader then compacts the entries that p lacks.
+// lag makes p need a snapshot. The leader gets some proposals. Then quiesce delivers up to 40
+// messages, but drops those to p. Last, the leader compacts the entries that p lacks.
 func (w *simulation) lag(p *pair) {
 	leader := w.leader()
 	if leader == nil || leader == p {
@@ -66,7 +72,8 @@ func (w *simulation) lag(p *pair) {
 	w.compact(leader)
 }
 
-// reportSnapshotLost tells both halves of m's sender that m will not arrive, if m is a snapshot.
+// reportSnapshotLost is called for a lost message m. If m is a snapshot, it tells both halves of
+// the sender that the snapshot will not arrive.
 func (w *simulation) reportSnapshotLost(m *message) {
 	if m.typ != wire.MsgSnapshot {
 		return
@@ -77,7 +84,8 @@ func (w *simulation) reportSnapshotLost(m *message) {
 }
 
 // reportSnapshotFailed tells one half of p that the snapshot m, which it has sent, will not arrive.
-// It does nothing unless p still leads in the term of m. The report causes no output in this step.
+// It does nothing unless p still leads in the term of m. The report makes the half send nothing
+// immediately, so there is no output to compare.
 func (w *simulation) reportSnapshotFailed(p *pair, side int, m *message) {
 	if !p.alive || p.now.role != raft.Leader || p.now.term != m.term {
 		return

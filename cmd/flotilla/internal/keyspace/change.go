@@ -13,8 +13,17 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// describe returns the input for "flotilla apply" that makes the same change to each named
-// keyspace. Commands use it to get the same warnings as apply.
+// The commands in this file change one property of keyspaces: the quota, whether they are open to
+// clients without a certificate, or whether they are suspended. "flotilla apply" can make the same
+// changes, and the commands give the same warnings as it does. So each command takes these steps:
+//  1. It writes its change as an input for apply (describe), and has that planned (review).
+//  2. It turns the plan's warnings into a shell.Loss, which describes what the change costs. With
+//     connect.LossOf, the user must confirm that cost first. With connect.WarnAfter, the command
+//     asks nothing, and warns once the change is made.
+//  3. ConfirmAndRun asks or warns, and makes the change by a direct request. The plan is not
+//     carried out.
+//
+// describe returns the input for apply that makes the same change to each named keyspace.
 func describe(change declared.Keyspace, names ...string) (f declared.File) {
 	for _, name := range names {
 		change.Name = name
@@ -24,10 +33,6 @@ func describe(change declared.Keyspace, names ...string) (f declared.File) {
 }
 
 // review returns the plan for making change to the named keyspaces, which exist.
-//
-// The commands in this file use the plan only for its warnings. They turn it into a shell.Loss,
-// which describes what a change costs. With connect.LossOf, the user must confirm that cost first.
-// With connect.WarnAfter, the command asks nothing, and warns once the change is made.
 func review(c connect.Connection, change declared.Keyspace, names ...string) *declared.Plan {
 	return c.Review(declared.Review, describe(change, names...))
 }
@@ -58,8 +63,8 @@ func keyspaceQuota(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 	})
 }
 
-// quotaText formats a quota. It uses decimal units only on a terminal, because scripts compare
-// piped output.
+// quotaText formats a quota. On a terminal it may use decimal units. Piped output always has binary
+// units, because scripts depend on that text.
 func quotaText(sh *shell.Shell, quota int64) string {
 	if sh.Terminal {
 		return textutil.FormatSize(quota)
@@ -67,6 +72,7 @@ func quotaText(sh *shell.Shell, quota int64) string {
 	return textutil.FormatBinarySize(quota)
 }
 
+// keyspaceSetOpen serves "keyspace open", or "keyspace close" if open is false.
 func keyspaceSetOpen(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, open bool) error {
 	names := shell.ReadKeyspaceNames(s, len(s.Args))
 	yes := s.On("yes")
@@ -78,7 +84,8 @@ func keyspaceSetOpen(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, 
 		)
 		if !open {
 			loss.Question = "Close " + shell.FormatList(names) + "?"
-			// Do not ask a person to confirm a change that locks nobody out now.
+			// loss.Yes skips the question. Do not ask a person at a terminal to confirm a change
+			// that locks nobody out now.
 			loss.Yes = loss.Yes || sh.Interactive && !locksOutNow(c, names)
 		}
 		return sh.ConfirmAndRun(c.BaseCtx, loss, func() error {
@@ -90,11 +97,12 @@ func keyspaceSetOpen(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, 
 	})
 }
 
-// locksOutNow reports whether closing the keyspaces may lock a client out immediately, which
-// happens only while Auth is off. The plan from review does not tell whether Auth is on, because
-// asking for that wakes a sleeping keyspace.
+// locksOutNow reports whether closing the keyspaces may lock a client out immediately. That happens
+// only in a keyspace that has etcd's authentication (Auth) off. The plan from review does not say
+// whether Auth is on, because finding that out would wake a sleeping keyspace.
 func locksOutNow(c connect.Connection, names []string) bool {
-	// Effects collects the results that are not empty, which here are the keyspaces with Auth off.
+	// Effects calls the function for each keyspace, and collects the results that are not empty.
+	// Here those are the names of the keyspaces with Auth off.
 	return len(c.Effects(func(name string, current ops.AccessSummary) string {
 		if current.AuthOn {
 			return ""
@@ -103,7 +111,8 @@ func locksOutNow(c connect.Connection, names []string) bool {
 	}, names...)) > 0
 }
 
-// suspendCommands are the subcommands of keyspace that shut its clients out and let them in again.
+// suspendCommands returns "keyspace suspend", which shuts a keyspace's clients out, and "keyspace
+// resume", which lets them in again.
 func suspendCommands(sh *shell.Shell) []*cli.Command {
 	set := func(suspended bool, state string) cli.ActionFunc {
 		return cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error {

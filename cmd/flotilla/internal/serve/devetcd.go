@@ -28,14 +28,17 @@ const (
 	loopbackHost = "127.0.0.1"
 )
 
-// devEtcd holds the etcd ports of "flotilla dev", and creates the keyspace "default" that clients
-// reach there.
+// devEtcd manages the etcd ports of "flotilla dev", which runs a whole cluster in one process. It
+// also creates the keyspace "default" that clients reach at those ports. It is used in this order:
+//  1. newDevEtcd chooses the port numbers, and expose may open the ports to other machines.
+//  2. options gives each node a listener that holds its clients back.
+//  3. Once the nodes are ready, beginEtcd lets the clients in.
 type devEtcd struct {
 	// port is the etcd port of node 1, and each further node has the next one. If a node's port is
 	// busy, the node fails if fixed is set, and otherwise takes any free port.
 	port  int
 	fixed bool
-	// host is that of --etcd-unsafe-host, or empty if the ports are on loopback.
+	// host is the value of --etcd-unsafe-host. If it is empty, the ports are on loopback.
 	host string
 	// onDemand delays the creation of the keyspace "default" until a client connects.
 	onDemand bool
@@ -43,8 +46,8 @@ type devEtcd struct {
 	// create, and then closes ready.
 	create func()
 	ready  chan struct{}
-	// bound has the address of each node that has listened. A node that is restarted must listen at
-	// the same address.
+	// bound maps the number of each node that has listened to its address. A node that is restarted
+	// must listen at the same address.
 	bound map[int]string
 }
 
@@ -53,8 +56,9 @@ type devEtcd struct {
 //
 // Without either flag, the etcd ports begin at etcd's standard port, 2379. If only --base-port was
 // changed, they begin at the same number as the UDP ports, which leaves 2379 free. In that case the
-// keyspace "default" is created only when the first client connects. The reason is that scripts
-// start dev in this way and count its groups, and the keyspace would be one more.
+// keyspace "default" is created only when the first client connects. The reason is that scripts run
+// "flotilla dev --base-port" and expect a certain number of groups, and the keyspace would be
+// one more.
 func newDevEtcd(base, port int) *devEtcd {
 	e := &devEtcd{
 		port:  etcdclient.StandardPort,
@@ -69,7 +73,8 @@ func newDevEtcd(base, port int) *devEtcd {
 	return e
 }
 
-// readUnsafeHost reads --etcd-unsafe-host.
+// readUnsafeHost returns the value of --etcd-unsafe-host. If that is neither empty, nor a host
+// name, nor a specific IP address, it records an error in s.
 func readUnsafeHost(s *cmdline.Settings) string {
 	x := s.Find("etcd-unsafe-host")
 	ip := net.ParseIP(x.Value)
@@ -83,11 +88,12 @@ func readUnsafeHost(s *cmdline.Settings) string {
 
 var hostLike = regexp.MustCompile(`^\w[\w.-]{0,252}$`)
 
-// expose opens the etcd ports to other machines, unless host is empty.
+// expose opens the etcd ports to other machines, unless host is empty. Clients there rely on the
+// port numbers, so these become fixed.
 //
 // A client normally selects a keyspace by the host name that it dials. The nodes advertise host as
-// their own name, so clients that dial it reach the default keyspace, even if another keyspace has
-// the same name as host. Any other name that clients dial must be that of a keyspace.
+// their own name, and a node's own name selects the keyspace "default". That holds even if another
+// keyspace has the same name as host. Any other name that clients dial must be that of a keyspace.
 func (e *devEtcd) expose(host string) {
 	e.host = host
 	if host != "" {
@@ -201,7 +207,7 @@ func (e *devEtcd) createDefault(ctx context.Context, n *node.Node) error {
 	}
 }
 
-// etcdEndpoints returns the nodes' etcd ports under the name host.
+// etcdEndpoints returns "host:port" for the etcd port of each node.
 func (d *devCluster) etcdEndpoints(host string) []string {
 	var list []string
 	for _, n := range d.nodes {

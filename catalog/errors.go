@@ -8,23 +8,26 @@ import (
 )
 
 var (
-	// ErrInUse says that another handle holds the file; the error is an *InUseError.
+	// ErrInUse says that the catalog's file is already open, in this process or another. It is
+	// wrapped in an *InUseError.
 	ErrInUse = errors.New("catalog in use")
-	// ErrNewerFormat says that a newer version wrote the file; the error is a *FormatError.
+	// ErrNewerFormat says that a newer version of flotilla wrote the file. It is wrapped in a
+	// *FormatError.
 	ErrNewerFormat = errors.New("catalog format is newer than this version")
-	// ErrBorn says that the catalog is bootstrapped already: the flags of a first start do
-	// not apply.
+	// ErrBorn says that the catalog is bootstrapped already, so it cannot be used to create or join
+	// a cluster.
 	ErrBorn = errors.New("data directory already belongs to a cluster: restart without the flags of a first start")
-	// ErrUnborn says that the catalog is not bootstrapped: it has no identity yet.
+	// ErrUnborn says that the catalog is not bootstrapped: it does not belong to a cluster yet.
 	ErrUnborn = errors.New("data directory does not belong to a cluster yet: bootstrap or join first")
-	// ErrNotAdmitted says that a joiner was sent a state that does not know it by this data
-	// directory. It asks again.
+	// ErrNotAdmitted says that a joining node has received a catalog which does not list it with
+	// its present data directory. The node must ask to join again.
 	ErrNotAdmitted = errors.New("the cluster's state does not know this data directory: join again")
-	// ErrFenced says that the catalog is halted: an earlier commit failed with unknown outcome.
-	// Restart the node to find out. Despite its name, it has nothing to do with the fence
-	// of epochs.
+	// ErrFenced says that the catalog is halted, because an earlier commit has failed and may or
+	// may not be on disk. A restart of the node finds out which. Despite its name, the error has
+	// nothing to do with the fence of epochs.
 	ErrFenced = errors.New("catalog fenced after a failed commit: check the disk, then restart the node")
-	// ErrOlder says that a snapshot's state is not newer than the present one. Nothing was changed.
+	// ErrOlder says that a snapshot was not restored, because its state is not newer than the
+	// catalog's.
 	ErrOlder = errors.New("the state is older than the one this node holds")
 	// ErrClosed says that Close was called.
 	ErrClosed = errors.New("catalog closed")
@@ -37,7 +40,7 @@ type InUseError struct {
 	PID int
 }
 
-// Error names file and holder.
+// Error names the file and the process that holds it.
 func (e *InUseError) Error() string {
 	holder := "another process"
 	if e.PID != 0 {
@@ -49,13 +52,14 @@ func (e *InUseError) Error() string {
 // Unwrap returns ErrInUse.
 func (e *InUseError) Unwrap() error { return ErrInUse }
 
-// FormatError says that the file's format is not among those this version knows.
+// FormatError says that this version cannot read the file's format. Found is the format number in
+// the file, and Known is the one that this version reads.
 type FormatError struct {
 	Path         string
 	Found, Known uint64
 }
 
-// Error names both formats and the next step.
+// Error names both formats, and says what the operator should do.
 func (e *FormatError) Error() string {
 	if e.Found < e.Known {
 		return fmt.Sprintf("%s has format %d from before the first release, this version of flotilla reads format %d: "+
@@ -73,19 +77,20 @@ func (e *FormatError) Unwrap() error {
 	return ErrNewerFormat
 }
 
-// CorruptionError says that the file is not what was written. Nothing of it is served.
+// CorruptionError says that the file is damaged. None of its content is used.
 type CorruptionError struct {
 	File string
-	// Key is the record concerned; empty when the file as a whole is.
+	// Key is the key of the damaged record. It is empty if the damage concerns the whole file.
 	Key string
-	// Want and Got are checksums where the two differ, else 0.
+	// Want and Got are the expected and the actual checksum, if the damage is a wrong checksum.
+	// Otherwise both are 0.
 	Want, Got uint32
 	// Reason says what is wrong in words.
 	Reason string
 	Cause  error
 }
 
-// Error names file, record, what is wrong and the next step.
+// Error names the file, the record and the damage, and says what the operator should do.
 func (e *CorruptionError) Error() string {
 	s := e.File + " is corrupt"
 	if e.Key != "" {
@@ -104,15 +109,15 @@ func (e *CorruptionError) Error() string {
 // Unwrap returns the cause.
 func (e *CorruptionError) Unwrap() error { return e.Cause }
 
-// CommandError says that a committed command cannot be understood. Skipping it would make replicas
-// differ by version, so the group is quarantined here until a version that knows the command is
-// started.
+// CommandError says that this version does not understand a committed command of group 0. If it
+// skipped the command, its catalog would differ from those of newer nodes. So this node's replica
+// is quarantined (taken out of service) until a version that knows the command is started.
 type CommandError struct {
 	Index wire.Index
 	Cause error
 }
 
-// Error names the entry and the next step.
+// Error names the log entry, and says what the operator should do.
 func (e *CommandError) Error() string {
 	return fmt.Sprintf("metadata command at index %d: %v; start a version of flotilla that knows it", e.Index, e.Cause)
 }

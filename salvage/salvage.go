@@ -1,11 +1,16 @@
-// Package salvage makes an archive from the data directories that are left of a cluster.
-// flotilla.Restore takes the archive.
+// Package salvage makes an archive from the data directories that are left of a lost cluster.
+// flotilla.Restore builds a new cluster from that archive.
 //
 // It needs no majority and no network, and never writes to the directories. For each group it
-// replays the newest readable snapshot and the best logs into a new state machine. If it cannot
-// show that every acknowledged write is there, it writes nothing until the caller accepts the loss.
-// A machine that has run without Freeze and Restore can be given them for this, since its whole log
-// is there. internal/recovery/clusterrestore/machines.go shows what keyspaces need.
+// restores the newest readable snapshot into a new state machine, and applies the longest history
+// that the directories' logs support. The machine's state then goes into the archive. If salvage
+// cannot show that every acknowledged write is there, it writes nothing until the caller accepts
+// the loss.
+//
+// The machines must support snapshots (Freeze and Restore). If a machine has run without those
+// methods, it is enough to add them for the salvage: its log was never shortened, so the whole
+// state can be replayed. internal/recovery/clusterrestore/machines.go shows how to configure
+// salvage for keyspaces.
 //
 //	report, err := salvage.Save(ctx, salvage.Config{
 //		Dirs:       []string{"data-1"},
@@ -35,35 +40,39 @@ type Config struct {
 	// Archive is the file to write. If it exists, Replace must be set.
 	Archive string
 	Replace bool
-	// NewMachine makes an empty Snapshotter for a data group; kind is "" for the default kind. A
-	// Durable machine must keep its files in a scratch place, never in a node's. Save uses one
-	// machine at a time and closes none.
+	// NewMachine returns an empty machine for a group other than group 0. The machine must be a
+	// Snapshotter. kind is "" for the default kind. A Durable machine, which keeps its state in
+	// files of its own, must put them in a temporary place, never in a node's directory. Save uses
+	// one machine at a time and closes none.
 	NewMachine func(group flotilla.GroupID, kind string) (flotilla.StateMachine, error)
-	// Kept, if set, lists the states that Durable machines have left in a directory of the cluster.
-	// One is used if it is ahead of what the snapshots and logs give, as when those are damaged.
-	// Large keyspaces need it, because they have no snapshot files. It must not write to dir.
+	// Kept, if set, lists the states that Durable machines have left in the data directory dir.
+	// Save uses such a state if it is ahead of what the snapshots and logs give, as when those are
+	// damaged. Large keyspaces need Kept, because they have no snapshot files. It must not write
+	// to dir.
 	Kept func(dir string, cluster wire.ClusterID) ([]Kept, error)
-	// FreeSpace, if set, returns the free bytes in the archive's directory. Save then refuses an
-	// archive that does not fit before it begins to write it. It expects the scratch files of
-	// keyspaces on that disk too, and may call NewMachine twice for a group.
+	// FreeSpace, if set, returns the free bytes in the archive's directory. Save then checks that
+	// the archive fits before it begins to write. It assumes that the temporary files of keyspaces
+	// are on that disk too. For this check it may call NewMachine a second time for a group.
 	FreeSpace func(dir string) (int64, error)
 	// AcceptLoss allows groups that are Uncertain or Incomplete. AcceptEmpty allows groups that are
 	// Missing.
 	AcceptLoss, AcceptEmpty bool
-	// CommittedOnly leaves out the entries that no directory knows to be committed. Acknowledged
-	// writes can be among them, because a node stores its commit index late.
+	// CommittedOnly leaves out the entries that no directory knows to be committed. That can lose
+	// acknowledged writes, because a node stores its commit index only some time after the commit.
 	CommittedOnly bool
-	// Version is the program's, for the archive's manifest. May be empty.
+	// Version is the version of the calling program, which is recorded in the archive. It may
+	// be empty.
 	Version string
 	// Progress, if set, is called after each group is written.
 	Progress func(Group)
 }
 
-// Refusals of Save. Nothing is written after any of them.
+// The errors with which Save refuses to write an archive.
 var (
-	// ErrLoss asks for more directories or Config.AcceptLoss.
+	// ErrLoss says that a group is Uncertain or Incomplete. Supply more directories, or set
+	// Config.AcceptLoss.
 	ErrLoss = errors.New("acknowledged writes may be missing")
-	// ErrEmpty asks for more directories or Config.AcceptEmpty.
+	// ErrEmpty says that a group is Missing. Supply more directories, or set Config.AcceptEmpty.
 	ErrEmpty = errors.New("some groups have no usable replica")
 	// ErrMismatch says that the directories are of different clusters, or disagree on a
 	// committed entry.
@@ -75,19 +84,20 @@ type Verdict string
 
 // The values of Verdict, best first.
 const (
-	// Complete has every acknowledged write: the logs of a majority of the voters were read, and
-	// none is known to be an older copy.
+	// Complete says that the state has every acknowledged write: the logs of a majority of the
+	// voters were read, and none is known to be an outdated copy of its node's log.
 	Complete Verdict = "complete"
-	// Uncertain may lack writes after Group.Committed.
+	// Uncertain says that the state may lack writes after Group.Committed.
 	Uncertain Verdict = "uncertain"
-	// Incomplete lacks the committed entries after Group.Index up to Group.Committed, and may lack
-	// later ones. Or it is Group.Damaged.
+	// Incomplete says that the state certainly lacks something: either the committed entries after
+	// Group.Index up to Group.Committed, or the parts that Group.Damaged refers to. It may lack
+	// later entries too.
 	Incomplete Verdict = "incomplete"
-	// Missing has no usable replica. The group is saved empty.
+	// Missing says that no directory has a usable replica. The group is saved with an empty state.
 	Missing Verdict = "missing"
 )
 
-// Group is what was found of one group.
+// Group describes what Save has found of one group.
 type Group struct {
 	ID      flotilla.GroupID `json:"id"`
 	Verdict Verdict          `json:"verdict"`
@@ -96,8 +106,8 @@ type Group struct {
 	Index     flotilla.Index `json:"index"`
 	Committed flotilla.Index `json:"committed"`
 	// From is the directory that supplied the entry at Index. Written is the modification time of
-	// the log or snapshot there. Nothing later is in the state. If the replica lagged, earlier
-	// writes are missing too.
+	// the log or snapshot there, so the state has no write from after that time. If that replica
+	// lagged, some earlier writes are missing too.
 	From    string    `json:"from"`
 	Written time.Time `json:"written,omitzero"`
 	// Voters are the group's last known voters. Absent are the voters for which no intact log
@@ -106,9 +116,9 @@ type Group struct {
 	Absent []flotilla.NodeID `json:"absent"`
 	// Keyspace is the group's name, if it is a keyspace.
 	Keyspace string `json:"keyspace,omitempty"`
-	// Damaged says that parts of the state were intact in no directory. LostKeys are the keys that
-	// it lacked for that reason, before the last entries of the log were applied to it.
-	// Report.Notes has the rest.
+	// Damaged says that some parts of the state were not intact in any directory. LostKeys are the
+	// keys that were lost with those parts. The last entries of the log were applied afterwards,
+	// and may have written some of them again. Report.Notes has further details.
 	Damaged  bool     `json:"damaged,omitempty"`
 	LostKeys [][]byte `json:"lost_keys,omitempty"`
 }
@@ -120,11 +130,11 @@ type Report struct {
 	Nodes []flotilla.NodeID
 	// Groups is sorted by id and begins with group 0, the catalog.
 	Groups []Group
-	// Notes name what was left out, and the damage that Save has met. It does not read the states
-	// that it does not need.
+	// Notes name what was left out, and the damage that Save has met. There may be more damage,
+	// because Save does not read the states that it does not need.
 	Notes []string
-	// Unreadable says that a disk has failed a read several times. That may be transient, and
-	// another Save may then lose less.
+	// Unreadable says that some data was skipped because a disk failed to read it, even after
+	// retries. The failure may be transient, so running Save again may lose less.
 	Unreadable bool
 	// Bytes and Sum are the archive's length and checksum; zero if none was written.
 	Bytes uint64
@@ -135,15 +145,18 @@ func (r *Report) has(v Verdict) bool {
 	return slices.ContainsFunc(r.Groups, func(g Group) bool { return g.Verdict == v })
 }
 
-// Save writes the archive, whole or not at all. With ErrLoss and ErrEmpty, which may come joined,
-// the Report lists all groups. Other errors: ErrMismatch, *flotilla.ConfigError, catalog.ErrInUse
-// for a running node, fs.ErrExist, the machines', the disks'.
+// Save reads the directories and writes the archive, whole or not at all.
+//
+// If it refuses with ErrLoss, ErrEmpty or both, the Report still lists all groups. Its other errors
+// are ErrMismatch, a *flotilla.ConfigError, catalog.ErrInUse if a node is still running,
+// fs.ErrExist if the archive exists, and any error of a machine or a disk.
 func Save(ctx context.Context, cfg Config) (Report, error) {
 	if len(cfg.Dirs) == 0 || cfg.Archive == "" || cfg.NewMachine == nil {
 		return Report{}, &flotilla.ConfigError{Text: "salvage needs Dirs, Archive and NewMachine"}
 	}
 	j := &job{cfg: cfg}
 	defer j.close()
+	// findReverted marks the directories that are outdated copies of their nodes' directories.
 	for _, step := range []func(context.Context) error{
 		j.open, j.findReverted, j.traceGroups, j.checkAccepted, j.checkSpace, j.write,
 	} {
@@ -171,7 +184,8 @@ func (j *job) addNote(format string, args ...any) {
 }
 
 // traceGroups finds ("traces") the longest history of group 0 that the directories support, and
-// rebuilds the catalog from it. It then traces each group in that catalog, and gives it a Verdict.
+// rebuilds the catalog from it. A history is a starting state and the log entries that follow it.
+// traceGroups then traces each group in that catalog, and gives it a Verdict.
 func (j *job) traceGroups(ctx context.Context) error {
 	meta, err := j.trace(ctx, wire.MetadataGroup)
 	if err == nil {
@@ -219,7 +233,9 @@ func (j *job) write(ctx context.Context) error {
 		to.Progress = func(done, _ int) { j.cfg.Progress(j.report.Groups[done-1]) }
 	}
 
-	// A missing group may be of any kind, so its own machine must write the empty state.
+	// Open supplies a group's state to the archive, and is nil for a group that is Missing. What an
+	// empty state looks like depends on the kind of machine, so give such a group an Open that
+	// takes it from a new machine.
 	c := j.cluster()
 	for _, h := range j.histories {
 		if g := c.Groups[h.group]; g.Open == nil {

@@ -10,18 +10,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-// installation is the install of a received and stored snapshot into this replica. It is immutable.
+// installation is a request to install a snapshot, which has been received and stored, into this
+// replica. It is immutable. onDone gets the result.
 //
 // A replica that is too far behind to catch up from the log gets a snapshot. Two goroutines take
 // part: the worker, which runs the group's Raft core, and an applier, which runs its machine.
 //  1. A peer announces the snapshot, and the worker asks the core whether it is needed
 //     (handleSnapshotOffer).
-//  2. Once the snapshot is stored, the worker pauses the core (beginInstall).
-//  3. The applier restores the machine from it (install).
+//  2. Once the snapshot is stored, the worker tells the core to hand out no more entries
+//     (beginInstall).
+//  3. The applier restores the machine from the snapshot (install).
 //  4. The worker has the log continue after the snapshot (finishInstall).
 //
-// g.core is nil while the replica is out of service, and w.halted says that the node's log has
-// failed. snapshotstream/DESIGN.md has all the steps.
+// These fields are used throughout:
+//   - g.fault is the error that has put the replica out of service, or nil. g.quarantine sets it.
+//     g.core is nil while the replica is out of service.
+//   - w.halted says that the node's log has failed permanently.
+//   - g.snaps.machine is the group's machine if it supports snapshots, and otherwise nil.
+//   - g.handedOut is the index of the last entry that the worker has passed to the appliers.
+//
+// snapshotstream/DESIGN.md describes the whole transfer.
 type installation struct {
 	state  wire.Snapshot
 	onDone func(error)
@@ -74,7 +82,8 @@ func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error
 
 	wanted := false
 	w.withActiveCore(g, func(core *raft.Core) {
-		// A relayed snapshot comes from a node that does not lead. Only group 0 accepts one.
+		// A relayed snapshot comes from a node that does not lead, and only passes on committed
+		// state. Only group 0 accepts one.
 		if m.Relayed() {
 			wanted = g.id == wire.MetadataGroup && core.AnnounceCommitted(m) == nil && core.WantsSnapshot(m.Index)
 			return
@@ -82,8 +91,8 @@ func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error
 		wanted = w.stepCore(g, &m) && core.WantsSnapshot(m.Index)
 	})
 	if g.snaps.machine == nil {
-		// The replica needs a snapshot and its machine cannot restore one, so it can never
-		// catch up.
+		// The machine cannot restore snapshots. If the replica needs one, it can never catch up, so
+		// take it out of service.
 		if wanted {
 			g.quarantine(errNoRestore)
 		}
@@ -91,8 +100,9 @@ func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error
 		return
 	}
 
-	// CodeOverloaded tells the sender that this replica is making progress. The sender then keeps
-	// the log that the replica will need next (group.stillInstalling).
+	// Refuse a second snapshot during an install. CodeOverloaded tells the sender that this replica
+	// is making progress, so the sender keeps the log entries that the replica will need next
+	// (group.stillInstalling).
 	if g.snaps.installing != nil {
 		onDone(g.errorf(wire.CodeOverloaded, "an earlier snapshot is being installed"))
 		return
@@ -101,9 +111,10 @@ func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error
 		onDone(g.errorf(wire.CodeNotApplied, "node %d does not need the snapshot at %d", w.e.cfg.Self, m.Index))
 		return
 	}
-	// A replica that awaits a snapshot must count as behind its group. It does so while it has not
-	// applied g.required.index, which normally comes from the leader. A leader of an older release
-	// sends no such index, so require the first entry that the machine has not been given.
+	// A replica that awaits a snapshot must count as behind its group. A replica counts as behind
+	// until it has applied g.required.index, which normally comes from the leader. A leader of an
+	// older release sends no such index. So require at least the next entry, which the replica can
+	// only get through the snapshot.
 	g.required.index = max(g.required.index, g.handedOut+1)
 	onDone(nil)
 }
@@ -117,9 +128,11 @@ func (g *group) outOfService() *wire.Error {
 }
 
 // InstallSnapshot installs snapshot s of group id, which must be complete and durable in the store.
-// It returns nil when the machine has restored it and the log is about to move, or if it is no
-// longer needed. Errors are *wire.Error. A failed install leaves the replica unchanged or
-// quarantined. If ctx ends, the install goes on.
+// It returns nil once the machine has restored the snapshot. The log's switch to the snapshot may
+// not be on disk yet then. It also returns nil if the snapshot is no longer needed.
+//
+// Errors are *wire.Error. A failed install leaves the replica unchanged or quarantined. If ctx
+// ends, the install goes on.
 func (e *Engine) InstallSnapshot(ctx context.Context, id wire.GroupID, s wire.Snapshot) error {
 	return e.await(ctx, id, func(onDone func(error)) { e.installSnapshot(id, s, onDone) })
 }
@@ -160,22 +173,26 @@ func (w *worker) beginInstall(g *group, inst *installation) {
 	}
 }
 
-// install is the applier's part of an installation. It restores the data before it advances the
+// install is the applier's part of an installation. It restores the machine before it advances the
 // applied index, so whoever has waited for that index finds the data. It returns an error only if
-// the machine is unusable. Any other failure goes to finishInstall.
+// the machine is unusable. Any other failure is passed to finishInstall.
 func (a *applier) install(g *group, inst *installation) error {
 	crashpoint.Here(crashpoint.InstallBegun)
+	// The machine may still be writing a snapshot of its own in the background (a freeze). Wait
+	// for that.
 	g.apply.awaitFreeze()
-	if fault := g.fault.Load(); fault != nil { // an earlier freeze for a snapshot may have failed
+	if fault := g.fault.Load(); fault != nil { // that freeze may have failed
 		return fault
 	}
 
+	// Keep concurrent queries away from the machine during the restore.
 	release := g.excludeReaders()
 	defer release()
 	// Record durably that a restore begins, so that the start after a crash knows of it.
 	err := a.e.recordRestore(g.snaps.machine, g.id, RestoreNote{Index: inst.state.Index, Term: inst.state.Term})
 	if err == nil {
-		// duty pauses the restore while clients keep the node busy. A nil duty never pauses.
+		// duty throttles the restore while clients keep the node busy: Record may sleep after a
+		// chunk. With a nil duty it never does.
 		var duty *throttle.Duty
 		if a.e.cfg.YieldInstalls && g.id != wire.MetadataGroup {
 			duty = throttle.NewDuty(a.e.Yielding)
@@ -186,7 +203,8 @@ func (a *applier) install(g *group, inst *installation) error {
 		})
 	}
 
-	// The machine has failed in the middle of the restore, and its state is undefined.
+	// A *restoreError says that the machine has failed in the middle of the restore, so that its
+	// state is undefined.
 	if _, broken := errors.AsType[*restoreError](err); broken {
 		g.quarantine(err) // do this before release lets readers see that state
 		return err
@@ -236,8 +254,8 @@ func (w *worker) finishInstall(g *group, inst *installation, err error) {
 // advanceToSnapshot advances the worker's state of g to the installed snapshot s.
 func (w *worker) advanceToSnapshot(g *group, s *wire.Snapshot) {
 	g.handedOut, g.appliedTerm = s.Index, s.Term
-	// After a start, the replica counts as replaying until it has applied replayTo. The entries
-	// that its log had beyond s were never committed, so it need not wait for those.
+	// After a start, the replica counts as replaying its log until it has applied replayTo. If the
+	// old log had entries beyond s, they were never committed, so do not wait for them.
 	g.replayTo.Store(min(g.replayTo.Load(), uint64(s.Index)))
 	g.pending.advanceToSnapshot(g, s.Index, s.Term)
 	if g.promote != 0 && s.Index >= g.promote {
@@ -245,6 +263,8 @@ func (w *worker) advanceToSnapshot(g *group, s *wire.Snapshot) {
 		// The snapshot includes that index, so the promotion is decided.
 		g.promote = 0
 	}
+	// If the snapshot has a newer membership, publish it in g.view, the copy that other
+	// goroutines read.
 	if v := *g.view.Load(); s.Membership.Index > v.members.Index {
 		v.members = s.Membership
 		g.publish(&v)
@@ -256,16 +276,17 @@ func (w *worker) advanceToSnapshot(g *group, s *wire.Snapshot) {
 	w.e.checkReady(g)
 }
 
-// begin starts the count of the log's bytes afresh, for a machine that is at the index applied.
-// That count decides when the next snapshot is due. begin is called when a replica starts, and
-// after an install.
+// begin restarts the count of the bytes that the log has gained since the last snapshot, which
+// decides when the next one is due. applied is the machine's applied index. begin is called when a
+// replica starts, and after an install.
 func (s *snapshots) begin(e *Engine, g *group, applied wire.Index) {
 	s.refresh(e, g)
 	s.applied = applied
-	// A machine on disk may have applied entries since its last snapshot, before this start. Their
-	// size is unknown, so estimate it from their number. base is the index of that snapshot,
-	// s.newest. If the snapshot was only a reference to the machine's file, it is forgotten at a
-	// restart. The beginning of the log then shows roughly where it was.
+	// A machine that keeps its state on disk may start with entries applied beyond its last
+	// snapshot. Their size is unknown, so estimate it from their number. base is the index of that
+	// snapshot, which is normally s.newest. But a snapshot that only referred to the machine's file
+	// is forgotten at a restart. The log was shortened after that snapshot, so its first index then
+	// serves as an estimate.
 	first, _ := e.cfg.Log.Bounds(g.id)
 	base := min(applied, max(s.newest, first-1))
 	uncounted := int64(applied-base) * uncountedEntryBytes
@@ -273,9 +294,9 @@ func (s *snapshots) begin(e *Engine, g *group, applied wire.Index) {
 	s.bytesSinceLast, s.age = uncounted, nil
 }
 
-// advanceToSnapshot fails the proposals that an installed snapshot overtakes. index and term are
-// the snapshot's. The outcome of a proposal up to that index is unknown, because the snapshot does
-// not say which entries it includes. A proposal beyond it, but from an earlier term, can
+// advanceToSnapshot fails the pending proposals that an installed snapshot at index and term has
+// overtaken. The outcome of a proposal up to that index is unknown, because the snapshot does not
+// say which entries it includes. A proposal beyond that index, but from an earlier term, can
 // never commit.
 func (q *pendingQueue) advanceToSnapshot(g *group, index wire.Index, term wire.Term) {
 	for q.len() > 0 {

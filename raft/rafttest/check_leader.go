@@ -10,13 +10,15 @@ import (
 
 func isLeader(s State) bool { return s.Role == raft.Leader }
 
-// electionSafety checks that a term has at most one leader, even across crashes (thesis figure
-// 3.2). A replica that leads the same term before and after a restart counts as two leaders, since
-// it may have lost entries that it had appended.
+// This file has the checkers for Raft's invariants about leaders. A checker is called for each
+// Event of a simulated cluster, such as a change of a replica's state, a message that is sent, or a
+// write that has become durable. It also gets the Model, which is what the events so far have shown
+// of each replica. It returns an error if its invariant is broken. "Thesis" is Ongaro's
+// dissertation on Raft.
 //
-// Like every checker in this file, it is called for each Event of a simulated cluster, with the
-// Model, which is what the events so far have shown of each replica. It returns an error if its
-// invariant is broken.
+// electionSafety checks that a term has at most one leader, even across crashes (thesis figure
+// 3.2). It maps each term to its leader. A replica that leads the same term before and after a
+// restart counts as two leaders, since it may have lost entries that it had appended.
 type electionSafety map[wire.Term]incarnation
 
 // incarnation is one run of a node, from a start to the next crash. start counts the node's starts.
@@ -25,7 +27,7 @@ type incarnation struct {
 	start int
 }
 
-// observe checks the new leader, if e shows one.
+// observe fails if e makes a node the leader of a term that has had another leader.
 func (leaders electionSafety) observe(m *Model, e *Event) error {
 	if !becameLeader(m, e) {
 		return nil
@@ -39,12 +41,14 @@ func (leaders electionSafety) observe(m *Model, e *Event) error {
 	return nil
 }
 
-// electionQuorum checks that a new leader has the durable votes of a majority of the voters that it
-// knows (in a joint configuration, a majority of each half). It maps each node and term to the
-// candidate for which that node's vote is on disk.
+// electionQuorum checks that a new leader has the durable votes of a majority of the voters in its
+// own membership. During a joint configuration, it needs a majority of both the old and the new
+// voters. The map's key, a ballot, is a node and a term. Its value is the candidate for which that
+// node's vote in that term is on disk.
 type electionQuorum map[ballot]wire.NodeID
 
-// observe records durable votes, and counts them if e shows a new leader.
+// observe records a vote that has become durable. If e makes a node the leader, it counts that
+// node's votes.
 func (votes electionQuorum) observe(m *Model, e *Event) error {
 	if e.Kind == EventDurable && e.Update.SetHardState && e.Update.HardState.Vote != wire.NoNode {
 		votes[ballot{e.Node, e.Update.HardState.Term}] = e.Update.HardState.Vote
@@ -52,6 +56,7 @@ func (votes electionQuorum) observe(m *Model, e *Event) error {
 	if !becameLeader(m, e) {
 		return nil
 	}
+	// Keep the voters that have voted for the new leader.
 	voters := slices.DeleteFunc(slices.Clone(e.Membership.AllVoters()), func(v wire.NodeID) bool {
 		return votes[ballot{v, e.Term}] != e.Node
 	})
@@ -62,10 +67,12 @@ func (votes electionQuorum) observe(m *Model, e *Event) error {
 	return nil
 }
 
-// leaderCompleteness checks that a leader holds every entry committed in earlier terms (thesis
-// figure 3.2). It runs when a leader is elected, and again when an entry is committed while leaders
-// of later terms exist. A slow candidate can win an old term, and may then lack entries that later
-// leaders have committed.
+// leaderCompleteness checks that a leader holds every entry that was committed in an earlier term
+// (thesis figure 3.2). It checks a leader when that is elected, and again whenever a replica in an
+// earlier term commits an entry.
+//
+// Entries that were committed in later terms are exempt. A slow candidate can still win an old
+// term, and may then rightly lack entries that newer leaders have committed.
 func leaderCompleteness(m *Model, e *Event) error {
 	if e.Kind != EventState {
 		return nil

@@ -12,20 +12,23 @@ import (
 	"flotilla/raft/wire"
 )
 
-// clustersFolder has an object for each cluster that uploads to the bucket. The object is named by
-// the cluster's id, and holds the cluster's name.
+// clustersFolder is the folder in the bucket that has an object for each cluster that uploads
+// there. The object is named by the cluster's id, and holds the cluster's name.
 //
-// All other objects lie in the folder of a life, which is one history of a cluster, and is named by
-// an id of the type wire.ClusterID. The functions in this file give their keys:
+// All other objects lie in the folder of a life. A life is one history of a cluster, and a cluster
+// may begin another, for example after a restore. Each life has an id of the type wire.ClusterID.
+// The functions in this file return the keys of the objects in its folder:
 //
-//	LIFE/packs/       objects with the recent data of many keyspaces together
+//	LIFE/packs/       packs, which hold the recent data of many keyspaces together
 //	LIFE/keyspaces/   objects with the data of one keyspace
 //	LIFE/groups/      the same for groups that are not keyspaces
 //	LIFE/forks/       markers; see forksFolder
 //	LIFE/recoveries/  markers; see recoveriesFolder
 const clustersFolder = "clusters/"
 
-// kindNames has the word for each kind in keys.
+// kindNames has the word that stands for each kind of object in its key. A base is a full copy of a
+// keyspace, changes are its commands, and a snapshot is a full copy of another group. Objects of
+// the kinds ended and began are empty, and mark the deletion and the beginning of a group.
 var kindNames = []string{
 	kindBase:     "base",
 	kindChanges:  "changes",
@@ -42,14 +45,15 @@ func keyspacesFolder(life wire.ClusterID, name string) string {
 	return path.Join(life.String(), "keyspaces", name) + "/"
 }
 
-// groupsFolder has a folder for each group that is not a keyspace.
+// groupsFolder returns the folder that has a subfolder for each group that is not a keyspace.
 func groupsFolder(life wire.ClusterID) string { return life.String() + "/groups/" }
 
-// forksFolder gets a marker object when the cluster finds that the life's folder holds another
-// history than its own.
+// forksFolder returns the folder in which a cluster stores a marker when it finds a fork. A fork
+// means that the life's folder holds a history that has diverged from the cluster's own.
 func forksFolder(life wire.ClusterID) string { return life.String() + "/forks/" }
 
-// recoveriesFolder has the marker objects about recoveries of group 0 (see reconcile.go).
+// recoveriesFolder returns the folder with the markers about recoveries of group 0 from a lost
+// quorum (see reconcile.go).
 func recoveriesFolder(life wire.ClusterID) string { return life.String() + "/recoveries/" }
 
 // packKey returns the key for a new pack of a node. Its name begins with the time, so that packs
@@ -58,8 +62,8 @@ func packKey(life wire.ClusterID, node wire.NodeID, now time.Time) string {
 	return fmt.Sprintf("%s%013d-%d-%s", packsFolder(life), now.UnixMilli(), node, strings.ToLower(rand.Text()[:8]))
 }
 
-// packTime returns the time in the key of a pack, in Unix milliseconds. It reports false if the key
-// is no pack's.
+// packTime returns the time in the key of a pack, in Unix milliseconds. It reports false if key
+// does not have the form that packKey produces.
 func packTime(key string) (int64, bool) {
 	parts := strings.Split(path.Base(key), "-")
 	ms, err := strconv.ParseInt(parts[0], 10, 64)
@@ -113,5 +117,6 @@ func parseKey(life wire.ClusterID, key string) (e extent, ok bool) {
 	e.To = wire.Index(number(fields[2]))
 	e.Revision = number(fields[3])
 	e.First, e.Last = number(fields[4]), number(fields[5])
+	// Encoding e again must give the same key. That validates all of its parts.
 	return e, e.key(life) == key
 }

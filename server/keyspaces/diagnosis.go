@@ -14,19 +14,22 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// replicaTimeout is how long a diagnosis waits for figures that a replica has in memory.
+// replicaTimeout is how long a diagnosis waits for a replica to report figures that it has
+// in memory.
 const replicaTimeout = time.Second
 
 var errNoReplicaAnswers = errors.New("no replica has answered: their nodes are down, are starting, or run a version before 0.4")
 
-// spaceRequest asks a replica what its size consists of. With Prefixes, the replica also counts its
-// largest key prefixes.
+// spaceRequest is the request of spaceService, a call between nodes. It asks a replica how much of
+// the keyspace's size is live data and how much is history. With Prefixes, the replica also finds
+// the key prefixes that take the most space.
 type spaceRequest struct {
 	Group    flotilla.GroupID
 	Prefixes bool
 }
 
-// spaceReply has a replica's figures, and says whether it is in service and whether it leads.
+// spaceReply is the answer to a spaceRequest. Serves says that the replica is in service, and Leads
+// that it is the leader.
 type spaceReply struct {
 	Space         ops.Space
 	Serves, Leads bool
@@ -41,12 +44,12 @@ type permitRequest struct {
 
 // Diagnose says why a keyspace is full or slow. The result has two parts, which are gathered in
 // parallel:
-//   - Callers says what the keyspace's clients do. Every node of the cluster is asked for its
-//     records of them.
+//   - Callers says what the keyspace's clients do. Each node records the requests of its own
+//     clients, so every node of the cluster is asked.
 //   - Space says what the keyspace's size consists of. It comes from one replica (bestReplica).
 //
-// Diagnose needs no quorum and wakes no group. If q.Keys is set, the replica also reads its file to
-// find the largest key prefixes. Otherwise the result names no key.
+// Diagnose needs no quorum and wakes no sleeping group. If q.Keys is set, the replica also reads
+// its file to find the largest key prefixes. Otherwise the result names no key.
 //
 // It is exported for packages server and server/etcd, which check the caller's rights.
 func (n *Node) Diagnose(ctx context.Context, q diagnose.Query) (d ops.Diagnosis) {
@@ -56,6 +59,7 @@ func (n *Node) Diagnose(ctx context.Context, q diagnose.Query) (d ops.Diagnosis)
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		defer n.guard.Recover(q.Group, "the diagnosis", nil)
+		// diskSpace.nodes lists all nodes of the cluster that are not removed.
 		d.Callers = diagnose.Gather(ctx, n.host, n.leases.diskSpace.nodes(), q)
 	})
 	d.Space = n.space(ctx, q)
@@ -63,8 +67,9 @@ func (n *Node) Diagnose(ctx context.Context, q diagnose.Query) (d ops.Diagnosis)
 	return d
 }
 
-// space returns what the size of the keyspace consists of. A failure is reported in the field
-// Problem.
+// space returns what the size of the keyspace consists of. It first gets the totals from the best
+// replica. If q.Keys is set, it then asks the same replica for the prefixes too. A failure is
+// reported in the field Problem.
 func (n *Node) space(ctx context.Context, q diagnose.Query) ops.Space {
 	totals, err := n.bestReplica(ctx, q.Group)
 	if err == nil && q.Keys {
@@ -83,9 +88,11 @@ func (n *Node) space(ctx context.Context, q diagnose.Query) ops.Space {
 }
 
 // bestReplica asks all voters of g for their figures without the prefixes, and returns those of one
-// voter. The field Node says which. It prefers the leader, because its figures are current, and
-// because all nodes then ask the same replica to count the prefixes, which it does only once.
-// Without a leader it prefers a replica that is in service, and among equals the most advanced.
+// voter. The field Node of the result says which. It prefers, in this order:
+//  1. The leader. Its figures are current. Also, all nodes then ask the same replica for the
+//     prefixes, so that these are counted only once.
+//  2. The most advanced replica that is in service.
+//  3. The most advanced of the others, which are called stalled here.
 func (n *Node) bestReplica(ctx context.Context, g flotilla.GroupID) (ops.Space, error) {
 	ctx, cancel := context.WithTimeout(ctx, replicaTimeout)
 	defer cancel()
@@ -117,7 +124,7 @@ func (n *Node) bestReplica(ctx context.Context, g flotilla.GroupID) (ops.Space, 
 	return ops.Space{}, errNoReplicaAnswers
 }
 
-// serveSpace answers spaceService from the local replica, even if that is stale.
+// serveSpace answers a spaceRequest from the local replica, even if that replica is out of date.
 func (n *Node) serveSpace(ctx context.Context, _ flotilla.NodeID, q spaceRequest) (spaceReply, error) {
 	m := n.staleMachine(q.Group)
 	if m == nil {
@@ -150,8 +157,9 @@ func (n *Node) serveSpace(ctx context.Context, _ flotilla.NodeID, q spaceRequest
 	return spaceReply{Space: space, Serves: replica.Condition.Serves(), Leads: replica.Leader == space.Node}, nil
 }
 
-// AskPermit runs a query of mvccwire.OpPermit, which checks a caller's rights, at the replica that
-// Diagnose reads. Unlike an ordinary query, it never wakes the group. It is exported for package
+// AskPermit checks a caller's rights in the keyspace g, before a diagnosis. query is an encoded
+// query of mvccwire.OpPermit, and is run at the replica that bestReplica chooses. Unlike an
+// ordinary query, this needs no quorum and never wakes the group. It is exported for package
 // server/etcd.
 func (n *Node) AskPermit(ctx context.Context, g flotilla.GroupID, query []byte) ([]byte, error) {
 	replica, err := n.bestReplica(ctx, g)

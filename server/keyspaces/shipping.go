@@ -7,16 +7,16 @@ import (
 	"flotilla/internal/node/hooks"
 )
 
-// Shipper is the continuous backup, as a node's keyspaces see it. It ships (uploads) each
-// keyspace's commands to a bucket. The node tells it of the commands that are applied, and keeps
-// them in the Raft log until they are shipped. Package server/backup implements it. Its methods
-// must not block.
+// Shipper is the interface through which a node informs the continuous backup. The backup ships
+// (uploads) each keyspace's commands to a bucket, and reads them from the Raft log. So the node
+// tells the Shipper which commands are applied, and keeps them in the log until they are shipped.
+// Package server/backup implements Shipper. Its methods must not block.
 type Shipper interface {
-	// Applied is called after each batch of commands at each replica, with the last index and the
-	// revision after it.
+	// Applied is called at each replica after each batch of commands. index is that of the last
+	// command, and revision is the keyspace's revision after it.
 	Applied(g flotilla.GroupID, index flotilla.Index, revision int64)
-	// Shipped returns the index up to which the backup has the commands of g, and whether the
-	// backup will continue from there.
+	// Shipped returns the index up to which the backup has the commands of g. The second result is
+	// true if the backup will continue from that index, and so needs the log after it.
 	Shipped(g flotilla.GroupID) (flotilla.Index, bool)
 }
 
@@ -25,8 +25,8 @@ type Shipper interface {
 // implementations.
 type deletionShipper interface {
 	hooks.Deletion
-	// Commands is called after Applied, with the batch, or with nil after a snapshot. It must not
-	// block, and must copy what it keeps.
+	// Commands is called after each call of Applied, with the commands that were applied. batch is
+	// nil if a snapshot was restored instead. Commands must not block, and must copy what it keeps.
 	Commands(g flotilla.GroupID, batch []flotilla.Command)
 }
 
@@ -46,13 +46,15 @@ func (n *Node) BeforeDelete(ctx context.Context, g flotilla.GroupID) error {
 	return nil
 }
 
-// SetShipper has s notified of all commands from now on. Call it once.
+// SetShipper makes s the node's Shipper, which is told of all commands from now on. Call it once.
 func (n *Node) SetShipper(s Shipper) { n.shipper.Store(&s) }
 
 // LogNeededAfter returns the index after which the host must keep the log entries of g for the
-// backup, and whether the backup needs any. Replicas apply and shorten their logs from
-// flotilla.Open on, so until there is a shipper to ask, all entries that a backup may need
-// are kept.
+// backup. needed is false if the backup needs none.
+//
+// Replicas begin to apply and shorten their logs during flotilla.Open, which is before SetShipper
+// can be called. Until then, LogNeededAfter asks to keep the whole log of every group that a backup
+// may need.
 func (n *Node) LogNeededAfter(g flotilla.GroupID) (_ flotilla.Index, needed bool) {
 	needed = true // the result if the code below panics
 	defer n.guard.Recover(g, "asking the backup", nil)
@@ -68,6 +70,8 @@ func (n *Node) LogNeededAfter(g flotilla.GroupID) (_ flotilla.Index, needed bool
 	return 0, n.host.View().Backup().Series != 0 && n.host.View().NameOf(g) != ""
 }
 
+// notifyShipper tells the Shipper, if there is one, that batch was applied. A panic in the Shipper
+// is recovered, so that it cannot stop the keyspace.
 func (m machine) notifyShipper(batch []flotilla.Command) {
 	defer m.node.guard.Recover(m.group, "telling the backup", nil)
 	if s := m.node.shipper.Load(); s != nil {

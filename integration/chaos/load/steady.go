@@ -13,28 +13,32 @@ import (
 )
 
 const (
-	// steadyInterval is the time between the writes of a steady writer while they succeed.
+	// steadyInterval is the time between the writes of a steady writer (see steady) while they
+	// succeed.
 	steadyInterval = 100 * time.Millisecond
 	// nextNodeAfter is how long the writer waits for a node before it sends its next write to the
 	// next node. The earlier write is not cancelled. So a cluster that is only slow still
 	// acknowledges writes regularly, and shows no gap.
 	nextNodeAfter = 50 * time.Millisecond
 	// steadyTimeout bounds most writes of a steady writer. Every refusalInterval-th write instead
-	// requires a leader, and waits long enough to be refused if there is none.
+	// uses etcd's option to require a leader, and the longer refusalTimeout. That gives a node
+	// without a leader the time to refuse the write.
 	steadyTimeout   = time.Second
 	refusalInterval = 8
 
-	// probeInterval is the time between two probes while writes succeed.
+	// probeInterval is the time between two probes while writes succeed. A probe is a read of one
+	// key at all nodes.
 	probeInterval = 500 * time.Millisecond
-	// afterGap is how many acknowledgements after a gap are each followed by a probe.
+	// A gap is a long time without an acknowledged write. The first afterGap writes that are
+	// acknowledged after a gap are each followed by a probe.
 	afterGap = 3
 
 	// auditInterval is the time between two audits, which read all keys. It is well below the time
 	// in which every hot key is rewritten, so that a lost write is seen before a newer one
 	// hides it.
 	auditInterval = 10 * time.Second
-	// Most writes cycle through the hot keys. Every coldInterval-th goes to a cold key, which then
-	// stays unchanged for hours in old files and snapshots.
+	// Most writes cycle through the hot keys. Every coldInterval-th goes to one of the cold keys. A
+	// cold key stays unchanged for hours, which tests that old files and snapshots keep their data.
 	hotKeys, coldKeys, coldInterval = 512, 2048, 50
 )
 
@@ -45,20 +49,23 @@ type store interface {
 	// put and get ask node n only. get is linearizable.
 	put(ctx context.Context, n Node, key, value string) (revision int64, err error)
 	get(ctx context.Context, n Node, key string) (history.Item, error)
-	// all reads every key linearizably. It may ask n.
+	// all reads every key linearizably. It may ask node n, or another node.
 	all(ctx context.Context, n Node) (map[string]history.Item, error)
 }
 
-// steady writes to one group at a fixed rate, so that a long time between two acknowledgements
-// shows a gap in service. Two judges check the answers. writeLog compares each read with the writes
-// so far, and revisions checks that the group's revision never falls.
+// steady is a client of the chaos test that writes to one group at a fixed rate. So a long time
+// between two acknowledgements shows a gap in the service.
 //
-// steady also looks for stale reads, with probes. A probe reads the key that was just written, at
-// all nodes concurrently. A stale answer would come from an old leader that was cut off or paused,
-// and still believes that it leads. That lasts only for a moment after its successor has begun, and
-// reads at random times would mostly miss that moment. So a probe follows each late
-// acknowledgement, and the first few after a gap. No probe waits for another, so a paused node
-// finds some probes in its queue when it resumes.
+// Two checkers, called judges, examine the answers. writeLog compares each read with the writes so
+// far, and revisions checks that the group's revision never falls. There are two kinds of reads:
+//   - An audit reads all keys, to find lost writes.
+//   - A probe reads the key that was just written, at all nodes concurrently, to find stale reads.
+//
+// A stale answer would come from an old leader that was cut off or paused, and still believes that
+// it leads. That lasts only for a moment after its successor has begun, and reads at random times
+// would mostly miss that moment. So a probe follows each late acknowledgement, and the first few
+// after a gap. No probe waits for another, so a paused node finds some probes in its queue when it
+// resumes.
 type steady struct {
 	load      *Load
 	workload  Workload
@@ -77,7 +84,8 @@ type steady struct {
 	}
 }
 
-// newSteady returns a writer that has not begun, whose keys Finish reads back.
+// newSteady returns a writer that is not started yet. It arranges that Load.Finish reads the
+// writer's keys back at the end of the run.
 func (l *Load) newSteady(w Workload, group string, st store) *steady {
 	s := &steady{
 		load:      l,
@@ -97,12 +105,13 @@ func (s *steady) start() {
 	s.load.tasks.Go(s.keepAuditing)
 }
 
-// keepWriting writes at one node for as long as that answers quickly, and otherwise moves to
-// the next.
+// keepWriting writes until the load stops. It stays at one node while that node acknowledges each
+// write within nextNodeAfter, and otherwise moves to the next.
 func (s *steady) keepWriting() {
 	l := s.load
 	node := pick(l.random("steady", s.group), s.nodes())
 	var pause time.Duration
+	// pace sleeps for pause, and returns false when the load is to stop.
 	for i := 1; l.pace(l.running, pause); i++ {
 		began := time.Now()
 		n := node
@@ -134,7 +143,8 @@ func (s *steady) write(n Node, i int) (key string, ok bool) {
 	}
 
 	key, value := s.store.key(slot), s.load.value()
-	// Tell both judges of the write before it is sent, and of its result afterwards.
+	// Tell both judges of the write before it is sent. Each returns a function that takes
+	// its result.
 	ended := s.writeLog.Put(key, value)
 	onResponse := s.revisions.BeginRequest(n.ID)
 	var revision int64
@@ -165,7 +175,8 @@ func (s *steady) probeIfDue(key string) {
 		s.mu.probesDue = afterGap
 	}
 
-	// A transfer of leadership makes no gap, but delays a write.
+	// A transfer of leadership is too short to make a gap, but delays a write. So a write that is
+	// only a little late gets a probe too.
 	late := waited > steadyInterval+nextNodeAfter/2
 	due := late || s.mu.probesDue > 0 || now.Sub(s.mu.probed) >= probeInterval
 	s.mu.acknowledged = now
@@ -194,7 +205,8 @@ func (s *steady) probeIfDue(key string) {
 	}
 }
 
-// keepAuditing reads all the writer's keys now and then, and has the result judged.
+// keepAuditing runs an audit at a random node about every auditInterval, or a second after one
+// has failed.
 func (s *steady) keepAuditing() {
 	l := s.load
 	r := l.random("audit", s.group)
@@ -224,7 +236,8 @@ func (s *steady) audit(ctx context.Context, n Node) error {
 	return nil
 }
 
-// readBack reads all keys at every node.
+// readBack runs a last audit at every node. If a node does not answer, the run fails, because it
+// cannot be shown that nothing was lost.
 func (s *steady) readBack() {
 	for _, n := range s.nodes() {
 		err := retry(s.load.ctx, refusalTimeout, func(ctx context.Context) error {

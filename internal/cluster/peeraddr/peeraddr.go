@@ -1,10 +1,13 @@
-// Package peeraddr remembers the IP addresses of host names for a node. It keeps the node's
-// dnscache.Cache and Aliases in a file, so that they survive a restart, and fills the cache from
-// the node's peers.
+// Package peeraddr remembers the IP addresses of host names for a node, so that the node does not
+// depend on DNS alone. It adds two sources of addresses to the node's dnscache.Cache:
+//   - A file keeps the cache across restarts. So a cluster can start while its name servers
+//     are down.
+//   - A node that cannot reach a peer asks another node where that one reaches it. So two nodes
+//     that have both moved find each other while their DNS names are out of date, provided that
+//     each reaches a third node.
 //
-// With the file, a cluster starts while its name servers are dead. With the peers' help, two nodes
-// that have both moved find each other while their names are out of date, if each reaches a third.
-// Every address is only a guess, which the handshake checks.
+// Every address is only a guess. A wrong one does no harm, because the TLS handshake checks who
+// answers.
 package peeraddr
 
 import (
@@ -33,52 +36,59 @@ import (
 const (
 	// File is the name of the file in the data directory.
 	File = "resolved"
-	// askInterval is how often a node that misses a peer asks one other node for it, and how long
-	// it waits for the answer.
+	// askInterval is how often a node that cannot reach a peer asks another node for its address.
+	// It is also how long it waits for the answer.
 	askInterval = time.Second
 )
 
 var (
-	// fileFormat is written at every upgrade level, because older versions ignore the file.
+	// fileFormat is the version number of the file's format, which came with the upgrade level
+	// level.Numbered. The file is written at lower levels too, because older versions ignore it.
 	fileFormat = level.Numbered.Format(File)
 
 	codec = record.Codec{Limits: record.Limits{"addr": 1024}}
-	// service returns a node's cache entries for the peers that it is connected to.
+	// service is the call between nodes that returns a node's cache entries for the peers that it
+	// is connected to.
 	service = peerrpc.NewService("flotilla.resolved", peerrpc.Empty, peerrpc.Record[entries](&codec))
 )
 
-// entries is the content of File, and the answer of service.
+// entries is the content of File, and the answer of service. Format is fileFormat.
 type entries struct {
 	Format uint64
-	// Of has entries of Keeper.Book.
+	// Of has the entries of Keeper.Book.
 	Of []dnscache.Entry
-	// Bucket and Aliases are only in the file.
+	// Bucket and Aliases have the content of the Keeper's fields of those names. They are only in
+	// the file.
 	Bucket  []dnscache.Entry `record:",optional"`
 	Aliases []string         `record:",optional"`
 }
 
 // Keeper maintains the address caches of one node.
 type Keeper struct {
-	// Book has the addresses of the peers' names, and of the node's own.
+	// Book caches the addresses of the peers' host names, and of the node's own.
 	Book dnscache.Cache
-	// Bucket has the names that the backup dials.
+	// Bucket caches the addresses of the host names that the backup dials.
 	Bucket *dnscache.Cache
-	// Aliases are filled by the etcd port.
+	// Aliases are the host names by which etcd's clients dial this node and that are known not to
+	// select a keyspace, such as that of a load balancer. They are stored in the same file.
 	Aliases Aliases
 
 	path string
 	// own are the names that the node listens on.
-	own      []string
+	own []string
+	// storeNow wakes storeLoop.
 	storeNow chan struct{}
-	self     Self
-	// widened has, for "udp" and "tcp", the host name that a socket was to listen on, if it listens
-	// on all addresses instead (see ownname.go).
+	// self is what Introduce has told the Keeper about its node.
+	self Self
+	// A socket that should listen on a host name listens on all addresses instead, if that is the
+	// machine's own name and resolves to loopback (see ownname.go). widened maps the network of
+	// such a socket, "udp" or "tcp", to that host name.
 	widened map[string]string
 }
 
 // Load returns a Keeper with the addresses that are stored in dir. A file that is missing or
-// malformed counts as empty. If ctx is from WithAddresses, the Keeper takes over those names. Load
-// writes nothing. The caller closes the Keeper.
+// malformed counts as empty. If ctx comes from another Keeper's WithAddresses, the names in it
+// become this Keeper's own names. Load writes nothing. The caller must close the Keeper.
 func Load(ctx context.Context, dir string) *Keeper {
 	k := &Keeper{
 		Bucket:   dnscache.NewBucketCache(),
@@ -109,19 +119,22 @@ func (k *Keeper) Close() {
 	k.Bucket.Close()
 }
 
-// ListenUDP opens a socket of the node. If the name in addr cannot be looked up, it uses the
-// address that the name had last time. For a name of loopback, see ownname.go. Call it before Run.
+// ListenUDP opens a socket of the node at addr. If the host name in addr cannot be looked up, it
+// uses the address that the name had last time. If it is the machine's own name and resolves to
+// loopback, the socket may listen on all addresses (see ownname.go). Call ListenUDP before Run.
 func (k *Keeper) ListenUDP(ctx context.Context, addr string) (net.PacketConn, error) {
 	return listenAsMeant(ctx, k, "udp", addr, udpsock.Listen)
 }
 
-// ListenTCP is ListenUDP for TCP.
+// ListenTCP is like ListenUDP, for TCP.
 func (k *Keeper) ListenTCP(ctx context.Context, addr string) (net.Listener, error) {
 	return listenAsMeant(ctx, k, "tcp", addr, net.Listen)
 }
 
-// WithAddresses returns a context for opening the node, which then stores the names that k has
-// listened on. It is for a caller that listens before the data directory is locked.
+// WithAddresses returns a context that carries the names that k has listened on, with their
+// addresses. It is for a caller that must listen before the node is opened, and so before the data
+// directory is locked. That caller uses a temporary Keeper, and opens the node with this context.
+// The node's own Keeper then stores the names (see Load).
 func (k *Keeper) WithAddresses(ctx context.Context) context.Context {
 	return dnscache.WithEntries(ctx, k.Book.Entries(k.own...))
 }
@@ -130,13 +143,15 @@ func (k *Keeper) WithAddresses(ctx context.Context) context.Context {
 // immediately. It does not block.
 func (k *Keeper) PeerConnected() { syncutil.Notify(k.storeNow) }
 
-// Exchange carries the calls of a node.
+// Exchange is the means by which a node calls its peers, and serves their calls.
 type Exchange interface {
 	peerrpc.Server
 	peerrpc.Caller
 }
 
-// Run stores the cache when it changes, and asks for the peers that are missing, until ctx ends.
+// Run does the Keeper's background work until ctx ends. It answers the peers' requests for
+// addresses, writes the file whenever its content changes, and asks for the addresses of peers that
+// are not connected. peers returns the current status of all peers.
 func (k *Keeper) Run(ctx context.Context, via Exchange, peers func() []quictransport.PeerStatus) {
 	service.Serve(via, func(context.Context, wire.NodeID, peerrpc.None) (entries, error) {
 		connected := slices.DeleteFunc(peers(), func(p quictransport.PeerStatus) bool {
@@ -148,7 +163,8 @@ func (k *Keeper) Run(ctx context.Context, via Exchange, peers func() []quictrans
 	defer storing.Wait()
 	storing.Go(func() { k.storeLoop(ctx, peers) })
 	for ticks.Sleep(ctx, askInterval) == nil {
-		syncutil.Notify(k.storeNow) // an answer may have changed, or the last write may have failed
+		// a DNS answer may have changed, or the last write may have failed
+		syncutil.Notify(k.storeNow)
 		k.askForMissing(ctx, via, peers())
 	}
 }
@@ -170,6 +186,7 @@ func sortedEntries(b *dnscache.Cache, names []string) []dnscache.Entry {
 	return known
 }
 
+// storeLoop writes the file each time that it is woken, unless the content is unchanged or empty.
 func (k *Keeper) storeLoop(ctx context.Context, peers func() []quictransport.PeerStatus) {
 	stored, _ := os.ReadFile(k.path) // if it cannot be read, it is written again
 	for {
@@ -222,16 +239,17 @@ func (k *Keeper) askForMissing(ctx context.Context, via peerrpc.Caller, peers []
 	}
 }
 
-// WithPeerAddresses returns a context with which a new client starts out knowing where the node
-// self reaches its peers.
+// WithPeerAddresses returns a context that carries the addresses at which the node self reaches its
+// peers. A client that is created with this context begins with those addresses in its cache.
 func WithPeerAddresses(ctx context.Context, via peerrpc.Caller, self wire.NodeID) context.Context {
 	// Ignore an error: without these addresses, the client looks the names up.
 	known, _ := service.Call(ctx, via, self, peerrpc.None{})
 	return dnscache.WithEntries(ctx, known.Of)
 }
 
-// Pass is the released name of WithAddresses, which programs reach through Host.Names.
+// Pass is the same as WithAddresses. The name is kept for compatibility, because programs can call
+// it through Host.Names.
 func (k *Keeper) Pass(ctx context.Context) context.Context { return k.WithAddresses(ctx) }
 
-// Met is the released name of PeerConnected.
+// Met is the same as PeerConnected. The name is kept for compatibility.
 func (k *Keeper) Met() { k.PeerConnected() }

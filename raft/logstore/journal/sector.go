@@ -7,18 +7,24 @@ import (
 )
 
 const (
-	// SectorBytes is the unit that a disk may lose or reorder at a power cut.
+	// SectorBytes is the unit in which a disk writes. After a power cut, any of the sectors of an
+	// unfinished write may have reached the disk, in any order.
+	//
+	// The journal is a file of records, which are numbered by their sequence. Each record is cut
+	// into sectors, and each sector ends with a trailer that names the record. So a reader can tell
+	// for every sector which record it belongs to, and whether a record was written completely.
 	SectorBytes = 512
-	// BlockBytes is the alignment of records. No two records share a page, so no write touches an
-	// acknowledged record.
+	// BlockBytes is the alignment of records, and the size of a page. No two records share a page,
+	// so writing one never rewrites a part of a record that is already acknowledged.
 	BlockBytes = 4096
 
-	// Each sector holds dataBytes of a record, followed by a trailer: sequence u64, length of the
-	// record u32, checksum of the trailer u32.
+	// Each sector holds dataBytes of a record, followed by a trailer: the record's sequence (8
+	// bytes), the record's length (4 bytes), and a checksum of the trailer (4 bytes).
 	trailerBytes = 16
 	dataBytes    = SectorBytes - trailerBytes
 
-	// traceLength is the length in the trailer that Writer.Trace leaves. No record is that long.
+	// traceLength is the length in the trailer of a trace, a marker sector that Writer.Trace writes
+	// and that belongs to no record. No record is that long.
 	traceLength = math.MaxUint32
 )
 
@@ -37,12 +43,15 @@ type trailer struct {
 	length uint32
 }
 
-// trailerSum binds the fields of a trailer to its file and sector.
+// trailerSum returns the checksum of a trailer whose sequence and length are encoded in fields. It
+// includes the journal's id and the sector's offset, so a sector from another journal or another
+// place fails the check.
 func trailerSum(id uint32, off int64, fields []byte) uint32 {
 	return crc32.Update(id, castagnoli, fields) ^ uint32(off/SectorBytes)
 }
 
-// encode fills dst, which will be written at off, with the sectors of a record.
+// encode fills dst with the sectors of the record seq, whose content is data. dst has
+// Room(len(data)) bytes, and will be written at offset off of the journal id.
 func encode(dst []byte, id uint32, off int64, seq uint64, data []byte) {
 	s := trailer{seq: seq, length: uint32(len(data))}
 	for ; len(dst) > 0; dst, off = dst[SectorBytes:], off+SectorBytes {
@@ -63,7 +72,7 @@ func (s trailer) put(sector []byte, id uint32, off int64) {
 
 // Image is the content of a journal's file.
 type Image struct {
-	// ID is the one given to Create.
+	// ID is the journal's id, as it was given to Create.
 	ID    uint32
 	Bytes []byte
 }

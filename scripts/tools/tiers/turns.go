@@ -14,20 +14,25 @@ import (
 	"time"
 )
 
-// recent is how far back from HEAD a commit counts as a part of the change. A fresh clone has no
-// other branch to compare with.
+// recent defines which commits count as the change under test: those made within this time before
+// HEAD. The change cannot be found by comparing with another branch, because a fresh clone
+// has none.
 const recent = 4 * time.Hour
 
-// turns chooses which long searches get their turn in one run of the gate, which has no time for
-// all. The choice depends only on the commit and the working tree, so a failure can be repeated.
+// turns chooses which long tests get their turn in one run of the gate.
+//
+// The gate is the script that runs all checks, and it has no time for all long tests. So it runs
+// those of the packages that have changed, and a sample of the others. The choice depends only on
+// the commit and the working tree, so a failure can be repeated.
 type turns struct {
 	commit  string
-	changed map[string]bool // folders
-	oneIn   uint64
+	changed map[string]bool // the folders that have a changed file
+	// oneIn is the size of the sample: with 10, it has a tenth of the other tests.
+	oneIn uint64
 }
 
-// turnsFromGit compares the working tree with $GATE_BASE, or with the last commit that is
-// not recent.
+// turnsFromGit finds the changed folders. It compares the working tree with the commit $GATE_BASE
+// if that is set, and otherwise with the last commit that is not recent.
 func turnsFromGit(oneIn uint64) (turns, error) {
 	head, err := git("log", "-1", "--format=%H %ct")
 	if err != nil {
@@ -60,10 +65,13 @@ func git(args ...string) ([]string, error) {
 	return strings.Fields(string(out)), err
 }
 
-// filter copies from in to out the lines of changed packages, and one in t.oneIn of the others. A
-// change that touches everything must not multiply the gate's time, so the output is limited to
-// twice that share of all lines. Changed packages come first, and take turns too if they exceed
-// the limit.
+// filter reads lines of the form "PACKAGE NAME" from in, and writes those whose turn it is to out.
+// These are the lines of changed packages, and one in t.oneIn of the others.
+//
+// A change that touches every package must not multiply the gate's time, so the output is limited
+// to two in t.oneIn of all lines. With 100 lines and a oneIn of 10, for example, that is 20 lines.
+// The lines of changed packages have priority, and if they alone exceed the limit, a sample of them
+// is written.
 func (t turns) filter(in io.Reader, out io.Writer) error {
 	text, err := io.ReadAll(in)
 	if err != nil {
@@ -85,6 +93,7 @@ func (t turns) filter(in io.Reader, out io.Writer) error {
 		}
 	}
 
+	// share divides n by oneIn, rounding up.
 	share := func(n int) int { return (n + int(t.oneIn) - 1) / int(t.oneIn) }
 	chosen := slices.Concat(changed, others[:share(len(others))])
 	chosen = chosen[:min(len(chosen), 2*share(len(lines)))]

@@ -25,9 +25,9 @@ func IsTransient(err error) bool {
 		errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests)
 }
 
-// mayBeApplied reports whether a write that has failed with err may have taken effect, or may yet.
-// Only a refusal by the node proves that it has not. The refusals are the codes below, and the
-// error that there is no leader (docs/reference/keyspaces.md#serving).
+// mayBeApplied reports whether a write that has failed with err may have taken effect, or may still
+// do so. Only a refusal by the node proves that it has not. The refusals are the codes below, and
+// the error that there is no leader (docs/reference/keyspaces.md#serving).
 func mayBeApplied(err error) bool {
 	switch status.Code(err) {
 	case codes.InvalidArgument, codes.NotFound, codes.OutOfRange, codes.FailedPrecondition, codes.ResourceExhausted,
@@ -37,6 +37,7 @@ func mayBeApplied(err error) bool {
 	return !errors.Is(err, rpctypes.ErrGRPCNoLeader)
 }
 
+// unknownOutcome returns the error for a write that has failed with err, but may have taken effect.
 func unknownOutcome(err error) error {
 	return exit.Named(
 		exit.Unknown, "outcome_unknown", fmt.Errorf("the write may have happened: %s", ErrorMessage(err)),
@@ -49,7 +50,11 @@ func ErrorMessage(err error) string {
 	return strings.TrimPrefix(status.Convert(err).Message(), "flotilla: ")
 }
 
-// classifyError gives a node's refusal its exit code and next step. Other errors pass unchanged.
+// classifyError converts a gRPC error from a node to the error with which the command exits. Other
+// errors are returned unchanged.
+//
+// Such an error is made by exit.Named. It has an exit code, a stable name that scripts can match,
+// the message, and a hint that tells the user what to do next. The name and the hint may be empty.
 func classifyError(err error) error {
 	if _, fromNode := status.FromError(err); !fromNode {
 		return err
@@ -67,6 +72,7 @@ func classifyError(err error) error {
 	case errors.Is(err, rpctypes.ErrGRPCNoSpace):
 		return named(exit.Unhealthy, "no_space", "raise the quota with flotilla keyspace quota, or look at: flotilla status")
 	case errors.Is(err, rpctypes.ErrGRPCUserEmpty):
+		// A caller without credentials gets this error whether or not the keyspace exists.
 		return named(exit.Auth, "forbidden",
 			"the keyspace is missing, or needs a certificate or a password; for how to connect: flotilla keyspace show NAME")
 	case code == codes.PermissionDenied, code == codes.Unauthenticated:
@@ -83,7 +89,7 @@ func classifyError(err error) error {
 	return named(exit.Internal, "", "is this the etcd port of a node (--etcd-listen)?")
 }
 
-// certificateError is why this client has refused the certificate of a node.
+// certificateError wraps the reason why this client has rejected the certificate of a node.
 type certificateError struct{ error }
 
 // allCertificatesRejected reports whether every one of reasons is a certificateError.
@@ -93,8 +99,8 @@ func allCertificatesRejected(reasons []error) bool {
 	})
 }
 
-// unavailableError is the error of a call that had no effect. reasons has the last failure of each
-// node that was tried.
+// unavailableError returns the error for a call that no node could serve, and that had no effect.
+// reasons[i] is the last failure at k.nodes[i], or nil if that node was not tried.
 func (k *Client) unavailableError(reasons []error) error {
 	lines := []error{fmt.Errorf("no node could serve keyspace %s; the request has had no effect", k.Name)}
 	for i, err := range reasons {

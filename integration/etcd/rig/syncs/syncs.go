@@ -20,8 +20,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Parent is a thread that starts the processes whose syncs are counted and delayed. Do may be
-// called from any goroutine.
+// Parent is an operating system thread whose syncs are counted and delayed, together with those of
+// the processes that it starts. To start such a process, do so inside Do. Do may be called from any
+// goroutine.
 type Parent struct {
 	work     chan func()
 	counters []*os.File
@@ -30,8 +31,8 @@ type Parent struct {
 	delayer   *delayer // nil without a delay
 }
 
-// NewParent returns a thread whose syncs, and those of its children, begin late by delay. A delay
-// needs Linux 5.19.
+// NewParent starts a Parent. Each sync of its thread or of its children is held back for delay
+// before it begins. A delay other than 0 needs Linux 5.19.
 func NewParent(delay time.Duration) (*Parent, error) {
 	p := &Parent{work: make(chan func())}
 	go func() {
@@ -88,7 +89,7 @@ func (p *Parent) count(call string) error {
 	return err
 }
 
-// Count returns the syncs so far.
+// Count returns the number of syncs that the thread and its children have made so far.
 func (p *Parent) Count() (sum uint64, err error) {
 	if p.uncounted != nil {
 		return 0, fmt.Errorf("count syncs, which needs root and a mounted tracefs: %w", p.uncounted)
@@ -106,8 +107,8 @@ func (p *Parent) Count() (sum uint64, err error) {
 // probes is the number of syncs that Probe makes.
 const probes = 51
 
-// Probe returns the median time that a child would need to sync a page that it has overwritten
-// in dir.
+// Probe measures how long a sync in dir takes, including the delay. It repeatedly overwrites one
+// page of a temporary file and syncs it on the thread, and returns the median time.
 func (p *Parent) Probe(dir string) (time.Duration, error) {
 	file, err := os.CreateTemp(dir, "sync-probe-")
 	if err != nil {
@@ -133,8 +134,8 @@ func (p *Parent) Probe(dir string) (time.Duration, error) {
 	return took[probes/2], errors.Join(err, file.Close(), os.Remove(file.Name()))
 }
 
-// Close ends the thread. Call it once, after the children have ended: their delayed syncs
-// would fail.
+// Close ends the thread. Call it once, and only after the children have ended, because with a delay
+// their syncs would fail from then on.
 func (p *Parent) Close() (err error) {
 	if p.delayer != nil {
 		err = p.delayer.stop()

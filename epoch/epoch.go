@@ -1,14 +1,21 @@
-// Package epoch is the cluster's fence token, by which nodes refuse outdated messages. The epoch
-// counts the leaderships of group 0, the metadata group. A node keeps two numbers of it:
-//   - the applied epoch is the last one that it has applied from group 0's log;
-//   - the observed epoch is the highest one that it has applied or heard of from a peer.
+// Package epoch lets nodes refuse messages from a node whose knowledge of the cluster is outdated.
+// That is called fencing.
 //
-// Each frame, which is what one node sends to another, is stamped with both. The package guarantees
-// that a node's applied epoch only rises, that its observed epoch is never below it, and that a
-// frame older than the applied epoch is never admitted.
+// The epoch is a number that counts the leaderships of group 0, the metadata group. A node keeps
+// two values of it:
+//   - The applied epoch is the last one that it has applied from group 0's log.
+//   - The observed epoch is the highest one that it has applied or heard of from a peer.
 //
-// A Holder belongs to one node object, never to the process. It does no I/O: the catalog makes the
-// applied epoch durable, in the transaction that moves group 0's applied index.
+// Each frame, which is what one node sends to another, is stamped with both. The receiver refuses a
+// frame whose observed epoch is below its own applied epoch. A frame that asks for an
+// administrative action is checked more strictly: its applied epoch must be current too, which is
+// called having authority.
+//
+// The package guarantees that a node's applied epoch only rises, and that its observed epoch is
+// never below it.
+//
+// A Holder keeps the two values of one node. A process with several nodes has one for each. It does
+// no I/O. The catalog stores the applied epoch, in the same transaction as group 0's applied index.
 //
 //	fence := epoch.NewHolder(saved)
 //	if err := fence.Admit(stamp); err != nil { refuse(fence.Stamp()) }
@@ -22,13 +29,13 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// Epoch is the fence token. It rises by exactly one for each acquisition of leadership of group 0.
-// 0 is the epoch before the first.
+// Epoch counts the leaderships of group 0. It rises by exactly one each time that a node becomes
+// the leader. It is 0 before the first leader.
 type Epoch uint64
 
-// MaxJump is how far a claimed epoch may lie above the applied one. A higher claim is refused as
-// implausible. The bound follows the applied epoch, not the observed one, so a lying peer cannot
-// move it step by step.
+// MaxJump is how far the epoch that a peer claims may lie above this node's applied epoch. A higher
+// claim is refused as implausible. The limit is relative to the applied epoch, and not to the
+// observed one, so that a lying peer cannot raise it by repeated claims.
 const MaxJump = 1 << 20
 
 // maxLead is how far the observed epoch may rise above the applied one. A node repeats its observed
@@ -43,10 +50,9 @@ const maxLead = MaxJump / 2
 // ErrImplausible says that an epoch lies more than MaxJump above the one this node has applied.
 var ErrImplausible = errors.New("epoch implausibly far ahead")
 
-// StaleError says that a frame or its sender's applied epoch was older than the receiver's
-// applied epoch.
+// StaleError says that an epoch in a frame's stamp is below the receiver's applied epoch.
 type StaleError struct {
-	// Claimed is what the frame carried, Current what the receiver has applied.
+	// Claimed is the epoch in the stamp, and Current is the receiver's applied epoch.
 	Claimed, Current Epoch
 	// Authority is true if the frame's observed epoch was current but the sender's applied epoch
 	// was not.
@@ -62,8 +68,8 @@ func (e *StaleError) Error() string {
 	return fmt.Sprintf("stale %s: epoch %d, current is %d", what, e.Claimed, e.Current)
 }
 
-// BehindError says that this node has observed an epoch it has not applied; cluster administration
-// waits until it has. Retriable.
+// BehindError says that this node has observed an epoch that it has not applied yet. The node
+// refuses to administer the cluster until it has. The request can be retried.
 type BehindError struct{ Applied, Observed Epoch }
 
 // Error names both epochs.
@@ -72,8 +78,7 @@ func (e *BehindError) Error() string {
 		e.Applied, e.Observed)
 }
 
-// Stamp is the epoch header of a frame: the sender's observed epoch, and its applied one which
-// authorizes administration.
+// Stamp is the part of a frame's header that holds the sender's two epochs.
 type Stamp struct{ Observed, Applied Epoch }
 
 // Holder keeps a node's two epochs. All methods are safe for concurrent use and none blocks.
@@ -93,7 +98,8 @@ func NewHolder(applied Epoch) *Holder {
 // Applied returns the last epoch applied from group 0's log.
 func (h *Holder) Applied() Epoch { return Epoch(h.applied.Load()) }
 
-// Observed returns the highest authentic epoch heard; never below Applied.
+// Observed returns the highest epoch that this node has applied, or has heard of from an
+// authenticated peer. It is never below Applied.
 func (h *Holder) Observed() Epoch { return Epoch(h.observed.Load()) }
 
 // Stamp returns what to put on a frame. Call it when the frame is written, not when it is queued.
@@ -104,10 +110,10 @@ func (h *Holder) Stamp() Stamp {
 	return Stamp{Observed: h.Observed(), Applied: applied}
 }
 
-// Apply moves the applied epoch to e; a lower or equal e changes nothing. Call it after the
-// catalog's transaction is durable.
+// Apply raises the applied epoch to e. A lower or equal e changes nothing. Call it after the
+// catalog has stored e durably.
 func (h *Holder) Apply(e Epoch) {
-	syncutil.StoreMax(&h.observed, uint64(e)) // first: observed is never below applied
+	syncutil.StoreMax(&h.observed, uint64(e)) // first, so that observed is never below applied
 	syncutil.StoreMax(&h.applied, uint64(e))
 }
 
@@ -115,9 +121,10 @@ func (h *Holder) Apply(e Epoch) {
 // rose. It rises to at most MaxJump/2 above the applied one. An implausible epoch changes nothing
 // and returns ErrImplausible.
 //
-// A member that claims a false epoch can block administration, which waits until the observed epoch
-// is applied (Administrable). It cannot block data groups. Honest nodes repeat the claim, so it
-// lasts until that epoch is applied or all nodes have been down at the same time
+// A member that claims a falsely high epoch can block administration, which waits until the
+// observed epoch is applied (Administrable). It cannot block data groups. Honest nodes repeat the
+// claim in their stamps. So the block lasts until that epoch is really applied, or until all nodes
+// have been down at the same time, which makes them forget the claim
 // (docs/internals/model/fence.pml, LIAR).
 func (h *Holder) Observe(e Epoch) (rose bool, err error) {
 	applied := h.Applied()
@@ -130,9 +137,9 @@ func (h *Holder) Observe(e Epoch) (rose bool, err error) {
 	return syncutil.StoreMax(&h.observed, uint64(applied+min(e-applied, maxLead))), nil
 }
 
-// Admit checks a frame's stamp, and returns nil, a *StaleError or ErrImplausible. The epoch of an
-// admitted stamp is observed. A stamp that claims to have applied more than it has observed is
-// implausible, because no honest node writes it.
+// Admit checks a frame's stamp, and returns nil, a *StaleError or ErrImplausible. If it admits the
+// stamp, it passes the stamp's observed epoch to Observe. A stamp that claims to have applied more
+// than it has observed is implausible, because no honest node writes it.
 func (h *Holder) Admit(s Stamp) error {
 	if s.Applied > s.Observed {
 		return fmt.Errorf("admit stamp of epoch %d with applied %d: %w", s.Observed, s.Applied, ErrImplausible)
@@ -144,7 +151,8 @@ func (h *Holder) Admit(s Stamp) error {
 	return err
 }
 
-// AdmitAuthority is Admit for administrative frames: the sender's applied epoch counts too.
+// AdmitAuthority is like Admit, for administrative frames. It also refuses a sender whose applied
+// epoch is below this node's.
 func (h *Holder) AdmitAuthority(s Stamp) error {
 	if err := h.Admit(s); err != nil {
 		return err
@@ -155,7 +163,8 @@ func (h *Holder) AdmitAuthority(s Stamp) error {
 	return nil
 }
 
-// Administrable returns nil when this node may act for the whole cluster, else *BehindError.
+// Administrable returns nil if this node may administer the cluster, which requires that it has
+// applied every epoch that it has observed. Otherwise it returns a *BehindError.
 func (h *Holder) Administrable() error {
 	if s := h.Stamp(); s.Applied < s.Observed {
 		return &BehindError{Applied: s.Applied, Observed: s.Observed}

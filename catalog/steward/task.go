@@ -13,26 +13,29 @@ import (
 // returns the tasks that are needed, and a Schedule says which of them may start.
 //
 // A task is a list of actions. They are performed in order, until one fails or group 0 refuses a
-// command. After a failure, no task with the same key starts for a while: the backoff.
+// command that the task has proposed. After a failure, no task with the same Key starts for a
+// while. That time is the backoff.
 type Task struct {
 	Key TaskKey
-	// What describes the task in StepFailed.
+	// What describes the task in the event StepFailed, which reports a failure.
 	What    string
 	Actions []Action
 
 	backoff time.Duration // how long the key is blocked after a failure
 	// maxBackoff, if set, makes the backoff double with each further failure, up to this bound.
 	maxBackoff time.Duration
-	refusal    func(catalog.Outcome) error // turns a refusal into an error; nil if all are harmless
+	// refusal turns group 0's refusal of a command into an error. If it is nil, no refusal counts
+	// as an error.
+	refusal func(catalog.Outcome) error
 }
 
 func groupTask(id wire.GroupID, what string, actions ...Action) Task {
 	return Task{Key: TaskKey{Group: id}, What: what, Actions: actions, backoff: backoffAfterError}
 }
 
-// Stops reports whether the result of an action ends the task, and with what error. r is group 0's
-// result for a Propose, and zero for any other action. A refusal by group 0 ends the task, but
-// counts as an error only if t.refusal makes it one.
+// Stops reports whether the result of an action ends the task, and with what error. err is the
+// action's error. r is group 0's result if the action is a Propose, and zero otherwise. A refusal
+// by group 0 ends the task, but counts as an error only if t.refusal returns one.
 func (t *Task) Stops(r catalog.Result, err error) (bool, error) {
 	if err == nil && r.Outcome.Refused() && t.refusal != nil {
 		return true, t.refusal(r.Outcome)
@@ -40,8 +43,8 @@ func (t *Task) Stops(r catalog.Result, err error) (bool, error) {
 	return err != nil || r.Outcome.Refused(), err
 }
 
-// TaskKey names what a task works on: one group, the plan of where replicas should be, or the
-// replacement of this node's disk. Only one task runs per key.
+// TaskKey names what a task works on. That is one group, or the planning of where replicas should
+// be (taskPlan), or the replacement of this node's disk (taskReplace). Only one task runs per key.
 type TaskKey struct {
 	Group wire.GroupID
 	kind  taskKind
@@ -58,36 +61,41 @@ const (
 // PlanKey returns the key of the task that proposes placements.
 func PlanKey() TaskKey { return TaskKey{kind: taskPlan} }
 
-// Action is one call that a task makes. Calls of the Engine are about the group in the task's key.
+// Action is one step of a task. An action that calls the Engine applies to the group in the
+// task's key.
 type Action interface{ action() }
 
 type (
-	// CreateReplica calls Engine.Create.
+	// CreateReplica creates this node's replica of the group, with Engine.Create.
 	CreateReplica struct{ Group *catalog.Group }
-	// RemoveReplica calls Engine.Remove.
+	// RemoveReplica removes this node's replica of the group, with Engine.Remove.
 	RemoveReplica struct{}
-	// Barrier calls Engine.Barrier.
+	// Barrier commits an empty entry in the group and waits until it is applied, with
+	// Engine.Barrier.
 	Barrier struct{}
-	// ChangeMembers calls Engine.Change.
+	// ChangeMembers changes the group's members, with Engine.Change.
 	ChangeMembers struct{ Set wire.ChangeSet }
-	// Transfer calls Engine.Transfer.
+	// Transfer hands the group's leadership to the node To, with Engine.Transfer.
 	Transfer struct{ To wire.NodeID }
-	// Propose calls Meta.ProposeMeta.
+	// Propose proposes a command to group 0, with Meta.ProposeMeta.
 	Propose struct{ Command catalog.Change }
-	// PlaceAll proposes placements concurrently, so that they share entries and commits. Their
-	// order and refusals do not matter.
+	// PlaceAll proposes several placements, which are commands that say on which nodes a group is
+	// wanted. It proposes them concurrently, so that they share log entries and disk writes. Their
+	// order does not matter, and a refusal is ignored.
 	PlaceAll struct {
-		From     *catalog.View // the view that they were planned on
+		From     *catalog.View // the catalog on which they were planned
 		Commands []catalog.PlaceGroup
 	}
-	// Relieve is PlaceAll for one round of rebalancing. Whether or not it succeeds, the steward
-	// then records by how much the round has changed each node's numbers of replicas and leaders
-	// (Relief.Shifts), so that later plans do not undo it.
+	// Relieve is a PlaceAll that carries out one round of rebalancing the nodes' load.
+	// Relief.Shifts says by how much the round changes each node's numbers of replicas and leaders.
+	// Whether or not the action succeeds, the steward records those shifts, so that later plans do
+	// not undo them.
 	Relieve struct {
 		PlaceAll
 		Relief *placement.Relief
 	}
-	// ReplaceDisk calls Config.Replace.
+	// ReplaceDisk asks the cluster to accept a new data directory for this node, with
+	// Config.Replace.
 	ReplaceDisk struct{}
 )
 
@@ -153,6 +161,6 @@ func (s *Schedule) forget(gone func(wire.GroupID) bool) {
 // Running reports whether a task with key is running.
 func (s *Schedule) Running(key TaskKey) bool { return s.running[key] }
 
-// Room returns for how many more data groups a task can start. It leaves two slots free, one for
-// group 0 and one for the plan.
+// Room returns how many more tasks for data groups can start. It leaves two of the maxTasks slots
+// free: one for group 0, and one for the task with PlanKey.
 func (s *Schedule) Room() int { return max(maxTasks-2-len(s.running), 0) }

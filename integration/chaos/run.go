@@ -23,8 +23,9 @@ import (
 	"flotilla/internal/testutil/history"
 )
 
-// The driver's own judges. A judge is a named property that the run checks. It counts its checks on
-// the board, and rejects when one fails. The judges of the clients are in package judge.
+// These are the judges of the driver, which is this program. A judge is a named property that the
+// run checks. The run's board counts the checks of each judge, and records a failed check as a
+// rejection. The judges of what the clients see are in package judge.
 const (
 	judgeExits     judge.Name = "no node ends without a cause"
 	judgePanics    judge.Name = "no work panics"
@@ -50,17 +51,18 @@ const (
 	judgeLeaks     judge.Name = "goroutines, files and memory stay flat"
 )
 
-// errRejected ends the work of a run after a judge has rejected something. The board has
+// errRejected is returned after a judge has rejected something, to end the run. The board has
 // the reason.
 var errRejected = errors.New("rejected")
 
-// finishTimeout bounds the reading back, and the checks of the last histories.
+// finishTimeout is the least time that a load gets at its end, to read its data back and have its
+// last histories judged.
 const finishTimeout = 3 * time.Minute
 
-// run is the state of one chaos run. This program, the driver, starts a cluster of real processes
-// and a load of clients. It then takes the steps of a schedule. Each step injects some faults, and
-// waits for the cluster to heal. At the end the load reads everything back, and the recorded
-// histories are judged.
+// run is the state of one chaos run. The driver starts a cluster of real processes, and a load,
+// which is a set of clients that record histories of their requests. It then takes the steps of a
+// schedule. Each step injects some faults, and waits for the cluster to heal. At the end the load
+// reads everything back, and the histories are judged.
 //
 // Besides the load, the driver has clients of its own:
 //
@@ -70,15 +72,20 @@ const finishTimeout = 3 * time.Minute
 //   - recording writes a keyspace against which restores from the backup are compared.
 //   - standby follows a keyspace at a second site, and takes over from it.
 //
-// exits tracks which exits of nodes the faults explain, and observer what the driver knows of the
-// running cluster. sizes and record collect figures for the report.
+// exits tracks which exits of node processes the faults explain. observer holds what the driver
+// knows of the running cluster. sizes and record collect figures for the report.
+//
+// The embedded options come from the command line. subject says whether flotilla or etcd is tested,
+// from is the release from which an upgrade starts, and plant names a bug that is planted on
+// purpose. leaveOut removes kinds of faults from the run.
 //
 // One goroutine takes the steps, and starts a goroutine for each fault of a step. Fields without a
 // lock of their own change only between steps.
 type run struct {
 	options
-	dir         string
-	began       time.Time
+	dir   string
+	began time.Time
+	// interrupted is closed at the first Ctrl-C. The run then ends after the current step.
 	interrupted chan struct{}
 	// fail ends the run's context, because a judge has rejected something.
 	fail func()
@@ -94,10 +101,11 @@ type run struct {
 	load    *load.Load
 	results []judge.Result
 	loads   int
-	// loadFailed says that it was a judge of the load that ended the run.
+	// loadFailed says that the run was ended by a rejection from one of the load's judges.
 	loadFailed atomic.Bool
 
-	exits     exits
+	exits exits
+	// restartMu keeps concurrent faults from restarting the same node.
 	restartMu sync.Mutex
 	observer  observer
 	tenants   tenants
@@ -107,7 +115,7 @@ type run struct {
 	bulk      bulk
 	sizes     sizes
 	record    record
-	// background has the goroutines that last until the run's context ends.
+	// background tracks the goroutines that run until the run's context ends.
 	background sync.WaitGroup
 	// surveys counts the requests for the cluster's status, so that the nodes can be asked in turn.
 	surveys atomic.Int64
@@ -147,11 +155,11 @@ func (r *run) execute(outer context.Context, isolation network.Isolation) (int, 
 	return r.conclude(err, outer.Err() != nil)
 }
 
-// onClose calls f when the channel closed is closed, unless ctx ends first.
-func (r *run) onClose(ctx context.Context, closed <-chan struct{}, f func()) {
+// onClose calls f in the background once the given channel is closed, unless ctx ends first.
+func (r *run) onClose(ctx context.Context, signal <-chan struct{}, f func()) {
 	r.background.Go(func() {
 		select {
-		case <-closed:
+		case <-signal:
 			f()
 		case <-ctx.Done():
 		}
@@ -164,6 +172,7 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 	if err != nil {
 		return err
 	}
+	// LeftOut says why this machine cannot simulate faults of the network, or is empty if it can.
 	if why := r.network.LeftOut(); why != "" {
 		r.leaveOut(why, func(k schedule.Kind) bool {
 			return k.Family() == "network" ||
@@ -244,10 +253,11 @@ func (r *run) drive(ctx context.Context) error {
 	if err := os.WriteFile(filepath.Join(r.dir, "command"), []byte(r.command()+"\n"), 0o644); err != nil {
 		return err
 	}
-	if err := r.awaitHealing(ctx); err != nil { // This starts the nodes.
+	if err := r.awaitHealing(ctx); err != nil { // awaitHealing starts the nodes that are down.
 		return err
 	}
 	if r.plant == divergingApply {
+		// This planted bug has a scenario of its own, without load or faults.
 		return r.diverge(ctx)
 	}
 
@@ -265,7 +275,8 @@ func (r *run) drive(ctx context.Context) error {
 		if err := r.runStep(ctx, s); err != nil {
 			return err
 		}
-		// Once the last node is upgraded, restart the load with all its workloads.
+		// Once the last node is upgraded, restart the load, so that it includes the workloads that
+		// the old version did not support.
 		if s.Faults[0].Kind == schedule.Upgrade && r.oldVersion() == "" {
 			if err := r.finishLoad(ctx); err != nil {
 				return err
@@ -302,7 +313,8 @@ func (r *run) wasInterrupted() bool {
 	}
 }
 
-// oldVersion returns the released version that some member still runs, if any.
+// oldVersion returns the released version that some member still runs, or "" if all run the version
+// under test.
 func (r *run) oldVersion() string {
 	for _, n := range r.cluster.Members() {
 		if n.Version() != r.cluster.Program.Version {
@@ -337,7 +349,8 @@ func (r *run) startLoad(ctx context.Context) error {
 		}
 	}
 
-	// With --rate 0, only the writers that measure gaps in service run.
+	// With --rate 0, only the steady writers run, which write without a pause to measure gaps in
+	// service. Version 0.1 does not support them.
 	if r.rate == 0 && r.oldVersion() != "0.1" {
 		cfg.Workloads = []load.Workload{load.Steady}
 	}
@@ -355,7 +368,7 @@ func (r *run) startLoad(ctx context.Context) error {
 	}
 
 	// On a busy machine, a request of the load's set-up can time out. Each try gets a new seed, so
-	// it meets nothing that an earlier try left behind.
+	// that it does not collide with the data that an earlier try has left behind.
 	err := retry(ctx, r.healTimeout, func(ctx context.Context) (err error) {
 		cfg.Seed++
 		r.observer.forgetWrites()
@@ -374,10 +387,10 @@ func (r *run) startLoad(ctx context.Context) error {
 	if err := r.startStandby(ctx); err != nil {
 		return err
 	}
-	return r.awaitHealing(ctx) // This makes the observer learn the new keyspaces.
+	return r.awaitHealing(ctx) // This also lets the observer see the new keyspaces.
 }
 
-// loadNodes returns the function from which the load learns the members of a site.
+// loadNodes returns a function that lists the current members of site, for the load.
 func loadNodes(site *cluster.Cluster) func() []load.Node {
 	return func() []load.Node {
 		return testbed.Map(site.Members(), func(n *cluster.Node) load.Node {
@@ -394,11 +407,12 @@ func loadNodes(site *cluster.Cluster) func() []load.Node {
 
 // sample records a request of the load for the report.
 //
-// The report shows the gaps in service of each group, and counts an operation towards them only if
-// it has a Group. Only the writes of the steady writers get one, because those clients never pause.
-// The other clients make pauses of their own, which would look like gaps. The writer of the tenant
-// that moves between the sites (load.Moving) is left out too, because its gaps depend on when the
-// driver moves it. The observer is told of its writes nonetheless.
+// The report shows the gaps in service of each group, from the operations whose Group is set. Only
+// the writes of the steady writers get a Group, because those clients never pause. The other
+// clients make pauses of their own, which would look like gaps.
+//
+// The writer of the keyspace that moves between the two sites (load.Moving) gets none either,
+// because its gaps depend on when the driver moves it. The observer is still told of its writes.
 func (r *run) sample(s load.Sample) {
 	op := report.Op{
 		Start:  s.Begin.Sub(r.began),
@@ -415,7 +429,7 @@ func (r *run) sample(s load.Sample) {
 	r.samples.Add(op)
 }
 
-// finishLoad has the load read everything back and judge it.
+// finishLoad ends the load. The load reads all its data back, and judges its histories.
 func (r *run) finishLoad(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -458,7 +472,7 @@ func (r *run) eventually(ctx context.Context, name judge.Name, what string, try 
 	return r.eventuallyWithin(ctx, r.healTimeout, name, what, try)
 }
 
-// eventuallyWithin is eventually with a time limit of its own.
+// eventuallyWithin is like eventually, but with the given time limit.
 func (r *run) eventuallyWithin(
 	ctx context.Context,
 	limit time.Duration,

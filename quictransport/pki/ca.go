@@ -19,13 +19,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Authority is a certificate authority with its private key. It is kept off the nodes.
+// Authority is a certificate authority (CA) with its private key. An operator uses it to issue the
+// certificates of a cluster's nodes and clients. The nodes get only the CA's certificate, never
+// its key.
+//
+// Each certificate that it issues has a URI with a Name, which states the cluster and whether the
+// holder is a node or a client. The URI also has the holder's Rights, such as access to a single
+// keyspace.
 type Authority struct {
 	Certificate *x509.Certificate
 	key         crypto.Signer
 }
 
-// CreateCA makes a new CA. The cluster's name is for humans to tell CAs apart; it does not
+// CreateCA makes a new CA. The cluster's name only helps people to tell CAs apart. It does not
 // limit what the CA may sign.
 func CreateCA(cluster string) (*Authority, error) {
 	if err := ValidateCluster(cluster); err != nil {
@@ -48,8 +54,8 @@ func CreateCA(cluster string) (*Authority, error) {
 	return &Authority{Certificate: cert, key: key}, nil
 }
 
-// LoadCA reads ca.crt and ca.key from dir. The key is RSA, ECDSA or Ed25519, and others must not be
-// able to read it.
+// LoadCA reads ca.crt and ca.key from dir. The key may be RSA, ECDSA or Ed25519. Its file must not
+// be readable by other users.
 func LoadCA(dir string) (*Authority, error) {
 	certs, err := readCertificates(filepath.Join(dir, CAFile))
 	if err != nil {
@@ -62,9 +68,9 @@ func LoadCA(dir string) (*Authority, error) {
 		return nil, err
 	}
 
-	// A bundle may hold other CAs, and expired certificates of this one. Use the first certificate
-	// that belongs to the key and is usable. If none is, err says why the last such certificate was
-	// refused, or that none belongs to the key.
+	// ca.crt may also hold other CAs, and expired certificates of this one. Use the first
+	// certificate that belongs to the key and is usable. If there is none, err says that no
+	// certificate belongs to the key, or why the last one that does was refused.
 	err = &Error{Fault: FaultKeyMismatch, Path: path}
 	for _, c := range certs {
 		if !certifies(c, key) {
@@ -75,6 +81,8 @@ func LoadCA(dir string) (*Authority, error) {
 			return &Authority{Certificate: c, key: key}, nil
 		}
 	}
+	// withDamage adds a note if the file has a damaged PEM block, which may be the missing
+	// certificate.
 	return nil, withDamage(err, filepath.Join(dir, CAFile))
 }
 
@@ -93,6 +101,7 @@ func checkCA(c *x509.Certificate, path string) error {
 	}
 	err := checkTime(c, path)
 	if e, ok := errors.AsType[*Error](err); ok && e.Fault == FaultExpired {
+		// next is the advice that the error gives to the operator.
 		e.next = renewCA
 	}
 	return err
@@ -113,11 +122,11 @@ func (a *Authority) WriteDir(dir string) error {
 		file{CAFile, a.PEM(), 0o644})
 }
 
-// caPrefix comes before the cluster's name in the common name of a CA made here.
+// caPrefix comes before the cluster's name in the common name of a CA from CreateCA.
 const caPrefix = "flotilla CA "
 
-// Cluster returns the name of the cluster that the CA was made for, or "" for one that was made
-// elsewhere.
+// Cluster returns the name of the cluster that the CA was made for, or "" if CreateCA has not
+// made it.
 func (a *Authority) Cluster() string {
 	name, ok := strings.CutPrefix(a.Certificate.Subject.CommonName, caPrefix)
 	if !ok || ValidateCluster(name) != nil {
@@ -126,12 +135,12 @@ func (a *Authority) Cluster() string {
 	return name
 }
 
-// PEM returns the CA's certificate.
+// PEM returns the CA's certificate in PEM encoding.
 func (a *Authority) PEM() []byte { return encodeCertificates(a.Certificate) }
 
-// IssueNode makes the certificate and key of one node. Hosts are names and addresses under which
-// its HTTP side and its etcd port are reached; they play no part between nodes. A name may be a
-// wildcard, such as *.etcd.example.com.
+// IssueNode makes the certificate and key of one node. hosts are the DNS names and IP addresses
+// under which clients reach the node's HTTP port and its etcd port. Connections between nodes do
+// not use them. A name may be a wildcard, such as *.etcd.example.com.
 func (a *Authority) IssueNode(cluster string, id wire.NodeID, hosts []string, validity time.Duration) (*Bundle, error) {
 	return a.issue(
 		NodeName(cluster, id),
@@ -148,7 +157,7 @@ func (a *Authority) IssueClient(cluster string, validity time.Duration) (*Bundle
 	return a.IssueClientWithRights(cluster, AllRights(), validity)
 }
 
-// IssueClientWithRights makes the certificate and key of a client that may do what rights say.
+// IssueClientWithRights makes the certificate and key of a client that has only the given rights.
 func (a *Authority) IssueClientWithRights(cluster string, rights Rights, validity time.Duration) (*Bundle, error) {
 	return a.issue(ClientName(cluster), rights, nil, validity, x509.ExtKeyUsageClientAuth)
 }
@@ -195,8 +204,8 @@ func (a *Authority) issueFor(
 	}
 
 	tmpl := template(common, validity)
-	// etcd's grpc-proxy refuses to start with a certificate that has a common name. etcd takes the
-	// common name for a user, and the proxy must have no rights of its own.
+	// A certificate for a proxy gets no common name. etcd takes the common name for a user, and a
+	// proxy must have no rights of its own, so etcd's grpc-proxy refuses to start with one.
 	if rights.Scope == ScopeProxy {
 		tmpl.Subject = pkix.Name{OrganizationalUnit: []string{common}}
 	}
@@ -206,8 +215,9 @@ func (a *Authority) issueFor(
 	if rights.All() {
 		tmpl.ExtKeyUsage = usages
 	} else {
-		// A certificate with restricted rights gets a private key usage in place of clientAuth. A
-		// server that does not know of rights then refuses it, instead of allowing it everything.
+		// A certificate with restricted rights gets an extended key usage of our own in place of
+		// clientAuth. A server that does not understand rights then refuses the certificate,
+		// instead of allowing it everything.
 		tmpl.UnknownExtKeyUsage = append(tmpl.UnknownExtKeyUsage, restrictedUsage)
 	}
 
@@ -223,7 +233,8 @@ func (a *Authority) issueFor(
 	return cert, nil
 }
 
-// template returns a certificate with a random serial number and the given common name.
+// template returns the template for a certificate with a random serial number and the given common
+// name. Its validity begins a little in the past (backdate), for nodes whose clocks are behind.
 func template(common string, validity time.Duration) *x509.Certificate {
 	serial, _ := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127)) // never fails
 	now := time.Now()

@@ -11,15 +11,27 @@ import (
 )
 
 const (
-	// maxScans bounds a keyspace's concurrent reads of many keys. It is half of the queries that
-	// the machine runs at once, so the other half is left for reads of one key.
+	// maxScans is the most reads of many keys that one keyspace runs concurrently. It is half of
+	// the queries that its state machine runs concurrently, so the other half is left for reads of
+	// one key.
 	maxScans = 16
-	// scanTimeout is the extra time of a query that may read a whole keyspace.
+	// scanTimeout is added to the timeout of a query that may read a whole keyspace.
 	scanTimeout = 2 * time.Minute
 )
 
-// read runs a short query. extra is added to the timeout of a request. If stale is set, the read is
-// serializable and may see an old state; otherwise it is linearizable.
+// read runs a short query on the keyspace of the call c, and returns the encoded answer. If stale
+// is set, the read is serializable and may see an old state. Otherwise it is linearizable. extra is
+// added to the usual timeout.
+//
+// Every read takes these steps:
+//  1. read or scan chooses a lane. A lane is a queue for one kind of a keyspace's work, which keeps
+//     that work within the keyspace's share of the processors.
+//  2. query adds the caller's identity, by which the keyspace checks the rights. It retries the
+//     following steps after a transient failure.
+//  3. queryInLane waits until the lane admits the query, and reserves memory for the response.
+//  4. readLatest or readSerializable asks the replica.
+//
+// c.stopwatch.Enter marks the start of a phase of the call, for the diagnosis of slow requests.
 func (c *call) read(query []byte, stale bool, extra time.Duration) ([]byte, error) {
 	lane := &c.keyspace.tenant.Share.Reads
 	if stale { // stale reads must not wait behind reads that need a leader
@@ -28,15 +40,12 @@ func (c *call) read(query []byte, stale bool, extra time.Duration) ([]byte, erro
 	return c.query(lane, query, stale, extra)
 }
 
-// query is like read, but runs in the given lane. A lane is a queue for one kind of a keyspace's
-// work, which keeps that work within the keyspace's share of the processors. withoutCaller is the
-// query before the caller's identity is added, by which the keyspace checks the rights.
-//
-// c.stopwatch attributes the call's time to phases, for the diagnosis of slow requests.
+// query is like read, but runs in the given lane. withoutCaller is the query before the caller's
+// identity is added.
 func (c *call) query(lane *fair.Lane, withoutCaller []byte, stale bool, extra time.Duration) ([]byte, error) {
 	query := c.withCaller(withoutCaller)
-	// A serializable read needs no leader, but the client has asked for an error at a node that
-	// knows none.
+	// A serializable read needs no leader. But with needsLeader, the client has asked to get an
+	// error if this node knows no leader.
 	if stale && c.needsLeader {
 		c.stopwatch.Enter(diagnose.Quorum)
 		if err := c.server.checkLeader(c.ctx, c.keyspace); err != nil {
@@ -49,16 +58,17 @@ func (c *call) query(lane *fair.Lane, withoutCaller []byte, stale bool, extra ti
 		if stale {
 			return c.queryInLane(ctx, lane, query, c.readSerializable)
 		}
-		// If the keyspace follows a source, readBehindSource first waits until it has caught up.
+		// If the keyspace copies the writes of another cluster (its source), readBehindSource first
+		// waits until it has caught up with that cluster.
 		return c.readBehindSource(ctx, query, func(query []byte) ([]byte, error) {
 			return c.queryInLane(ctx, lane, query, c.readLatest)
 		})
 	})
-	// A stale replica may not know the caller's login yet. Read again linearizably before
-	// refusing it.
+	// A replica that lags may not know the caller's login yet. Read again linearizably before
+	// refusing the caller.
 	if stale && err == nil && c.loginIsUnknown(answer) {
-		// A linearizable read must not wait in the lane of the stale ones, so let read choose
-		// its lane.
+		// The argument false makes the second read linearizable. It must not wait in the lane of
+		// the stale reads, so let read choose another lane for it.
 		if lane == &c.keyspace.tenant.Share.StaleReads {
 			return c.read(withoutCaller, false, extra)
 		}
@@ -86,9 +96,9 @@ func (c *call) queryInLane(
 
 // scan is like read, for a query that may visit many keys. Such a query is also called a list.
 //
-// A call waits while too many bytes of earlier responses are unread by their clients. The responses
-// to lists are counted separately (c.isScan), so the slow download of a large list delays only
-// further lists.
+// A new call waits while the clients have not yet read too many bytes of earlier responses
+// (awaitReaders). The responses to lists are counted separately, which c.isScan selects. So the
+// slow download of a large list delays only further lists.
 func (c *call) scan(query []byte, stale bool) ([]byte, error) {
 	c.isScan.Store(true)
 	if err := c.awaitReaders(c.unreadLists()); err != nil {
@@ -102,9 +112,12 @@ func (c *call) scan(query []byte, stale bool) ([]byte, error) {
 	return c.query(&c.keyspace.tenant.Share.Lists, query, stale, scanTimeout)
 }
 
-// readLatest is a linearizable read. A node is "stranded" if it is stuck in an old epoch
-// (stranded.go). Its replica can still answer if it has missed no write, so it gets a short try. If
-// that fails, the caller is told why the node is stranded.
+// readLatest runs a linearizable read.
+//
+// A node is "stranded" if the other nodes refuse its requests because it is stuck in an old epoch,
+// and its own replica does not serve (stranded.go). The replica can still answer if it has missed
+// no write, so the read is tried with a short timeout. If that fails, the client is told why the
+// node is stranded.
 func (c *call) readLatest(ctx context.Context, query []byte) ([]byte, error) {
 	if c.stranded() {
 		var cancel context.CancelFunc

@@ -7,7 +7,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Applied is one command as a machine was given it, and its result.
+// Applied describes one command that a state machine has applied, and its result.
 type Applied struct {
 	Index wire.Index
 	Term  wire.Term
@@ -15,9 +15,14 @@ type Applied struct {
 	Command, Result uint64
 }
 
-// Machines checks that all machines of a group get the same commands in the same order and return
-// the same results (state machine safety), and that every later leader holds all applied commands
-// (leader completeness).
+// Machines checks two safety properties of Raft, from what the state machines of all nodes apply:
+//   - State machine safety: all machines of a group get the same commands in the same order, and
+//     return the same results.
+//   - Leader completeness: every later leader has all applied commands in its log.
+//
+// It keeps one history for each group. The first machine to apply a command appends it to that
+// history, and every other machine is compared with it. at(&c.groups, g) returns the history of
+// group g, and creates it if necessary. In messages, 5@2 means the entry with index 5 and term 2.
 type Machines struct {
 	groups []history
 }
@@ -25,15 +30,18 @@ type Machines struct {
 // history holds the commands of one group, in the order in which they were applied.
 type history struct {
 	applied []Applied
-	// knownIn[n] is a term in or before which command n and all earlier ones were committed. It is
-	// the current term of the first node that applied command n, or knownIn[n-1] if that is higher,
-	// so the list is sorted. A leader of a later term must have command n. The command's own term
-	// would not do for that, because an entry may be committed in a later term than its own.
+	// knownIn[n] is a term by which command n and all earlier ones were certainly committed. So a
+	// leader of a later term must have command n.
+	//
+	// It is the current term of the first node that applied command n, or knownIn[n-1] if that is
+	// higher. The list is therefore sorted. The term of the command's own entry cannot be used,
+	// because an entry may be committed in a later term than its own.
 	knownIn []wire.Term
 }
 
-// Apply checks command number n (counted from 0) of a node's machine of group g against the other
-// machines. term is the node's current term. fresh says that no other machine has been that far.
+// Apply records that node's machine of group g has applied a as its command number n, counted from
+// 0. It returns an error if another machine has applied something else there. term is the node's
+// current term. fresh reports that this machine is the first to apply command n.
 func (c *Machines) Apply(node wire.NodeID, g wire.GroupID, n int, a Applied, term wire.Term) (fresh bool, err error) {
 	h := at(&c.groups, g)
 	switch {
@@ -42,6 +50,7 @@ func (c *Machines) Apply(node wire.NodeID, g wire.GroupID, n int, a Applied, ter
 		return false, fmt.Errorf("node %d applies command %d of group %d, of which only %d are known",
 			node, n, g, len(h.applied))
 	case n == len(h.applied):
+		// This machine is the first to get this far. Indexes and terms must not fall.
 		if n > 0 {
 			last := h.applied[n-1]
 			if a.Index < last.Index || a.Term < last.Term {
@@ -67,7 +76,8 @@ func (c *Machines) Apply(node wire.NodeID, g wire.GroupID, n int, a Applied, ter
 	return false, nil
 }
 
-// Acknowledged checks that a command that was acknowledged at index was applied there.
+// Acknowledged checks a command that was acknowledged to a client with the log index index. Some
+// machine must have applied it at that index. command is its digest.
 func (c *Machines) Acknowledged(g wire.GroupID, index wire.Index, command uint64) error {
 	h := at(&c.groups, g)
 	i, _ := slices.BinarySearchFunc(h.applied, index, func(a Applied, i wire.Index) int {
@@ -82,8 +92,9 @@ func (c *Machines) Acknowledged(g wire.GroupID, index wire.Index, command uint64
 	return fmt.Errorf("a command of group %d was acknowledged at %d, where no machine has been given it", g, index)
 }
 
-// Elected checks that node, the new leader of group g in term, holds the last command that was
-// committed in an earlier term. termAt returns the term of an entry in its log, or 0.
+// Elected checks that node, the new leader of group g in term, has the last command that is known
+// to have been committed in an earlier term. termAt returns the term of an entry in node's log, or
+// 0 if there is no such entry.
 func (c *Machines) Elected(node wire.NodeID, g wire.GroupID, term wire.Term, termAt func(wire.Index) wire.Term) error {
 	h := at(&c.groups, g)
 	// The first n commands are known to have been committed in earlier terms.
@@ -98,13 +109,15 @@ func (c *Machines) Elected(node wire.NodeID, g wire.GroupID, term wire.Term, ter
 	return nil
 }
 
-// Forget drops the commands of group g after index, which may have been lost with its majority.
+// Forget drops the commands of group g after index. It is for a group that has lost its majority,
+// and so may have lost those commands.
 func (c *Machines) Forget(g wire.GroupID, index wire.Index) {
 	h, n := at(&c.groups, g), c.CountTo(g, index)
 	h.applied, h.knownIn = h.applied[:n], h.knownIn[:n]
 }
 
-// Holds reports whether a log has the entry of this term at an index, or a snapshot in its place.
+// Holds describes a replica's log. It reports whether the log has the entry with the given index
+// and term, or a snapshot that covers it.
 type Holds func(wire.Index, wire.Term) bool
 
 // HeldBy returns the index of the last applied command of group g whose entry is in the given log,
@@ -129,7 +142,7 @@ func (c *Machines) CountTo(g wire.GroupID, index wire.Index) int {
 	return n
 }
 
-// Term returns the term of the command of group g that was applied at index, 0 for none.
+// Term returns the term of the command of group g that was applied at index, or 0 if there is none.
 func (c *Machines) Term(g wire.GroupID, index wire.Index) wire.Term {
 	h := at(&c.groups, g)
 	i, found := slices.BinarySearchFunc(h.applied, index, func(a Applied, i wire.Index) int {

@@ -15,8 +15,9 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Replicas is the part of multiraft.Engine that shows replicas, and takes them into and out of
-// service.
+// Replicas is the part of multiraft.Engine that reports on this node's replicas, and takes them
+// into and out of service. Follow returns a feed of the groups whose status has changed. Quarantine
+// takes a replica out of service. DiskErr returns an error while the disk is hanging or full.
 type Replicas interface {
 	GroupStatus(wire.GroupID) (multiraft.GroupStatus, bool)
 	Follow() *multiraft.Feed
@@ -25,8 +26,9 @@ type Replicas interface {
 	DiskErr() error
 }
 
-// Snapshots is the part of multiraft.Engine that makes snapshots, and takes those that a
-// leader sends.
+// Snapshots is the part of multiraft.Engine that makes snapshots, and installs those that a peer
+// sends. MakeSnapshot writes a snapshot file. MakeAnySnapshot may instead return a snapshot that
+// only refers to a keyspace's own file.
 type Snapshots interface {
 	MakeSnapshot(context.Context, wire.GroupID) (wire.Snapshot, error)
 	MakeAnySnapshot(context.Context, wire.GroupID) (wire.Snapshot, error)
@@ -35,7 +37,8 @@ type Snapshots interface {
 }
 
 // SnapshotReader is the part of snapshotstream.Shelf, the snapshot store, that reads the snapshots
-// on this node.
+// on this node. Newest returns a group's newest snapshot file. Referred returns a newer snapshot
+// that only refers to the keyspace's file, if there is one.
 type SnapshotReader interface {
 	Newest(wire.GroupID) (file wire.Snapshot, size int64, found bool)
 	Referred(wire.GroupID) (wire.Snapshot, snapshotstream.Source)
@@ -45,45 +48,49 @@ type SnapshotReader interface {
 // Catalog is the state of group 0 as this node has applied it. Its methods do not block.
 type Catalog interface {
 	View() *catalog.View
-	// Entry returns a group's entry, which has no members if the group is unknown.
+	// Entry returns the catalog's record of a group. The record has no members if the group is
+	// unknown.
 	Entry(wire.GroupID) *catalog.Group
 	IsKeyspace(wire.GroupID) bool
 }
 
-// Peers reaches the other nodes. The context of a handler must end when this node closes.
+// Peers sends calls to the other nodes, and receives theirs. It must cancel the context that it
+// passes to a handler when this node closes.
 type Peers interface {
 	peerrpc.Server
 	peerrpc.Caller
 	Connected(wire.NodeID) bool
-	// AppliedAt asks peer how far its replica has applied. It fails if that replica is out of
+	// AppliedAt asks peer for the applied index of its replica. It fails if that replica is out of
 	// service.
 	AppliedAt(ctx context.Context, peer wire.NodeID, id wire.GroupID) (wire.Index, error)
 	// LeadsAt returns nil if peer answers that it leads the group.
 	LeadsAt(ctx context.Context, peer wire.NodeID, id wire.GroupID) error
 }
 
-// Node is the rest of this node. Only GroupConfig may block.
+// Node has the remaining services that a Repairer needs from its node. Only GroupConfig may block.
 type Node interface {
-	// GroupConfig returns the configuration of a replica with a new machine. It calls the program's
-	// constructor.
+	// GroupConfig returns the configuration with which a replica is restarted. It has a new state
+	// machine, which the embedding program's constructor makes.
 	GroupConfig(wire.GroupID) multiraft.GroupConfig
-	// Differs reports whether the replica here still serves although it was found to differ from
-	// another.
+	// Differs reports whether this node's replica is still in service although a comparison has
+	// found that its state differs from another replica's.
 	Differs(wire.GroupID) bool
-	// Reverted returns an error if the data directory went back in time.
+	// Reverted returns an error if the data directory has been replaced by an older copy of itself.
 	Reverted() error
-	// WakeSteward is called after a replica was restarted or given up.
+	// WakeSteward makes the steward, which creates and removes this node's replicas, look at them
+	// again. It is called after a replica was restarted or given up.
 	WakeSteward()
 }
 
 // Config configures a Repairer. All fields are required unless they say otherwise. The interfaces
 // and functions are called concurrently.
 type Config struct {
-	// Guard handles panics. It may be nil.
+	// Guard recovers from panics in the repair work. It may be nil.
 	Guard                      *guard.Guard
 	Self                       wire.NodeID
 	Heartbeat, ElectionTimeout time.Duration
-	// Rate, in bytes per second, and Busy pace the reading of snapshots; see throttle.NewAdaptive.
+	// Rate limits the reading of snapshots, in bytes per second, while Busy returns true. At other
+	// times a higher rate is allowed; see throttle.NewAdaptive.
 	Rate int64
 	Busy func() bool
 	Log  *slog.Logger
@@ -94,31 +101,39 @@ type Config struct {
 	Catalog        Catalog
 	Peers          Peers
 	Node           Node
-	// Files is nil on a node without keyspaces.
+	// Files repairs the files of keyspaces. It is nil on a node without keyspaces.
 	Files repairapi.FileRepairer
 
 	// LogBounds returns the first and last index of a group's log. It is logstore.Store.Bounds.
 	LogBounds func(wire.GroupID) (first, last wire.Index)
-	// Staged is snapshotstream.Store.Staged: how much of a snapshot has arrived.
+	// Staged returns the header of a snapshot that is being received, and how many of its bytes
+	// have arrived. It is snapshotstream.Store.Staged.
 	Staged func(wire.GroupID) (part snapshotstream.Header, bytes uint64, found bool)
 	// Send transfers a snapshot to a peer. It is courier.Courier.Send.
 	Send func(ctx context.Context, m wire.Message, minIndex wire.Index, moved func(), done func(error))
 }
 
-// Repairer repairs the replicas of one node, and helps its peers to repair theirs. Its methods are
-// safe for concurrent use.
+// Repairer brings the damaged replicas of one node back into service, and helps its peers to repair
+// theirs. Its methods are safe for concurrent use.
+//
+// Run does the first. For the second, New registers three calls that peers can make:
+//   - chunkService returns a chunk of a keyspace's files, with which the peer patches its own.
+//   - stateService sends a snapshot to a peer whose replica has lost its state.
+//   - copyService makes sure that this node has a verified snapshot with the whole state, called a
+//     copy, before it becomes a group's only voter.
 type Repairer struct {
 	cfg Config
-	// ctx bounds the checks of snapshot copies (see lastvoter.go), which go on after their caller
-	// has stopped waiting.
+	// ctx is the context for the checks that copyService starts (see lastvoter.go). They go on
+	// after their caller has stopped waiting.
 	ctx            context.Context
 	stateTransfers stateTransfers
 	copies         copyChecks
-	// chunkRequests has an element for each request of a peer that is being answered.
+	// chunkRequests is a semaphore that limits the calls of chunkService in progress.
 	chunkRequests chan struct{}
 }
 
-// New returns a Repairer that answers peers until ctx ends. It restarts no replica before Run.
+// New returns a Repairer that answers peers until ctx ends. It restarts no replica until Run
+// is called.
 func New(ctx context.Context, cfg Config) *Repairer {
 	r := &Repairer{cfg: cfg, ctx: ctx, chunkRequests: make(chan struct{}, maxChunkRequests)}
 	chunkService.Serve(cfg.Peers, r.serveChunk)
@@ -127,5 +142,6 @@ func New(ctx context.Context, cfg Config) *Repairer {
 	return r
 }
 
-// Close waits for the work that peers have started here. The context of New must have ended.
+// Close waits for the work that peers have started here. The context that was passed to New must
+// have ended.
 func (r *Repairer) Close() { r.copies.close() }

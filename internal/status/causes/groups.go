@@ -13,28 +13,31 @@ import (
 
 // effect describes what one state of a group, such as leaderless, means for its clients.
 //
-// This file connects troubled groups to their causes. A finding is one symptom in the status, such
-// as "these groups have no leader". A cause is what lies behind several findings, such as "node 3
-// is down". A draft is a cause that is still being assembled, and the faults of nodes have their
-// drafts already. To fold a finding is to list it under a cause. folder.take removes the findings
-// of a kind from those that have no cause yet, and folder.explain finds the draft that accounts for
-// a kind of finding on one of the given nodes.
+// This file connects groups that are in trouble to the causes of that trouble. The status then
+// says, for example, "node 3 is down, so 2 keyspaces take no writes". It uses these words:
+//   - A finding is one symptom in the status, such as "these groups have no leader". Its Next is
+//     the advice for the operator.
+//   - A cause is what lies behind several findings, such as "node 3 is down".
+//   - A draft is a cause that is still being assembled. The faults of nodes have their drafts
+//     before this file runs.
+//   - To fold a finding is to list it under a cause. The folder f does that for the status f.st.
 //
-// Each group that is not ok is added to the draft that explains its state. The status then says,
-// for example, "node 3 is down, so 2 keyspaces take no writes".
-//
-// kind is the finding that reports the groups in this state. Each sentence has a singular and a
-// plural form.
+// f.take removes and returns the findings of a kind that have no cause yet. f.ofKind returns the
+// draft of a kind. f.explain returns the draft that accounts for a kind of finding on one of the
+// given nodes. f.begin and f.report make new drafts. d.stopped lists the groups that take no writes
+// because of the draft d.
 type effect struct {
 	state string
-	kind  *findings.Kind
+	// kind is the finding that reports the groups in this state.
+	kind *findings.Kind
 	// follows continues the sentence of a cause. alone is the whole sentence if no cause is known.
+	// Each has a singular and a plural form, in which %s stands for the groups.
 	follows, alone sentence
 }
 
 var noWrites = sentence{", so %s takes no writes", ", so %s take no writes"}
 
-// effects has the effect of each state, the worst first.
+// effects lists the effect of each state, the worst first. GroupShort means under-replicated.
 var effects = []effect{
 	{
 		protocol.GroupLeaderless, findings.GroupLeaderless, noWrites,
@@ -61,12 +64,13 @@ var effects = []effect{
 	},
 }
 
-// affected is an extra key in draft.groups. The other keys are states of groups, and list the
-// groups that are in that state because of the draft. This key lists every troubled group that has
-// a replica with the draft's fault, even if the group's state has another cause.
+// affected is a special key in draft.groups. Every other key is a state, and lists the groups that
+// are in that state because of the draft. affected lists every group in trouble that has a replica
+// with the draft's fault, even if the group's state has another cause.
 const affected = "affected"
 
-// kindOfReplica has the finding that reports a replica in each state.
+// kindOfReplica maps the state of a replica to the kind of finding that reports it. ReplicaEmpty is
+// a replica whose disk was wiped.
 var kindOfReplica = map[string]*findings.Kind{
 	protocol.ReplicaDown:         findings.NodeDown,
 	protocol.ReplicaUnknown:      findings.NodeSilent,
@@ -84,6 +88,8 @@ func (f *folder) foldGroups() {
 	if f.ofKind(findings.FoundersAwaited) != nil {
 		return
 	}
+	// These two findings are causes themselves: most voters of some groups were removed from the
+	// cluster, or are out of service.
 	for _, x := range slices.Concat(f.take(findings.MajorityRemoved), f.take(findings.MajorityOutOfService)) {
 		f.report(x)
 	}
@@ -137,9 +143,10 @@ func endsWith(list []*protocol.GroupStatus, g *protocol.GroupStatus) bool {
 	return len(list) > 0 && list[len(list)-1] == g
 }
 
-// foldState folds the finding about the groups in the state of e. If all of those groups are
-// explained, it goes under the first cause that explains one. Otherwise the unexplained groups
-// become a cause of their own, which gets the finding.
+// foldState folds the finding that reports the groups in the state e.state. unexplained lists those
+// of the groups for which no cause was found. If there are none, the finding goes under the first
+// cause that explains one of the groups. Otherwise the unexplained groups become a cause of their
+// own, which gets the finding.
 func (f *folder) foldState(e effect, unexplained []*protocol.GroupStatus) {
 	explained := f.find(func(d *draft) bool { return len(d.groups[e.state]) > 0 })
 	if len(unexplained) == 0 {
@@ -166,14 +173,14 @@ func (f *folder) foldState(e effect, unexplained []*protocol.GroupStatus) {
 		// The unexplained groups need advice of their own.
 		d.Next = "check the logs of their nodes, and the network between them"
 	case e.state != protocol.GroupShort:
-		// Keep the finding's advice. The two cases below replace it, and apply only to
-		// under-replicated groups: the first if all of them are being moved, and the second if some
-		// node is being drained.
+		// Keep the finding's advice. The remaining cases apply only to under-replicated groups.
 	case !slices.ContainsFunc(unexplained, func(g *protocol.GroupStatus) bool { return !g.Moving }):
+		// All of the groups are being moved to other nodes.
 		d.Next = "wait until the new replicas have caught up, and stop no node meanwhile"
 	case slices.ContainsFunc(f.st.Nodes, func(n protocol.NodeStatus) bool {
 		return n.State == catalog.NodeDraining.String()
 	}):
+		// Some node is being drained.
 		d.Next = "add a node, or end the drain with `flotilla member drain ID --undo`"
 	}
 }
@@ -193,7 +200,8 @@ func (f *folder) replicasOf(g *protocol.GroupStatus) []protocol.ReplicaStatus {
 	return down
 }
 
-// explainReplica returns the fault of r's node that accounts for the state of r, or nil.
+// explainReplica returns the draft for the fault of r's node that accounts for the state of r,
+// or nil.
 func (f *folder) explainReplica(r protocol.ReplicaStatus) *draft {
 	kind := kindOfReplica[r.State]
 	if r.Reason == protocol.ReasonLeftClosed {
@@ -233,11 +241,12 @@ func (f *folder) causeOf(g *protocol.GroupStatus, replicas []protocol.ReplicaSta
 		switch d := blame(down, out); {
 		case survey.MajorityRemoved(f.st, g):
 			return f.ofKind(findings.MajorityRemoved)
-		// The replicas that are out of service are enough to lose the quorum, and the only cause
-		// known for them is the general one. No fault of their nodes explains them.
 		case !quorumWithout(out) &&
 			f.ofKind(findings.MajorityOutOfService) != nil &&
 			blame(out) == f.ofKind(findings.ReplicaOutOfService):
+			// The replicas that are out of service are enough to lose the quorum. And no fault of
+			// their nodes explains them, since blame has found only the general draft "replicas are
+			// out of service".
 			return f.ofKind(findings.MajorityOutOfService)
 		case !quorumWithout(empty):
 			// So many voters were wiped that the others are no quorum. Repairing another cause

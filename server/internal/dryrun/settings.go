@@ -12,6 +12,7 @@ import (
 	"flotilla/raft/wire"
 )
 
+// settingsOf returns the current settings of g, sorted by name.
 func settingsOf(v *catalog.View, g *catalog.Group) (list []ops.Setting) {
 	values := steward.SettingsOf(v, g)
 	for _, name := range slices.Sorted(maps.Keys(values)) {
@@ -20,13 +21,15 @@ func settingsOf(v *catalog.View, g *catalog.Group) (list []ops.Setting) {
 	return list
 }
 
-// tryCluster tries the wanted settings of the cluster, and returns the catalog as it would be
-// with them.
+// tryCluster tries the wanted settings of the cluster. It returns the trials, and the catalog as it
+// would be with those settings.
 //
-// To try a setting is to apply it to a copy of a group, without proposing anything. The result is
-// an ops.Trial for each value that would change or be refused. The client later makes the changes
-// in the order of the trials. A keyspace inherits a setting from the cluster unless it has a value
-// of its own.
+// `flotilla apply` sends a declaration of the settings that the cluster and its keyspaces should
+// have, and asks what would change. To try a setting is to apply it to a copy of the catalog's
+// record of a group, without proposing anything. The result is an ops.Trial for each value that
+// would change or be refused. The client later makes the changes in the order of the trials.
+//
+// A keyspace inherits a setting from the cluster unless it has a value of its own.
 func tryCluster(v *catalog.View, wanted []ops.Setting) ([]ops.Trial, *catalog.View) {
 	meta, found := v.FindGroup(wire.MetadataGroup)
 	trials := tryAll(v, &meta, wanted)
@@ -39,14 +42,16 @@ func tryCluster(v *catalog.View, wanted []ops.Setting) ([]ops.Trial, *catalog.Vi
 	return trials, &after
 }
 
-// tryExisting tries the settings of an existing keyspace. now and after are the catalog before and
-// after the cluster's settings change.
+// tryExisting tries the wanted settings of the existing keyspace g. now and after are the catalog
+// before and after the cluster's settings change.
 //
 // The keyspace must never have a wrong value in between. For example, a declaration turns on
 // compaction for the cluster, and turns it off for this keyspace. If the cluster's change came
-// first, the keyspace could be compacted meanwhile. So there are two rounds. Values of the
-// keyspace's own are set before the cluster's change, and are marked Early. The rest is set
-// afterwards: every return to an inherited value, and whatever the first round has refused.
+// first, the keyspace could be compacted meanwhile. So there are two rounds:
+//
+//  1. The keyspace's own values are set before the cluster's change. Their trials are marked Early.
+//  2. The rest is set after the cluster's change. That is each setting that goes back to being
+//     inherited, and each that was refused in the first round.
 func tryExisting(now, after *catalog.View, g catalog.Group, wanted []ops.Setting) (trials []ops.Trial) {
 	own := slices.DeleteFunc(slices.Clone(wanted), func(s ops.Setting) bool {
 		return retention.Inherits(s.Value)
@@ -57,23 +62,24 @@ func tryExisting(now, after *catalog.View, g catalog.Group, wanted []ops.Setting
 			trials = append(trials, t)
 		}
 	}
+	// g has the values of the first round by now, so tryAll skips those.
 	return append(trials, tryAll(after, &g, wanted)...)
 }
 
-// tryAll applies the wanted values to g, and returns a trial for each that differs from the
+// tryAll applies the wanted values to *g, and returns a trial for each that differs from the
 // current value.
 //
 // A refused value is tried again after the others, because one setting can make room for another.
-// For example, fewer voters may free a node for a read replica, and fewer read replicas one for
-// a voter.
+// For example, lowering the number of voters may free a node for a read replica, and the other
+// way round.
 func tryAll(v *catalog.View, g *catalog.Group, wanted []ops.Setting) (trials []ops.Trial) {
 	for {
 		var refused []ops.Trial
 		var again []ops.Setting
 		for _, s := range wanted {
 			was, known := steward.SettingsOf(v, g)[s.Name]
-			// Skip a value that is current already. Trying it could fail, if the nodes cannot meet
-			// it any more.
+			// Skip a value that is set already. Trying it could fail, for example if the cluster
+			// has lost nodes since it was set.
 			if known && was == s.Value {
 				continue
 			}
@@ -89,7 +95,7 @@ func tryAll(v *catalog.View, g *catalog.Group, wanted []ops.Setting) (trials []o
 			}
 		}
 
-		// Stop when nothing is left, or when a whole round has made no progress.
+		// Stop if every value of this round was refused. That includes the case that none was left.
 		if len(again) == len(wanted) {
 			return append(trials, refused...)
 		}
@@ -97,15 +103,16 @@ func tryAll(v *catalog.View, g *catalog.Group, wanted []ops.Setting) (trials []o
 	}
 }
 
-// try returns g with the setting s. It also accepts durations like 2d, as the command line does.
-// And it accepts true and false for on and off, because tools for YAML 1.1 rewrite those words so.
+// try returns a copy of g with the setting s. Besides the usual spellings it accepts durations like
+// 2d, as the command line does. It also accepts true and false for on and off, because tools for
+// YAML 1.1 rewrite on and off to those words.
 func try(v *catalog.View, g catalog.Group, s ops.Setting) (catalog.Group, error) {
 	next, err := steward.TrySetting(v, g, s.Name, s.Value)
 	if wire.CodeOf(err) != wire.CodeBadRequest {
 		return next, err
 	}
-	// The value was not understood. Respell it and try once more. A single character, such as 1 or
-	// 0, is not taken for a boolean.
+	// The value was not understood. Convert it to the usual spelling, and try once more. A single
+	// character, such as 1 or 0, is not taken for a boolean.
 	if on, ok := textutil.ParseBool(s.Value); ok && len(s.Value) > 1 {
 		s.Value = "off"
 		if on {

@@ -16,27 +16,33 @@ import (
 )
 
 const (
-	// maxSummaryRows keeps a summary on one screen. The JSON form has everything.
+	// maxSummaryRows is the most rows that a summary prints, so that it fits on one screen. The
+	// JSON output is complete.
 	maxSummaryRows = 16
-	// maxNamesInRow is the number of keyspaces that a row names.
+	// maxNamesInRow is the most keyspaces that a row lists by name.
 	maxNamesInRow = 3
 )
 
-// particulars matches the parts of a text that differ between two results of one kind: quoted keys,
-// and words with a digit, such as numbers, durations and addresses.
+// particulars matches the parts of a text that may differ between two results of the same kind.
+// These are quoted keys, and words with a digit, such as numbers, durations and addresses.
 var particulars = regexp.MustCompile(`"[^"]*"|[\w.]*\d[\w.]*`)
 
-// fold is one kind of result that several keyspaces share. "keyspace switch --all" runs the same
-// checks on many keyspaces, and prints each kind of result only once. "12 revisions behind"
-// and "7 revisions behind", for example, are of one kind. The Check is that of the first
-// keyspace, and names has all of them.
+// fold is one kind of result, with the keyspaces that have it.
+//
+// "keyspace switch --all" runs the same checks on many keyspaces. Each keyspace is a
+// failover.Tenant, which holds its results. Printing them all would be too long, so similar results
+// are folded into one line. Two results are of one kind if their texts differ only in particulars
+// and in the keyspace's name. For example, "12 revisions behind" and "7 revisions behind" are of
+// one kind.
+//
+// The embedded Check is the result of the first such keyspace, and names lists all of them.
 type fold struct {
 	ops.Check
 	names []string
 }
 
-// foldResults groups the results of all tenants (keyspaces) that differ only in particulars. It
-// keeps the order of the keyspaces.
+// foldResults returns a fold for each kind of result, in the order of first appearance. results
+// returns the results of one tenant.
 func foldResults(tenants []*failover.Tenant, results func(*failover.Tenant) []ops.Check) (folds []*fold) {
 	byKind := map[ops.Check]*fold{}
 	for _, t := range tenants {
@@ -54,8 +60,8 @@ func foldResults(tenants []*failover.Tenant, results func(*failover.Tenant) []op
 	return folds
 }
 
-// withoutName replaces name by NAME where text has it after the word "keyspace", or as a command's
-// last argument.
+// withoutName replaces the keyspace's name in text by NAME. It does so after the word "keyspace",
+// and at the end of a command in backquotes.
 func withoutName(text, name string) string {
 	return strings.NewReplacer(
 		"keyspace "+name+" ",
@@ -67,6 +73,7 @@ func withoutName(text, name string) string {
 	).Replace(text)
 }
 
+// keyspaces lists the keyspaces of f, for a cell of the table.
 func (f *fold) keyspaces() string {
 	if len(f.names) <= maxNamesInRow {
 		return strings.Join(f.names, ", ")
@@ -74,8 +81,9 @@ func (f *fold) keyspaces() string {
 	return fmt.Sprintf("%s and %d more", f.names[0], len(f.names)-1)
 }
 
-// checksTable has a row for each kind of error, failed check and warning, in that order, and for
-// each reason to skip a keyspace.
+// checksTable returns a table with a row for each kind of problem. Errors come first, then failed
+// checks, then the reasons why keyspaces were skipped, and then warnings. Checks that have passed
+// or were skipped are left out.
 func checksTable(tenants []*failover.Tenant) *shell.Table {
 	verdicts := []string{"error", "failed", "skipped", "warning"}
 	folds := foldResults(tenants, func(t *failover.Tenant) []ops.Check {
@@ -103,8 +111,9 @@ func checksTable(tenants []*failover.Tenant) *shell.Table {
 	return table
 }
 
-// foldedNotes returns each kind of note once. A note names its keyspaces unless all keyspaces have
-// exactly that note.
+// foldedNotes returns one line for each kind of note. If there are several keyspaces and all have
+// exactly the same note, the line is just that note. Otherwise it names the first keyspace, and
+// counts the others.
 func foldedNotes(tenants []*failover.Tenant) (notes []string) {
 	// Wrap each note in a Check, so that foldResults can group the notes too.
 	folds := foldResults(tenants, func(t *failover.Tenant) (list []ops.Check) {
@@ -142,8 +151,8 @@ func byName(tenants []*failover.Tenant) []*failover.Tenant {
 	})
 }
 
-// errorText returns t's error without the operation, which is the same for all keyspaces. It is
-// empty if t has no error.
+// errorText returns the text of t's error. It leaves out the name of the failed operation, which is
+// the same for all keyspaces. The text is empty if t has no error.
 func errorText(t *failover.Tenant) string {
 	if e, ok := errors.AsType[*client.Error](t.Err); ok {
 		return e.Message

@@ -30,26 +30,40 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// Config describes a controller. The program's flags explain the fields that have no comment.
+// Config configures a Controller. Most fields come from the program's flags.
 type Config struct {
-	// API must not read from a cache. Each record holds its resource's CA, and a stale record would
-	// bring back a CA that has been replaced.
+	// API is the client of Kubernetes. It must not read from a cache. The controller stores each
+	// resource's CA in a Secret (its record), and a stale read would bring back a CA that has been
+	// replaced.
 	API    kube.Client
 	Events events.EventRecorder
 	// Credentials are those of a flotilla administrator. They are reloaded at each poll.
 	Credentials *pki.Source
 
-	Release        Release
-	Domain         string
-	Endpoints      []string
-	EtcdEndpoints  []string
-	Namespaces     []string
+	// Release is the Helm release of flotilla that the controller serves.
+	Release Release
+	// Domain is the DNS domain of Kubernetes.
+	Domain string
+	// Endpoints are the addresses of the nodes' native ports.
+	Endpoints []string
+	// EtcdEndpoints are the addresses of the nodes' etcd ports. If they are set, the controller
+	// checks that tenants can verify the nodes.
+	EtcdEndpoints []string
+	// Namespaces lists the namespaces whose resources are served. Empty means all.
+	Namespaces []string
+	// DefaultCluster makes the controller serve the resources that have no spec.cluster.
 	DefaultCluster bool
-	Address        string
-	Validity       time.Duration
-	Compaction     string
-	LimitsFile     string
-	ServerCAFile   string
+	// Address is the address that clients are told to dial. Empty means the release's Service.
+	Address string
+	// Validity is how long a tenant's certificate is valid.
+	Validity time.Duration
+	// Compaction is the retention of new keyspaces, if neither the resource nor the cluster
+	// sets one.
+	Compaction string
+	// LimitsFile is the file that says what each namespace may have.
+	LimitsFile string
+	// ServerCAFile is a file with further CAs that clients need to verify the nodes.
+	ServerCAFile string
 }
 
 // Controller reconciles the Keyspace resources of one Helm release of flotilla. A tenant writes
@@ -72,13 +86,14 @@ type Controller struct {
 	gauges       *gauges
 	pastRefusals pastRefusals
 	// polled is closed after the first poll. Reconciles wait for it. Otherwise a controller that
-	// has just won the leader election would report the cluster as unreachable.
+	// has just won the leader election would have no observation yet, and would report the cluster
+	// as unreachable.
 	polled chan struct{}
 	// afterStep is called after each write. Tests stop the controller there.
 	afterStep func(step)
 }
 
-// New checks the files that cfg names. It connects to nothing.
+// New returns a Controller. It reads and checks the files that cfg names, but connects to nothing.
 func New(cfg Config) (*Controller, error) {
 	c := &Controller{
 		Config: cfg, records: recordStore{api: cfg.API, release: cfg.Release}, gauges: newGauges(),
@@ -93,15 +108,16 @@ func New(cfg Config) (*Controller, error) {
 	return c, nil
 }
 
-// Revocations returns the cluster's revocations as of the last poll. Those of deleted keyspaces may
-// be missing. known is false if the cluster is out of reach.
+// Revocations returns the certificates that the cluster had revoked at the last poll. The
+// revocations for deleted keyspaces may be missing. known is false if the cluster could not be
+// reached.
 func (c *Controller) Revocations() (_ []catalog.Revocation, known bool) {
 	o := c.observer.latest.Load()
 	return o.revoked, o.reachable
 }
 
-// AddTo has m run c while this process holds the controllers' leader election. All watches are of
-// metadata only.
+// AddTo registers c with the manager m, which runs it while this process is the elected leader
+// among the controllers. The watches that it sets up receive only the metadata of objects.
 func (c *Controller) AddTo(m manager.Manager) error {
 	c.gauges.register(metrics.Registry)
 	changes := make(chan event.TypedGenericEvent[types.NamespacedName])
@@ -113,6 +129,7 @@ func (c *Controller) AddTo(m manager.Manager) error {
 		return err
 	}
 
+	// keepLabelling adds the controller's labels to older objects of its own that lack them.
 	if err := m.Add(manager.RunnableFunc(c.keepLabelling)); err != nil {
 		return err
 	}
@@ -168,9 +185,9 @@ var secretChanged = predicate.Funcs{
 	},
 }
 
-// enqueueLast queues a resource that a poll has named. It uses a low priority, so that the
-// resources that tenants have changed come first. A new leader's first poll names every resource,
-// and a new resource should not wait for all of them.
+// enqueueLast queues a resource for which a poll has found a change. It uses a low priority, so
+// that the resources that tenants have changed come first. The first poll of a new leader returns
+// every resource, and a newly created resource should not wait for all of them.
 func enqueueLast(
 	_ context.Context,
 	e event.TypedGenericEvent[types.NamespacedName],
@@ -184,8 +201,8 @@ func enqueueLast(
 	}
 }
 
-// resourceOf returns the resource that a tenant's Secret, a record or a shard's Service was
-// written for.
+// resourceOf returns the Keyspace resource for which the controller has written s. s is a tenant's
+// Secret, a record or a Service. Its annotation names the resource as NAMESPACE/NAME.
 func (c *Controller) resourceOf(_ context.Context, s kube.Object) []reconcile.Request {
 	namespace, name, _ := strings.Cut(s.GetAnnotations()[resourceAnnotation], "/")
 	// A tenant can write the annotation, so do not let it point into another namespace. Only a
@@ -202,8 +219,9 @@ func (c *Controller) watches(namespace string) bool {
 	return len(c.Namespaces) == 0 || slices.Contains(c.Namespaces, namespace)
 }
 
-// follow polls until ctx ends, and sends the names of the resources that need a reconcile. After
-// the first poll it sends every name that has a record, whether or not the resource exists.
+// follow polls until ctx ends, and sends the names of the resources that need a reconcile to
+// changes. The first poll yields every name that has a record, even if the resource no
+// longer exists.
 func (c *Controller) follow(ctx context.Context, changes chan<- event.TypedGenericEvent[types.NamespacedName]) {
 	defer c.observer.close()
 	for err := c.records.load(ctx); err != nil; err = c.records.load(ctx) {
@@ -231,7 +249,7 @@ func (c *Controller) follow(ctx context.Context, changes chan<- event.TypedGener
 // poll returns the resources for which something has changed in flotilla or in the mounted files.
 func (c *Controller) poll(ctx context.Context) (resources []types.NamespacedName) {
 	before := c.observer.latest.Load()
-	// claimed lists the keyspaces that any record owns.
+	// claimed lists the keyspaces that belong to some resource. usage is what one record owns.
 	var claimed []string
 	for _, usage := range c.records.all() {
 		claimed = append(claimed, usage.keyspaces...)

@@ -5,19 +5,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file has what a replica does with the requests of a leader or a candidate: appends,
-// heartbeats, votes and pre-votes. These things recur:
+// This file handles the requests that a replica gets from a leader or a candidate: appends,
+// heartbeats, votes and pre-votes. The following applies throughout:
+//   - In an append, m.Index and m.LogTerm identify the entry before m.Entries. In a request for a
+//     vote, they identify the candidate's last entry.
 //   - c.verified is the index up to which our log is known to equal that of the current leader. The
 //     leader's commit index is adopted only up to there.
+//   - c.elapsed is the election timer, in ticks.
 //   - A rebuilt replica has lost its disk, and was removed from the group and added again under the
 //     same id. It has forgotten its votes and entries, so it helps only a leader or candidate that
 //     knows of its return (mayFollow, mayVoteFor).
 //   - A handler returns an error for a bad message. If our own log fails, it calls c.fail, which
 //     stops the core.
-//   - Labels such as I8 name the core's invariants.
+//   - Labels such as I8 name the core's invariants, which the package comment lists.
 
-// recordLeader records m's sender as the leader of the current term and resets the election timer.
-// A candidate knows no leader, so it becomes a follower here.
+// recordLeader records m's sender as the leader of the current term, and resets the election timer.
+// A replica that knew no leader, such as a candidate, becomes the sender's follower.
 func (c *Core) recordLeader(m *wire.Message) error {
 	if c.leader == wire.NoNode {
 		c.becomeFollower(c.term, m.From)
@@ -29,16 +32,16 @@ func (c *Core) recordLeader(m *wire.Message) error {
 	return nil
 }
 
-// handleAppend compares the leader's entries with our log and appends the new ones. It acknowledges
-// only what was compared or is committed: our log may go on with entries that the leader does not
-// have (thesis section 3.5).
+// handleAppend compares the leader's entries with our log, and appends the new ones. It
+// acknowledges only the entries that it has compared or that are committed, and not the end of our
+// log, because our log may go on with entries that the leader does not have (thesis section 3.5).
 func (c *Core) handleAppend(m wire.Message) error {
 	if err := c.recordLeader(&m); err != nil {
 		return err
 	}
 	if !c.mayFollow(&m) {
-		// This replica was rebuilt, and the leader may take it for the former member with its id
-		// (rebuilt.go). Ignore the append. The leader tries again after every answer to a
+		// This replica was rebuilt, and the leader may mistake it for the former member with the
+		// same id (rebuilt.go). Ignore the append. The leader tries again after every answer to a
 		// heartbeat.
 		return nil
 	}
@@ -74,17 +77,18 @@ func (c *Core) handleAppend(m wire.Message) error {
 	c.commitReadIndex()
 	if m.IsCommitNotice() {
 		// A commit notice is an append without entries, which only announces the commit index. It
-		// needs no answer. The entries before it have their own acknowledgement, and a heartbeat
-		// reveals if that was lost.
+		// needs no answer, because the earlier appends were acknowledged separately. If such an
+		// acknowledgement was lost, the leader finds out through a heartbeat.
 		return nil
 	}
 	c.acknowledge(m.From, verified)
 	return nil
 }
 
-// skipCommitted cuts off the part of m that is committed here, so that m begins at our commit
-// index. The leader of a later term holds the same entries (thesis section 3.6.3), unless a disk
-// has lost data. Comparing the last entry of that part detects such a loss.
+// skipCommitted removes from m the entries that are already committed here, so that m continues
+// from our commit index. A current leader must hold the same entries (thesis section 3.6.3), unless
+// a disk has lost data. To detect such a loss, skipCommitted compares the last of those entries
+// with our log.
 func (c *Core) skipCommitted(m *wire.Message) error {
 	if m.Index > c.commit {
 		return nil
@@ -96,8 +100,9 @@ func (c *Core) skipCommitted(m *wire.Message) error {
 		theirTerm = m.Entries[skip-1].Term
 	}
 	if c.contradicts(at, theirTerm) {
-		// A deposed leader may still send entries that were replaced. Only if the sender claims
-		// that its entry is committed too have the replicas diverged.
+		// A deposed leader may still send entries that were replaced, and its message is merely
+		// refused. The replicas have diverged only if the sender claims that its entry is
+		// committed too.
 		if m.Commit < at {
 			return refuse(m, ErrMalformed, differsFromCommitted)
 		}
@@ -160,8 +165,8 @@ func (c *Core) truncate(i wire.Index) error {
 	return c.log.truncate(i)
 }
 
-// acknowledge tells the leader that our log equals its own up to i, as soon as that is
-// durable (I8).
+// acknowledge tells the leader that our log equals the leader's up to index i. The message is sent
+// as soon as those entries are durable here (I8).
 func (c *Core) acknowledge(leader wire.NodeID, i wire.Index) {
 	// Tokens number the writes to the disk. Wait for the one that stores our term, and for the one
 	// that stores entry i. That is the next write, issued+1, if no write has the entry yet.

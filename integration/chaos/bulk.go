@@ -21,16 +21,17 @@ import (
 const (
 	bulkName = "bulk"
 	// bulkValueBytes is the size of each value. It is large enough that each value gets a leaf of
-	// its own in the keyspace's B-tree, and that a transaction of txnOps values does not fit in a
-	// node's memory for batches.
+	// its own in the keyspace's B-tree. It is also so large that a transaction of txnOps values
+	// exceeds the memory that a node allows for one batch of changes.
 	bulkValueBytes = 40 << 10
 	txnOps         = 128
-	// minSizeMiB is the least --size. It holds txnOps values.
+	// minSizeMiB is the smallest allowed --size, the size of the large keyspace. It has room for
+	// txnOps values.
 	minSizeMiB = 6
 	// bulkPuts is the number of values in one write, about 1 MiB. bulkPage is the number of values
 	// in one read, which stays below gRPC's limit of 4 MiB.
 	bulkPuts, bulkPage = 25, 64
-	// bulkTimeout bounds one request.
+	// bulkTimeout is the timeout of one request.
 	bulkTimeout = 20 * time.Second
 )
 
@@ -54,6 +55,7 @@ type bulk struct {
 	manyKeysRounds int64
 }
 
+// exists reports whether the run has the large keyspace.
 func (b *bulk) exists() bool { return len(b.written) > 0 }
 
 func bulkKey(i int) []byte { return fmt.Appendf(nil, "value/%06d", i) }
@@ -72,7 +74,7 @@ func putOp(put *pb.PutRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}}
 }
 
-// startBulk makes and fills the keyspace, if the run has a fault that needs it.
+// startBulk creates and fills the large keyspace, if the run has a fault that needs it.
 func (r *run) startBulk(ctx context.Context) error {
 	needs := []schedule.Kind{
 		schedule.LargeWrite, schedule.SlowSyncs, schedule.Rot, schedule.DamageAll, schedule.BucketLoses,
@@ -88,9 +90,11 @@ func (r *run) startBulk(ctx context.Context) error {
 	return r.overwrite(ctx, len(r.bulk.written))
 }
 
-// callBulk repeats call until it succeeds. After an error it goes on at the next node.
+// callBulk repeats call on the large keyspace until it succeeds. After an error it tries the next
+// node. what describes the call, for the report.
 func (r *run) callBulk(ctx context.Context, what string, call func(context.Context, *grpc.ClientConn) error) error {
 	return r.eventually(ctx, judgeHealing, "the large keyspace serves "+what, func(ctx context.Context) error {
+		// Start the nodes that a fault has stopped and that may run again. The call may need them.
 		if err := r.restartDue(); err != nil {
 			return err
 		}
@@ -111,7 +115,8 @@ func (r *run) bulkTxn(ctx context.Context, what string, txn *pb.TxnRequest) (res
 	return response, err
 }
 
-// putBulk writes the keys from first up to end in one transaction, and returns its revision.
+// putBulk writes the keys with indexes in [first, end) in one transaction, and returns its
+// revision. put returns the request for key i.
 func (r *run) putBulk(ctx context.Context, first, end int, put func(i int) *pb.PutRequest) (int64, error) {
 	// callBulk repeats the transaction after an error. The comparison with the first key's last
 	// known revision lets only one try take effect. Otherwise the tries that time out on a slow
@@ -149,12 +154,13 @@ func (r *run) putBulk(ctx context.Context, first, end int, put func(i int) *pb.P
 	for i := first; i < end; i++ {
 		r.bulk.written[i] = revision
 	}
+	// Note the size of this revision, because the report names the largest.
 	r.sizes.observe(revisionSize, int64(end-first)*bulkValueBytes)
 	return revision, nil
 }
 
-// overwrite rewrites the given number of values, going round the keyspace, and then compacts its
-// history.
+// overwrite writes the given number of values again, and then compacts the keyspace's history. It
+// continues at the key where the last call stopped, and wraps around after the last key.
 func (r *run) overwrite(ctx context.Context, values int) error {
 	for b := &r.bulk; values > 0; {
 		// One write has at most bulkPuts values, and stops at the last key.
@@ -185,7 +191,7 @@ func (r *run) bulkReplicas() []*cluster.Node {
 	})
 }
 
-// checkBulkEverywhere reads all values at each replica.
+// checkBulkEverywhere calls checkBulk at each node that has a replica of the large keyspace.
 func (r *run) checkBulkEverywhere(ctx context.Context, by judge.Name) error {
 	for _, n := range r.bulkReplicas() {
 		if err := r.checkBulk(ctx, by, bulkName, n); err != nil {
@@ -195,8 +201,9 @@ func (r *run) checkBulkEverywhere(ctx context.Context, by judge.Name) error {
 	return nil
 }
 
-// checkBulk reads all values of the large keyspace, or of a copy, at one node. A read that fails is
-// retried. A wrong answer is rejected immediately.
+// checkBulk reads all values at node n, and compares them with what was written. name is the large
+// keyspace, or a copy of it. A read that fails is retried. A wrong answer fails the judge
+// immediately.
 func (r *run) checkBulk(ctx context.Context, by judge.Name, name string, n *cluster.Node) error {
 	for first := 0; first < len(r.bulk.written); first += bulkPage {
 		var response *pb.RangeResponse
@@ -222,7 +229,8 @@ func (r *run) checkBulk(ctx context.Context, by judge.Name, name string, n *clus
 	return nil
 }
 
-// compare returns nil if got has the keys from first up to end, as they were last written.
+// compare returns nil if got has exactly the keys with indexes in [first, end), as they were last
+// written.
 func (b *bulk) compare(first, end int, got []*mvccpb.KeyValue) error {
 	if len(got) != end-first {
 		return fmt.Errorf("there are %d keys from %s on, not %d", len(got), bulkKey(first), end-first)

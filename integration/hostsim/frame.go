@@ -45,9 +45,12 @@ const (
 // is stamped when it is written, not when it is queued.
 //
 // A link is the network between two hosts. It has at most one connection at a time, and each of its
-// directions can be cut. The run's plan gives the rates of faults, per thousand, and s.rate turns
-// them off once the cluster heals. s.failIf fails the run if a checker returns an error. s.trace
-// records the events of the run.
+// directions can be cut. Connections are numbered, so a frame's connection has ended if the link's
+// number has moved on.
+//
+// The run's plan gives the rates of faults, per thousand, and s.rate turns them off once the
+// cluster heals. If the plan is not Ordered, Raft messages may overtake each other. s.failIf fails
+// the run if a checker returns an error. s.trace records the events of the run.
 type frame struct {
 	from, to *host
 	kind     frameKind
@@ -56,8 +59,8 @@ type frame struct {
 	conn     int // the number of the connection
 	// generation identifies the sender's data directory.
 	generation wire.Generation
-	// registration is what the sender's catalog says about the receiver. It can prove that the
-	// sender's catalog is the newer one.
+	// registration is what the sender's catalog says about the receiver. The receiver may learn
+	// from it that the sender's catalog is newer than its own.
 	registration wire.Registration
 	// start identifies the sender's process, and has its count of log commits when the frame
 	// was made.
@@ -71,7 +74,7 @@ type frame struct {
 	err     error
 }
 
-// port is the transport of one process.
+// port is the simulated transport that the engine of one process uses.
 type port struct{ h *host }
 
 // errWait is returned by Forward, and errGone ends a forwarded request whose caller has left.
@@ -80,10 +83,12 @@ var (
 	errGone = errors.New("the caller is gone")
 )
 
-// Forward is never called, because a stepped engine uses the non-blocking forward instead.
+// Forward implements multiraft.Transport, but is never called. It would block, so an engine that
+// the simulation runs step by step forwards requests in another way.
 func (p *port) Forward(context.Context, wire.NodeID, []byte) ([]byte, error) { return nil, errWait }
 
-// Send implements multiraft.Transport: one frame for the turn's messages to one peer on one lane.
+// Send implements multiraft.Transport. It sends msgs, which are all for one peer and one lane, as
+// one frame.
 func (p *port) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {
 	s := p.h.s
 	l := s.link(p.h.id, to)
@@ -98,7 +103,8 @@ func (p *port) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {
 	f := s.newFrame(p.h, to, frameMessages, laneControl)
 	f.msgs = append(f.msgs, msgs...)
 	for i := range msgs {
-		// Check each outgoing message against the invariants. A beacon belongs to no group.
+		// Check each outgoing message against the invariants. Skip beacons, which only show that
+		// the node is alive, and belong to no group.
 		if _, ok := msgs[i].Beacon(); ok {
 			continue
 		}
@@ -174,7 +180,7 @@ func (s *Sim) write(h *host, f *frame) {
 	s.scheduleArrival(f)
 }
 
-// scheduleArrival draws when a frame arrives.
+// scheduleArrival chooses a random time at which f arrives, and schedules its delivery.
 func (s *Sim) scheduleArrival(f *frame) {
 	p := &s.plan
 	at := s.now + between(s.rng, p.DelayMin, p.DelayMax)
@@ -194,7 +200,8 @@ func (s *Sim) scheduleArrival(f *frame) {
 func (s *Sim) arrive(h *host, f *frame) {
 	l := f.link
 	cut := l.cut[l.side(f.from)]
-	// Only Raft messages in an unordered run can outlive their connection.
+	// A frame is lost if its connection has ended. The exception is Raft messages in a run that is
+	// not Ordered, which may arrive even then.
 	connEnded := f.conn != l.conn && (s.plan.Ordered || f.kind != frameMessages)
 	switch {
 	case !h.up || connEnded || cut && f.kind == frameMessages:
@@ -202,14 +209,15 @@ func (s *Sim) arrive(h *host, f *frame) {
 		s.stats.Lost++
 		s.tracef("lost %v", f)
 		return
-	case cut: // a stream retransmits for as long as its connection is open
+	case cut: // any other frame is retransmitted for as long as its connection is open
 		h.afterInAnyIncarnation(between(s.rng, 10*time.Millisecond, 200*time.Millisecond), func() {
 			s.arrive(h, f)
 		})
 		return
 	case !h.accepts(f.from.id, f.generation, f.registration) && s.plan.sabotage != blindGeneration:
 		// The sender runs from a data directory that h knows to be replaced or removed, so the
-		// connection is about to be closed.
+		// connection is about to be closed. The sabotage blindGeneration skips this check on
+		// purpose, to prove that the checkers notice.
 		s.stats.WrongGeneration++
 		s.tracef("%d disowns %v", h.id, f)
 		return
@@ -221,8 +229,7 @@ func (s *Sim) arrive(h *host, f *frame) {
 		s.scheduleDueWork(h)
 		return
 	}
-	// The sabotages blindFence and blindGeneration skip a check on purpose, to prove that the
-	// checkers notice.
+	// Likewise, the sabotage blindFence ignores a refusal by the fence.
 	if err := h.fence.Admit(f.stamp); err != nil && s.plan.sabotage != blindFence {
 		s.refuse(h, f, err)
 		return
@@ -250,12 +257,14 @@ func (s *Sim) arrive(h *host, f *frame) {
 	case frameGoodbye:
 		s.disconnect(l, wire.PeerGoodbye)
 	default:
+		// The frame is a forwarded request, or its reply or cancellation.
 		s.arriveForward(h, f)
 	}
 	s.scheduleDueWork(h)
 }
 
-// refuse answers a stale frame with a notice whose own stamp carries the epoch.
+// refuse handles a frame that h's fence has refused with err. It answers with a notice, whose stamp
+// tells the sender the current epoch.
 func (s *Sim) refuse(h *host, f *frame, err error) {
 	var stale *epoch.StaleError
 	if !errors.As(err, &stale) {

@@ -12,9 +12,14 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// ReloadCertificates reads the node's certificate and that of its etcd port from their files again,
-// and logs the outcome. A certificate whose files are refused stays as it was, and the node's
-// status has a warning until a reload succeeds.
+// ReloadCertificates reads all of the node's certificates from their files again, and logs the
+// outcome. There are up to three sets of files:
+//   - the node's own certificate, with the CAs that it trusts;
+//   - the server certificate of the etcd port (--etcd-cert);
+//   - the server certificates of single keyspaces (--etcd-cert-dir).
+//
+// If the files of one set are refused, its old certificates stay in use. The node's status then has
+// a warning, a "finding", until a reload succeeds.
 func (n *Node) ReloadCertificates() error {
 	before := n.Host.TLS().Current()
 	err := n.Host.TLS().Reload()
@@ -30,13 +35,14 @@ func (n *Node) ReloadCertificates() error {
 	return err
 }
 
-// compareTrust warns if a reload has replaced every trusted CA. before is what the node had before
-// the reload. Open connections stay, so a wrong file would otherwise show only at the next restart
-// of a peer. The reload is not refused, because replacing all CAs is right after a CA's key
-// was stolen.
+// compareTrust warns if a reload has replaced every trusted CA. before has the node's credentials
+// from before the reload. Open connections survive a reload, so without the warning a wrong file
+// would show only at the next restart of a peer. The reload is not refused, because replacing all
+// CAs is right after a CA's key was stolen.
 func (n *Node) compareTrust(before *pki.Credentials) {
 	// formerTrust is set while the warning lasts, and has the CAs from before the reload that
-	// caused it. Compare with those, so that the warning ends only when one of them is back.
+	// caused it. Compare with those, so that the warning ends only when one of them is trusted
+	// again. Two certificates are the same CA if they have the same key and subject.
 	before = cmp.Or(n.formerTrust.Load(), before)
 	for _, now := range n.Host.TLS().Current().CAs {
 		for _, was := range before.CAs {
@@ -52,6 +58,7 @@ func (n *Node) compareTrust(before *pki.Credentials) {
 	n.log.Warn(f.Text, "next", f.Next)
 }
 
+// trustReplaced returns the warning of compareTrust.
 func (n *Node) trustReplaced() protocol.Finding {
 	return emit.OnNode(n.Host.NodeID(), findings.AuthoritiesReplaced,
 		phrase.Of("a reload has replaced every CA that node %d trusted: nodes and clients of the old ones cannot connect to it again",
@@ -81,7 +88,8 @@ func (n *Node) reloadCertificateDir() (err error) {
 	return err
 }
 
-// warnOfEtcdCertificate logs what is wrong with the certificate that the etcd port shows.
+// warnOfEtcdCertificate logs any problems of the certificate that the etcd port presents to
+// clients.
 func (n *Node) warnOfEtcdCertificate() {
 	if s := n.Etcd(); s != nil {
 		for _, f := range s.Findings() {

@@ -15,9 +15,9 @@ import (
 // message. The functions of this file share this notation:
 //   - 7@2 is the log entry with index 7 and term 2.
 //   - 1->3 is a message from node 1 to node 3.
-//   - #5 is the write with token 5. The token connects the line in which a core hands out the write
-//     with the line in which the write is on disk.
-//   - "since 7" says that the entry with index 7 has made a membership.
+//   - #5 is the write with token 5. A token is the number that a core gives to a write. It appears
+//     both when the core asks for the write, and when the write is on disk.
+//   - "since 7" after a membership says that the entry with index 7 has created that membership.
 func (e *Event) String() string {
 	switch e.Kind {
 	case EventStart:
@@ -94,8 +94,8 @@ func messageName(t wire.MessageType) string {
 	return fmt.Sprintf("message-%d", uint8(t))
 }
 
-// MessageNamed returns the type that traces and transcripts call by this name, 0 for an
-// unknown one.
+// MessageNamed returns the message type that has the given name in traces, or 0 if the name is
+// unknown.
 func MessageNamed(name string) wire.MessageType {
 	return wire.MessageType(max(slices.Index(messageNames[:], name), 0))
 }
@@ -174,8 +174,8 @@ var changeNames = [...]string{
 	wire.ChangeDemote:     "demote",
 }
 
-// ChangeNamed returns the kind of change that traces and transcripts call by this name, 0 for an
-// unknown one.
+// ChangeNamed returns the kind of membership change that has the given name in traces, or 0 if the
+// name is unknown.
 func ChangeNamed(name string) wire.ChangeKind {
 	return wire.ChangeKind(max(slices.Index(changeNames[:], name), 0))
 }
@@ -204,7 +204,8 @@ func formatChange(data []byte) string {
 	return s
 }
 
-// FormatUpdate renders what is to be written.
+// FormatUpdate renders a write to the log. "move to 7@2" says that the log is emptied, and
+// continues after that entry.
 func FormatUpdate(u *wire.LogUpdate) string {
 	var parts []string
 	if u.SetHardState {
@@ -227,7 +228,7 @@ func FormatUpdate(u *wire.LogUpdate) string {
 	return strings.Join(parts, ", ")
 }
 
-// FormatSnapshot renders where a snapshot ends and the membership there.
+// FormatSnapshot renders the last entry that a snapshot covers, and the membership at that entry.
 func FormatSnapshot(s *wire.Snapshot) string {
 	return fmt.Sprintf("%d@%d, %s", s.Index, s.Term, FormatMembership(&s.Membership))
 }

@@ -31,11 +31,12 @@ const (
 	// recordsGroup is a made-up group id, under which the memory budget counts the records of all
 	// keyspaces. No real group has this id.
 	recordsGroup = anonymousGroup - 1
-	// The records may take the memory that one keyspace may hold, divided by recordsMemoryDivisor.
-	// A keyspace may hold about half of the node's memory budget, so that is about a sixteenth.
+	// The records may take 1/recordsMemoryDivisor of the memory that one keyspace may hold. A
+	// keyspace may hold about half of the node's memory budget, so the records get about a
+	// sixteenth of it.
 	recordsMemoryDivisor = 8
-	// streamBatch is how many bytes a stream sends before they are added to its client's record. So
-	// most watch events do not take the lock of the records.
+	// streamBatch is the number of bytes that a stream sends before they are added to its client's
+	// record. So most watch events are sent without taking the lock of the records.
 	streamBatch = 4 << 10
 	// hashGrace is added to the duration from which a request counts as slow, if the request may
 	// have a password (method.secret). Hashing a password with bcrypt is slow by design.
@@ -46,7 +47,8 @@ const (
 	deadlineSlack = 5 * time.Millisecond
 )
 
-// recordClients begins to record clients, and to answer other nodes' requests about them.
+// recordClients sets up the recording of clients, and the service by which other nodes fetch this
+// node's records.
 func (s *Server) recordClients() {
 	account := s.node.Tenant(recordsGroup).Memory
 	memory := account.Reservation()
@@ -59,11 +61,13 @@ func (s *Server) recordClients() {
 	})
 	diagnose.Serve(s.host, s.reportClients)
 	s.running.Go(func() {
+		// Keep restarts the loop after a panic.
 		s.guard.Keep(s.ctx, "expiring the records of clients", func() { s.recorder.Run(s.ctx) })
 	})
 }
 
-// reportClients returns this node's part of the report on a keyspace.
+// reportClients returns what this node has recorded about the clients of a keyspace, with those of
+// their certificates that expire soon.
 func (s *Server) reportClients(id flotilla.GroupID) (r diagnose.Report) {
 	s.mu.RLock()
 	k := s.keyspaces[id]
@@ -92,8 +96,9 @@ func (c *conn) remote() (host string, port uint16) {
 	return addr.Addr().Unmap().String(), addr.Port()
 }
 
-// peerOf returns the description of the client of a connection. It is made by the first call for
-// that connection, so the agent (the User-Agent) of later calls is ignored.
+// peerOf returns the description of the client at the other end of c. agent is the client's
+// User-Agent. The description is made once for each connection, so the agent of later calls is
+// ignored.
 func (s *Server) peerOf(c *conn, agent string) *diagnose.Peer {
 	if c.peer.Load() == nil {
 		host, port := c.remote()
@@ -106,7 +111,7 @@ func (s *Server) peerOf(c *conn, agent string) *diagnose.Peer {
 	return c.peer.Load()
 }
 
-// describe fills in who has made the call.
+// describe fills in the fields of r that say who has made the call.
 func (t *countingTransport) describe(r *diagnose.Request) {
 	c := t.call
 	// The gRPC and HTTP transports have already called peerOf with the client's real agent, and the
@@ -116,7 +121,7 @@ func (t *countingTransport) describe(r *diagnose.Request) {
 }
 
 // recordMessage counts a message that has arrived on a call that blocks by design, such as a watch.
-// Such a call may last for days, so it is counted as it goes and not at its end.
+// Such a call may last for days, so it is counted while it runs and not at its end.
 func (t *countingTransport) recordMessage(size int) {
 	counts := diagnose.Counts{Other: 1, ReceivedBytes: int64(size)}
 	if t.method.kind == watchKind {
@@ -146,6 +151,7 @@ func (t *countingTransport) recordEnd(timing *diagnose.Timing, err error) {
 		message = t.request
 	}
 
+	// classify fills in the request's range of keys, and whether it is a get, a list or a write.
 	t.method.kind.classify(message, &r)
 	r.Keys = c.keysRead.Load()
 	r.SentBytes = t.sent.Load()
@@ -166,7 +172,7 @@ func (t *countingTransport) recordEnd(timing *diagnose.Timing, err error) {
 	}
 }
 
-// threshold returns the duration from which the call is slow.
+// threshold returns the duration from which the call counts as slow.
 func (t *countingTransport) threshold() time.Duration {
 	if t.method.secret {
 		return t.call.server.cfg.SlowRequest + hashGrace
@@ -177,7 +183,8 @@ func (t *countingTransport) threshold() time.Duration {
 // recordAfter waits in the background until the download d has ended, and then records the request
 // if it was slow. The download counts as time for sending.
 func (s *Server) recordAfter(d *download, k *keyspace, r diagnose.Request, timing diagnose.Timing) {
-	// r refers to the request's buffer, and is needed after the call has ended.
+	// r refers to the request's buffer, which is not valid after the call has ended. Detach copies
+	// what r needs.
 	r.Detach()
 	d.then(func() {
 		defer s.guard.Recover(k.id, panicLabelRequest, nil)
@@ -213,8 +220,9 @@ func (c *call) timedOut(err error) bool {
 	return c.ctx.Err() == nil && errors.Is(err, rpctypes.ErrGRPCTimeout)
 }
 
-// failureOf returns how err is shown in the record of a slow request: the text for etcd's fixed
-// errors, and only the code for others, because their text may quote the request.
+// failureOf returns the text by which the record of a slow request shows err. One of etcd's fixed
+// errors is shown in full. Any other error is shown only by its gRPC code, because its text may
+// quote the request.
 func (c *call) failureOf(err error) string {
 	switch s := status.Convert(err); {
 	case err == nil:
@@ -228,15 +236,16 @@ func (c *call) failureOf(err error) string {
 	}
 }
 
-// download is a large response on its way to the client. gRPC only queues a response, so it may
-// leave before or after its call ends.
+// download is a large response on its way to the client. gRPC only queues a response, so the last
+// byte may be written before or after the call has ended. download runs a function (after) once
+// both finish and then have been called, in either order.
 type download struct {
 	mu       sync.Mutex
 	finished bool
 	after    func()
 }
 
-// finish says that the response is written or lost. It may be called more than once.
+// finish records that the response has been written or lost. It may be called more than once.
 func (d *download) finish() {
 	d.mu.Lock()
 	after := d.after
@@ -247,7 +256,8 @@ func (d *download) finish() {
 	}
 }
 
-// then calls f once the response is written or lost.
+// then arranges for f to be called once the response has been written or lost. If that has happened
+// already, it calls f immediately.
 func (d *download) then(f func()) {
 	d.mu.Lock()
 	finished := d.finished

@@ -16,15 +16,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ErrNoAnswer says that a node let the time for its report pass. Status counts that as a fault. It
-// does not count a refusal to report as one, because a node need not serve clients.
+// ErrNoAnswer says that a node did not send its report in time. The status counts that as a fault.
+// A node that refuses to report does not count as a fault, because a node need not serve clients.
 var ErrNoAnswer = errors.New("no answer in time")
 
-// NodeFailed is the code of the finding by which a node says that its loop or its log has stopped.
-// None of its replicas votes then.
+// NodeFailed is the code of the finding by which a node says that its Raft loop or its log has
+// stopped. None of its replicas can vote then.
 const NodeFailed = findings.NodeFailedCode
 
-// Foreign is the finding for a member at whose address a node of another cluster answers.
+// Foreign returns the finding for a member at whose address a node of another cluster answers.
 func Foreign(id wire.NodeID) protocol.Finding {
 	return emit.About(id, findings.NodeForeign,
 		phrase.Of("node %d runs, but belongs to another cluster", id),
@@ -32,15 +32,16 @@ func Foreign(id wire.NodeID) protocol.Finding {
 			"at a first start, give all nodes the same list and CA, and empty data directories"))
 }
 
-// Reverted is the finding for a member that has stopped taking part because its data directory went
-// back in time.
+// Reverted returns the finding for a member that has stopped taking part because its data directory
+// was replaced by an older copy.
 func Reverted(id wire.NodeID) protocol.Finding {
 	return emit.About(id, findings.NodeReverted,
 		phrase.Of("node %d runs, but its data directory is an older copy", id),
 		phrase.Next("wait", "keep all nodes running: it rejoins by itself once every group has a quorum without it"))
 }
 
-// groupFindings has the finding for the groups in each state. The format takes the list of groups.
+// groupFindings describes the finding for each unhealthy state of a group. The format's argument is
+// the list of groups in that state.
 var groupFindings = []struct {
 	state  string
 	kind   *findings.Kind
@@ -57,8 +58,8 @@ var groupFindings = []struct {
 
 var seeNodeLog = phrase.Next("see_log", "see the node's log")
 
-// replicaFindings has the finding for a node's replicas in each state. The format takes the node
-// and the list of groups.
+// replicaFindings describes the finding for each unhealthy state of a replica. The format's
+// arguments are the node, and the list of groups whose replicas there are in that state.
 var replicaFindings = map[string]struct {
 	kind   *findings.Kind
 	format string
@@ -120,8 +121,8 @@ func (m *merger) checkGroups(nameOf func(wire.GroupID) string) {
 	byState := map[string][]wire.GroupID{}
 	for _, g := range m.view.Groups {
 		// g.Short is the number of voters that the group lacks. Skip the group if it lacks only
-		// those that the operator has left closed (--leave-closed), because that has a finding of
-		// its own.
+		// replicas that the operator has told their nodes not to open (--leave-closed), because
+		// those have a finding of their own.
 		if g.State != protocol.GroupShort || g.Short > m.votersLeftClosed(&g) {
 			byState[g.State] = append(byState[g.State], g.ID)
 		}
@@ -139,7 +140,7 @@ func (m *merger) checkGroups(nameOf func(wire.GroupID) string) {
 	}
 }
 
-// Verdict returns the overall health that the worst of the findings calls for.
+// Verdict returns the overall health, which the worst of the findings decides.
 func Verdict(found []protocol.Finding) string {
 	verdict := protocol.Healthy
 	for _, f := range found {
@@ -174,8 +175,9 @@ func (m *merger) hasFinding(kind *findings.Kind, node wire.NodeID) bool {
 var startOrRemove = phrase.Next("start_or_remove",
 	"start what has stopped; remove a node that is gone for good with `flotilla member remove`")
 
-// checkNodes finds the nodes that are down or gave no report, the links that are down, and versions
-// that differ.
+// checkNodes adds findings for nodes that are down or gave no report, for pairs of nodes that have
+// no connection, and for versions that differ. m.reports has each node's report, and m.failures has
+// the error for each node whose report could not be fetched.
 func (m *merger) checkNodes() {
 	var refused *pki.Error
 	var down, listed []wire.NodeID
@@ -242,8 +244,8 @@ func (m *merger) checkNodes() {
 	}
 }
 
-// LinkOf returns the two nodes of a finding link_down, which says that they have no connection to
-// each other. It reports whether f is such a finding.
+// LinkOf reports whether f is a finding link_down, which says that two nodes have no connection to
+// each other. If so, it also returns those nodes.
 func LinkOf(f protocol.Finding) (a, b wire.NodeID, ok bool) {
 	// Either f is another kind of finding, or it has the two nodes in its fields.
 	if f.Code != findings.LinkDown.Code || f.From != wire.NoNode {
@@ -254,7 +256,8 @@ func LinkOf(f protocol.Finding) (a, b wire.NodeID, ok bool) {
 	return a, b, err == nil
 }
 
-// checkLinks finds the nodes that are up, but out of reach for the author of r.
+// checkLinks adds a finding for each node that is up, but that the node which sent the report r
+// cannot reach.
 func (m *merger) checkLinks(r *protocol.Status) {
 	for _, n := range r.Nodes {
 		if n.State == "down" && m.up[n.ID] {
@@ -270,9 +273,10 @@ func (m *merger) checkLinks(r *protocol.Status) {
 	}
 }
 
-// checkReplicas adds one finding for each node and unhealthy state of its replicas, with the first
-// reason given. It skips replicas that the operator has left closed, and new ones that are catching
-// up. The finding is a fault if the node votes in any of the groups.
+// checkReplicas adds one finding for each combination of a node and an unhealthy state of its
+// replicas. The finding quotes the first reason that one of those replicas has given. checkReplicas
+// skips replicas that the operator has left closed, and new ones that are catching up. The finding
+// has the level fault if the node votes in any of the groups.
 func (m *merger) checkReplicas(nameOf func(wire.GroupID) string) {
 	type key struct {
 		node  wire.NodeID
@@ -312,21 +316,23 @@ func (m *merger) checkReplicas(nameOf func(wire.GroupID) string) {
 	}
 }
 
-// isCatchingUp reports whether r lags because it is new, as after a join or during a drain. It gets
-// its vote once it has caught up. If that takes too long, its node and its leader report it
-// themselves.
+// isCatchingUp reports whether r lags because it is new, as after a join or during a drain. Such a
+// replica becomes a voter once it has caught up. If that takes too long, its node and its group's
+// leader report a finding of their own.
 func isCatchingUp(g *protocol.GroupStatus, r protocol.ReplicaStatus) bool {
 	return r.State == protocol.ReplicaLagging &&
 		!slices.Contains(g.Voters, r.Node) &&
 		slices.Contains(g.WantedVoters, r.Node)
 }
 
-// checkMajorities finds the groups that have too few replicas in service to elect a leader. Only a
-// leader can replace a replica, so waiting repairs such a group only if enough of its replicas are
-// already fetching the state of a peer.
+// checkMajorities adds findings for the groups that have too few replicas in service to elect a
+// leader. Only a leader can replace a replica. So such a group recovers without help only if enough
+// of its replicas are already repairing themselves, by fetching the state of a peer.
 func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
-	// The groups in lost will not regain a quorum by waiting. names has their keyspaces, and
-	// replaced has those keyspaces that a restore has replaced.
+	// The groups in repairing will regain a quorum without help, and those in lost will not. names
+	// has the keyspaces of the lost groups, and replaced has those of them that a restore has
+	// replaced. onlyKeyspaces says that all lost groups are keyspaces, and someDown that one of
+	// them has a replica on a node that is down.
 	var lost, repairing []wire.GroupID
 	var names, replaced []string
 	onlyKeyspaces, someDown := true, false
@@ -392,8 +398,8 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 	)
 }
 
-// votersOutOfService returns the voters of g that are out of service on a node that works.
-// notFetching are those of them that are not getting the state of a peer.
+// votersOutOfService returns the voters of g whose replica is out of service although their node
+// works. notFetching has those of them that are not fetching the state of a peer (ReasonBorrowing).
 func (m *merger) votersOutOfService(g *protocol.GroupStatus) (out, notFetching []wire.NodeID) {
 	for _, r := range g.Replicas {
 		if r.State == protocol.ReplicaOutOfService &&

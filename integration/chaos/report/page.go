@@ -19,9 +19,9 @@ const (
 	closeUpLength = 90 * time.Second
 	closeUps      = 3
 
-	longestShown = 8    // outages that are listed without a click
-	maxOutages   = 1500 // a busy machine has a short outage every second
-	namesShown   = 4    // groups or causes that are named for one outage
+	longestShown = 8    // the number of outages in the short list of the longest
+	maxOutages   = 1500 // the most that are listed; a busy machine has one every second
+	namesShown   = 4    // the number of groups or causes that are named for one outage
 )
 
 //go:embed page.html
@@ -32,22 +32,25 @@ var pageSource string
 // The report is mainly about gaps. A gap is a stretch in which a group was under load and
 // acknowledged no write, and its causes are the faults that were active then. The page has
 // timelines of the run, a list of the gaps joined into outages, and a table with a row for each
-// kind of fault. Kinds belong to families, and each family has a color. A judge is one of the
-// checks that decide whether the run has passed.
+// kind of fault. Kinds belong to families, and each family has a color, which is stored as a
+// number. A judge is one of the checks that decide whether the run has passed.
+//
+// Succeeded and Failed count the load's requests. MinGap is the length from which a pause counts as
+// a gap. Headings and Kinds are the table of kinds, and Markdown is the same table as text.
 type page struct {
 	Run
 	Length    string
 	Succeeded int
 	Failed    int
-	Lost      int // judges that have not passed
+	Lost      int // the number of judges that have not passed
 	Legend    []legendEntry
 	Timelines []*timeline // the whole run, then the close-ups
 	MinGap    string
 	Headings  []string
 	Kinds     []kindRow
 	Markdown  string
-	Outages   []outage // by start
-	Omitted   int      // outages beyond maxOutages
+	Outages   []outage // sorted by start
+	Omitted   int      // the number of outages that are left out because of maxOutages
 	Longest   []outage // the longest outages; nil if Outages is short enough
 }
 
@@ -63,7 +66,8 @@ type kindRow struct {
 }
 
 // An outage is a row of the list of gaps. One fault often stops many groups, so gaps that overlap
-// and have the same causes are joined into one outage.
+// and have the same causes are joined into one outage. during is the time that the gaps cover
+// together, and groups has their groups. At, Lasted, Groups and Cause are the texts of the row.
 type outage struct {
 	Gap    // the longest of the gaps
 	during span
@@ -72,7 +76,7 @@ type outage struct {
 	At, Lasted, Groups, Cause string
 }
 
-// WriteHTML writes the page.
+// WriteHTML writes the report of the run as an HTML page.
 func (r Run) WriteHTML(w io.Writer) error {
 	t, err := template.New("page").Parse(pageSource)
 	if err == nil {
@@ -155,8 +159,8 @@ func (r Run) page() page {
 	return p
 }
 
-// length is where the time axis ends: after all that is shown, rounded up to a whole binWidth, the
-// finest step of the charts.
+// length returns the end of the time axis. It lies after everything that is shown, and is rounded
+// up to a multiple of binWidth, the finest step of the charts.
 func (r Run) length() time.Duration {
 	length := max(r.Length, r.Samples.end(), time.Second)
 	for _, f := range r.Faults {
@@ -189,7 +193,7 @@ func (r Run) outages(gaps []Gap) (outages []outage) {
 	for i := range outages {
 		o := &outages[i]
 		o.At, o.Lasted = moment(o.Start), seconds(o.Length())
-		// The load stopped during the gap, so the outage may have lasted longer.
+		// Open says that the load stopped during the gap, so the outage may have lasted longer.
 		if o.Open {
 			o.Lasted = "≥ " + o.Lasted
 		}

@@ -10,9 +10,14 @@ import (
 )
 
 // Origin says how a node of flotilla with an empty data directory finds its cluster.
+//
+// Together with the node's addresses, it decides the command line that this file builds. A node has
+// three addresses: Peer for other nodes and flotilla's own client, Addr for etcd's API, and HTTP
+// for health checks and metrics. Its Place is the network in which it runs, such as a namespace.
+// The nodes of a test cluster may also be real etcd servers.
 type Origin int
 
-// The origins.
+// The origins, with the flag that each adds. Found is the verb: the node founds the cluster.
 const (
 	Found     Origin = iota // --initial-cluster, with all nodes that were added with this origin
 	Bootstrap               // --bootstrap
@@ -20,8 +25,9 @@ const (
 	Restored                // no flag, because the directory exists
 )
 
-// reserveAddresses chooses the node's three ports. It reserves them on this process's loopback, and
-// combines them with the IP address of the node's Place.
+// reserveAddresses chooses the node's three addresses. It reserves the ports on this process's
+// loopback, and combines them with the IP address of the node's Place. Peers talk UDP in flotilla,
+// and TCP in etcd.
 func (n *Node) reserveAddresses() error {
 	c, peerNetwork := n.cluster, "udp"
 	if c.IsEtcd() {
@@ -36,8 +42,10 @@ func (n *Node) reserveAddresses() error {
 	n.Peer, n.Addr = withHost(n.Peer, host), withHost(n.Addr, host)
 	switch {
 	case c.IsEtcd() && !c.EtcdPeerTLS:
+		// etcd serves HTTP at its client port.
 		n.HTTP = n.Addr
 	case c.PublicHTTP:
+		// Without PublicHTTP, the HTTP address stays on loopback.
 		n.HTTP = withHost(n.HTTP, host)
 	}
 	return errors.Join(errs[:]...)
@@ -56,6 +64,7 @@ func (n *Node) advertised() string {
 	return withHost(n.Peer, n.config.HostName)
 }
 
+// founders returns the nodes that were added with the origin Found.
 func (c *Cluster) founders() []*Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -75,8 +84,9 @@ func (n *Node) identityArgs() []string {
 	return []string{"--node-id", strconv.Itoa(n.ID), "--data", n.Data, "--tls-dir", n.TLSDir}
 }
 
-// flotillaArgs returns the command line of a flotilla node. The caller holds n.mu. The test adds
-// --etcd-listen itself, because not every test wants that flag, and version 0.1 lacks it.
+// flotillaArgs returns the command line of a flotilla node. The caller holds n.mu. The result lacks
+// --etcd-listen, because not every test wants that flag, and version 0.1 does not know it. A test
+// that needs the flag adds it.
 func (n *Node) flotillaArgs() []string {
 	c := n.cluster
 	args := append([]string{"serve", "--listen", n.Peer, "--http", n.HTTP}, n.identityArgs()...)

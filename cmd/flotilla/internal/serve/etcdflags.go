@@ -18,7 +18,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// etcdFlags are serve's flags for etcd's API.
+// etcdFlags returns the flags of "flotilla serve" that concern etcd's API.
 func etcdFlags() []cli.Flag {
 	d := etcd.DefaultLimits()
 	return []cli.Flag{
@@ -71,18 +71,21 @@ func etcdFlags() []cli.Flag {
 
 // etcdOptions say how a node serves etcd's API.
 type etcdOptions struct {
-	// addr is the address to listen on. If it is empty, listen opens the port. If listen is nil
-	// too, the node does not serve etcd's API.
+	// addr is the address to listen on. If it is empty, the function listen is called to open the
+	// port. If listen is nil too, the node does not serve etcd's API.
 	addr      string
 	listen    func() (net.Listener, error)
 	advertise string
 	config    etcd.Config
 	// certFile and keyFile are those of the operator's server certificate, or empty.
 	certFile, keyFile string
-	// retention also applies to a node that does not serve etcd's API.
+	// retention says how much history keyspaces keep. It also applies at a node that does not serve
+	// etcd's API.
 	retention keyspaces.Retention
 }
 
+// readEtcdOptions reads the flags of etcdFlags. The numbers that are passed with a flag's name are
+// the lowest and the highest value allowed. An invalid value is recorded as an error in s.
 func readEtcdOptions(s *cmdline.Settings) etcdOptions {
 	count := func(name string) int { return int(s.Number(name, 1, 1<<20)) }
 	addr := s.Address("etcd-listen")
@@ -115,7 +118,7 @@ func readEtcdOptions(s *cmdline.Settings) etcdOptions {
 
 	switch x := s.Find("etcd-advertise"); {
 	case o.advertise == "":
-		// There is nothing to check.
+		// --etcd-advertise is not given, so there is nothing to check.
 	case addr == "":
 		s.Invalid(x, "nothing is served there without --etcd-listen")
 	case shell.DialableHost(o.advertise) == "":
@@ -133,6 +136,8 @@ func readEtcdSecurity(s *cmdline.Settings, addr string, o *etcdOptions) {
 	c.CertificateDir = s.Text("etcd-cert-dir")
 	c.Passwords, c.UnsafePlain = s.On("etcd-passwords"), s.On("etcd-unsafe-plaintext")
 	needsTLS := asksTLS || c.Passwords || o.certFile != "" || c.CertificateDir != ""
+	// The port runs without TLS if the operator insists, or if it is on loopback and no flag
+	// needs TLS.
 	c.Plain = c.UnsafePlain || shell.IsLoopback(addr) && !needsTLS
 	switch {
 	case c.CertificateDir != "" && (addr == "" || c.UnsafePlain):
@@ -144,7 +149,7 @@ func readEtcdSecurity(s *cmdline.Settings, addr string, o *etcdOptions) {
 	case c.UnsafePlain && (asksTLS || c.Passwords || o.certFile != ""):
 		s.Invalid(s.Find("etcd-unsafe-plaintext"), "--etcd-tls, --etcd-passwords and --etcd-cert ask for TLS; passwords need no flag in plain text")
 	case addr != "":
-		// The flags are valid. The remaining cases are for flags that lack --etcd-listen.
+		// The flags are valid. The remaining cases apply only if --etcd-listen is missing.
 	case c.UnsafePlain:
 		s.Invalid(s.Find("etcd-unsafe-plaintext"), "nothing is served without --etcd-listen")
 	case c.Passwords:
@@ -167,12 +172,14 @@ func readRetention(s *cmdline.Settings) keyspaces.Retention {
 	return keyspaces.Retention{Age: s.Duration(name, 0, maxHours*time.Hour)}
 }
 
-// url returns the client URL of a node that listens on bound.
+// url returns the URL that etcd clients should dial. bound is the address that the listener has
+// actually bound. --etcd-advertise decides if it is set. Otherwise the URL has the first of the
+// hosts below that is no wildcard, such as 0.0.0.0.
 func (o etcdOptions) url(bound string, node flotilla.Config) string {
 	machine, _ := os.Hostname()
 	host := cmp.Or(
 		shell.DialableHost(bound),
-		shell.DialableHost(o.addr), // the machine's own name, if that stands for all addresses
+		shell.DialableHost(o.addr), // a host name here may have been bound as a wildcard
 		shell.DialableHost(node.Advertise),
 		shell.DialableHost(node.InitialCluster[node.NodeID]),
 		shell.DialableHost(node.Listen),

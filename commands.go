@@ -11,12 +11,13 @@ import (
 // has taken their place.
 var ErrCompacted = wire.ErrCompacted
 
-// Commands returns the committed commands of this node's replica whose indexes are above after, and
-// at most through. It stops early once it has about maxBytes. last is the index of the last entry
-// that it has read. It does not wake the group. The commands must not be changed.
+// Commands reads committed commands from the log of this node's replica. It returns those with
+// after < index <= through, and stops early once it has about maxBytes. last is the index of the
+// last entry that it has read, so the next call can pass it as after. Commands does not wake a
+// sleeping group. The commands must not be changed.
 //
-// Errors are ErrCompacted, an *Error with CodeUnknownGroup if no replica serves here, and those of
-// the disk.
+// It fails with ErrCompacted, with an *Error with CodeUnknownGroup if this node has no replica in
+// service, or with an I/O error.
 func (g *Group) Commands(after, through Index, maxBytes int) (commands []Command, last Index, err error) {
 	s, here := g.host.engine.GroupStatus(g.id)
 	if !here || s.Err != nil {
@@ -41,12 +42,12 @@ func (g *Group) LogEnd() (Index, Term, error) {
 	return log.Last, term, err
 }
 
-// ReadLogTail passes to visit, in batches, all commands that this node's replica has stored after
-// the index after. Unlike Commands it includes those that are not known to be committed, so it is
+// ReadLogTail calls visit with batches of all commands that this node's replica has stored beyond
+// the index after. Unlike Commands, it includes those that are not known to be committed. So it is
 // only for saving what is left of a group that has lost its quorum.
 //
-// It fails if the log is compacted or overwritten meanwhile. After any error, discard what visit
-// has got.
+// It fails if the log is compacted or overwritten meanwhile. After any error, discard the commands
+// that visit has received.
 func (g *Group) ReadLogTail(after Index, visit func([]Command) error) error {
 	const batchBytes = 1 << 20
 	last, term, err := g.LogEnd()

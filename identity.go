@@ -23,13 +23,18 @@ import (
 	"flotilla/raft/wire"
 )
 
+// This file decides who a node is, and takes it through its first start.
+//
+// At its first start a node either joins a cluster, or bootstraps (founds) one. It bootstraps
+// alone, or together with the "listed" nodes of Config.InitialCluster. Package birth has the rules
+// for that. From then on the node's catalog has its identity, and View.Born is set.
+//
+// The identity includes a generation, which tells this data directory from any other that the node
+// has had. The node later "registers", which means that it records its generation in group 0.
+// h.starts is a local file with the generations and starts that this node has seen of its peers.
+//
 // checkFirstStart runs the checks of a first start before the directory is created, so that a
 // refusal leaves nothing behind.
-//
-// At its first start a node either joins a cluster, or bootstraps (founds) one, alone or together
-// with the "listed" nodes of Config.InitialCluster. From then on its catalog has its identity, and
-// View.Born is set. The identity includes a generation, which tells this data directory from any
-// other that the node has had. The node later registers that generation in group 0.
 func (h *Host) checkFirstStart(ctx context.Context) error {
 	if err := restore.Check(h.cfg.Dir); err != nil {
 		return err
@@ -70,6 +75,7 @@ func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 	h.cfg = h.cfg.withDefaults()
 	h.introduce(view)
 	var err error
+	// The second argument says that this start bootstraps a cluster.
 	h.tls, err = h.openCertificate(ctx, !view.Born && len(h.cfg.Join) == 0)
 	if err != nil {
 		return err
@@ -80,8 +86,9 @@ func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 	return nil
 }
 
-// introduce tells the address cache the addresses of this node and of the others. The cache needs
-// them to decide where to listen if a name in Config.Listen resolves to a loopback address.
+// introduce gives h.addrCache, which resolves host names, the addresses of this node and of the
+// others. The cache needs them to decide where to listen if a name in Config.Listen resolves to a
+// loopback address.
 func (h *Host) introduce(view *catalog.View) {
 	registered, _ := view.Topology.Find(h.cfg.NodeID)
 	self := peeraddr.Self{
@@ -95,12 +102,11 @@ func (h *Host) introduce(view *catalog.View) {
 	peeraddr.Introduce(h.addrCache, self)
 }
 
-// dialledAddr returns the address at which others reach the open socket, unless the node advertises
-// another.
+// dialledAddr returns the address at which other nodes reach this node's socket. Config.Advertise,
+// if set, takes precedence over it.
 func (h *Host) dialledAddr() string { return peeraddr.Dialled(h.addrCache, h.cfg.Listen) }
 
-// bootstrapConfig returns the Config's bootstrap settings, which package birth checks and
-// bootstraps from.
+// bootstrapConfig returns the Config's bootstrap settings in the form that package birth takes.
 func (h *Host) bootstrapConfig() *birth.Given {
 	c := &h.cfg
 	return &birth.Given{
@@ -151,22 +157,27 @@ func (h *Host) bootstrapOrJoin(ctx context.Context) error {
 	return h.catalog.Bootstrap(b)
 }
 
-// A node that bootstraps from a list cannot tell a new cluster from an old one whose disk it has
-// lost. Two such nodes of three would be a majority, and bootstrap a second cluster over the first.
-// So a newly bootstrapped node takes no part in elections until every listed node has accepted it
-// once. A node of an old cluster refuses it for its generation, and it joins instead.
+// A node that bootstraps from a list cannot tell whether the cluster is new, or is an old one in
+// which this node has lost its disk. Two such nodes of three would be a majority, and would
+// bootstrap a second cluster over the first. So a newly bootstrapped node takes no part in
+// elections until every listed node has accepted its connection once. h.bootstrapping is set during
+// that wait. A node of an old cluster knows another generation for this node, and refuses it. This
+// node then joins that cluster instead.
 
 // bootstrapReminder is how often a newly bootstrapped node logs which nodes it waits for.
 const bootstrapReminder = 5 * time.Second
 
-// correctFirstStart is the advice for nodes that bootstrapped with different lists or CAs, from
-// which a cluster's id is derived.
+// correctFirstStart is the advice for nodes that have bootstrapped with different lists or CAs. The
+// cluster's id is derived from both, so such nodes refuse each other.
 const correctFirstStart = "if one was wrong and the cluster has never served, correct it and empty that node's data directory"
 
-// HandleMessages passes Raft messages to the engine. It drops them while a newly bootstrapped node
-// waits for the listed nodes. It also drops them after a long pause of the process, until the node
-// has asked its peers whether it is still a member (isAway). The node asks at a restart too, but
-// then the messages are passed on, and wait in the engine, which does not run yet.
+// HandleMessages passes Raft messages from the transport to the engine. It drops them in two cases:
+//   - The node is newly bootstrapped, and waits for the listed nodes.
+//   - The process was paused for long, and has not yet asked its peers whether it is still a member
+//     (isAway).
+//
+// isAway is also true after a restart, before h.started is set. Those messages are passed on,
+// because the engine does not run yet and only queues them.
 func (in inbound) HandleMessages(from NodeID, msgs []wire.Message) {
 	if h := in.host; !h.bootstrapping.Load() && !(h.started.Load() && h.isAway()) {
 		in.Engine.HandleMessages(from, msgs)
@@ -213,8 +224,9 @@ func (h *Host) awaitInitialMembers() {
 }
 
 // expectedGeneration returns the generation (data directory) with which a peer must connect, or 0
-// for any. Until a listed node has registered, that is the generation with which it bootstrapped
-// the cluster, because that directory may have voted.
+// for any. Normally that is the generation that the peer has registered. A listed node may not have
+// registered yet. It must then keep the generation with which it bootstrapped the cluster, because
+// that directory may have voted.
 func (h *Host) expectedGeneration(id NodeID) wire.Generation {
 	n, _ := h.catalog.View().Topology.Find(id)
 	if n.State == catalog.NodeListed && !h.bootstrapping.Load() {
@@ -234,7 +246,7 @@ func (h *Host) undoBootstrap(ctx context.Context) error {
 	if len(h.cfg.Join) == 0 || !h.catalog.View().Born || !h.neverParticipated() {
 		return nil
 	}
-	// a group with a single voter may have committed without the others
+	// Even so, a group with a single voter may have committed writes without the other nodes.
 	if !birth.Untouched(h.store) {
 		h.log.Warn("join is ignored: this directory was started with an initial cluster and may hold writes",
 			"next", "to join, use an empty directory")
@@ -248,19 +260,21 @@ func (h *Host) undoBootstrap(ctx context.Context) error {
 
 	old := h.catalog
 	if err := h.openCatalog(ctx); err != nil {
-		h.catalog = old // for Open to close
+		h.catalog = old // so that Open closes it
 		return err
 	}
 	h.identity = catalog.Identity{}
 	return errors.Join(old.Close(), os.RemoveAll(filepath.Join(h.cfg.Dir, starts.FileName)))
 }
 
-// abandonDirectory fails a node that cannot go on with its data directory. If the directory never
-// registered and the cluster knows another one for this node, the directory is marked as
-// superseded. The next Open then empties it and joins.
+// abandonDirectory stops a node that cannot go on with its data directory, for the reason why. The
+// reason may be an UnsafeError, and the cluster may not have this directory's generation on record
+// for this node. The directory is then marked as superseded, and the next Open empties it
+// and joins.
 //
-// The steward is stopped because no update reaches the local catalog any more. The steward would
-// never see a task done, and would repeat it without any backoff.
+// It also stops the steward, which adjusts the local replicas to the catalog. No update reaches the
+// local catalog any more, so the steward would never see a task done, and would repeat it without
+// any backoff.
 func (h *Host) abandonDirectory(why error) {
 	h.abandonOnce.Do(func() {
 		if h.stopSteward != nil { // it is nil until Open starts the node
@@ -276,8 +290,8 @@ func (h *Host) abandonDirectory(why error) {
 	})
 }
 
-// startOver empties a directory that is marked as superseded, and sets the Config up to join. The
-// cluster does not count on its data.
+// startOver empties a directory that is marked as superseded, and sets the Config up to join.
+// Deleting the data is safe, because the cluster does not depend on that directory.
 func (h *Host) startOver(context.Context) error {
 	// Take the node's id and cluster from the marker. A restart need not name them, and the catalog
 	// is about to be deleted.
@@ -321,7 +335,8 @@ func (h *Host) joiner() *steward.Joiner {
 	}
 }
 
-// handleJoin answers a joining node. The state in the answer includes this node's epoch.
+// handleJoin answers a node that asks to join. The answer has the catalog's state, which includes
+// this node's epoch.
 func (h *Host) handleJoin(ctx context.Context, from quictransport.Joiner, request []byte) ([]byte, error) {
 	if !h.Serving() {
 		return nil, &wire.Error{Code: wire.CodeNoLeader, Detail: "this node does not serve yet: ask another one"}
@@ -333,7 +348,8 @@ func (h *Host) handleJoin(ctx context.Context, from quictransport.Joiner, reques
 // the node gets view as its first catalog.
 func (h *Host) joinerLogBase(view *catalog.View) (steward.Base, error) {
 	// Read the membership after view was taken. A change of members takes effect before the machine
-	// applies later entries, so this membership is at least as new as view.
+	// applies later entries, so this membership is at least as new as view. If it is newer, or is
+	// in the middle of a change (Joint), it does not belong to the index view.Applied.
 	s, _ := h.engine.GroupStatus(wire.MetadataGroup)
 	if s.Members.Index > view.Applied || s.Members.Joint() {
 		return steward.Base{}, errors.New("the members of group 0 are changing")
@@ -342,7 +358,8 @@ func (h *Host) joinerLogBase(view *catalog.View) (steward.Base, error) {
 	return steward.Base{Index: view.Applied, Term: term, Members: s.Members}, err
 }
 
-// checkInitialCluster checks the InitialCluster of a restart, and takes new addresses from it.
+// checkInitialCluster checks Config.InitialCluster at a restart. If the list gives nodes new
+// addresses, it records that change in h.addrChange.
 func (h *Host) checkInitialCluster() (err error) {
 	view := h.catalog.View()
 	ca := birth.AuthorityOf(h.tls.Current())
@@ -356,8 +373,8 @@ func (h *Host) checkInitialCluster() (err error) {
 	return err
 }
 
-// catchUpElections is for how many election timeouts checkAddress is put off if the node does not
-// catch up.
+// catchUpElections is how long a starting node waits to catch up with group 0 before it calls
+// checkAddress anyway, in election timeouts.
 const catchUpElections = 5
 
 // checkAddress warns if the node does not listen at its registered address. The address may have

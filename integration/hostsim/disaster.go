@@ -13,26 +13,33 @@ import (
 	"flotilla/raft/wire"
 )
 
-// disaster is the permanent loss of Plan.Lost voters of group 0, and the recovery from it. Each
-// data group keeps at least one replica.
+// disaster simulates the permanent loss of Plan.Lost voters of group 0, and the recovery from it.
+// Each data group keeps at least one replica.
 //
 // The lost nodes are not stopped but only partitioned away, which is the harder case: they keep
 // running every group in which they have a majority. The partition ends as soon as all survivors
 // have shut them out, that is, refuse their connections. Meanwhile two operators run the recovery
 // concurrently, and the plan's other faults interrupt it.
 //
+// The recovery is the product's package recovery. It collects a report from each survivor, and
+// derives the next step from the reports. A step sends orders to survivors, such as to shut nodes
+// out or to take the lead.
+//
 // awaitDisaster begins the disaster, operateRecovery repeats until all groups are back, and
-// endDisaster switches the lost nodes off.
+// endDisaster switches the lost nodes off. s.after schedules a function in simulated time.
+// chance(s.rng, 300) is true in 300 of 1,000 cases.
 type disaster struct {
+	// gone are the lost nodes.
 	gone []wire.NodeID
 	// partitioned says that the network separates the lost nodes from the others.
-	partitioned     bool
+	partitioned bool
+	// recovered says that all groups work again, and over that endDisaster has run.
 	recovered, over bool
 	groups          []dataHistory // by group
 }
 
-// DrawDisaster returns the plan of a seed in which group 0 loses three of its five voters, among
-// seven nodes. Its data group keeps a majority.
+// DrawDisaster returns a random plan, chosen by seed, in which group 0 loses three of its five
+// voters. The cluster has seven nodes, and one data group, which keeps a majority.
 func DrawDisaster(seed uint64) Plan {
 	p := Draw(seed)
 	p.Lost = 3
@@ -54,8 +61,8 @@ func DrawDisaster(seed uint64) Plan {
 	return p
 }
 
-// DrawDataDisaster returns the plan of a seed in which a busy keyspace, a group of kv or both lose
-// their majority, with or without group 0.
+// DrawDataDisaster returns a random plan, chosen by seed, in which a busy keyspace, a group of kv
+// or both lose their majority. Group 0 may lose its majority too.
 func DrawDataDisaster(seed uint64) Plan {
 	p := DrawDisaster(seed)
 	shapes := [...]struct{ lost, nodes, replicas int }{{2, 3, 3}, {2, 5, 3}, {3, 5, 5}, {3, 5, 3}}
@@ -82,6 +89,7 @@ func (h *host) lost() bool { return slices.Contains(h.s.disaster.gone, h.id) }
 func (h *host) isCutOffFrom(n wire.NodeID) bool {
 	d := &h.s.disaster
 	acrossPartition := d.partitioned && h.lost() != slices.Contains(d.gone, n)
+	// The sabotage noShutOut disables shutting out, to test that the checkers notice.
 	shutOut := slices.Contains(h.shutOut, n) && h.s.plan.sabotage != noShutOut
 	return acrossPartition || shutOut
 }
@@ -145,8 +153,9 @@ func (s *Sim) partition(partitioned bool) {
 
 func (s *Sim) survivors() []*host { return slices.DeleteFunc(slices.Clone(s.hosts), (*host).lost) }
 
-// continueInMinority keeps the lost nodes busy, so that they use up terms, epochs and a group id
-// which the survivors must not use again.
+// continueInMinority has the lost nodes go on creating a group and moving leaderships until the
+// disaster is over. They thereby use up terms, epochs and a group id, which the survivors must not
+// use again.
 func (s *Sim) continueInMinority() {
 	if s.disaster.over {
 		return
@@ -204,8 +213,9 @@ func (s *Sim) operateRecovery() {
 	}
 }
 
-// asSent returns the LogEnd that an order carries, which is the state of the log for which it was
-// planned. One order in five acts as if from version 0.5, which sends none.
+// asSent returns the LogEnd to put into an order. An order names the end of the log for which it
+// was planned. In one case in five, asSent returns the zero value instead, like version 0.5, whose
+// orders have none.
 func (s *Sim) asSent(planned recovery.LogEnd) recovery.LogEnd {
 	if chance(s.rng, 200) {
 		return recovery.LogEnd{}
@@ -240,7 +250,8 @@ func (s *Sim) callSurvivor(n wire.NodeID, do func(*host) error) {
 	})
 }
 
-// recoverCatalog takes the next step of recovery.Run, and reports whether none is left.
+// recoverCatalog takes the next step in the recovery of group 0, as recovery.Run would. It reports
+// whether that recovery is done. answering are the survivors that are running.
 func (s *Sim) recoverCatalog(answering []*host) bool {
 	d := &s.disaster
 	var reports []recovery.Report
@@ -253,6 +264,8 @@ func (s *Sim) recoverCatalog(answering []*host) bool {
 	for _, n := range step.ShutOutAt {
 		s.callSurvivor(n, func(h *host) error { return h.survivor().ShutOut(step.NodesOrder(d.gone)) })
 	}
+	// Either of these steps means that all survivors have shut the lost nodes out, so the partition
+	// can end. Remove says that group 0 has kept its quorum, and so loses no entries.
 	if d.partitioned && (step.Leader != wire.NoNode || step.Remove) {
 		if !step.Remove {
 			s.forgetLostHistory()
@@ -277,8 +290,8 @@ func (s *Sim) recoverCatalog(answering []*host) bool {
 	return step.Done
 }
 
-// recoverGroup takes the next step of recovery.Groups for a data group, and reports whether none
-// is left.
+// recoverGroup takes the next step in the recovery of a data group, as recovery.Groups would. It
+// reports whether the group is back, which means that it has committed an entry again.
 func (s *Sim) recoverGroup(id wire.GroupID, answering []*host) bool {
 	history := &s.disaster.groups[id]
 	answers := map[wire.NodeID]recovery.ReplicaReport{}
@@ -287,6 +300,7 @@ func (s *Sim) recoverGroup(id wire.GroupID, answering []*host) bool {
 	}
 
 	g, _ := pick(s.rng, answering...).catalog.FindGroup(id)
+	// first is the first command that the recovered group is to commit.
 	first := kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})
 	if s.isKeyspace(id) {
 		g.Name, first = "keyspace", recovery.FirstOfKeyspace(0, s.clock())
@@ -297,6 +311,7 @@ func (s *Sim) recoverGroup(id wire.GroupID, answering []*host) bool {
 	switch {
 	case err != nil:
 	case step.Done:
+		// Check that the group works, by committing a barrier, which is an empty entry.
 		s.callSurvivor(pick(s.rng, answering...).id, func(h *host) error {
 			barrier := func(done func(error)) *multiraft.Call { return h.stepper.Barrier(id, done) }
 			s.requestThen(h, "barrier", barrier, func(err error) {
@@ -305,6 +320,8 @@ func (s *Sim) recoverGroup(id wire.GroupID, answering []*host) bool {
 			return nil
 		})
 	case step.Source != wire.NoNode:
+		// Order the survivor Source to lead the group. Sometimes choose another, as outdated
+		// reports might.
 		if history.back {
 			s.failIf("recovery", fmt.Errorf("group %d was recovered, and needs that again", id))
 		}
@@ -319,7 +336,7 @@ func (s *Sim) recoverGroup(id wire.GroupID, answering []*host) bool {
 }
 
 // forgetLostHistory makes the checkers forget the entries of group 0 that no survivor has applied,
-// since the recovery may lose those. It must keep everything else.
+// since the recovery may lose those. The checkers still require the recovery to keep all others.
 func (s *Sim) forgetLostHistory() {
 	var applied wire.Index
 	var highest epoch.Epoch
@@ -350,6 +367,7 @@ func (s *Sim) endDisaster() {
 			s.failIf("recovery", fmt.Errorf("the lost node %d has epoch %d and group %d, and the recovery is %+v",
 				n, h.catalog.Epoch, last, r))
 		}
+		// Count the cases in which a lost node has really used one of the skipped group ids.
 		if last >= r.Forks[0].FirstSkipped {
 			s.stats.Forked++
 		}

@@ -14,11 +14,15 @@ import (
 
 // group is one replica on this node.
 //
-// Three kinds of goroutine work on a replica at the same time: its worker runs the Raft core, an
-// applier runs the state machine, and callers bring requests and read the status. None may wait for
-// another, or one slow machine would hold up all groups of a worker. So a group has no lock. Each
-// field either never changes, or belongs to one goroutine, or is atomic. Work passes from one owner
-// to the next through the worker's inbox and the apply pool.
+// Three kinds of goroutine work on a replica at the same time:
+//   - Its worker runs the Raft core. A worker serves many groups in a loop, and one pass of that
+//     loop is a turn.
+//   - An applier, which is a goroutine of the apply pool, runs the state machine.
+//   - Callers bring requests and read the status.
+//
+// None may wait for another, or one slow machine would hold up all groups of a worker. So a group
+// has no lock. Each field either never changes, or belongs to one goroutine, or is atomic. Work
+// passes from one owner to the next through the worker's inbox and the apply pool.
 //
 // Invariants:
 //
@@ -41,32 +45,33 @@ type group struct {
 	w        *worker
 	machine  StateMachine               // called by the applier that runs the group
 	validate func(command []byte) error // GroupConfig.Vet; nil accepts every command
-	// readers is a semaphore with one element per concurrent query. It is nil unless machine is a
+	// readers is a semaphore that bounds the concurrent queries. It is nil unless machine is a
 	// ConcurrentQuerier.
 	readers       chan struct{}
-	progress      *atomic.Uint64 // nil unless machine is a Progressor
-	maxCommand    int32          // in bytes
+	progress      *atomic.Uint64 // the machine's count of its work, if it is a Progressor
+	maxCommand    int32          // the largest command, in bytes
 	quickValidate bool           // validate never blocks
 	usesStamp     bool           // commands pass through Config.Stamp
 
 	// Owned by the worker: the core, and the group's place in the worker's lists.
 	active        bool       // it is in worker.active
-	lastCondition Condition  // as of the last tick, to notify the feeds of a change
+	lastCondition Condition  // the condition at the last tick, to notice a change
 	position      int        // its index in worker.groups
 	core          *raft.Core // nil once the replica is out of service or removed
 	sleep         sleepState
 
 	// Owned by the worker: the requests that it holds. failAll fails them all.
-	incoming []*proposal     // not in the log yet; held past a turn only while leadership moves
+	incoming []*proposal     // not in the log yet; kept past a turn only during a transfer
 	pending  pendingQueue    // in the log, and not committed yet
 	reads    readTracker     // linearizable reads that wait for their read index
 	transfer []*transferWait // callers that wait for the leadership to move
 	// deposedTicks counts the ticks since the leadership was lost with proposals pending.
 	deposedTicks int32
 
-	// Owned by the worker: what it does automatically about elections and members.
-	campaignTicks int32 // ticks left in which it seeks election (GroupConfig.Campaign)
-	// bumpedTerm is the last term in which this node proposed the command of Config.EpochBump.
+	// Owned by the worker: the state of the elections and promotions that it starts on its own.
+	campaignTicks int32 // ticks left in which it campaigns (GroupConfig.Campaign)
+	// bumpedTerm is the last term in which this node, as the leader of group 0, proposed the
+	// command that raises the epoch (Config.EpochBump).
 	bumpedTerm wire.Term
 	learner    wire.NodeID // a learner that has caught up in this turn, or NoNode
 	// promote is the log index of the entry that is making a learner a voter, or 0 for none.
@@ -75,12 +80,13 @@ type group struct {
 	// reason. A peer is removed once it serves the group. The map has at most MaxMembers keys.
 	refused map[wire.NodeID]wire.RefuseCode
 
-	// Owned by the worker: how far the machine is, as the worker knows it.
+	// Owned by the worker: the state machine's progress, as far as the worker knows it.
 	handedOut   wire.Index // the last entry given to the apply pool
-	appliedTerm wire.Term  // of the last entry that the machine has reported as applied
+	appliedTerm wire.Term  // the term of the last entry that is known to be applied
 	// lastProgress is the applied index plus the machine's progress counter, as of the last tick.
+	// If it stays the same, the machine has done nothing.
 	lastProgress uint64
-	required     requiredTracker // the index that a member must have, or be behind (behind.go)
+	required     requiredTracker // a member that lacks this index counts as behind
 	snaps        snapshots       // the state of snapshots; anyone may read snaps.machine
 
 	// fault says why the replica is out of service, closed or removed, and is nil while it serves.
@@ -88,8 +94,8 @@ type group struct {
 	// bytes, which every request writes.
 	fault atomic.Pointer[wire.Error]
 
-	// Written by the worker and read by anyone: this is what status and the routing of requests see
-	// of the core.
+	// Written by the worker and read by anyone. The status and the routing of requests use these
+	// fields, because they must not touch the core.
 	view      atomic.Pointer[view]           // replaced through publish
 	unhealthy atomic.Pointer[unhealthyPeers] // nil before the first peer was unhealthy
 	// commit is the index of the last entry given to the apply pool. The applier writes it too,
@@ -109,8 +115,9 @@ type group struct {
 	//
 	// applied is raised only after the machine has returned, so the data is visible by then.
 	applied atomic.Uint64
-	// durableApplied is the earliest index at which a machine on disk may restart, so compaction
-	// stops there.
+	// durableApplied is the index up to which a machine with files of its own has made its state
+	// durable. After a crash it restarts from there or later, so the log must not be compacted
+	// beyond it.
 	durableApplied atomic.Uint64
 	// noSpace says that the machine has refused a batch for lack of space. apply.deferred holds
 	// the batch.
@@ -130,15 +137,16 @@ type group struct {
 	apply applyState
 }
 
-// view is what the loop knows of a group's leadership and members. Immutable.
+// view is a copy of the core's leadership and membership that any goroutine may read. It is
+// immutable.
 type view struct {
 	role    raft.Role
 	term    wire.Term
 	leader  wire.NodeID
 	members wire.Membership
-	// tenure stands for the leadership of this term. Proposals wait for the leader within it, and
-	// it ends a while after the leader was replaced, which fails them. publish sets it. It is nil
-	// before the first leader.
+	// tenure bounds how long a proposal waits for this view's leader. The tenure ends a while after
+	// that leader was replaced, and the proposals that still wait then fail. publish sets it. It is
+	// nil before the first leader.
 	tenure *tenure
 }
 
@@ -167,7 +175,7 @@ func (g *group) publish(v *view) {
 type unhealthyPeers struct {
 	refusing []wire.NodeID // the keys of group.refused
 	unfit    []wire.NodeID // the followers that decline the leadership
-	behind   []wire.NodeID // the members that lack group.required, perhaps this replica too
+	behind   []wire.NodeID // the members, including this one, that lack group.required
 }
 
 func (g *group) unhealthyPeers() unhealthyPeers {
@@ -245,9 +253,9 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	}
 
 	seed := mix(e.cfg.Seed, uint64(cfg.ID), uint64(e.cfg.Self)) + cfg.salt
-	// Read rounds are numbered from a random start. After RestartGroup, cfg.salt makes that start
-	// differ from the one of the replaced group, so a late answer to one of its reads matches no
-	// new round.
+	// A linearizable read is confirmed in a numbered round, and the numbers begin at a random
+	// value. After RestartGroup, cfg.salt makes that value differ from the one of the replaced
+	// group. So a late answer to a read of the replaced group matches no new round.
 	g.reads.next = seed
 	if cfg.Campaign {
 		g.campaignTicks = int32(e.cfg.electionTicks())
@@ -300,10 +308,10 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	if err == nil {
 		g.snaps.begin(e, g, cfg.Applied)
 		committed := max(cfg.Applied, state.HardState.Commit)
-		// The stored commit index lags, so clients may have seen commands beyond it. The replica
-		// must apply all commands in its log again before it serves. If there are commands beyond
-		// that index, commitUnstored has the replica store its commit index when it next
-		// falls asleep.
+		// The commit index is stored lazily, so clients may have seen commands beyond the stored
+		// one. The replica must therefore apply all commands in its log again before it serves. If
+		// there are commands beyond that index, commitUnstored makes the replica store its commit
+		// index when it next falls asleep.
 		g.replayTo.Store(uint64(e.lastCommand(cfg.ID, committed, state.Last)))
 		g.sleep.commitUnstored = g.replayTo.Load() > uint64(committed)
 		// Take the membership from the core, because the machine may have applied changes that the
@@ -327,7 +335,8 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	return g, nil
 }
 
-// leaderElsewhere returns the leader when it is known and another node.
+// leaderElsewhere returns the leader if it is another node, and NoNode if it is this node or
+// unknown.
 func (g *group) leaderElsewhere() wire.NodeID {
 	if v := g.view.Load(); v.leader != g.e.cfg.Self {
 		return v.leader
@@ -370,8 +379,8 @@ func (g *group) release(n int) {
 	g.e.bytes.Add(int64(-n))
 }
 
-// addBytes adds n to g.bytes and returns the sum. It keeps the count of groups with waiting
-// requests.
+// addBytes adds n, which may be negative, to g.bytes and returns the sum. It also updates
+// stats.pending, the number of groups with waiting requests.
 func (g *group) addBytes(n int) int64 {
 	sum := g.bytes.Add(int64(n))
 	// d is +1 if the group had no waiting bytes before and has some now, and -1 in the opposite

@@ -9,17 +9,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// turnBounds are the upper bounds of the buckets of turn times; a last bucket takes the rest.
+// turnBounds are the upper bounds of the buckets in the histogram Stats.TurnTimes.
 var turnBounds = [...]time.Duration{
 	50 * time.Microsecond, 100 * time.Microsecond, 250 * time.Microsecond, 500 * time.Microsecond, time.Millisecond,
 	2500 * time.Microsecond, 5 * time.Millisecond, 10 * time.Millisecond, 50 * time.Millisecond, 250 * time.Millisecond,
 }
 
-// codes is the number of counters for errors. Each error code below it has its own, and higher
-// codes count in the last.
+// codes is the number of counters for errors. Each error code below it has its own counter, and
+// higher codes share the last one.
 const codes = 32
 
-// counters are the source of Stats. They are atomic, so counting takes no lock.
+// counters are the live values that Engine.Stats copies. The fields of Stats say what they mean.
+// They are atomic, so counting takes no lock.
 type counters struct {
 	turns, turnNanos                     atomic.Uint64
 	turnMax                              atomic.Int64
@@ -43,7 +44,8 @@ type counters struct {
 	asleep, pending                      atomic.Int64
 }
 
-// Stats is a copy of the engine's counters since its start, and a few present figures.
+// Stats has the engine's counters since its start, and some current values. The engine runs all
+// Raft groups of a node on a few goroutines, the workers.
 type Stats struct {
 	// Turns counts the passes of the workers through their loop. TurnTime is their total duration,
 	// and TurnMax the longest. TurnTimes is a histogram: element i counts the turns that took
@@ -53,19 +55,19 @@ type Stats struct {
 	TurnTime, TurnMax time.Duration
 	TurnTimes         []uint64
 	TurnBounds        []time.Duration
-	// Visits counts the groups that turns ticked, plus those that they worked on. Sleeps and Wakes
-	// count the replicas that fell asleep and woke. Beacons counts the frames sent in place of
-	// their heartbeats.
+	// Visits counts how often a turn has ticked a group or worked on one. Sleeps and Wakes count
+	// how often an idle replica has fallen asleep and woken up. Beacons counts the messages that
+	// the node has sent to its peers in place of the heartbeats of sleeping replicas.
 	Visits, Sleeps, Wakes, Beacons uint64
 	// Sends counts the calls of Transport.Send other than for beacons, and MessagesOut the messages
 	// that they carried. SendFailures counts how often a peer was out of reach, at most once per
-	// peer and turn. MessagesIn counts the messages received. Dropped counts those that found a
-	// worker's inbox or the queue of the disk full. Foreign counts those that named another sender
-	// or receiver than their connection has.
+	// peer and turn. MessagesIn counts the messages received. Dropped counts those that were
+	// discarded because a worker's inbox or the queue of writes to the log was full. Foreign counts
+	// those whose sender or receiver did not match their connection.
 	Sends, MessagesOut, SendFailures uint64
 	MessagesIn, Dropped, Foreign     uint64
-	// RefusedHere counts messages for groups not served here, RefusedByPeers the refusals that
-	// came back.
+	// RefusedHere counts the messages that this node has refused because it does not serve their
+	// group. RefusedByPeers counts such refusals that it has received.
 	RefusedHere, RefusedByPeers uint64
 	// Commits counts the commits of the log to disk. One commit makes the writes of several turns
 	// durable: CommitTurns counts those turns, and CommitEntries their log entries. CommitTime is
@@ -78,18 +80,20 @@ type Stats struct {
 	// the requests for a read index that were refused and made again. Forwarded counts the requests
 	// that were sent on to other nodes.
 	CommandsApplied, Applied, Reads, ReadRetries, Forwarded uint64
-	// Work is the sum of all that TakeWork has returned: the requests of the data groups, where a
-	// large one counts as several.
+	// Work measures the requests of all groups but group 0. A large request counts as several. It
+	// is the sum of all that Engine.TakeWork has returned.
 	Work uint64
 	// Errors counts the failed requests by code. StepErrors counts the messages that Raft cores
-	// refused, and ChangeErrors the membership changes. Promotions counts the proposals to make a
-	// learner a voter. Stalls counts how often a worker found that the disk hangs.
+	// have refused, and ChangeErrors the changes of membership that they have refused. Promotions
+	// counts the proposals to make a learner a voter. Stalls counts how often a worker found that
+	// the disk hangs.
 	Errors                   map[wire.Code]uint64
 	StepErrors, ChangeErrors uint64
 	Promotions, Stalls       uint64
 	// Acquisitions counts how often this node became leader of group 0 and asked for a new epoch.
 	Acquisitions uint64
-	// Snapshots that were made here, could not be made, were sent completely, and were installed.
+	// These count the snapshots that this node has made, failed to make, sent completely, and
+	// installed.
 	SnapshotsMade, SnapshotsFailed, SnapshotsSent, SnapshotsInstalled uint64
 	// Groups counts the replicas here. Led counts the leaders among them, Quarantined those out of
 	// service, and Pending those with waiting requests. WaitingBytes is the size of all waiting

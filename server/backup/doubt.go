@@ -14,7 +14,8 @@ import (
 )
 
 // lookAhead is how far a restore reads commands past its point in time, in milliseconds, to see
-// whether their times go backwards. Beyond that it relies on the times in the extents.
+// whether their times go backwards. For later commands it relies on the first and last time of each
+// stored piece, which are known without reading it.
 const lookAhead = 10 * 60 * 1000
 
 // errClock says that a node's clock was wrong, so that the times in the backup do not show which
@@ -28,7 +29,8 @@ const lookAhead = 10 * 60 * 1000
 // the one after 7, or the one after 9.
 //
 // A timeline (timeline.go) collects the times and finds the falls. In a fall f, the time drops from
-// f.high to f.low just after the index f.after, and the doubtful commands begin after f.since.
+// f.high to f.low just after the index f.after. The commands whose times are in doubt begin after
+// the index f.since. In the example, f.high is 11:05, f.low is 10:10 and f.after is 8.
 //
 // A piece is a stored base or run of commands. Its extent says that it covers the indexes up to To,
 // and the times from First to Last. A history is all pieces of one keyspace. A chain is a base with
@@ -67,18 +69,20 @@ func (r *Reader) checkTimes(
 		errClock, c.base.Name, formatTime(at.UnixMilli()), f, strings.Join(options, " or "))
 }
 
-// readAhead adds the commands of c after index to times, until they are dated more than lookAhead
-// after the first. The restore does not need those pieces, so an unusable piece is no error.
+// readAhead adds the commands of c that follow index to times. It stops at a command that is dated
+// more than lookAhead after the first of them. The restore itself does not need those commands, so
+// an unusable piece is no error.
 func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times *timeline) error {
 	times.pass(index, true)
-	// The call above tells times that it has seen every command up to index (true), and so does not
-	// need the extents of those pieces. rest has the pieces that go beyond index.
+	// The call above tells times that the replay has reached index. true says that times was given
+	// every command up to there, so it need not rely on the extents of those pieces. rest has the
+	// pieces that go beyond index.
 	rest := slices.DeleteFunc(slices.Clone(c.changes), func(p piece) bool { return p.To <= index })
 	if len(rest) == 0 {
 		return nil
 	}
 
-	// Skip the sections that the replay has already applied.
+	// The first piece may begin with commands that the replay has already applied. Skip those.
 	rest[0].after = index
 	// first is the time of the first command after index.
 	var first int64
@@ -102,20 +106,20 @@ func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times
 		}
 		return err
 	})
-	// Ignore damaged or missing data, but not a failure that another try might not have.
+	// Ignore damaged or missing data. Return any other error, and any that a retry might avoid.
 	if isPieceError(err) || IsUnsound(err) && !isTransient(err) {
 		return nil
 	}
 	return err
 }
 
-// choicesAt returns the revisions, by log index, that a keyspace may have had at the time at, which
-// the fall f puts in doubt. There are up to three:
+// choicesAt returns the revisions that a keyspace may have had at the time at, which the fall f
+// puts in doubt. The map's keys are log indexes. There are up to three choices:
 //   - the revision just before the first command that is dated after at;
 //   - the revision just before the fall;
 //   - the revision just before the first command past the fall that is dated after at.
 //
-// complete says that the replay reached all of them.
+// It finds them by replaying the commands. complete says that the replay has reached all of them.
 func (r *Reader) choicesAt(
 	ctx context.Context,
 	history *keyspaceHistory,
@@ -169,7 +173,8 @@ func (r *Reader) choicesAt(
 
 // checkSuccessors returns errClock if, at the time at, the name may already have belonged to a
 // successor of the keyspace that c restores. A successor is a later keyspace of the same name, and
-// has a higher group id. The restore would have passed it over if its first base is dated too late.
+// has a higher group id. If a wrong clock has dated the successor's first base too late, the
+// restore has wrongly chosen the old keyspace.
 func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error {
 	for _, history := range histories {
 		bases := history.ofKind(kindBase)
@@ -178,9 +183,10 @@ func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error 
 			continue
 		}
 
-		// The successor's beginning is dated too late if one of its later changes, or the present,
-		// has an earlier time. Describe that as a fall from high, the beginning, to low, the
-		// earliest such time.
+		// The successor's first base is dated too late if one of its later changes has an earlier
+		// time, or if its time is still in the future. Describe that as a fall. high is the time of
+		// the base, and low is the earliest of those other times. toNow says that low is the
+		// present.
 		began, now := bases[0], time.Now().UnixMilli()
 		f := fall{high: began.First, low: now, toNow: true}
 		for _, p := range changes {
@@ -190,7 +196,8 @@ func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error 
 		}
 		// A wrong clock is assumed to be noticed within noticedWithin times its error, so within a
 		// day if it is an hour off. The successor may have begun that long before f.low, but not
-		// before the old keyspace's last change.
+		// before the old keyspace's last change. isFuture ignores a fall that is small enough to be
+		// normal skew.
 		doubtBegins := max(c.end.Last, f.low-noticedWithin*(f.high-f.low))
 		inDoubt := doubtBegins <= at.UnixMilli() && at.UnixMilli() <= now
 		if isFuture(f.high, f.low) && inDoubt {
@@ -201,8 +208,8 @@ func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error 
 	return nil
 }
 
-// explainTimes takes the error with which no chain was found for a time, and adds an explanation if
-// a wrong clock may be the cause.
+// explainTimes is given err, the failure to find a chain for the moment m. If m is a time, and the
+// times in one of the histories go backwards, it adds a description of that to err.
 func explainTimes(histories []*keyspaceHistory, m Moment, err error) error {
 	for _, history := range slices.Backward(histories) {
 		text := newTimeline(history).describe(0, wire.MaxNumber)

@@ -12,10 +12,10 @@ import (
 
 const (
 	// appliedPointMillis is the longest time between the first and the last command of one
-	// appliedPoint, until points are thinned out.
+	// appliedPoint. Points become longer only when they are thinned out.
 	appliedPointMillis = 100
-	// maxAppliedPoints bounds the applied points of a group. During a long outage of the bucket
-	// they are thinned out.
+	// maxAppliedPoints bounds the number of applied points of a group. A long outage of the bucket
+	// can reach that number, and neighbouring points are then joined (thinned).
 	maxAppliedPoints = 1024
 )
 
@@ -23,19 +23,23 @@ const (
 // keep their order.
 type position struct {
 	Group flotilla.GroupID
-	// Name is the one under which a keyspace is shipped.
-	Name     string `max:"name"`
+	// Name is the name under which a keyspace is stored in the backup. It is empty for a group that
+	// is not a keyspace.
+	Name string `max:"name"`
+	// Index is the last log index that is in the backup, and Revision the keyspace's
+	// revision there.
 	Index    flotilla.Index
 	Revision int64
-	// Shipped is when Index was reached, and BaseAt the time of the newest base, in Unix
-	// milliseconds.
+	// Shipped is when the backup reached Index, and BaseAt is the time of its newest base (full
+	// copy). Both are in Unix milliseconds.
 	Shipped, BaseAt int64
 	// SinceBase is the size of the commands after that base.
 	SinceBase int64
 }
 
-// appliedPoint records that the commands after the previous point, up to index, were applied
-// between first and last, and have led to revision.
+// appliedPoint records when a run of commands was applied. The run begins after the previous point
+// and ends at index. It was applied between the times first and last, in Unix milliseconds, and
+// left the keyspace at revision.
 type appliedPoint struct {
 	index       flotilla.Index
 	revision    int64
@@ -59,8 +63,8 @@ type appliedPoint struct {
 //     twice, which is harmless.
 type tracker struct {
 	mu sync.Mutex
-	// series identifies the present run of the backup, as the settings name it. Positions of
-	// another one mean nothing.
+	// series identifies the present run of the backup, and comes from the backup's settings. It is
+	// 0 while there is no backup. Positions of another series are ignored.
 	series    uint64
 	positions map[flotilla.GroupID]position
 	// open has the groups with a local replica that may have something to ship, and their applied
@@ -104,8 +108,8 @@ func (t *tracker) backlogLocked(g flotilla.GroupID, now int64) *backlog {
 	return t.open[g]
 }
 
-// markOpen makes the next round check a group. If the group has no base yet, its lag counts from
-// the time since at the latest.
+// markOpen makes a group open, so that the next round checks it. If nothing of the group has been
+// shipped yet, its backup counts as lagging from the time since, or from earlier.
 func (t *tracker) markOpen(g flotilla.GroupID, since int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -115,7 +119,7 @@ func (t *tracker) markOpen(g flotilla.GroupID, since int64) {
 	}
 }
 
-// takeOver makes the rounds ship a group although another node leads it. That lasts for
+// takeOver makes this node ship a group although another node leads it. That lasts for the duration
 // followerCheckAfter, during which hasTakenOver is true.
 func (t *tracker) takeOver(g flotilla.GroupID, now int64) {
 	t.mu.Lock()
@@ -129,7 +133,8 @@ func (t *tracker) hasTakenOver(g flotilla.GroupID, now int64) bool {
 	return t.open[g] != nil && now-t.open[g].askedAt <= followerCheckAfter.Milliseconds()
 }
 
-// applied records a batch of commands.
+// applied records that the local replica has applied the commands up to index at the time now, and
+// has reached revision.
 func (t *tracker) applied(g flotilla.GroupID, index flotilla.Index, revision, now int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -158,8 +163,8 @@ func (t *tracker) applied(g flotilla.GroupID, index flotilla.Index, revision, no
 	b.appliedPoints = append(b.appliedPoints, appliedPoint{index, revision, now, now})
 }
 
-// thinned joins neighbouring applied points until about half are left. No joined point is much
-// longer than the others.
+// thinned joins neighbouring applied points until about half are left. It prefers short points, so
+// that the results cover similar lengths of time.
 func thinned(appliedPoints []appliedPoint) []appliedPoint {
 	// longest is the longest time that a joined point may cover. It divides the whole time into
 	// maxAppliedPoints/4 = 256 parts. Any two neighbours in the result cover more than one part
@@ -193,7 +198,8 @@ func timeOf(c flotilla.Command, appliedPoints []appliedPoint, now int64) int64 {
 	return now
 }
 
-// merge takes the positions of a series that are ahead of those known.
+// merge updates the known positions with those that are further ahead. It does nothing if series is
+// not the present one.
 func (t *tracker) merge(series uint64, positions []position) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -245,8 +251,8 @@ func (t *tracker) snapshot(g flotilla.GroupID) (p position, known bool, appliedP
 	return p, known, appliedPoints
 }
 
-// position returns the position of a group, and since when its local replica has had something to
-// ship, or 0.
+// position returns the position of a group. since is the time from which its local replica has had
+// something to ship, or 0 if the group is not open.
 func (t *tracker) position(g flotilla.GroupID) (p position, known bool, since int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -264,7 +270,8 @@ func (t *tracker) openGroups() []flotilla.GroupID {
 	return slices.Collect(maps.Keys(t.open))
 }
 
-// markIdle removes a group from the open ones, unless it has applied a command after index.
+// markIdle removes a group from the open ones, unless it has applied a command after index or a
+// base is being uploaded.
 func (t *tracker) markIdle(g flotilla.GroupID, index flotilla.Index) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -284,7 +291,8 @@ func (t *tracker) forget(gone func(flotilla.GroupID) bool) {
 	maps.DeleteFunc(t.positions, func(g flotilla.GroupID, _ position) bool { return gone(g) })
 }
 
-// setPendingBase says whether a base at index is being uploaded.
+// setPendingBase records that the upload of a base at index has begun, or, if on is false, that it
+// has ended.
 func (t *tracker) setPendingBase(g flotilla.GroupID, index flotilla.Index, on bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -293,8 +301,9 @@ func (t *tracker) setPendingBase(g flotilla.GroupID, index flotilla.Index, on bo
 	}
 }
 
-// neededAfter returns the index after which the log of a group is yet to be shipped. It reports
-// false if the position is not known, or if the group is no keyspace, whose log is never shipped.
+// neededAfter returns the index after which the log of a group has yet to be shipped, and so must
+// be kept. It returns false if the position is not known. It also does so for a group that is not a
+// keyspace, because the log of such a group is never shipped.
 func (t *tracker) neededAfter(g flotilla.GroupID) (flotilla.Index, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

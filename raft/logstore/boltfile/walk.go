@@ -7,29 +7,33 @@ type Place struct {
 	Off, N int64
 }
 
-// Walker visits all keys of a B+tree in a bbolt file, in order. It reads the pages itself, and can
-// go on past damage. The caller sets Bad, and either Use or Note.
+// Walker visits all keys of a B+tree in a bbolt file, in order. It reads the pages itself, without
+// bbolt, and so can go on past damage. The caller sets Bad, and either Use or Note.
+//
+// The tree consists of pages, each with a number of elements. In a branch page, an element points
+// to a child page. In a leaf page, it has a key and either a value or a nested bucket, which is a
+// tree of its own. The log stores a small value directly, and a large value as the only entry of a
+// nested bucket. The walk presents such a bucket as if it were that value.
 type Walker struct {
-	// Own is for large values, each of which the log stores in a nested bucket of its own. Own is
-	// the key of the value within that bucket. The walk presents such a bucket as if it were
-	// that value.
+	// Own is the key under which a large value is stored in its nested bucket.
 	Own []byte
 	// buf holds the leaf that is being visited. inner holds the leaf of a nested bucket.
 	buf, inner []byte
-	// Use gets each key and its value, both valid during the call, and the value's location. Its
-	// error ends the walk.
+	// Use is called with each key, its value and the value's location. key and value are valid only
+	// during the call. If Use returns an error, the walk ends.
 	Use func(key, value []byte, at Place) error
-	// Note is called if Use is nil. It gets only the locations, so no value is read. The key is
-	// valid during the call.
+	// Note is called instead of Use if Use is nil. It gets only keys and locations, so no value is
+	// read. key is valid only during the call.
 	Note func(key []byte, at Place)
-	// Bad is called for each damaged location; the subtree below is skipped. Its error ends
-	// the walk.
+	// Bad is called for each damaged page or element, and whatever lies below that is skipped. If
+	// Bad returns an error, the walk ends.
 	Bad func(*Damage) error
 
+	// seen has the ids of the pages that were visited.
 	seen map[uint64]struct{}
 }
 
-// Walk visits the tree under root. Its error is one of the disk, or of Use or Bad.
+// Walk visits the tree under root. It returns an I/O error, or an error of Use or Bad.
 func (w *Walker) Walk(root Page) error {
 	w.seen = map[uint64]struct{}{}
 	return w.walk(root, 0)
@@ -117,7 +121,8 @@ func (w *Walker) visit(pg Page, i int) error {
 	return w.Use(e.key, value, at)
 }
 
-// report passes damage to Bad and returns every other error.
+// report passes err to Bad if it is a *Damage, and returns the result. It returns any other error,
+// or nil, unchanged.
 func (w *Walker) report(err error) error {
 	if c, ok := errors.AsType[*Damage](err); ok {
 		return w.Bad(c)

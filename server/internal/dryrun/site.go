@@ -16,17 +16,18 @@ import (
 )
 
 // Site describes this cluster for a standby cluster that copies it: its keyspaces and settings, the
-// CAs that it trusts, its revocations and its nodes' zones.
+// CAs that it trusts, its revocations and its nodes' zones. port describes this node's etcd port,
+// and is included as it is.
 //
 // The standby asks again and again, and usually nothing has changed. So each description carries a
-// digest, and known is the digest of the one that the standby has. Site first collects only what
-// the digest needs. If the digest equals known, it returns the digest alone.
+// digest, and known is the digest of the description that the standby already has. Site first
+// collects only what the digest needs. If the digest equals known, it returns the digest alone.
 //
 // Site fails without a quorum of group 0, because an outdated catalog could make the standby undo a
 // revocation or a suspension.
 func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte) (*ops.Site, error) {
-	// The settings are not needed here. Reading them takes a quorum, and brings this node's catalog
-	// up to date.
+	// Read the settings only for the side effect: the read needs a quorum, and brings this node's
+	// catalog up to date.
 	if _, err := host.Admin().Settings(ctx); err != nil {
 		return nil, err
 	}
@@ -35,6 +36,8 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 		return nil, err
 	}
 
+	// Group 0 holds the settings and revocations of the whole cluster. Life is a number that
+	// changes if the cluster is rebuilt or restored.
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	s := &ops.Site{Cluster: v.Identity.ClusterID, Life: v.Life(), Port: port}
 	own := host.TLS().Current()
@@ -51,9 +54,11 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 		}
 	}
 
+	// Ask the replicas for each keyspace's size, quota and further facts (Tenant), which are not in
+	// the catalog.
 	sizes := gather(ctx, host, all)
 	// The digest covers s so far, the quotas, and the version of the topology, which rises with
-	// every change of a group.
+	// every change of a group. It leaves out the sizes, which change all the time.
 	figures := binary.BigEndian.AppendUint64(nil, v.Topology.Version)
 	for _, k := range all {
 		t := sizes[k.Group].Tenant
@@ -68,8 +73,9 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 		return &ops.Site{Digest: known}, nil
 	}
 
-	// A dry run describes keyspaces as they would be after declared changes. With nothing declared,
-	// it describes each keyspace as it is.
+	// This package describes keyspaces as they would be after some declared changes. Here the
+	// catalog is the same before and after, and nothing is declared, so each keyspace is described
+	// as it is.
 	r := dryRun{admin: host.Admin(), now: v, after: v}
 	for i, k := range all {
 		all[i] = r.describeKeyspace(ops.DeclaredKeyspace{Name: k.Name})
@@ -82,8 +88,10 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 		Settings:  settingsOf(v, &meta),
 		Keyspaces: all,
 	}
-	// Package certauth keeps records of its own in the list of revocations. They revoke nothing,
-	// and are left out.
+	// The list of revocations also has entries that revoke nothing, in which package certauth
+	// stores data of its own. Leave those out. Bindings say which keyspace each CA's clients reach
+	// by default. Former are the names of deleted keyspaces, and RevokedNames are the keyspace
+	// names whose certificates are revoked.
 	s.Revocations = slices.DeleteFunc(slices.Clone(meta.Access.Revoked), certauth.IsRecord)
 	s.Bindings = certauth.Bindings(v)
 	s.Former = meta.Access.Former

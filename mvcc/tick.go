@@ -8,25 +8,28 @@ import (
 	"flotilla/internal/replica/guard"
 )
 
-// TicksPerSecond is how often Store.Tick expects to be called.
+// TicksPerSecond is how many times a second Store.Tick must be called.
 const TicksPerSecond = 10
 
 const (
-	// A change is flushed after one to three times flushTicks, depending on its group.
+	// flushTicks is the least time for which a change stays in memory, unless a flush is urgent.
+	// Each group adds a delay of its own, up to twice as much, so a change is flushed after 30 to
+	// 90 seconds.
 	flushTicks = 30 * TicksPerSecond
 	idleTicks  = 5 * TicksPerSecond // an unused file is closed after this
-	graceTicks = 2 * TicksPerSecond // compacted history stays this long, for Tail
+	graceTicks = 2 * TicksPerSecond // compacted history stays this long, for lagging watches
 	retryTicks = 5 * TicksPerSecond // the backoff after a failure
-	// the one tick that removes files without a machine; all machines exist by then
+	// pruneTick is the one tick at which files without a machine are removed. By then the node has
+	// opened all its machines.
 	pruneTick = 60 * TicksPerSecond
 
-	// maxMaintainedPerTick bounds the machines that write in one Tick unless memory is short, so
-	// that the log keeps its share of the disk.
+	// maxMaintainedPerTick bounds the machines that write their files in one Tick, so that the Raft
+	// log keeps its share of the disk. Urgent flushes are exempt.
 	maxMaintainedPerTick = 16
 	// Flushes take up to a twelfth of the processor time of puts, and also wait for the disk. So on
-	// a large node one goroutine cannot keep up. Tick gets one helper goroutine for every
-	// helperProcessors processors, but at most one for every helperMemory bytes of the
-	// node's memory.
+	// a large node one goroutine cannot keep up, and Tick uses helper goroutines. It gets one for
+	// every helperProcessors processors, but at most one for every helperMemory bytes of the node's
+	// memory. For example, 16 processors and 4 GiB give two helpers.
 	helperProcessors = 4
 	helperMemory     = 2 << 30
 )
@@ -46,17 +49,19 @@ const maintenanceTask = "the maintenance of the file"
 // by way of Store.woken, and leaves it once it is idle and has no task left. m.view is a machine's
 // present state, and m.stored describes the state in its file.
 type maintenancePlan struct {
+	// flush and sweep are the ticks at which those tasks are due.
 	flush, sweep int64
 	sweepGoal    int64 // the compact revision of the planned sweep
 	pendingBytes int64 // bytes that the sweep is behind its schedule; negative while it is ahead
 	retry        int64 // after a failure, no maintenance task is tried before this tick
 	retryRewrite int64 // likewise for a rewrite, which needs much more space than the rest
-	largeNeeds   int64 // the least free space with which the last large batch may fit
+	largeNeeds   int64 // the free space needed to retry a batch that has filled the disk
 	shortfall    shortfall
 }
 
-// Tick does what is due: it flushes changes, removes compacted history, rewrites files with much
-// garbage and closes idle ones. It waits for the disk. Idle keyspaces cost it nothing.
+// Tick runs the maintenance that is due in all keyspaces: it flushes changes, removes compacted
+// history, rewrites files with much garbage and closes idle ones. It blocks while it writes. It
+// does not visit idle keyspaces.
 func (s *Store) Tick() {
 	s.tickMu.Lock()
 	defer s.tickMu.Unlock()
@@ -69,9 +74,10 @@ func (s *Store) Tick() {
 	s.active, s.woken = append(s.active, s.woken...), nil
 	s.mu.Unlock()
 
-	// Visit each active machine. leaves says that it is taken out of the queue. That happens to a
-	// machine that has become idle or has stopped. It also happens to one that gets maintenance,
-	// which is collected in served and put back at the end of the queue.
+	// Visit each active machine. The function returns true (leaves) to take the machine out of the
+	// queue, if it has become idle or has stopped. A machine that gets maintenance is taken out
+	// too. It is collected in served, and put back at the end of the queue, so that the others come
+	// first next time.
 	var served []*Machine
 	averageDirty := s.dirty.Load() / int64(max(len(s.active), 1))
 	var helpers errgroup.Group
@@ -119,8 +125,8 @@ func (s *Store) Tick() {
 	s.active = append(s.active, served...)
 }
 
-// runGuarded runs a part of Tick, and reports false if a panic in it has stopped the machine. The
-// caller holds m.fileMu.
+// runGuarded calls do, and reports whether it has returned without a panic. A panic stops the
+// machine, and abandons any rewrite that is under way. The caller holds m.fileMu.
 func (m *Machine) runGuarded(do func()) bool {
 	err := m.guardPanic(maintenanceTask, func() error {
 		do()
@@ -162,7 +168,8 @@ func (m *Machine) schedule(now int64, urgent bool) bool {
 	case !m.unflushed():
 		// There is nothing to flush.
 	case urgent || m.needsOwner() || sweepWaits:
-		// needsOwner says that the file's header does not yet name its cluster and group.
+		// The flush cannot wait. needsOwner says that the file's header does not yet name its
+		// cluster and group.
 		plan.flush = now
 	case plan.flush == 0:
 		const stride = 371 // spreads the flushes of consecutive group ids over time
@@ -229,7 +236,8 @@ func (m *Machine) doMaintenance(now int64) {
 	}
 }
 
-// touchLocked records a use, and has Tick visit the machine.
+// touchLocked notes that the machine has been used in this tick. If the machine is not in Tick's
+// queue, it adds it. The caller holds m.mu.
 func (m *Machine) touchLocked() {
 	s := m.store
 	m.used = s.ticks.Load()
@@ -241,7 +249,9 @@ func (m *Machine) touchLocked() {
 	}
 }
 
-// deactivate closes an idle file, and reports whether Tick can stop visiting the machine.
+// deactivate closes the machine's file if it has not been used for idleTicks. It reports whether
+// Tick can stop visiting the machine, because it has failed, or its file is closed and no task
+// is left.
 func (m *Machine) deactivate(now int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

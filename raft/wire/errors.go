@@ -5,48 +5,55 @@ import (
 	"fmt"
 )
 
-// Code says what kind of failure an Error is. Codes travel between nodes and to clients; numbers
-// never change.
+// Code says what kind of failure an Error is. Codes are sent to other nodes and to clients, so
+// their numbers never change.
 type Code uint8
 
-// The codes. "Not applied" means that the request has had and will have no effect.
+// The codes. With CodeUnknownOutcome the request may take effect, and CodeInternal promises
+// nothing. With every other code the request was not applied: it has had no effect, and will
+// have none.
 const (
-	// CodeInternal is a fault of this software.
+	// CodeInternal reports a bug in this software.
 	CodeInternal Code = 1
-	// CodeNotLeader: not applied; Leader names the leader where known.
+	// CodeNotLeader says that the node does not lead the group. Error.Leader names the leader if it
+	// is known.
 	CodeNotLeader Code = 2
-	// CodeNoLeader: not applied; no leader is known, an election is likely in progress.
+	// CodeNoLeader says that no leader is known. An election is probably in progress.
 	CodeNoLeader Code = 3
-	// CodeOverloaded: not applied; a queue is full (back-pressure in bytes).
+	// CodeOverloaded says that a queue is full, and that the caller should try again later.
 	CodeOverloaded Code = 4
-	// CodeUnknownGroup: not applied; the group does not exist, or not on the node asked.
+	// CodeUnknownGroup says that the group does not exist, or has no replica on the node that
+	// was asked.
 	CodeUnknownGroup Code = 5
-	// CodeQuarantined: not applied; the group's replica was taken out of service after an error.
+	// CodeQuarantined says that the node's replica of the group was taken out of service after
+	// an error.
 	CodeQuarantined Code = 6
-	// CodeStopped: not applied; the node is stopping.
+	// CodeStopped says that the node is stopping.
 	CodeStopped Code = 7
-	// CodeStaleEpoch: not applied; the sender's epoch is behind.
+	// CodeStaleEpoch says that the sender has an outdated view of the cluster. Its epoch, which
+	// counts the leaderships of group 0, is behind.
 	CodeStaleEpoch Code = 8
-	// CodeUnknownOutcome: may have been applied, or may be later.
+	// CodeUnknownOutcome says that the request may have been applied, or may be applied later.
 	CodeUnknownOutcome Code = 9
-	// CodeTooLarge: not applied; over a documented limit.
+	// CodeTooLarge says that the request exceeds a documented limit.
 	CodeTooLarge Code = 10
-	// CodeUnreachable: not applied; the peer could not be reached before anything was sent.
+	// CodeUnreachable says that the peer could not be reached, and that nothing was sent.
 	CodeUnreachable Code = 11
-	// CodeNotApplied: not applied; the entry was superseded by another leader's.
+	// CodeNotApplied says that the request's log entry was replaced by that of another leader.
 	CodeNotApplied Code = 12
-	// CodeStorage: not applied here; this node's disk refuses writes and the log is halted.
+	// CodeStorage says that this node's disk refuses writes, and that its log has stopped. It says
+	// only that the request was not applied on this node.
 	CodeStorage Code = 13
-	// CodeBadRequest: not applied; the request cannot be understood.
+	// CodeBadRequest says that the request cannot be understood.
 	CodeBadRequest Code = 14
-	// CodeTimeout: not applied; the deadline passed before the request was accepted.
+	// CodeTimeout says that the deadline passed before the request was accepted.
 	CodeTimeout Code = 15
-	// CodeConflict: not applied; the request was based on a version that is no longer current.
+	// CodeConflict says that the request was based on a version that is no longer current.
 	CodeConflict Code = 16
-	// CodeUnsafe: not applied; it would cost a group its quorum or a node its identity. The detail
-	// names a safe alternative.
+	// CodeUnsafe says that the request would cost a group its quorum or a node its identity.
+	// Error.Detail names a safe alternative.
 	CodeUnsafe Code = 17
-	// CodeForbidden: not applied; the client's certificate does not allow the request.
+	// CodeForbidden says that the client's certificate does not allow the request.
 	CodeForbidden Code = 18
 
 	maxCode = CodeForbidden
@@ -98,7 +105,7 @@ type Error struct {
 	// Detail says what was attempted on what, and the next step where there is one. At most
 	// 512 bytes.
 	Detail string
-	// Cause is local only; it does not travel.
+	// Cause is the underlying error, if any. It is not sent over the network.
 	Cause error
 }
 
@@ -120,9 +127,10 @@ func (e *Error) Error() string {
 // Unwrap returns the local cause.
 //
 // Some sentinel errors state what became of a request, such as that nothing was imported. They are
-// called verdicts (NewVerdict). If this request got no answer, its cause is that of its context,
-// which may have been cancelled with the error of some other request. Unwrap then hides any verdict
-// in the cause, so that the caller does not take it for the outcome of this request.
+// called verdicts (NewVerdict). A request that got no answer has the cause of its canceled context
+// as its Cause. That context may have been canceled with the error of another request, including
+// that request's verdict. So Unwrap hides any verdict in such a cause, and errors.Is does not take
+// it for the outcome of this request.
 func (e *Error) Unwrap() error {
 	if e.Code == CodeUnknownOutcome || e.Code == CodeTimeout {
 		return WithoutVerdicts(e.Cause)
@@ -158,15 +166,15 @@ func CodeOf(err error) Code {
 	return 0
 }
 
-// Sentinels of the LogReader and LogStore contracts.
+// These errors are returned by implementations of LogReader and LogStore.
 var (
 	// ErrCompacted says that an index lies before the log's start.
 	ErrCompacted = errors.New("log compacted")
 	// ErrUnavailable says that an index lies after the log's end.
 	ErrUnavailable = errors.New("log entry unavailable")
-	// ErrFenced means that the log is halted: a commit failed with an unknown outcome, and the
-	// store refuses all further ones. Despite its name, it has nothing to do with the fence
-	// of epochs.
+	// ErrFenced means that the log has stopped permanently: a commit failed with an unknown
+	// outcome, and the store refuses all further ones. Despite its name, it is unrelated to the
+	// fence that refuses messages with an outdated epoch.
 	ErrFenced = errors.New("log store fenced after a failed commit")
 	// ErrNoSpace means that a commit was refused because the disk is nearly full. Nothing was
 	// written and reads still work. The same batch can be retried when there is space. State

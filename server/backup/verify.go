@@ -15,23 +15,24 @@ import (
 	"flotilla/raft/wire"
 )
 
-// firstSaveTimeout is the age of the saved catalog from which every group in it that is not a
-// keyspace must have a snapshot. Such a snapshot may come late, because a node saves only a few at
-// a time.
+// firstSaveTimeout is how long a group that is not a keyspace may lack a snapshot in the backup,
+// counted from when the catalog that lists it was saved. Such a snapshot may come late, because a
+// node saves only a few at a time.
 const firstSaveTimeout = 10 * time.Minute
 
 // ErrDiffers says that the commands in a backup do not lead to the state that the keyspace had.
 var ErrDiffers = errors.New("the hashes differ")
 
-// Verdict is the result of verifying one span, or one object that belongs to no span.
+// Verdict is the result of verifying one Span, which is a period of a keyspace's history that the
+// backup holds without a gap. A Verdict can also be about one object that belongs to no span.
 type Verdict struct {
 	Span
-	// Compared counts the later bases whose hash matched the replayed state. Live says that the
-	// hash of the running keyspace matched too.
+	// Compared counts the full copies of the state (bases) within the span whose hash matched the
+	// replayed state. Live says that the hash of the running keyspace matched too.
 	Compared int  `json:"compared"`
 	Live     bool `json:"live"`
-	// Clock says which moments of the span a wrong clock has put in doubt. It is empty if the times
-	// are in order.
+	// Clock describes the part of the span whose times cannot be trusted, because a node's clock
+	// was wrong. It is empty if the times are in order.
 	Clock string `json:"clock,omitzero"`
 	// Err is nil if the span is intact. Otherwise it is an *ObjectError, ErrDiffers, ErrNoMoment if
 	// data is missing, or an error of the bucket.
@@ -39,12 +40,14 @@ type Verdict struct {
 }
 
 // Verify checks that the backup can be restored. It replays every span of the keyspace with that
-// name, or of all keyspaces if the name is empty. On the way it compares the hash of the state with
-// the hash of each later base, and with the group's hash in live if the backup reaches that index.
+// name, or of all keyspaces if the name is empty. On the way it compares the hash of the replayed
+// state with that of each later full copy (base) in the backup. live may hold the hashes of the
+// running keyspaces, each at some log index. If the backup reaches that index, Verify compares with
+// that hash too.
 //
 // Verify calls report for each span, and for each keyspace of the saved catalog that is missing.
 // Without a name it also reads the newest snapshot of each other group, and reports a missing
-// catalog. It returns an error if the bucket or the scratch space fails.
+// catalog. It returns an error if the bucket or the temporary disk space fails.
 func (r *Reader) Verify(
 	ctx context.Context,
 	name string,
@@ -54,8 +57,8 @@ func (r *Reader) Verify(
 	return (&verification{Reader: r, name: name, live: live, report: report}).run(ctx)
 }
 
-// VerifyLatest is Verify for what a recovery of the latest state reads: the newest base of each
-// keyspace that exists, and its changes.
+// VerifyLatest is like Verify, but checks only what a recovery of the latest state reads: the
+// newest base of each keyspace that exists, and the changes after it.
 func (r *Reader) VerifyLatest(
 	ctx context.Context,
 	name string,
@@ -96,6 +99,7 @@ func (x *verification) run(ctx context.Context) error {
 	var otherVerdicts []Verdict
 	// The catalog is read before the bucket is listed. In the other order, a keyspace that was
 	// created in between would seem to be missing.
+	// reread repeats the function if an object has moved or was garbled in transit.
 	err := reread(ctx, func() (err error) {
 		otherVerdicts, err = x.verifyGroups(ctx)
 		return err
@@ -121,8 +125,8 @@ func (x *verification) run(ctx context.Context) error {
 		histories = x.current(histories)
 	}
 
-	// Check that the replays fit on the disk. The space that remains is for the spool, which caches
-	// the packs.
+	// Check that the replays fit on the disk. The space that remains is for the spool, a temporary
+	// file that saves downloading a pack once for each of its keyspaces.
 	var chains []chain
 	for _, history := range histories {
 		chains = append(chains, x.wanted(history).stages()...)
@@ -134,6 +138,7 @@ func (x *verification) run(ctx context.Context) error {
 	}
 	defer x.beginSpool(chains, needed)()
 
+	// Report the packs that the listing has found to be unreadable.
 	for _, key := range slices.Sorted(maps.Keys(x.unreadable)) {
 		x.report(Verdict{Err: x.unreadable[key]})
 	}
@@ -226,7 +231,8 @@ func (x *verification) awaitHistories(ctx context.Context) ([]*keyspaceHistory, 
 	}
 }
 
-// missing returns a result for each keyspace of the catalog of which the backup has no data.
+// missing returns a failed verdict for each keyspace of the catalog of which the backup has
+// no data.
 func (x *verification) missing(histories []*keyspaceHistory) (results []Verdict) {
 	if x.catalog.View == nil {
 		return nil
@@ -255,8 +261,9 @@ func (x *verification) missing(histories []*keyspaceHistory) (results []Verdict)
 	return results
 }
 
-// current returns the last history of each name, given histories that are sorted by name and then
-// by age. The history of a deleted keyspace is included only if it was asked for by name.
+// current returns the newest history of each keyspace name. A name has several if it was deleted
+// and created again, or restored. histories must be sorted by name, and then oldest first. The
+// history of a deleted keyspace is included only if it was asked for by name.
 func (x *verification) current(histories []*keyspaceHistory) (current []*keyspaceHistory) {
 	for i, history := range histories {
 		e := history.pieces[0].extent
@@ -418,8 +425,9 @@ func (r *Reader) verifyChain(
 		}
 		return nil
 	}
-	// The timeline collects the times of the commands, to find out whether a clock was wrong. The
-	// last argument of pass says whether addCommand has seen the commands up to that index.
+	// The timeline collects the times of the history, to find out whether a clock was wrong.
+	// addCommand records the time of each replayed command. pass records the times of the pieces up
+	// to an index. Its argument true leaves out the pieces whose commands addCommand has seen.
 	times := newTimeline(history)
 	times.pass(c.base.To, false)
 	err = r.advance(ctx, s, c.changes, func(next change) (bool, error) {
@@ -431,6 +439,7 @@ func (r *Reader) verifyChain(
 	}
 	times.pass(c.end.To, true)
 	v.Clock = times.describe(c.base.To, c.end.To)
+	// Compare the final state with all remaining checkpoints.
 	return compareBefore(wire.MaxNumber)
 }
 
@@ -472,8 +481,8 @@ func (r *Reader) compare(
 	return err
 }
 
-// rebase moves s to a new file that is loaded from a base. The old file holds everything that was
-// ever written to it, so over a whole span it would outgrow any scratch space.
+// rebase replaces the temporary file of s by a new one that is loaded from base. A file keeps
+// everything that was ever written to it, so one file for a whole span could outgrow the disk.
 func (r *Reader) rebase(ctx context.Context, s *State, base piece) error {
 	err := s.Close()
 	s.store = nil

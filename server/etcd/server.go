@@ -39,7 +39,7 @@ import (
 // clients that have lost access. guard keeps a panic in one keyspace's work from ending the
 // process, and guard.Keep restarts a loop after a panic.
 type Server struct {
-	// Set by Serve, and never changed.
+	// These fields are set by Serve, and never changed.
 
 	cfg   Config
 	host  *flotilla.Host
@@ -47,20 +47,22 @@ type Server struct {
 	guard *guard.Guard
 	// propose is node.Propose. Tests wrap it to lose outcomes and to delay commands.
 	propose func(context.Context, *flotilla.Group, []byte) (flotilla.Result, error)
-	// compareHash is bcrypt's. Tests wrap it to count hashes and to make them take simulated time.
+	// compareHash is bcrypt.CompareHashAndPassword. Tests wrap it to count hashes and to make them
+	// take simulated time.
 	compareHash func(hash, password []byte) error
 	listener    *listener
 	grpc        *grpc.Server
 	http        *http.Server
-	// contact stops the serving of clients once the node's catalog may have been out of date for
-	// too long. The node might otherwise miss a revocation while it is cut off.
+	// contact checks periodically that the node's catalog is up to date, and makes the server
+	// refuse clients if that has failed for too long. A node that is cut off from the cluster might
+	// otherwise miss the revocation of a certificate.
 	contact *certauth.Contact
-	// methods are found by their gRPC name.
+	// methods maps each gRPC method's full name to its description.
 	methods map[string]*method
 
 	// The limits that all keyspaces share. Each is safe for concurrent use.
 
-	// usage is the sum over all keyspaces.
+	// usage counts what the clients of all keyspaces use together, against the node's limits.
 	usage usage
 	// unassigned counts the calls that have no keyspace yet, such as health checks.
 	unassigned unassignedCalls
@@ -69,11 +71,13 @@ type Server struct {
 	passwords, signatures *slowWork
 	// checks lets logins with the same password share one run of bcrypt.
 	checks *passwordChecks
-	// tokens counts the tokens in use here, and learnedTokens those in use only at other nodes.
+	// tokens counts the login tokens in use at this node. learnedTokens counts those that other
+	// nodes have reported to be in use.
 	tokens, learnedTokens gauge
 	// recorder keeps the records of each keyspace's clients and slow requests, for diagnoses.
 	recorder *diagnose.Recorder
-	// browsing bounds the reads of the status page's browser of keys.
+	// browsing limits the concurrent reads by the status page, on which an operator can browse
+	// the keys.
 	browsing *fair.Gate
 
 	// The server's lifetime. Close cancels ctx under mu, so enter admits no request that Close
@@ -85,21 +89,22 @@ type Server struct {
 	running sync.WaitGroup
 	closed  sync.Once
 
-	// stuck says that the node stays behind the cluster's epoch, which counts the leaderships of
-	// group 0. Only followEpoch writes it.
+	// stuck says that the node has heard of a newer epoch, and for some time has failed to catch up
+	// with it. The epoch counts the leaderships of group 0. Only followEpoch writes stuck.
 	stuck atomic.Bool
-	// notices are reported by Findings.
+	// notices holds problems with clients, which Findings reports to the operator.
 	notices notices
 
 	// mu guards the fields below, and each keyspace's strandedCtx and accessCtx.
 	mu sync.RWMutex
-	// administrable is host.Administrable. Tests replace it to put the node behind.
+	// administrable is host.Administrable, which fails while the node is behind the epoch. Tests
+	// replace it to simulate that.
 	administrable func() error
-	// keyspaces are those that were asked for here. followDeletions removes each when it is
-	// deleted.
+	// keyspaces has the state of each keyspace that a client has used at this node. followDeletions
+	// removes an entry when its keyspace is deleted.
 	keyspaces map[flotilla.GroupID]*keyspace
-	// roles has a placeholder keyspace for each set of a certificate's rights. It holds the limits
-	// of the calls that need no keyspace.
+	// roles has a placeholder keyspace for each set of rights that a certificate can have. A call
+	// that needs no keyspace counts against the limits of its caller's placeholder.
 	roles map[pki.Rights]*keyspace
 }
 
@@ -107,6 +112,8 @@ type Server struct {
 // The server owns l, and closes it also if Serve fails. TLS uses the host's current certificates.
 func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	err := cfg.complete()
+	// Serve without TLS (Plain) only on loopback, unless the operator has accepted the risk
+	// (UnsafePlain).
 	if addr, ok := l.Addr().(*net.TCPAddr); cfg.Plain && !cfg.UnsafePlain && (!ok || !addr.IP.IsLoopback()) {
 		err = fmt.Errorf("etcd: %s is not a loopback address, so it needs TLS", l.Addr())
 	}
@@ -142,13 +149,13 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	s.listener.memory = func(id flotilla.GroupID) *budget.Account { return node.Tenant(id).Memory }
 	s.listener.meter = func(id flotilla.GroupID) *activity.Meter { return node.Tenant(id).Meter }
 	s.browsing = fair.NewGate(maxBrowsing)
-	// Clients without a certificate share one memory account, which bounds their connections
-	// and calls.
+	// Clients without a certificate share one memory account. Derive from its size how many
+	// connections they may have, and how many calls that have no keyspace yet.
 	connections, calls := anonymousCapacity(node.Tenant(anonymousGroup).Memory)
 	s.listener.maxAnonymous = min(s.listener.maxAnonymous, connections)
 	s.unassigned.all.limit, s.unassigned.of = calls, map[netip.Prefix]*gauge{}
 	s.listener.view = s.host.View
-	// The lookup brings the catalog up to date. Its result does not matter.
+	// Looking up any keyspace brings the node's catalog up to date. The result does not matter.
 	s.listener.catchUp = func(ctx context.Context) {
 		_, _ = s.host.Admin().FindKeyspace(ctx, DefaultKeyspace)
 	}
@@ -177,6 +184,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	s.running.Go(func() { s.followDeletions(view) })
 	s.running.Go(func() { s.guard.Keep(s.ctx, "following the epoch", s.followEpoch) })
 	s.shareLogins()
+	// Answer other nodes that ask how a client should connect to this port.
 	ops.ConnectService.Serve(s.host, s.serveInstructions)
 	node.SetRequestLimits(keyspaces.RequestLimits{
 		Bytes:  int64(cfg.Limits.RequestBytes),
@@ -184,7 +192,8 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	})
 	// Begin to accept clients.
 	s.running.Go(s.listener.run)
-	s.running.Go(func() { _ = s.grpc.Serve(s.listener.grpc) }) // a queue fails only by being closed
+	// Serve fails only once its queue is closed
+	s.running.Go(func() { _ = s.grpc.Serve(s.listener.grpc) })
 	s.running.Go(func() { _ = s.http.Serve(s.listener.http) })
 	return s, nil
 }
@@ -227,7 +236,8 @@ func (s *Server) Close(ctx context.Context) (err error) {
 	return err
 }
 
-// enter counts the caller in s.running, unless Close has begun.
+// enter counts the caller in s.running and returns true, unless Close has begun. After true, the
+// caller must call s.running.Done.
 func (s *Server) enter() bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

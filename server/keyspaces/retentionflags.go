@@ -14,22 +14,28 @@ import (
 	"flotilla/internal/util/phrase"
 )
 
+// This file warns the operator if the nodes were started with different flags for automatic
+// compaction.
+//
 // The retention says how much history automatic compaction keeps. A keyspace takes it from its own
 // settings, or else from the cluster's, or else from the flags of the node that leads it. If the
-// nodes' flags differ, such a keyspace's retention changes with its leader, and status warns
-// of that.
+// nodes' flags differ, such a keyspace's retention changes with its leader. So the compactor, which
+// runs the compactions on each node, compares the flags. A difference becomes a finding, which is a
+// problem that the cluster's status shows.
 //
 // compareFlagsInterval is how often a node whose flags set a retention compares it with the other
 // nodes' flags. A node without such a flag need not compare: if any two nodes differ, at least one
 // of them has a retention.
 const compareFlagsInterval = 15 * time.Second
 
+// serveFlags answers another node's question for the retention in this node's flags.
 func (c *compactor) serveFlags(context.Context, flotilla.NodeID, struct{}) (retention.Policy, error) {
 	return *c.flags.Load(), nil
 }
 
 // flagsApply reports whether any keyspace takes its retention from the nodes' flags, because
-// neither the cluster's settings (Wishes) nor its own have one. Only keyspaces have a Name.
+// neither the cluster's settings nor its own have one. The catalog calls settings Wishes. A group
+// is a keyspace if it has a Name.
 func (c *compactor) flagsApply() bool {
 	v := c.node.host.View()
 	if _, set := retention.Stored(v.Wishes()); set {
@@ -71,6 +77,8 @@ func differenceOf(flags map[flotilla.NodeID]retention.Policy) *protocol.Finding 
 	return nil
 }
 
+// findings returns the result of the last comparison, unless a retention has since been set for all
+// keyspaces.
 func (c *compactor) findings() []protocol.Finding {
 	if f := c.flagsDiffer.Load(); f != nil && c.flagsApply() {
 		return []protocol.Finding{*f}

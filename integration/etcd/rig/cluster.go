@@ -1,6 +1,7 @@
-// Package rig puts clusters of flotilla or etcd on a testbed so that they serve etcd's API, and
-// connects etcd's client to them. Package testbed runs the nodes as processes, and gives them
-// addresses, directories and certificates.
+// Package rig starts clusters of flotilla or etcd that serve etcd's API, and connects etcd's client
+// to them. Tests and benchmarks can so run the same code against both. It builds on package
+// testbed, which runs the nodes as processes, and gives them addresses, directories and
+// certificates.
 package rig
 
 import (
@@ -23,39 +24,42 @@ type (
 	Loopback = testbed.Loopback
 )
 
-// Timeout bounds every wait. It only ends a run that hangs, so it is far above what a busy
-// machine needs.
+// Timeout bounds every wait. Its only purpose is to end a run that hangs, so it is far above what a
+// busy machine needs.
 const Timeout = 2 * time.Minute
 
-// Default is the keyspace that Start creates. Etcd answers to every name.
+// Default is the keyspace that Start creates. A cluster of etcd has no keyspaces, and ignores
+// the name.
 const Default = "default"
 
 // Options describe a cluster.
 type Options struct {
 	Server *Program // Flotilla or Etcd
-	// Build is another build of Server for the nodes, such as Crashpoints or DebianEtcd. It may
-	// be nil.
+	// Build, if not nil, is a variant of Server that the nodes run instead. Examples are
+	// Crashpoints, a flotilla that can be made to crash at marked places, and DebianEtcd.
 	Build *Program
 	Nodes int
 	// FastElections shortens elections, for tests that restart nodes.
 	FastElections bool
-	// TLS makes flotilla ask etcd's clients for certificates, and leaves it to the caller to
-	// connect with one. Etcd then needs Flags that name its certificate.
+	// TLS makes flotilla require certificates on its port for etcd's API. The caller must then make
+	// its own connections, with a certificate. For a cluster of etcd, the caller must also pass
+	// Flags that name the server's certificate.
 	TLS bool
-	// Secure sets up TLS completely, for flotilla or etcd, so it needs neither TLS nor Flags. The
-	// nodes get certificates, and Cluster.Connect uses one too. Clients and etcd's peers then speak
-	// TLS, as flotilla's peers always do.
+	// Secure sets up TLS completely, for flotilla or etcd, so the fields TLS and Flags are not
+	// needed. The nodes get certificates, and Cluster.Connect uses one too. Clients and etcd's
+	// peers then speak TLS, as flotilla's peers always do.
 	Secure bool
-	// Plaintext makes flotilla treat its clients as anonymous, although they are on loopback. The
-	// keyspace Default is then opened to anonymous clients.
+	// Plaintext makes flotilla treat its clients as anonymous. Normally a client on loopback has
+	// all rights. The keyspace Default is then opened to anonymous clients.
 	Plaintext bool
-	// Places has the place in the network of each node, or is empty for loopback. Off loopback,
-	// flotilla needs Secure.
+	// Places says in which network each node runs. If it is empty, all run on loopback. In any
+	// other network, flotilla needs Secure.
 	Places []Place
-	// Zones has a letter for each node of flotilla, which names its zone. It may be empty.
+	// Zones has a letter for each node of flotilla, which names its zone, as in "aab". It may
+	// be empty.
 	Zones string
-	// Reopen makes the nodes start from the data of an earlier cluster in the same directory. It
-	// has what Peers returned for that cluster, or is empty.
+	// Reopen, if not empty, makes the nodes start from the data of an earlier cluster in the same
+	// directory. It must hold that cluster's peer addresses, as its method Peers returned them.
 	Reopen []string
 	// Flags come last on every node's command line.
 	Flags []string
@@ -76,8 +80,8 @@ func Start(ctx context.Context, dir string, o Options) (*Cluster, error) {
 	if o.Server == Etcd {
 		cfg.EtcdBin = bin
 	}
-	// The testbed makes certificates only if it has flotilla's program, so a Secure etcd needs
-	// it too.
+	// The testbed runs flotilla's program to make certificates, so a Secure cluster of etcd needs
+	// that program too.
 	if err == nil && (o.Server == Flotilla || o.Secure) {
 		cfg.Bin, err = Flotilla.Path()
 	}
@@ -110,6 +114,7 @@ func StartInTest(t testing.TB, parent string, o Options) *Cluster {
 	return c
 }
 
+// start adds the members, runs the program bin for each, and waits until they serve.
 func (c *Cluster) start(ctx context.Context, bin string) error {
 	for i := range c.Nodes {
 		cfg := testbed.NodeConfig{Bin: bin, Crashpoints: c.Build == Crashpoints}
@@ -175,13 +180,14 @@ func (c *Cluster) addEtcdFlags(m *Member) {
 	}
 
 	m.AddFlags("--enable-grpc-gateway=false")
-	// With TLS, a port of etcd that also serves HTTP takes gRPC through net/http, which is slower.
-	// So give HTTP a port of its own. Debian's etcd lacks the flag for that.
+	// If a TLS port of etcd also serves plain HTTP requests, etcd handles gRPC through net/http,
+	// which is slower. So give HTTP a port of its own. Debian's etcd lacks the flag for that.
 	if c.Build != DebianEtcd {
 		m.AddFlags("--listen-client-http-urls", "http://"+m.HTTP)
 	}
 
-	// The member shows its certificate to clients and peers, and asks for theirs.
+	// The member shows its certificate to clients and peers, and requires theirs. The flags for
+	// peers are those for clients with the prefix "peer-".
 	for _, side := range []string{"--", "--peer-"} {
 		m.AddFlags(side+"client-cert-auth", side+"trusted-ca-file", filepath.Join(m.TLSDir, "ca.crt"),
 			side+"cert-file", filepath.Join(m.TLSDir, "node.crt"), side+"key-file", filepath.Join(m.TLSDir, "node.key"))

@@ -40,13 +40,14 @@ func offlineSaveCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// offlineSave builds an archive from the data directories of stopped nodes. If writes may be
-// missing, it prints the report and saves nothing, unless a flag accepts the loss.
+// offlineSave runs "flotilla offline save", which builds an archive from the data directories of
+// stopped nodes. If writes may be missing, it prints the report and saves nothing, unless a flag
+// accepts the loss.
 //
-// salvage.Save does the work. For each group it takes a snapshot, or the keyspace's own file
-// (Config.Kept), and applies the log to it. Its report gives each group a verdict on whether the
+// salvage.Save does the work. For each group it takes a snapshot, or the keyspace's own file (found
+// by Config.Kept), and applies the log to it. Its report gives each group a verdict on whether the
 // result is complete. A voter of the group is "absent" if none of the directories has an intact log
-// of it, so it may have had entries that the archive lacks.
+// of that voter. Such a voter may have had entries that the archive lacks.
 func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	mode := shell.ReadOutput(s, sh)
 	// The logs are replayed into temporary state machines, whose files lie beside the archive.
@@ -88,7 +89,7 @@ func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	switch flags := overrideFlags(err); {
 	case flags != "":
 		// Save has refused because of a loss that flags could accept. Print the report, which shows
-		// the loss. The refusal matters more than a failed print.
+		// the loss. Ignore an error in printing, so that the refusal is what the command returns.
 		_ = printSalvage(sh, mode, cfg.Archive, &report)
 		return exit.Named(
 			exit.Refused,
@@ -108,11 +109,11 @@ func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	})
 }
 
-// overrideHint returns advice that ends in "repeat with". The caller appends the flags from
-// overrideFlags.
+// overrideHint returns the advice for a save that was refused because of a loss. It ends in "repeat
+// with", and the caller appends the flags from overrideFlags.
 //
-// The advice is to add directories only if the directory of an absent voter was not read (r.Nodes
-// has those that were). A voter is also absent if its directory was read but its log is damaged,
+// It advises adding directories only if some absent voter is not in r.Nodes, the nodes whose
+// directories were read. A voter is also absent if its directory was read but its log is damaged,
 // and then adding directories does not help.
 func overrideHint(r *salvage.Report) string {
 	if r.Unreadable {
@@ -140,11 +141,14 @@ func overrideFlags(err error) (flags string) {
 	return flags
 }
 
+// classifySalvageError adds an exit code and a hint to an error of salvage.Save.
 func classifySalvageError(err error) error {
 	switch {
 	case errors.Is(err, salvage.ErrMismatch):
+		// Two of the directories do not belong together. The error names them.
 		return exit.Named(exit.Refused, "mismatch", err, "leave one of the two out of --data")
 	case errors.Is(err, clusterrestore.ErrKind):
+		// A group has a state machine that only the user's own program contains.
 		return exit.New(exit.Usage, err, "call salvage.Save from the program that has it")
 	case fileutil.IsDiskFull(err):
 		const hint = "free disk space, or put FILE on another disk: it needs space for the archive, and about twice the largest group beside it"
@@ -168,6 +172,8 @@ func classifySalvageError(err error) error {
 	return exit.ClassifyFileError(err)
 }
 
+// printSalvage prints the report r about the archive at path, as a table or as JSON. r.Bytes is 0
+// if nothing was saved.
 func printSalvage(sh *shell.Shell, mode, path string, r *salvage.Report) error {
 	saved, checksum := r.Bytes > 0, ""
 	if saved {
@@ -216,7 +222,8 @@ func printSalvage(sh *shell.Shell, mode, path string, r *salvage.Report) error {
 // describeMissing says in words what a saved group does not have. g.Index is the last entry that
 // was saved, and g.Committed the last that is known to be committed.
 func describeMissing(g *salvage.Group) string {
-	// Parts of the state were intact in no directory, so keys are lost as well.
+	// Damaged means that parts of the state were intact in no directory, so keys are lost as well
+	// as entries.
 	if g.Damaged {
 		damage := fmt.Sprintf("%d keys and what the notes name", len(g.LostKeys))
 		if g.Index < g.Committed {

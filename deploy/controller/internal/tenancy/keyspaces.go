@@ -20,8 +20,9 @@ import (
 	"flotilla/internal/tenant/retention"
 )
 
-// These are the settings that the controller has to understand. It passes all others through.
-// inherited is the value with which a keyspace uses the cluster's setting.
+// These are the names of the keyspace settings that the controller has to understand. It passes all
+// others through. inherited is not a name, but the value with which a keyspace uses the cluster's
+// setting.
 const (
 	settingCompaction   = "compaction"
 	settingAuditWrites  = "audit-writes"
@@ -30,15 +31,17 @@ const (
 	inherited           = "default"
 )
 
-// want is a keyspace that the spec of a Keyspace resource asks for: the main one, or a shard.
+// This file brings the keyspaces of one Keyspace resource in line with its spec. It compares three
+// things: the resource (p.resource), the actual keyspaces in flotilla (p.state), and the
+// controller's record of what the resource owns (p.record). The tenant writes the resource. The
+// operator runs the cluster, and sets the limits of each namespace.
 //
-// This file compares three things: the resource (p.resource), the actual keyspaces in flotilla
-// (p.state), and the controller's record of what the resource owns (p.record). The tenant writes
-// the resource. The operator runs the cluster, and sets the limits of each namespace.
+// The record has a claim on each keyspace that the resource owns. A claim has three phases:
+//   - pending, until the keyspace exists and has its quota;
+//   - active, while the tenant may use it;
+//   - retained, once access has ended while the data stays.
 //
-// The record has a claim on each keyspace that the resource owns. A claim is pending until the
-// keyspace exists and has its quota, then active, and retained once access has ended while the data
-// stays. Its Group is the keyspace's Raft group, and is 0 until the resource has been given the
+// A claim's Group is the keyspace's Raft group, and is 0 until the resource has been given the
 // keyspace. Its Bytes and Replicas count against the namespace's limits.
 //
 // A resource gets a keyspace in one of three ways:
@@ -48,12 +51,16 @@ const (
 //
 // Each resource has a CA that signs its clients' certificates, and that its keyspaces trust. So a
 // keyspace that trusts a CA made by a controller has belonged to a resource.
+//
+// want is a keyspace that the spec asks for: the main one, whose shard is "", or a further one,
+// called a shard.
 type want struct {
 	keyspace, shard, quota string
 	// existing says that the name comes from spec.existingKeyspace.
 	existing bool
 }
 
+// wanted returns the keyspaces that the spec asks for, the main one first.
 func (p *reconciliation) wanted() []want {
 	if p.resource == nil {
 		return nil
@@ -100,7 +107,8 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 		wanted = append(wanted, c)
 	}
 
-	// The "past" is what the backup has under these names. checkPast looks at it below.
+	// Make the plan without searching the backup for earlier data (the "past") under these names.
+	// checkPast does that below.
 	plan, err := declared.PrepareWithoutPast(ctx, p.observed.client, file)
 	if errors.Is(err, declared.ErrInvalid) {
 		return refuse(reasonInvalid, "%v", err)
@@ -109,8 +117,8 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 	}
 
 	names := usageOf(wanted).keyspaces
-	// admit has decided by the state that this reconcile read, and the plan is made from a later
-	// read. Stop if a keyspace was replaced in between.
+	// admit has decided on the basis of p.state, and the plan is made from a later read of the
+	// cluster. Stop if a keyspace was replaced in between.
 	for _, name := range names {
 		if plan.State.Keyspaces[name].Group != p.state.Keyspaces[name].Group {
 			return fmt.Errorf("keyspace %s has just been created, deleted or restored", name)
@@ -136,9 +144,9 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 		return err
 	}
 
-	// If the record was lost, so were the keys of the resource's CAs, but clients still have
-	// certificates from them. earlier has the fingerprints of the CAs that therefore stay trusted.
-	// They come from the main keyspace, wanted[0].
+	// If the record was lost, so were the private keys of the resource's CAs. But clients still
+	// have certificates from those CAs, so they must stay trusted, unless their access was revoked.
+	// earlier has their fingerprints. They are read from the main keyspace, wanted[0].
 	var earlier []string
 	if p.hasLostRecord() {
 		revokedAt, err := p.readLastRevoked(ctx, wanted)
@@ -165,7 +173,8 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 		return err
 	}
 
-	// Send one Event for all, because the recorder would keep only the first message of several.
+	// Send one Kubernetes Event for all warnings, because of several the recorder would keep only
+	// the first message.
 	if len(warnings) > 0 {
 		p.event(corev1.EventTypeWarning, "StartedEmpty", "starting without data, although %s",
 			strings.Join(warnings, "; "))
@@ -174,7 +183,8 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 		return err
 	}
 
-	// The keyspaces are as declared, so activate the claims, and shrink them to the actual values.
+	// The keyspaces are as declared, so activate the claims. During the change, a claim covered
+	// both the old and the new size. Shrink it to the actual values.
 	for _, c := range wanted {
 		c.Phase = active
 		c.Suspended = false
@@ -209,9 +219,9 @@ func (p *reconciliation) reclaimed() (claims []*claim) {
 	return claims
 }
 
-// recount updates the claims for changes that the operator has made, such as raising the cluster's
-// replication. So those changes do not count as the tenant's growth. An active claim whose keyspace
-// is gone becomes pending again, so that admit checks it.
+// recount raises the claims to cover changes that the operator has made, such as a higher
+// replication of the cluster. Those changes then do not count as growth that the tenant has asked
+// for. An active claim whose keyspace is gone becomes pending again, so that admit checks it.
 func (p *reconciliation) recount() {
 	p.dropDeleted()
 	for _, c := range p.record.Claims {
@@ -259,8 +269,8 @@ func (p *reconciliation) admit(w want) (*claim, error) {
 		// The keyspace is new, or claimed already, or the operator lets the resource take it back.
 	case !w.existing || p.isMarked(w.keyspace) || slices.ContainsFunc(actual.Trust, certauth.MadeByController):
 		// The keyspace exists without a claim, but its derived name, the annotation or a trusted CA
-		// shows that it has belonged to a resource. The old record may be about to come back from a
-		// backup of Kubernetes, and a new record would take its place.
+		// shows that it has belonged to a resource. Do not claim it again. The old record may be
+		// about to come back from a backup of Kubernetes, and a new record would block that.
 		return nil, refuse(
 			reasonKeyspaceTaken,
 			"keyspace %s exists, but the controller has no record that it belongs to this resource: "+
@@ -309,7 +319,7 @@ func (p *reconciliation) declare(w want, c *claim) (k declared.Keyspace, err err
 	if !c.Adopted {
 		k.Quota = k.WithDefaults().Quota
 	}
-	// The controller has suspended the keyspace when it revoked access, so resume it.
+	// If the controller has suspended the keyspace, in order to end access to it, resume it.
 	if c.Suspended {
 		k.Suspended = new(false)
 	}
@@ -350,8 +360,10 @@ func (p *reconciliation) settingsFor(c *claim) (map[string]string, error) {
 
 	// The setting compaction says how much history is kept, which is called retention. p.Compaction
 	// is the default retention that the controller was installed with. It applies if neither the
-	// keyspace nor the cluster has a retention. An adopted keyspace may not get it, and
-	// lacksRetention then notes that the spec does not set one either.
+	// keyspace nor the cluster has a retention.
+	//
+	// Most adopted keyspaces do not get the default, because it would discard their history. If the
+	// spec sets no retention for such a keyspace either, note that in lacksRetention.
 	current := p.state.Keyspaces[c.Keyspace].Settings
 	unset := cmp.Or(settings[settingCompaction], current[settingCompaction], inherited) == inherited
 	unsetInCluster := retention.Inherits(cmp.Or(p.state.Settings[settingCompaction], inherited))
@@ -374,8 +386,8 @@ func (p *reconciliation) settingsFor(c *claim) (map[string]string, error) {
 		)
 	}
 
-	// Until the cluster is upgraded to the level Numbered, it does not know the setting compaction.
-	// Leave the setting out, and note in compactionWaits that a retention is still to be set.
+	// Below upgrade level 4 (Numbered), the cluster does not know the setting compaction. Leave the
+	// setting out, and note in compactionWaits that a retention is still to be set.
 	if value, set := settings[settingCompaction]; set && p.state.Level < level.Numbered {
 		delete(settings, settingCompaction)
 		p.compactionWaits = p.compactionWaits || value != inherited
@@ -390,9 +402,12 @@ func isRetention(value string) bool {
 	return err == nil && !kept.IsOff()
 }
 
-// replicas returns how many copies a keyspace has under the given settings: its voters plus its
-// read replicas. Later layers override earlier ones. A value that is not a number counts as unset.
-// Such a value either stands for the cluster's setting, or is refused before it takes effect.
+// replicas returns how many copies a keyspace has: its voters plus its read replicas. layers are
+// sets of settings, of which later ones override earlier ones. Without a replication of its own, a
+// keyspace has the cluster's.
+//
+// A value that is not a number counts as unset. It is either the value that stands for the
+// cluster's setting, or is invalid and will be refused.
 func (p *reconciliation) replicas(layers ...map[string]string) int64 {
 	settings := map[string]string{}
 	for _, layer := range layers {

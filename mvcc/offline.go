@@ -29,16 +29,18 @@ import (
 type File struct {
 	Path  string
 	Group flotilla.GroupID
-	// Aside says that the Store has set the file aside, as damaged or foreign, and does not use it.
+	// Aside says that the Store has renamed the file and does not use it, because it is damaged or
+	// belongs to another cluster or group.
 	Aside bool
 
 	cluster wire.ClusterID
 	at      flotilla.Index // the applied index that the file must have, or 0 for any; see At
 }
 
-// At returns a copy of f whose WriteState and Rescue fail unless the state is at index. It is for a
-// caller that has got index from Applied and relies on it. If the disk can read a header only now
-// and then, a later call might otherwise find another state than Applied did.
+// At returns a copy of f whose WriteState and Rescue fail unless the file's state is at index. It
+// is for a caller that has got index from Applied and relies on it. A failing disk may read a
+// header at one time and not at another, so a later call might otherwise find another state than
+// Applied did.
 func (f File) At(index flotilla.Index) File {
 	f.at = index
 	return f
@@ -54,7 +56,8 @@ func (f File) checkIndex(applied int64) error {
 // offlineError distinguishes a failed read (syscall.EIO) from damage (flotilla.ErrDamaged). A
 // running replica need not, because it replaces its file in both cases. But offline, an operator
 // may discard a file that is reported as damaged, although a failed read may work the next time. So
-// the error of a failed read loses every mention of damage.
+// offlineError removes every mention of damage from the error of a failed read. A file of another
+// cluster or group (foreignError) counts as damaged.
 func offlineError(err error) error {
 	switch {
 	case errors.Is(err, syscall.EIO):
@@ -68,8 +71,9 @@ func offlineError(err error) error {
 	return err
 }
 
-// Files lists the files in dir, which are to be of cluster. The zero cluster stands for any. A
-// missing dir has no files.
+// Files lists the files of keyspaces in dir. cluster is the cluster to which they must belong,
+// which their methods check. If it is zero, any cluster is accepted. If dir does not exist, the
+// list is empty.
 func Files(dir string, cluster wire.ClusterID) ([]File, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -77,6 +81,8 @@ func Files(dir string, cluster wire.ClusterID) ([]File, error) {
 	}
 	var files []File
 	for _, e := range entries {
+		// A file in use has no suffix. One with newSuffix is unfinished. Any other suffix marks a
+		// file that was set aside.
 		if g, suffix, ours := parseName(e.Name()); ours && suffix != newSuffix {
 			files = append(files, File{
 				Path:    filepath.Join(dir, e.Name()),
@@ -110,8 +116,8 @@ func (f File) inspect(use func(*draft) error) (err error) {
 		return err
 	}
 
-	// tree.Inspect falls back to the older header if the newer is damaged. Do not pass that off as
-	// the file's state.
+	// tree.Inspect falls back to the older header if the newer is damaged. That header has an
+	// outdated state, so report the damage instead.
 	if newest := f.newestCommit(); newest != nil && newest.applied > d.applied {
 		return fmt.Errorf("%w: the newest header of %s has flipped bits", tree.ErrDamaged, f.Path)
 	}
@@ -122,8 +128,8 @@ func (f File) inspect(use func(*draft) error) (err error) {
 	return use(d)
 }
 
-// Applied returns the last entry that the file includes. The term is 0 if the file does not know
-// it. Errors are those of Verify.
+// Applied returns the index and the term of the last log entry that the file's state includes. The
+// term is 0 if the file does not have it. It returns the same errors as Verify.
 func (f File) Applied() (index flotilla.Index, term flotilla.Term, err error) {
 	commit := f.newestCommit()
 	// If no commit was found or a read has failed, try once more, because the error may be
@@ -134,7 +140,7 @@ func (f File) Applied() (index flotilla.Index, term flotilla.Term, err error) {
 	if commit != nil {
 		return flotilla.Index(commit.applied), flotilla.Term(commit.term), nil
 	}
-	// No commit was found. inspect tells why.
+	// No commit was found. Call inspect to get an error that says why.
 	err = f.inspect(func(d *draft) error {
 		index, term = flotilla.Index(d.applied), flotilla.Term(d.term)
 		return nil
@@ -163,15 +169,15 @@ func (f File) Verify() error {
 	})
 }
 
-// WriteState writes the file's state as a stream of package state. Damage makes it fail only if the
-// damage is in a part of the file that it has to read.
+// WriteState writes the file's state to w, in the format of package state. Damage makes it fail
+// only if the damage is in a part of the file that it has to read.
 func (f File) WriteState(w io.Writer) error {
 	return f.inspect(func(d *draft) error { return d.writeState(w) })
 }
 
-// Verify reads the files of a Store that is not open, and reports each one that is damaged or
-// another group's. It changes nothing. It goes on after a file that it cannot read, and returns the
-// errors of all such files.
+// Verify reads the files of a Store that is not open. It calls damaged for each file that is
+// damaged or belongs to another group. It changes nothing. It goes on after a file that it cannot
+// read, and returns the errors of all such files.
 func Verify(dir string, damaged func(flotilla.GroupID, error)) error {
 	files, err := Files(dir, wire.ClusterID{})
 	for _, f := range files {

@@ -8,23 +8,27 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// divergence is an error that says which event of the source does not fit this keyspace. Its text
-// becomes part of the replicated state.
-//
-// A keyspace that follows a source is called the copy. Its leader watches the source, and proposes
-// the source's events in commands of OpReplay. Each replica stores them under the revisions that
-// they have at the source, so the two histories are equal. An event that cannot follow from the
-// copy's state, such as the deletion of a missing key, proves that they differ. The link, the
-// keyspace's tie to its source, is then marked as diverged.
+// This file applies the changes that a keyspace copies from a source, such as an etcd. Such a
+// keyspace is called the copy. Its leader watches the source, and proposes the source's events in
+// commands of OpReplay. Each replica stores them under the revisions that they have at the source,
+// so the two histories are equal. An event that cannot follow from the copy's state, such as the
+// deletion of a missing key, proves that they differ. The link, the keyspace's tie to its source,
+// is then marked as diverged.
 //
 // The methods work on a draft, the working copy of the state, in which d.Revision is the last
 // complete revision. If a read of the file fails, they find nothing, and d.data.Err says why.
+// d.change stores one change of a key, d.restampLease stores a lease, and d.leases counts
+// the leases.
+//
+// divergence is the error that says which event of the source does not fit the copy. Its text
+// becomes part of the replicated state.
 type divergence string
 
 func (d divergence) Error() string { return string(d) }
 
-// diverges returns the divergence for key. It quotes the key in ASCII, because the text must be
-// equal on all replicas, and the output of %q depends on the Unicode tables of the Go version.
+// diverges returns a divergence that says what is wrong with key. It quotes the key in ASCII,
+// because the text must be equal on all replicas, and the output of %q depends on the Unicode
+// tables of the Go version.
 func (d *draft) diverges(key []byte, what string) error {
 	const shown = 60
 	name := fmt.Sprintf("%+q", key[:min(len(key), shown)])
@@ -37,8 +41,10 @@ func (d *draft) diverges(key []byte, what string) error {
 // recordDivergence marks the link as diverged, which ends the replay permanently. The caller must
 // first have undone the changes of the command in which the divergence was found.
 func (d *draft) recordDivergence(reason divergence, command []byte) error {
+	// Read the command's time. The first byte of a command is its operation, and Decode stores each
+	// later field at the index of its number.
 	var n [linkwire.ItemTime + 1]int64
-	_ = mvccwire.Decode(command[1:], n[:], nil) // linkCommand has checked it
+	_ = mvccwire.Decode(command[1:], n[:], nil) // linkCommand has checked the encoding
 	c := linkwire.Change{
 		Step:   linkwire.Diverge,
 		Cause:  linkwire.CauseReplay,
@@ -49,9 +55,9 @@ func (d *draft) recordDivergence(reason divergence, command []byte) error {
 	return mvccwire.ErrDiverged
 }
 
-// replay carries out OpReplay, with which a keyspace that follows a source stores that source's
-// changes. The message is a list of items: leases to grant or drop, compactions, and chunks of
-// revisions or users. The error is a Refusal or a divergence.
+// replay applies one command of OpReplay. The message is a list of items: leases to grant or drop,
+// compactions, and chunks of revisions or users. The error is either a divergence or a
+// mvccwire.Refusal, which only refuses this command.
 func (d *draft) replay(message []byte) (err error) {
 	if !d.currentLink().Replays() {
 		return mvccwire.ErrLinkChanged
@@ -85,8 +91,8 @@ func (d *draft) replay(message []byte) (err error) {
 	return err
 }
 
-// fieldSource calls use with each field of a message, and stops at the first error. A field's bytes
-// are valid during that call.
+// fieldSource iterates over the fields of a message. It calls use with each, and stops at the first
+// error. A field's bytes are valid only during that call.
 type fieldSource func(use func(mvccwire.Fields) error) error
 
 func fieldsOf(message []byte) fieldSource {
@@ -121,7 +127,8 @@ func (d *draft) replayChunk(item mvccwire.Fields) error {
 		return apply(fieldsOf(chunk.Body))
 	}
 
-	// Keep the part in the state. After the last part, apply all of them as one message.
+	// Store the part in the replicated state. After the last part, apply all of them as one
+	// message, whose fields stagedFields iterates over.
 	if err := d.addPart(chunk); err != nil || !chunk.Last {
 		return err
 	}

@@ -7,9 +7,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// replicate sends every follower the entries that it lacks. It runs once per Ready, and only if
-// something may have to be sent (dirty). So all proposals of a turn travel in one append, and
-// nothing is sent twice.
+// replicate sends every follower the entries that it lacks. It runs each time that the core's
+// caller collects the pending work (a Ready), and only if something may have to be sent (dirty). So
+// all proposals since the last Ready travel in one append, and nothing is sent twice.
 //
 // What a follower is sent depends on its state (progress.Follower):
 //
@@ -91,7 +91,7 @@ func (c *Core) sendAppend(f *progress.Follower, maxBytes int) bool {
 		bytes += entries[i].Size()
 	}
 	if bytes > maxBytes && f.Window().Messages() > 0 {
-		return false // one large entry: it waits until nothing else is in flight
+		return false // the entry is too large, so wait until nothing is in flight
 	}
 
 	last := prev + wire.Index(len(entries))
@@ -114,7 +114,8 @@ func (c *Core) sendEmpty(f *progress.Follower) {
 	c.sendEmptyAs(f, newMessage(f.Node(), wire.MsgAppend))
 }
 
-// sendEmptyAs is sendEmpty with a message that the caller has begun.
+// sendEmptyAs is like sendEmpty, but fills in and sends the message m, in which the caller may have
+// set a flag.
 func (c *Core) sendEmptyAs(f *progress.Follower, m wire.Message) {
 	prev := f.Next() - 1
 	term, err := c.log.term(prev)
@@ -129,8 +130,8 @@ func (c *Core) sendEmptyAs(f *progress.Follower, m wire.Message) {
 	f.Sent(prev, 0, min(c.commit, prev))
 }
 
-// handleLogReadError handles a failed read of the log: f needs a snapshot if the entry is
-// compacted, otherwise the core stops.
+// handleLogReadError handles a failed read of the entries for f. If they are compacted, f needs a
+// snapshot. Any other error stops the core.
 func (c *Core) handleLogReadError(f *progress.Follower, err error) {
 	if !errors.Is(err, wire.ErrCompacted) {
 		c.fail(err)
@@ -170,7 +171,9 @@ func (c *Core) handleAppendReply(m wire.Message) error {
 		c.leaveSnapshot(f, m.Index)
 	}
 	if f.Acked(m.Index) {
-		// In a rescue (rescue.go), learners count towards the quorum too.
+		// Match has risen, so more may be committed. Normally only voters count, but in a rescue,
+		// which recovers a group that has lost its majority (rescue.go), learners count towards the
+		// quorum too. Also, a transfer of the leadership to f may have waited for this.
 		if f.Kind() == voter || c.rescue != nil {
 			c.advanceCommit()
 		}
@@ -202,14 +205,15 @@ func (c *Core) nextProbe(f *progress.Follower, m *wire.Message) error {
 			return nil
 		}
 	} else if hi < lo {
-		candidate = hi // below our log: the next probe finds that a snapshot is needed
+		candidate = hi // before the log's start: the next probe finds that a snapshot is needed
 	}
 	f.Refused(m.Index, candidate)
 	return nil
 }
 
-// caughtUp reports whether f is a learner that holds nearly the whole log, including an entry of
-// this term, and that was heard within the last election timeout.
+// caughtUp reports whether f is a learner that is ready to become a voter. It must hold nearly the
+// whole log, including an entry of this term. It must also have been heard from within the last
+// election timeout (Quiet counts the ticks since then).
 func (c *Core) caughtUp(f *progress.Follower) bool {
 	return f.Kind() == learner && f.State() == progress.Replicate && f.Match() >= c.lead.termStart &&
 		c.isNearlyCaughtUp(f) && f.Quiet() < c.cfg.ElectionTicks
@@ -222,10 +226,10 @@ func (c *Core) isNearlyCaughtUp(f *progress.Follower) bool {
 	return f.Match()+promotableDistance >= c.log.last() || c.lead.recentCommit != 0 && f.Match() >= c.lead.recentCommit
 }
 
-// Unreachable says that messages to peer could not be sent. A leader then sends it no more than
-// heartbeats until it is heard again, and starts over with a probe.
+// Unreachable tells the core that messages to peer could not be sent. A leader then sends that peer
+// only heartbeats until it hears from it again, and starts over with a probe.
 func (c *Core) Unreachable(peer wire.NodeID) {
-	// A sleeping leader has nothing in flight.
+	// A sleeping leader has no appends in flight, so none can have been lost.
 	if f := c.lead.follower(peer); f != nil && !c.asleep {
 		f.Lost()
 		c.abortTransferTo(peer)

@@ -14,8 +14,16 @@ const (
 	maxEntries = 4
 )
 
-// Fence is the interface of a node's epoch.Holder, which admits or refuses frames by the epochs in
-// their stamps.
+// Fence is the interface of a node's epoch.Holder.
+//
+// The epoch counts the leaders of group 0. Each frame between nodes has a stamp with two epochs:
+// the highest that its sender has heard of (Observed), and the highest that it has applied from
+// group 0's log (Applied). A node's fence keeps these two numbers, and refuses a frame whose stamp
+// is outdated.
+//
+// This file defines the world that the model explores: group 0's log, three nodes, and one frame in
+// transit. A state is a plain value, so it holds only the stamp of each fence, from which
+// state.fence rebuilds the real one.
 type Fence interface {
 	Stamp() epoch.Stamp
 	Apply(epoch.Epoch)
@@ -24,23 +32,25 @@ type Fence interface {
 	Administrable() error
 }
 
-// Code is the product's code that World.Explore drives. Tests plant faults in it.
+// Code has the parts of the product that World.Explore runs. Tests replace them with faulty ones,
+// to prove that the model notices.
 type Code struct {
-	// Restart makes the fence of a node that starts with the saved epoch.
+	// Restart returns the fence of a node that starts with the saved epoch on its disk.
 	Restart func(saved epoch.Epoch) Fence
-	// Save applies one committed command and returns what is on disk afterwards. If torn is set, it
-	// returns what a crash at the worst moment would leave instead.
+	// Save applies one committed command, and returns what is on the disk afterwards. If torn is
+	// true, it returns what a crash at the worst moment of the save would leave instead.
 	Save func(disk Disk, c catalog.Command, torn bool) Disk
-	// FenceFirst raises the fence before Save and not after it.
+	// FenceFirst makes a node give a new epoch to its fence before it calls Save. Normally it does
+	// so afterwards.
 	FenceFirst bool
 }
 
-// Real is the code as it is.
+// Real is the product's real code, without faults.
 var Real = Code{
 	Restart: func(saved epoch.Epoch) Fence { return epoch.NewHolder(saved) },
 	Save: func(disk Disk, c catalog.Command, torn bool) Disk {
 		if torn {
-			return disk // it is one transaction, so a crash leaves none of it
+			return disk // the save is one transaction, so a crash leaves none of it
 		}
 		return apply(disk, c)
 	},
@@ -55,7 +65,7 @@ type Disk struct {
 	Term wire.Term
 }
 
-// apply lets the catalog apply c.
+// apply returns the disk d as it is after the product's catalog has applied c.
 func apply(d Disk, c catalog.Command) Disk {
 	s := catalog.View{Born: true, Applied: d.Applied, Epoch: d.Epoch, EpochTerm: d.Term}
 	next, _, err := s.After(c.Index, []catalog.Command{c})
@@ -65,8 +75,9 @@ func apply(d Disk, c catalog.Command) Disk {
 	return Disk{Applied: next.Applied, Epoch: next.Epoch, Term: next.EpochTerm}
 }
 
-// entry is an entry of group 0's log. term is the term of the leader that committed it. bump is the
-// term that its bump names, or 0 if the entry is another command.
+// entry is an entry of group 0's log. term is the term of the leader that committed it. If the
+// entry is a bump, the field bump is the term in which it was proposed. For any other command that
+// field is 0.
 type entry struct{ term, bump wire.Term }
 
 // node is the state of one node: its disk, and the epochs in its fence.
@@ -75,14 +86,15 @@ type node struct {
 	fence epoch.Stamp
 }
 
-// state is one state of the world. It is comparable; nodes are interchangeable and kept sorted.
+// state is one state of the world. It is comparable, so that the states that were visited can be
+// kept in a map. The nodes are interchangeable, and are kept sorted.
 type state struct {
 	log [maxEntries]entry
 	// last is the number of entries in log.
 	last    int
 	term    wire.Term
 	nodes   [nodes]node
-	old     epoch.Stamp // the stamp of a frame under way, however old
+	old     epoch.Stamp // the stamp of a frame in transit, which may be arbitrarily old
 	crashes int
 }
 
@@ -100,8 +112,9 @@ func (s *state) sort() {
 	})
 }
 
-// expectedEpoch returns the epoch after the first n entries. It is the number of terms whose leader
-// has committed its own bump.
+// expectedEpoch returns the epoch that a node must have after it has applied the first n entries. A
+// bump counts only if it was committed in the term in which it was proposed, and only once for
+// each term.
 func (s *state) expectedEpoch(n wire.Index) epoch.Epoch {
 	counted := map[wire.Term]bool{}
 	for _, e := range s.log[:n] {
@@ -112,7 +125,7 @@ func (s *state) expectedEpoch(n wire.Index) epoch.Epoch {
 	return epoch.Epoch(len(counted))
 }
 
-// next is the command that node n applies next.
+// next returns the command that node n has to apply next.
 func (s *state) next(n int) catalog.Command {
 	i := s.nodes[n].disk.Applied
 	return catalog.Command{
@@ -122,8 +135,9 @@ func (s *state) next(n int) catalog.Command {
 	}
 }
 
-// fence rebuilds node n's fence from its stamp. It restarts the fence at the applied epoch, and
-// lets it observe the higher epoch again through a frame.
+// fence rebuilds node n's fence from its stamp. It restarts the fence at the applied epoch. If the
+// node had observed a higher epoch, it passes the fence a frame with that epoch, so that the fence
+// observes it again.
 func (s *state) fence(code *Code, n int) Fence {
 	was := s.nodes[n].fence
 	f := code.Restart(was.Applied)

@@ -13,17 +13,19 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// keyspace describes the client certificate for one of the keyspaces that the chart's value
-// "keyspaces" lists.
+// This file provides the keyspaces that the Helm chart's value "keyspaces" lists. A Release is one
+// installation of the chart, and r.Keyspaces is that list.
 //
 // The chart's jobs, which run at each install and upgrade, create each listed keyspace once. They
-// also make a Secret with this certificate for its clients. They never create a keyspace a second
+// also make a Secret with a certificate for its clients. They never create a keyspace a second
 // time, because its clients would take the empty keyspace for their data.
 //
 // So the jobs must remember which keyspaces have existed. They keep that in the roster, a ConfigMap
-// that outlives them. roster.Keyspaces has each listed name: false while the keyspace is new, and
-// true once it has existed. noteKeyspaces adds the names, and provideKeyspaces creates the
+// that outlives them. roster.Keyspaces maps each listed name to false while the keyspace is new,
+// and to true once it has existed. noteKeyspaces adds the names, and provideKeyspaces creates the
 // keyspaces and sets their names to true.
+//
+// keyspace describes the client certificate for the named keyspace.
 func (r *Release) keyspace(name string) certificate {
 	return r.client("keyspace-"+name, pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name})
 }
@@ -54,15 +56,15 @@ func (r *Release) noteKeyspaces(ctx context.Context, current *roster) error {
 			current.Keyspaces = map[string]bool{}
 		}
 		hasSecret := err == nil
-		// A cluster that is still being bootstrapped cannot have had the keyspace.
+		// A cluster that is still being bootstrapped (Founding) cannot have had the keyspace.
 		current.Keyspaces[name] = hasSecret && !current.Founding
 	}
 	return nil
 }
 
 // provideKeyspaces creates the listed keyspaces that are new, and records in the roster which ones
-// exist. It then returns a refusal if the clients of a listed keyspace cannot use it, because it is
-// lost or suspended.
+// exist. If the clients of a listed keyspace cannot use it, because it is lost or suspended,
+// provideKeyspaces then returns a *RefusalError, which tells the operator what to do.
 func (r *Release) provideKeyspaces(ctx context.Context, nodes Nodes, current *roster) error {
 	if len(r.Keyspaces) == 0 {
 		return nil
@@ -95,8 +97,9 @@ func (r *Release) provideKeyspaces(ctx context.Context, nodes Nodes, current *ro
 		}
 	}
 
-	// The cluster may know that a name had data although the roster does not. createKeyspaces then
-	// creates nothing, and returns a HadDataError. Report those names, and try again without them.
+	// The cluster may remember that a keyspace of some name had data, although the roster does not.
+	// createKeyspaces then creates nothing, and returns a HadDataError. Report those names, and try
+	// again without them.
 	err = r.createKeyspaces(ctx, nodes, toCreate)
 	if past, ok := errors.AsType[*declared.HadDataError](err); ok {
 		faults = append(faults, past.Error())
@@ -126,6 +129,8 @@ func (r *Release) provideKeyspaces(ctx context.Context, nodes Nodes, current *ro
 	}
 }
 
+// createKeyspaces creates the named keyspaces with default settings, in the same way as "flotilla
+// apply" does: it declares them, has a plan prepared, and applies the plan.
 func (r *Release) createKeyspaces(ctx context.Context, nodes Nodes, names []string) error {
 	if len(names) == 0 {
 		return nil

@@ -16,15 +16,16 @@ import (
 // first blob.
 const preparedTx = 2
 
-// sealed reads a segment that nobody writes any more. Its methods are safe for concurrent use.
+// sealed reads a segment that is not written any more. Its methods are safe for concurrent use.
 //
 // A segment is one bbolt file of the log. Each commit is stored in it as one value, a blob, under
 // the commit's sequence number. A blob holds the commit's records one after another. A commit goes
 // first to the segment's journal, a separate file, so after a crash the last blobs may be
 // only there.
 //
-// sealed reads the file with plain reads (package boltfile) instead of through bbolt, so that
-// damage gives errors and not crashes.
+// sealed parses the file itself (package boltfile) instead of using bbolt, so that damage gives
+// errors and not crashes. openSealed opens the file, locate finds the position of each blob, and
+// record then reads one record out of a blob.
 type sealed struct {
 	*boltfile.File
 	// blobs[i] is the location of the blob with the sequence number base+i. A zero location means
@@ -32,13 +33,14 @@ type sealed struct {
 	// no checksum. It is filled before other goroutines use the file.
 	base  uint64
 	blobs []boltfile.Place
-	// journal is nil unless a crash has left one. journalled are the blobs in it that the bbolt
-	// file lacks, with consecutive sequence numbers.
+	// journal is the segment's journal. It is nil unless a crash has left it behind. journalled
+	// lists the blobs in it that the bbolt file lacks. Their sequence numbers are consecutive.
 	journal    *os.File
 	journalled []journal.Record
 }
 
-// openSealed opens path and its journal for reading. Damage comes as a *CorruptionError.
+// openSealed opens the segment at path, and its journal, for reading. If the file is damaged, the
+// error is a *CorruptionError.
 func openSealed(fs fileSystem, path string) (*sealed, error) {
 	// Open the journal first. A removal of the segment deletes the journal last. So if the
 	// segment's file can still be opened below, a concurrent removal cannot have made the journal
@@ -82,16 +84,16 @@ func (s *sealed) damage(key, detail string) *CorruptionError {
 	return &CorruptionError{File: s.Path(), Key: key, Detail: detail}
 }
 
-// recordBlob records where the blob under key is. If corruption has made two keys equal, the first
-// counts, as it does when the log is read at a start.
+// recordBlob adds the location of the blob with the given key to s.blobs. If damage has made two
+// keys equal, the first blob is used, just as when the log is read at a start.
 func (s *sealed) recordBlob(key []byte, at boltfile.Place) {
 	// A valid key is a sequence number of eight bytes.
 	if len(key) != 8 {
 		return
 	}
 	seq := binary.BigEndian.Uint64(key)
-	// Ignore a sequence beyond the number of blobs that the file can hold, at blobHeaderBytes or
-	// more each. A damaged key must not make the table huge.
+	// Ignore a sequence number beyond the number of blobs that the file can hold, given that each
+	// takes at least blobHeaderBytes. A damaged key must not make the table huge.
 	if i := seq - s.base; seq >= s.base && i < uint64(s.Bytes())/blobHeaderBytes {
 		for uint64(len(s.blobs)) <= i {
 			s.blobs = append(s.blobs, boltfile.Place{})
@@ -103,15 +105,17 @@ func (s *sealed) recordBlob(key []byte, at boltfile.Place) {
 	}
 }
 
-// locate fills the table of blobs, from sequence base on, without reading the blobs.
+// locate fills the table s.blobs, without reading the blobs. base is the sequence number of the
+// segment's first blob.
 func (s *sealed) locate(base uint64) error {
 	s.base = base
 	root, ok, err := s.Bucket(bucketBlobs)
 	if err != nil || !ok {
 		return corruption(err)
 	}
-	// A blob may be wrapped in a bucket of its own, under blobKey (Own). The walk passes each
-	// blob's location to Note, and ends at the first damage (Bad).
+	// The walker visits every key in the bucket of blobs, and passes each blob's location to Note.
+	// A large blob is stored in a nested bucket of its own, and Own is its key in that bucket. Bad
+	// returns any damage as an error, which ends the walk.
 	w := boltfile.Walker{
 		Own:  blobKey,
 		Note: s.recordBlob,
@@ -120,8 +124,9 @@ func (s *sealed) locate(base uint64) error {
 	return corruption(w.Walk(root))
 }
 
-// record returns the verified payload of the record at offset off of blob seq, from the journal or
-// from the bbolt file.
+// record reads the record at offset off of the blob seq, verifies it, and returns its payload. It
+// reads from the journal if the blob is there, and otherwise from the bbolt file. seg describes
+// this segment.
 func (s *sealed) record(seg *segment, seq uint64, off uint32) ([]byte, error) {
 	if j := s.journalled; len(j) > 0 && j[0].Seq <= seq && seq <= j[len(j)-1].Seq {
 		rec := j[seq-j[0].Seq]

@@ -2,7 +2,13 @@ package wire
 
 import "unicode/utf8"
 
-// Number of fields of each array; docs/internals/format.md has them one by one.
+// This file encodes Raft's basic types in MessagePack. A value is an array with a fixed number of
+// fields, which the constants below give. docs/internals/format.md lists the fields.
+//
+// Each Append function appends one value to dst, and returns the result. Each Read function reads
+// one value from a Reader, and validates it. It returns no error. Instead the Reader keeps its
+// first failure in r.err, and the function returns a zero value. So a caller can read many values,
+// and check r.Err once. r.failAt records a failure, at the offset at which the invalid value began.
 const (
 	messageFields    = 13
 	entryFields      = 4
@@ -12,7 +18,8 @@ const (
 	changeFields     = 2
 	errorFields      = 4
 
-	// minEntryBytes is the smallest encoding of an entry: array header and four values of a byte.
+	// minEntryBytes is the size of the smallest encoded entry: one byte for the array's header, and
+	// one for each of its four fields.
 	minEntryBytes = 5
 )
 
@@ -25,8 +32,9 @@ func AppendEntry(dst []byte, e *Entry) []byte {
 	return AppendBytes(dst, e.Data)
 }
 
-// ReadEntry reads what AppendEntry appends; the data aliases the input. Term and index are at least
-// 1, the kind is known, an empty entry has no data.
+// ReadEntry reads an entry that AppendEntry has written. The entry's data shares memory with the
+// input. It fails unless the term and the index are at least 1 and the kind is known. An entry of
+// kind EntryEmpty must have no data.
 func ReadEntry(r *Reader) Entry {
 	off := r.off
 	r.Array(entryFields)
@@ -59,7 +67,8 @@ func AppendHardState(dst []byte, h HardState) []byte {
 	return AppendUint(dst, uint64(h.Commit))
 }
 
-// ReadHardState reads what AppendHardState appends. A vote needs a term.
+// ReadHardState reads a hard state that AppendHardState has written. It fails if there is a vote
+// although the term is 0.
 func ReadHardState(r *Reader) HardState {
 	off := r.off
 	r.Array(hardStateFields)
@@ -87,7 +96,8 @@ func AppendMembership(dst []byte, m *Membership) []byte {
 	return AppendNodes(dst, m.Demoted)
 }
 
-// ReadMembership reads what AppendMembership appends, if it is well formed.
+// ReadMembership reads a membership that AppendMembership has written. It fails unless the
+// membership is WellFormed.
 func ReadMembership(r *Reader) Membership {
 	off := r.off
 	r.Array(membershipFields)
@@ -116,8 +126,8 @@ func AppendNodes(dst []byte, ids []NodeID) []byte {
 	return dst
 }
 
-// ReadNodes reads an array of at most MaxMembers node ids, strictly rising from 1 on. An empty one
-// is nil.
+// ReadNodes reads an array of at most MaxMembers node ids. The ids must be at least 1, and strictly
+// rising. An empty array is returned as nil.
 func ReadNodes(r *Reader) []NodeID {
 	n := r.ArrayLen(MaxMembers)
 	if n == 0 {
@@ -157,8 +167,9 @@ func AppendChangeSet(dst []byte, s *ChangeSet) []byte {
 	return dst
 }
 
-// ReadChangeSet reads what AppendChangeSet appends: at most MaxChanges changes, of known kinds and
-// for distinct nodes. An empty list is returned as nil.
+// ReadChangeSet reads a set that AppendChangeSet has written. The set may have at most MaxChanges
+// changes. Each must be of a known kind, and no two may be for the same node. An empty list of
+// changes is returned as nil.
 func ReadChangeSet(r *Reader) ChangeSet {
 	off := r.off
 	r.Array(changeSetFields)
@@ -214,8 +225,9 @@ func cut(s string, limit int) string {
 	return s[:limit]
 }
 
-// ReadError reads what AppendError appends; nil after a failure. A code that this version does not
-// know says nothing about the outcome, so it becomes CodeUnknownOutcome.
+// ReadError reads an error that AppendError has written. It returns nil if the reading fails. A
+// code that this version does not know says nothing about the outcome of the request, so it is
+// replaced with CodeUnknownOutcome.
 func ReadError(r *Reader) *Error {
 	off := r.off
 	r.Array(errorFields)

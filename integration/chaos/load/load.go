@@ -20,14 +20,15 @@ import (
 
 const (
 	defaultRate = 100
-	// roundLength is the length of a round: how long a history grows before it is judged.
+	// roundLength is how long a workload records a history of requests before that history
+	// is judged.
 	roundLength = 15 * time.Second
 	// requestTimeout bounds most requests.
 	requestTimeout = 2 * time.Second
-	// refusalTimeout bounds a write that waits to be refused. A node says "no leader" after about
-	// three seconds.
+	// refusalTimeout bounds a write that is expected to be refused. It is long enough for a node's
+	// answer "no leader", which comes after about three seconds.
 	refusalTimeout = 5 * time.Second
-	// retryDelay is the delay between the attempts of something that has to succeed.
+	// retryDelay is the delay between two attempts in retry.
 	retryDelay = 200 * time.Millisecond
 )
 
@@ -44,20 +45,20 @@ const (
 type Load struct {
 	cfg   Config
 	board *judge.Board
-	// serial numbers the values that the clients write.
+	// serial counts the values that the clients have written, so that each value is unique.
 	serial atomic.Int64
-	// clocks remembers when the clock of some node ran fast.
+	// clocks records the periods in which the clock of some node ran fast.
 	clocks clocks
 	// epochs checks that the epoch of each node never falls.
 	epochs epochs
 
-	// running ends when the clients are to stop. ctx ends later, when even the final reading back
-	// is abandoned. tasks has all goroutines of the load.
+	// running is canceled by stop, when the clients are to stop. ctx is canceled later, by cancel,
+	// when even the final reading back is abandoned. tasks has all goroutines of the load.
 	running, ctx context.Context
 	stop, cancel context.CancelFunc
 	tasks        sync.WaitGroup
 
-	// The following are set during Start.
+	// The following fields are set during Start.
 	native *client.Client // a client of flotilla's own protocol that asks any node
 	// pinned has, for each node, a client like native that reaches only that node.
 	pinned    *pool[*client.Client]
@@ -76,9 +77,10 @@ type Load struct {
 	}
 }
 
-// workloads has, for each workload, the function that starts it and the judges that it feeds. Each
-// of these judges must have had something to check by the end of a run. The judge NothingRefused is
-// not listed, because refusals happen only under faults.
+// workloads has, for each workload, the function that starts it and the judges that check its
+// requests. Each of these judges must have had something to check by the end of a run. The judge
+// NothingRefused, which checks that no refused write was applied, is not listed. Refusals happen
+// only under faults, so that judge may rightly have nothing to check.
 var workloads = map[Workload]struct {
 	start  func(*Load, context.Context) error
 	judges []judge.Name
@@ -94,8 +96,9 @@ var workloads = map[Workload]struct {
 	Epochs:   {(*Load).startEpochs, []judge.Name{judge.Epoch}},
 }
 
-// Start creates the long-lived keyspaces and starts the clients. The cluster must work, and any
-// earlier load on it must have had another seed. ctx bounds only the start.
+// Start creates the long-lived keyspaces and starts the clients. The cluster must be working. The
+// names of the keyspaces depend on cfg.Seed, so any earlier load on the same cluster must have had
+// another seed. ctx bounds only the start.
 func Start(ctx context.Context, cfg Config) (*Load, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("start the load: %w", err)
@@ -144,8 +147,9 @@ func (l *Load) start(ctx context.Context) (err error) {
 	return nil
 }
 
-// Quiet stops the clients, so that groups fall asleep. Requests under way end within a few seconds,
-// and so do the leases. Epochs are still observed, which wakes no group.
+// Quiet pauses the clients, so that the cluster's groups become idle and fall asleep. Requests
+// under way end within a few seconds, and so do the clients' leases. The workload Epochs keeps
+// polling the nodes, which wakes no group.
 func (l *Load) Quiet() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -155,7 +159,7 @@ func (l *Load) Quiet() {
 	}
 }
 
-// Resume ends Quiet.
+// Resume lets the clients continue after Quiet.
 func (l *Load) Resume() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -165,15 +169,16 @@ func (l *Load) Resume() {
 	}
 }
 
-// Failed is closed at the first violation. A stale answer or a lost write is found immediately, and
-// a wrong history when its round ends.
+// Failed returns a channel that is closed at the first violation. A stale answer or a lost write is
+// found immediately. A history that is not linearizable is found when its round ends.
 func (l *Load) Failed() <-chan struct{} { return l.board.Failed() }
 
 // Violations returns the violations found so far, up to five of each judge.
 func (l *Load) Violations() []judge.Violation { return l.board.Violations() }
 
 // Finish stops the clients, judges the last rounds, reads everything back and compares the
-// replicas. All of Config.Nodes must work. What is not done when ctx ends counts as a violation.
+// replicas. All of Config.Nodes must be working. Any check that is unfinished when ctx ends counts
+// as a violation.
 func (l *Load) Finish(ctx context.Context) []judge.Result {
 	// If ctx ends before Finish returns, abandon everything that still runs.
 	defer context.AfterFunc(ctx, l.cancel)()
@@ -210,8 +215,8 @@ func (l *Load) Close() {
 	}
 }
 
-// rateOf returns the requests per second that a workload makes at least, while nothing fails.
-// Rounds gets two thirds of Config.Rate, and KV the rest.
+// rateOf returns the least number of requests per second that a workload makes while nothing fails,
+// or 0 if it has no such rate. Rounds gets two thirds of Config.Rate, and KV the rest.
 func (l *Load) rateOf(w Workload) float64 {
 	switch w {
 	case Rounds:
@@ -225,7 +230,7 @@ func (l *Load) rateOf(w Workload) float64 {
 }
 
 // pace sleeps for d, and then waits while the load is quiet. The second wait also ends when the
-// clients are to stop. It reports whether ctx is still live.
+// clients are to stop. pace returns false if ctx has ended.
 func (l *Load) pace(ctx context.Context, d time.Duration) bool {
 	testbed.Sleep(ctx, d)
 	l.mu.Lock()
@@ -249,7 +254,8 @@ func (l *Load) awaitRound() {
 	}
 }
 
-// retry repeats try until it succeeds or ctx ends, and returns the last error.
+// retry calls try, with the given timeout for each call, until it succeeds or ctx ends. It returns
+// the last error.
 func retry(ctx context.Context, timeout time.Duration, try func(context.Context) error) error {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, timeout)
@@ -261,9 +267,9 @@ func retry(ctx context.Context, timeout time.Duration, try func(context.Context)
 	}
 }
 
-// request makes one request and reports it as a sample. s has the fields that are known before the
-// request. The request is not cut short when the clients are to stop, because its outcome would be
-// unknown.
+// request calls send to make one request, counts the outcome, and reports it to Config.Sample. The
+// caller has set those fields of s that are known before the request. The request is not cut short
+// when the clients are to stop, because its outcome would then be unknown.
 func (l *Load) request(s Sample, timeout time.Duration, send func(context.Context) error) (history.Outcome, error) {
 	ctx, cancel := context.WithTimeout(l.ctx, timeout)
 	defer cancel()
@@ -285,14 +291,15 @@ func (l *Load) request(s Sample, timeout time.Duration, send func(context.Contex
 // often look right.
 func (l *Load) value() string { return "v" + strconv.FormatInt(l.serial.Add(1), 10) }
 
-// uniqueName returns a name for a keyspace or a prefix of keys that a load with another seed does
-// not use.
+// uniqueName adds a suffix to the name of a keyspace or of a prefix of keys, so that a load with
+// another seed does not use the same name.
 func (l *Load) uniqueName(name string) string {
 	// The suffix is 20 bits that depend only on the seed, so it is the same at every call.
 	return fmt.Sprintf("%s-%05x", name, l.random("names").Uint32()>>12)
 }
 
-// random returns the generator of the client with the given name.
+// random returns a new random number generator for the client with the given name. Its numbers
+// depend only on the load's seed and on that name.
 func (l *Load) random(name ...any) *rand.Rand {
 	h := fnv.New64a()
 	_, _ = fmt.Fprintln(h, name...) // Writing to a hash never fails.
@@ -302,7 +309,8 @@ func (l *Load) random(name ...any) *rand.Rand {
 // anyNode returns one of the current members.
 func (l *Load) anyNode(r *rand.Rand) Node { return pick(r, l.cfg.Nodes()) }
 
-// nodeAfter returns the node that follows n among nodes, or the first.
+// nodeAfter returns the node that follows n in nodes. It returns the first node if n is the last,
+// or is not in the list.
 func nodeAfter(nodes []Node, n Node) Node {
 	return nodes[(slices.Index(nodes, n)+1)%len(nodes)]
 }

@@ -6,8 +6,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Describe is the read behind `flotilla apply`. It returns the current settings and keyspaces, and
-// checks whether the declared values would be accepted, without setting them (ADR 0037).
+// Describe is the operation with which "flotilla apply" reads the cluster before it changes
+// anything (ADR 0037).
+//
+// The operator declares the wanted settings and keyspaces in a file. The command sends them to a
+// node as a Declaration. The node answers with a Description, which has the current values. For
+// each declared value that differs, it also has a Trial, which says whether the cluster would
+// accept that value. Nothing is changed.
+//
+// The tags max, cut and record control the encoding; see package record.
 var Describe = NewCommand[Declaration, Description](Op{
 	Name:   "apply --dry-run",
 	Action: "read settings and keyspaces",
@@ -17,47 +24,54 @@ var Describe = NewCommand[Declaration, Description](Op{
 	Audit:  Quiet,
 })
 
-// Declaration names the keyspaces to describe, with the values to try.
+// Declaration is the request of Describe. It has the declared settings of the cluster, and the
+// keyspaces to describe, each with its declared values.
 type Declaration struct {
 	Settings  []Setting          `max:"nodes"`
 	Keyspaces []DeclaredKeyspace `max:"groups"`
-	// All asks instead for the keyspaces whose names sort after After.
+	// If All is set, Keyspaces is not used. The request is then for the existing keyspaces whose
+	// names sort after After, so that a caller can list all of them page by page.
 	All   bool
 	After string `max:"text"`
 }
 
-// Setting is a setting of the cluster or of a keyspace.
+// Setting is the name and the value of one setting of the cluster or of a keyspace.
 type Setting struct {
 	Name, Value string `cut:"text"`
 }
 
-// DeclaredKeyspace is a keyspace that need not exist.
+// DeclaredKeyspace has the declared settings of one keyspace, and the CAs that it is to trust. The
+// keyspace need not exist yet.
 type DeclaredKeyspace struct {
 	Name     string      `max:"text"`
 	Settings []Setting   `max:"nodes"`
 	Trust    []TrustedCA `max:"replicas"`
 }
 
-// TrustedCA is a certificate in DER. Home says that its clients are routed to this keyspace if they
-// name none.
+// TrustedCA is a CA whose client certificates a keyspace accepts. DER is the CA's certificate. Home
+// says that the CA's clients are routed to this keyspace if they name no keyspace.
 type TrustedCA struct {
 	DER  []byte
 	Home bool
 }
 
-// Description answers a Declaration.
+// Description is the reply of Describe. Level is the cluster's upgrade level, Settings are its
+// current settings, and Trials are the checks of its declared settings.
 type Description struct {
 	Level    level.Level
 	Settings []Setting
 	Trials   []Trial
-	// Keyspaces are in the order of the request. More says that the rest did not fit.
+	// Keyspaces describes the keyspaces in the order of the request. More says that further
+	// keyspaces did not fit in this reply.
 	Keyspaces []DescribedKeyspace
 	More      bool
-	// FreeGroups is how many more groups fit the cluster, and is set only if a declared keyspace is
-	// missing. FreeTrustBytes is the room left for trusted CAs, and is set only if a declared CA is
-	// missing.
+	// FreeGroups is how many more groups the cluster can have. It is set only if a declared
+	// keyspace does not exist yet. FreeTrustBytes is how many more bytes of trusted CAs the cluster
+	// can store. It is set only if a declared CA is not trusted yet.
 	FreeGroups, FreeTrustBytes uint64
-	// Standby is the cluster's declaration. StandbyMissing says that a restore has dropped one.
+	// Standby says of which other cluster this one keeps copies, and is zero if there is none.
+	// StandbyMissing says that the cluster was a standby, and that a restore has dropped that
+	// setting.
 	Standby        catalog.Standby `record:",optional"`
 	StandbyMissing bool            `record:",optional"`
 }
@@ -65,20 +79,21 @@ type Description struct {
 // Trial is the result of checking a declared value that differs from the current one. Trials are
 // listed in an order in which the changes would succeed.
 type Trial struct {
-	// Setting has the value as the cluster would show it.
+	// Setting has the declared value, in the form in which the cluster would show it.
 	Setting
+	// Refusal says why the cluster would refuse the value. It is empty if the value is acceptable.
 	Refusal string `cut:"text"`
-	// Early says that a keyspace's value does not depend on the declared settings of the cluster,
-	// so it can be set before them.
+	// Early is for a setting of a keyspace. It says that the value does not depend on the declared
+	// settings of the cluster, so it can be set before them.
 	Early bool
 }
 
-// DescribedKeyspace is the state of a keyspace. If it does not exist, Group is 0 and the settings
-// are the defaults.
+// DescribedKeyspace is the current state of a keyspace, with the checks of its declared values. If
+// the keyspace does not exist, Group is 0 and the settings are the defaults.
 type DescribedKeyspace struct {
 	Name  string `max:"text"`
 	Group wire.GroupID
-	// Quota is 0 if no replica has answered.
+	// Quota and Size are in bytes. Quota is 0 if no replica has answered.
 	Quota, Size     int64
 	Settings        []Setting
 	Trust           []TrustedCA
@@ -87,10 +102,13 @@ type DescribedKeyspace struct {
 	// NameRefusal says why the keyspace cannot be created, and TrustRefusal why a declared CA
 	// cannot be trusted.
 	NameRefusal, TrustRefusal string `cut:"text"`
-	// Warnings say whose rights change as a side effect.
+	// Warnings name the clients whose rights would change as a side effect of the declared values.
 	Warnings []string
-	Issuers  []catalog.Issuer `record:",optional"`
-	// TrustMissing says that a restore has brought the data back, and not yet the trust.
+	// Issuers are the CAs of other flotilla clusters whose certificates for this keyspace's name
+	// are accepted.
+	Issuers []catalog.Issuer `record:",optional"`
+	// TrustMissing says that a restore has brought back the keyspace's data, but not yet the list
+	// of CAs that it trusted.
 	TrustMissing bool `record:",optional"`
 	// Deleted says that the keyspace does not exist, and that this cluster remembers deleting it.
 	Deleted bool `record:",optional"`
@@ -106,7 +124,7 @@ func (k *DescribedKeyspace) Access() catalog.Access {
 	}
 }
 
-// Authorities returns the CAs of trust as the catalog has them, in the same order.
+// Authorities converts a list of trusted CAs to the catalog's type, and keeps their order.
 func Authorities(trust []TrustedCA) (all []catalog.Authority) {
 	for _, ca := range trust {
 		all = append(all, catalog.Authority(ca.DER))

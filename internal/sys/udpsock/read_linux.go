@@ -11,36 +11,50 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxBatch is the most datagrams that one read returns. QUIC asks for this many.
+// maxBatch is the greatest number of datagrams that one read returns. It is the number that the
+// QUIC library asks for.
 const maxBatch = 8
 
-// reader holds the arguments and results of the current read, so that a read need not
+// reader holds the arguments and results of a Conn's current read, so that a read need not
 // allocate them.
+//
+// The socket is not registered with Go's poller, which would cause needless wake-ups. It is in a
+// private epoll instance (Conn.epollFile), and the poller watches that instance. The instance gets
+// an event when a datagram arrives. A read goes as follows:
+//
+//  1. ReadBatch points the headers at the caller's buffers.
+//  2. tryRead reads with recvmmsg, without blocking.
+//  3. If the socket is empty, tryRead takes the instance's event. If there was one, it goes back to
+//     step 2.
+//  4. Otherwise the goroutine sleeps until the poller wakes it, and goes back to step 2.
 type reader struct {
 	mu      sync.Mutex
-	try     func(epoll uintptr) bool // Conn.tryRead
+	try     func(epoll uintptr) bool // Conn.tryRead, as a method value that is made only once
 	headers [maxBatch]mmsghdr
 	buffers [maxBatch]unix.Iovec
 	senders [maxBatch]sockaddr
 
-	// socket is valid during tryRead, because Close first closes the epoll instance, which waits
-	// for that call.
-	socket             uintptr
+	// socket is the socket's descriptor. It stays valid during tryRead, because Close first closes
+	// the epoll instance, which waits for that call.
+	socket uintptr
+	// wanted and flags are the arguments of recvmmsg: the number of datagrams to read, and its
+	// flags. got is the number that it has read.
 	wanted, flags, got int
 	err                error
 	// drained says that the last read left the socket empty. Any datagram that has arrived since
-	// has then produced an event in the epoll instance.
+	// has produced an event in the epoll instance, so tryRead can skip recvmmsg if there is
+	// no event.
 	drained bool
 }
 
-// mmsghdr is the struct of recvmmsg(2).
+// mmsghdr is the C struct with which recvmmsg(2) describes one datagram.
 type mmsghdr struct {
 	unix.Msghdr
 	length uint32
 }
 
-// ReadBatch waits for a datagram, and returns as many as have come and fit in ms. It fills only the
-// first buffer of each message.
+// ReadBatch waits for a datagram, and then reads as many as have arrived and fit in ms. It returns
+// their number. It fills only the first buffer of each message.
 func (c *Conn) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	r := &c.reader
 	r.mu.Lock()
@@ -65,15 +79,15 @@ func (c *Conn) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	return r.got, nil
 }
 
-// tryRead reads a batch with recvmmsg, or returns false if the reader must wait for Go's poller. It
-// returns false only after it has found the epoll instance without an event, because an instance
-// that still holds one need not wake the poller for the next.
+// tryRead reads a batch with recvmmsg and returns true, or returns false if the goroutine must wait
+// for Go's poller. It returns false only after it has found the epoll instance without an event. If
+// the instance still held an old event, a new datagram might not wake the poller.
 func (c *Conn) tryRead(epoll uintptr) bool {
 	r := &c.reader
 	for {
 		if r.drained && !takeEvent(epoll) {
-			// The next call comes after the poller has woken the reader, so it should read
-			// immediately.
+			// The next call comes after the poller has woken the goroutine, so a datagram has
+			// arrived by then. Clear drained, so that that call reads immediately.
 			r.drained = false
 			return false
 		}

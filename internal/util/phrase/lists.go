@@ -7,13 +7,13 @@ import (
 )
 
 const (
-	// A Phrase has a long form for logs and JSON, and a short one for the screen. The long form of
-	// a list spells out up to maxLongNames names in maxLongBytes, so that a sentence with it fits
-	// the 512 bytes that the native protocol allows a text.
+	// A Phrase has a long form for logs and JSON, and a short form for the screen. The long form of
+	// a list spells out at most maxLongNames names, of at most maxLongBytes in total. So a sentence
+	// with such a list fits the 512 bytes to which flotilla's own protocol limits a text.
 	maxLongNames = 16
 	maxLongBytes = 384
-	// The short form of a list has up to maxShortNames names in maxShortBytes. A longer list is
-	// given as a count, which tells more at a glance.
+	// The short form of a list spells out at most maxShortNames names, of at most maxShortBytes in
+	// total. A longer list is given as a count, which tells more at a glance.
 	maxShortNames = 4
 	maxShortBytes = 48
 )
@@ -25,7 +25,8 @@ func inflect[N int | int64](n N, noun string) string {
 	return noun + "s"
 }
 
-// Plural returns "1 node" or "1004 nodes". It suits output that scripts may read.
+// Plural returns "1 node" or "1004 nodes". Unlike Count, it puts no commas in the number, so it
+// suits output that scripts may read.
 func Plural[N int | int64](n N, noun string) string { return fmt.Sprint(n, " ", inflect(n, noun)) }
 
 // Count returns "1 node" or "1,004 nodes".
@@ -39,14 +40,15 @@ func Number[N int | int64](n N) string {
 	return fmt.Sprintf("%s,%03d", Number(n/1000), n%1000)
 }
 
-// Nodes lists nodes by id.
+// Nodes returns a phrase that lists nodes by id.
 func Nodes[ID ~uint64](ids []ID) Phrase { return List("node", ids) }
 
-// Keyspaces lists keyspaces by name.
+// Keyspaces returns a phrase that lists keyspaces by name.
 func Keyspaces(names []string) Phrase { return List("keyspace", names) }
 
-// List lists ids or names in ascending order. The long form is "node 1", "nodes 1, 2" or
-// "nodes 1, 2 and 7 more", and the short form is that of WithExamples.
+// List returns a phrase that lists ids or names in ascending order. Its long form is "node 1",
+// "nodes 1, 2" or "nodes 1, 2 and 7 more". Its short form is that of WithExamples. Its Values,
+// which serves only to compare phrases, has the names and their count.
 func List[ID ~uint64 | ~string](noun string, ids []ID) Phrase {
 	var names []string
 	bytesLeft := maxLongBytes
@@ -70,8 +72,9 @@ func List[ID ~uint64 | ~string](noun string, ids []ID) Phrase {
 	}
 }
 
-// Groups lists groups by id. The short form has the keyspaces among them by name, as in "keyspace a
-// and groups 3 and 4". nameOf returns "" for a group that is not a keyspace.
+// Groups returns a phrase that lists groups by id. In the short form, the keyspaces among them
+// appear by name, as in "keyspace a and groups 3 and 4". nameOf returns a keyspace's name, or ""
+// for a group that is not a keyspace.
 func Groups[ID ~uint64](ids []ID, nameOf func(ID) string) Phrase {
 	p := List("group", ids)
 	if len(ids) > maxLongNames {
@@ -97,7 +100,7 @@ func Groups[ID ~uint64](ids []ID, nameOf func(ID) string) Phrase {
 }
 
 // NamesOrCount returns "node 1" or "nodes 1, 2 and 3". count is the number of things, and names may
-// have only the first of them. If names is incomplete or too long for a short list, it returns only
+// have fewer than that. If names is incomplete, or too long for a short list, the result has only
 // the count, as in "1,004 nodes".
 func NamesOrCount(noun string, names []string, count int) string {
 	switch {
@@ -109,8 +112,8 @@ func NamesOrCount(noun string, names []string, count int) string {
 	return inflect(count, noun) + " " + strings.Join(names[:count-1], ", ") + " and " + names[count-1]
 }
 
-// WithExamples is like NamesOrCount, but follows a count with the first names, as in "1,004 nodes
-// (1, 2, 3, ...)".
+// WithExamples is like NamesOrCount. But where that would return only the count, WithExamples adds
+// the first names, as in "1,004 nodes (1, 2, 3, ...)".
 func WithExamples(noun string, names []string, count int) string {
 	if len(names) == 0 || fitsShortList(names, count) {
 		return NamesOrCount(noun, names, count)
@@ -122,6 +125,8 @@ func WithExamples(noun string, names []string, count int) string {
 	return fmt.Sprintf("%s (%s, ...)", Count(count, noun), strings.Join(names[:shown], ", "))
 }
 
+// fitsShortList reports whether names has all count names, and is within the limits of the short
+// form. A single name fits whatever its length.
 func fitsShortList(names []string, count int) bool {
 	if count == 0 || len(names) != count {
 		return false

@@ -46,7 +46,8 @@ import (
 	"hash/crc32"
 )
 
-// nodeBytes is the size at which nodes are cut. Some leaves are smaller: see builder.leafBytes.
+// nodeBytes is the size in bytes at which a node counts as full, and the next one is begun. Some
+// leaves are kept smaller: see builder.leafBytes.
 const nodeBytes = 3 << 10
 
 var (
@@ -56,10 +57,12 @@ var (
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
-// Entry is a key with its value. Among changes, a nil Value deletes the key.
+// Entry is a key with its value. In a list of changes, a nil Value stands for the deletion of
+// the key.
 type Entry struct{ Key, Value []byte }
 
-// ref locates a node in the file, and has its checksum (sum). The zero ref is the empty tree.
+// ref locates a node in the file, and has its checksum (sum). The zero ref stands for the
+// empty tree.
 type ref struct {
 	offset    int64
 	size, sum uint32
@@ -89,9 +92,9 @@ type node []byte
 // nodeHead is the size of a node's level and count.
 const nodeHead = 3
 
-// appendLeaf appends a leaf of one entry.
+// appendLeaf appends to b an encoded leaf whose only entry is e.
 func appendLeaf(b []byte, e Entry) []byte {
-	const first = nodeHead + 2*4 // the offset of the entry
+	const first = nodeHead + 2*4 // the entry comes after the head and two offsets
 	start := len(b)
 	b = append(b, 0, 0, 1) // level 0, count 1
 	b = order.AppendUint32(b, first)
@@ -105,8 +108,9 @@ func appendEntry(b []byte, e Entry) []byte {
 	return append(append(binary.AppendUvarint(b, uint64(len(e.Key))), e.Key...), e.Value...)
 }
 
-// run is a list of entries, encoded as in a node. So a merge can move the entries of an old node
-// into a new one without decoding them.
+// run is a list of entries that are to go into new nodes. They are encoded as in a node, so a
+// merge, which writes a new version of the tree, can move the entries of an old node into a new one
+// without decoding them.
 type run struct {
 	data []byte
 	ends []int // the end of each entry in data
@@ -114,7 +118,8 @@ type run struct {
 
 func (r *run) count() int { return len(r.ends) }
 
-// size is about what the first n entries take in a node: their bytes, and a 4-byte offset each.
+// size returns about how many bytes the first n entries take in a node: their own bytes, and a
+// 4-byte offset for each.
 func (r *run) size(n int) int { return r.ends[n-1] + 4*n }
 
 func (r *run) add(e Entry) {
@@ -122,7 +127,7 @@ func (r *run) add(e Entry) {
 	r.ends = append(r.ends, len(r.data))
 }
 
-// addFrom adds the entries of n from i up to end.
+// addFrom adds the entries of the node n from i up to but not including end.
 func (r *run) addFrom(n node, i, end int) {
 	shift := len(r.data) - n.offset(i)
 	r.data = append(r.data, n[n.offset(i):n.offset(end)]...)
@@ -131,7 +136,8 @@ func (r *run) addFrom(n node, i, end int) {
 	}
 }
 
-// moveToNode takes the first n entries out of r, and appends a node of them to b.
+// moveToNode removes the first n entries from r, and appends to b an encoded node of the given
+// level that has them.
 func (r *run) moveToNode(b []byte, level, n int) []byte {
 	// Write the level, the count, the n+1 offsets and the entries. first is the first
 	// entry's offset.
@@ -156,7 +162,8 @@ func (n node) count() int { return int(order.Uint16(n[1:])) }
 func (n node) offset(i int) int { return int(order.Uint32(n[nodeHead+4*i:])) }
 
 func (n node) entry(i int) (key, value []byte) {
-	bounds := order.Uint64(n[nodeHead+4*i:]) // offsets i and i+1, in one load
+	// offset i in the high half, offset i+1 in the low half
+	bounds := order.Uint64(n[nodeHead+4*i:])
 	b := n[bounds>>32 : uint32(bounds) : uint32(bounds)]
 	// size is the key's length, and skip is the length of its varint.
 	size, skip := binary.Uvarint(b)
@@ -173,11 +180,12 @@ func (n node) child(i int) ref {
 	return readRef(value)
 }
 
-// search returns the position of the first key that is not below key. In a branch, it returns the
-// child that covers key.
+// search looks for key in n, and reports whether an entry has exactly that key. In a leaf, it
+// returns the position of the first key that is not below key. In a branch, it returns the position
+// of the child that covers key.
 func (n node) search(key []byte) (i int, found bool) { return n.searchFrom(0, key) }
 
-// searchFrom is search among the entries from first on.
+// searchFrom is like search, but considers only the entries from position first on.
 func (n node) searchFrom(first int, key []byte) (i int, found bool) {
 	i = first
 	for end := n.count(); i < end; {

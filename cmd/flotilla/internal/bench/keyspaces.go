@@ -37,15 +37,16 @@ func benchKeyspacesCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// benchKeyspaces runs the load against the named keyspaces. Without names, it creates temporary
-// keyspaces and deletes them afterwards.
+// benchKeyspaces implements "flotilla bench keyspaces". It runs the load against the named
+// keyspaces. Without names, it creates temporary keyspaces and deletes them afterwards.
 //
-// Each keyspace is one tenant of the run. The run uses up to three ports of the nodes:
+// b is the run, and b.run is a name that identifies it. Each keyspace is one tenant of the run. The
+// run uses up to three ports of the nodes:
 //   - The load goes to the port for etcd's clients (--etcd-endpoints).
 //   - Keyspaces are created and deleted, and the nodes are listed, at flotilla's own port
 //     (--endpoints).
-//   - b.meter reads the servers' CPU time and memory from the metrics at the HTTP port. Unless the
-//     user has named those ports, findNodes looks them up.
+//   - b.meter reads the servers' CPU time and memory from the metrics at the HTTP port. If the user
+//     has not named those ports with --metrics, b.findMetrics is set, and findNodes looks them up.
 func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	names := shell.ReadKeyspaceNames(s, len(s.Args))
 	count := int(s.Number("count", 1, 16_000))
@@ -101,8 +102,8 @@ func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-// addKeyspaces adds a tenant for each name. It reads the endpoints and certificates as "flotilla
-// etcd" does.
+// addKeyspaces adds a tenant to the run for each name. It takes the endpoints and the certificates
+// from the same flags as "flotilla etcd".
 func (b *loadRun) addKeyspaces(s *cmdline.Settings, names []string) error {
 	nodes, err := etcdclient.ReadNodes(s)
 	if err == nil && (s.Given("tls-dir") || nodes.NeedTLS()) {
@@ -116,8 +117,8 @@ func (b *loadRun) addKeyspaces(s *cmdline.Settings, names []string) error {
 	}
 
 	// A certificate that is valid for only one keyspace always reaches that keyspace, whatever name
-	// is dialled. Refuse it for any other name, or the load for a temporary keyspace would hit a
-	// real one.
+	// is dialled. So refuse to use it for any other name. Otherwise the load for a temporary
+	// keyspace would hit a real one.
 	if own := nodes.OnlyKeyspace; own != "" && !slices.Equal(names, []string{own}) {
 		err := fmt.Errorf("the certificate in %s is only for keyspace %s", s.Text("tls-dir"), own)
 		return exit.Named(
@@ -137,7 +138,8 @@ func (b *loadRun) addKeyspaces(s *cmdline.Settings, names []string) error {
 	return nil
 }
 
-// findNodes asks the cluster for the HTTP ports of its nodes. Without them the load still runs.
+// findNodes asks the cluster for the HTTP ports of its nodes, and adds them to b.meter. If that
+// fails, it only adds a note to the report, because the load can run without the metrics.
 func (b *loadRun) findNodes(ctx context.Context, s *cmdline.Settings, scheme string) {
 	// Without --endpoints, the client would connect to a "flotilla dev" that runs in this
 	// directory. That may be another cluster than the one at --etcd-endpoints.
@@ -156,8 +158,8 @@ func (b *loadRun) findNodes(ctx context.Context, s *cmdline.Settings, scheme str
 			if n.HTTP != "" {
 				b.meter.add(scheme + "://" + n.HTTP + "/metrics")
 			} else if n.Reached || n.Replicas > 0 {
-				// The node is in use, but its metrics cannot be read. List it with an error, so
-				// that no total is printed that would lack it.
+				// The node is in use, but has no known HTTP port. List it with an error, so that
+				// the report prints no total that would leave this node out.
 				b.meter.servers = append(b.meter.servers, &meteredServer{
 					name: fmt.Sprint("node ", n.ID),
 					err:  errors.New("its --http is unreachable"),
@@ -173,8 +175,8 @@ func (b *loadRun) findNodes(ctx context.Context, s *cmdline.Settings, scheme str
 
 func (b *loadRun) createKeyspaces(ctx context.Context, c connect.Connection, quota int64) error {
 	return b.forTenants(ctx, "creating keyspaces", func(ctx context.Context, t *tenant) error {
-		// Ignore signals here. An interrupted creation could take effect after the cleanup has
-		// deleted the keyspace.
+		// Do not let a signal such as Ctrl-C cancel this request. An interrupted creation could
+		// still take effect, after the cleanup has tried to delete the keyspace.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.Timeout)
 		defer cancel()
 		_, err := c.CreateKeyspace(ctx, t.name)

@@ -13,15 +13,18 @@ import (
 // DiskUsage is the disk space that a node uses and has left, in bytes. The files of a program's own
 // Durable machines are not counted; those of keyspaces are.
 type DiskUsage struct {
+	// Log, Snapshots and Catalog are the sizes of the Raft log, of the stored and partly received
+	// snapshots, and of the catalog's file.
 	Log, Snapshots, Catalog int64
-	// Free is -1 if it is not known.
-	Free      int64
+	// Free is the free space on the disk of the data directory, or -1 if it is not known.
+	Free int64
+	// Keyspaces is the size of the keyspaces' files.
 	Keyspaces int64
 	// Unfinished is the part of Snapshots and Keyspaces in files that are being written to
 	// replace others.
 	Unfinished int64
-	// Evidence is the size of the copies that are kept, for inspection, of replicas whose state was
-	// found to differ from that of their peers.
+	// Evidence is the size of the states that are kept for inspection, because a check has found
+	// that a replica differed from its peers.
 	Evidence int64
 }
 
@@ -31,12 +34,13 @@ func (u DiskUsage) Total() int64 {
 }
 
 const (
-	// A measurement is reused for usageReuse times as long as it took, up to maxUsageAge. That
-	// bounds the cost of measuring a directory with many snapshots.
+	// A measurement is reused for usageReuse times as long as it took, up to maxUsageAge. For
+	// example, one that took 10 ms is reused for 5 seconds. That bounds the cost of measuring a
+	// directory with many snapshots.
 	usageReuse  = 500
 	maxUsageAge = time.Minute
-	// usageTimeout bounds the wait for a measurement, because a node whose disk hangs must
-	// still report.
+	// usageTimeout bounds how long DiskUsage waits for a measurement, because a node whose disk
+	// hangs must still report its status.
 	usageTimeout = 250 * time.Millisecond
 )
 
@@ -58,10 +62,11 @@ func (m *diskMeter) wait() {
 	}
 }
 
-// DiskUsage measures the data directory. That takes a walk through all its files, so the result may
-// be that of an earlier call. A measurement is reused for a while, and the longer it took, the
-// longer it is reused. A new one runs in the background, and DiskUsage waits only briefly for it. A
-// closed node starts none. If there is no result yet, all sizes are 0 and Free is -1.
+// DiskUsage returns the size of the data directory's parts. Measuring them takes a walk through all
+// files, so a result is reused for a while, and the longer it took, the longer it is reused. A new
+// measurement runs in the background. If it does not finish quickly, DiskUsage returns the previous
+// result. A closed node starts no measurement. If there is no result yet, all sizes are 0 and Free
+// is -1.
 func (h *Host) DiskUsage() DiskUsage {
 	m := &h.disk
 	m.mu.Lock()
@@ -86,6 +91,7 @@ func (h *Host) DiskUsage() DiskUsage {
 	return *m.last
 }
 
+// measureDisk makes one measurement, and stores it in h.disk.
 func (h *Host) measureDisk() {
 	began := time.Now()
 	// Ask the log for its size. Its files may be sparse, so their lengths would overstate it.
@@ -112,8 +118,9 @@ func (h *Host) measureDisk() {
 	m.expires = time.Now().Add(min(usageReuse*time.Since(began), maxUsageAge))
 }
 
-// bytesBelow sums the sizes of the files at and below path, and adds the unfinished ones to u. It
-// ignores errors, because files come and go during the walk.
+// bytesBelow returns the sum of the sizes of the files at and below path. As a side effect, it adds
+// those that are still being written, which end in .tmp or .new, to u.Unfinished. It ignores
+// errors, because files come and go during the walk.
 func (u *DiskUsage) bytesBelow(path string) (sum int64) {
 	path, _ = filepath.EvalSymlinks(path)
 	_ = filepath.WalkDir(path, func(_ string, entry fs.DirEntry, err error) error {

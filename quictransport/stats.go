@@ -7,44 +7,53 @@ import (
 	"flotilla/raft/wire"
 )
 
-// LaneStats counts frames of one kind of lane.
+// LaneStats counts the traffic on one kind of lane, over all peers. A connection to a peer has
+// several lanes, which are separate QUIC streams for different kinds of traffic, so that one kind
+// does not hold up another. A frame is the unit that is sent on a lane.
 type LaneStats struct {
 	SentFrames, ReceivedFrames uint64
 	SentBytes, ReceivedBytes   uint64
-	// Dropped counts messages that a full or blocked lane turned away.
+	// Dropped counts the messages that were not sent because the lane was full or blocked.
 	Dropped uint64
 }
 
 // Stats is a snapshot of a Transport's counters.
 type Stats struct {
+	// Control is for Raft's small messages, Append for those with log entries, and Forward for
+	// requests that one node forwards to another.
 	Control, Append, Forward LaneStats
-	// Snapshot counts streams instead of frames: opened (sent), served (received) and refused
-	// (dropped).
+	// Snapshot counts transfers of snapshots, each of which has a stream of its own. Its SentFrames
+	// are the streams that this node has opened, its ReceivedFrames those that it has served, and
+	// its Dropped those that were refused.
 	Snapshot LaneStats
-	// SnapshotsOut and SnapshotsIn are the open snapshot streams.
+	// SnapshotsOut and SnapshotsIn are the numbers of snapshot streams that are open now.
 	SnapshotsOut, SnapshotsIn int
-	// FenceRefused counts frames refused as stale, FenceImplausible those with an epoch out of
-	// reach, AuthorityRefused forwarded requests whose sender had not applied the current epoch.
+	// These count incoming frames that were refused for the sender's epoch, which counts the
+	// leaderships of group 0. For FenceRefused that epoch was older than this node's, and for
+	// FenceImplausible it was too far ahead to be believed. AuthorityRefused counts forwarded
+	// requests whose sender had not applied the current epoch yet.
 	FenceRefused, FenceImplausible, AuthorityRefused uint64
-	// RefusalsHeard counts this node's frames that peers refused. Resent counts the forward frames
-	// that were then sent again.
+	// RefusalsHeard counts this node's frames that peers have refused in that way. Resent counts
+	// the frames on the forward lane that were then sent again.
 	RefusalsHeard, Resent uint64
-	// Unreachable counts sends without a connection.
+	// Unreachable counts the attempts to send to a peer to which there was no connection.
 	Unreachable uint64
-	// Peers and Clients are the current connections. Connected counts all peer connections ever
-	// established.
+	// Peers and Clients are the numbers of current connections. Connected counts all connections to
+	// peers that were ever established.
 	Peers, Clients int
 	Connected      uint64
-	// Dials counts attempts, DialsFailed those without success.
+	// Dials counts the attempts to connect to a peer, and DialsFailed those that have failed.
 	Dials, DialsFailed uint64
-	// HandshakesRefused counts incoming handshakes that failed: bad certificates, floods, lost
-	// packets.
+	// HandshakesRefused counts the incoming handshakes that have failed, for example because of a
+	// bad certificate, too many handshakes at a time, or lost packets.
 	HandshakesRefused uint64
-	// Closed counts ended peer connections by reason.
+	// Closed counts the connections to peers that have ended, by reason.
 	Closed map[Reason]uint64
-	// ForwardsOut and ForwardsIn are requests in flight now.
+	// ForwardsOut and ForwardsIn are the numbers of forwarded requests that are in flight now, from
+	// and to this node.
 	ForwardsOut, ForwardsIn int
-	// ReceiveBuffer is the UDP receive buffer the system granted, 0 where it cannot be asked.
+	// ReceiveBuffer is the size in bytes of the UDP receive buffer that the operating system has
+	// granted, or 0 if that is not known.
 	ReceiveBuffer int
 }
 
@@ -54,7 +63,8 @@ type PeerStatus struct {
 	Addr string
 	// Connected means that the peer was heard from within Limits.Silence and reads what it is sent.
 	Connected bool
-	// Incarnation and Generation are what the peer said in its preface; 0 while not connected.
+	// Incarnation counts the peer's starts, and Generation identifies its data directory. The peer
+	// sends both when it connects. They are 0 while it is not connected.
 	Incarnation wire.Incarnation
 	Generation  wire.Generation
 	// LastError is why the last attempt to connect failed, nil while connected.
@@ -83,7 +93,7 @@ func (c *laneCounters) snapshot() LaneStats {
 	}
 }
 
-// counters are the Transport's own; every field is safe for concurrent use.
+// counters holds the live values from which Stats is made. Every field is safe for concurrent use.
 type counters struct {
 	lanes                                            [framing.NumLanes]laneCounters
 	fenceRefused, fenceImplausible, authorityRefused atomic.Uint64

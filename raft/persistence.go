@@ -9,24 +9,28 @@ import (
 
 // persistence tracks the writes in flight and the messages that wait for them.
 //
-// The core never waits for the disk. It hands each write out in a Ready under the next Token, and
-// the host reports it later through Persisted. A message that claims something to be durable, such
-// as a vote or an acknowledgement, is held until then.
+// The core never waits for the disk. It hands each write to its host in a Ready, which is the
+// core's output. Each write has a Token, a number that rises by one from write to write. The host
+// later calls Persisted with that token. A message that claims something to be durable, such as a
+// vote or an acknowledgement, is held until then. The hard state is the term, the vote and the
+// commit index.
 //
-// Invariants:
+// Invariants, with their numbers in doc.go:
 //   - done <= issued, and writes become durable in the order of their tokens (I15).
 //   - A held message waits for a write in flight, or for the next one, which is issued+1 (I2).
 type persistence struct {
-	// issued is the last token handed out, done the last that is durable.
+	// issued is the token of the last write that was handed out, and done that of the last write
+	// that is durable.
 	issued, done Token
 	// lastHardToken is the token of the last write that carried a change of term or vote.
 	lastHardToken Token
-	// dirty says that term or vote has changed since that write.
+	// dirty is true if the term or the vote has changed since the write lastHardToken.
 	dirty bool
-	// membership says that the current membership has yet to be written. It goes with the
-	// next write.
+	// membership is true if the current membership has yet to be written. It causes no write of its
+	// own, but goes with the next one.
 	membership bool
-	// commit says that the commit index is to be handed out, even without entries.
+	// commit is true if the commit index is to be written even if there is nothing else to write
+	// (see StoreCommit).
 	commit bool
 	// compact, if not 0, is the index up to which the next write is to drop the stored log
 	// (CompactTo).
@@ -43,8 +47,8 @@ type heldMessage struct {
 	m    wire.Message
 }
 
-// hardStateToken returns the token that makes the present term and vote durable; it may be durable
-// already.
+// hardStateToken returns the token of the write that makes the present term and vote durable. That
+// write may be durable already, or not be handed out yet.
 func (p *persistence) hardStateToken() Token {
 	if p.dirty {
 		return p.issued + 1
@@ -52,8 +56,8 @@ func (p *persistence) hardStateToken() Token {
 	return p.lastHardToken
 }
 
-// hold keeps m until the write with token need is durable. If maxHeld messages are held already, it
-// drops m, as the network might.
+// hold keeps m back until the write with the token need is durable. If maxHeld messages are held
+// already, it drops m. That is safe, because the network might have lost it too.
 func (p *persistence) hold(m wire.Message, need Token) {
 	assert.That(need > p.done && need <= p.issued+1, "I2: message held for a token that will not come")
 	// Merge consecutive acknowledgements that wait for the same write.
@@ -66,7 +70,7 @@ func (p *persistence) hold(m wire.Message, need Token) {
 	}
 }
 
-// drop forgets held messages that are no longer true or no longer of use.
+// drop discards the held messages for which obsolete returns true.
 func (p *persistence) drop(obsolete func(m *wire.Message) bool) {
 	p.held = slices.DeleteFunc(p.held, func(h heldMessage) bool { return obsolete(&h.m) })
 }
@@ -104,17 +108,18 @@ func (c *Core) hardState() wire.HardState {
 	return wire.HardState{Term: c.term, Vote: c.vote, Commit: c.commit}
 }
 
-// StoreCommit has the next Ready store the commit index, which otherwise is stored only along with
-// another write. It does not end a sleep.
+// StoreCommit makes the next Ready store the commit index, which otherwise is stored only along
+// with another write. It does not wake a sleeping replica.
 func (c *Core) StoreCommit() { c.persist.commit = true }
 
-// diskHangs reports whether nothing became durable for an election timeout although something is in
-// flight. Such a node neither leads nor tries to.
+// diskHangs reports whether writes have been in flight for an election timeout without any becoming
+// durable. Such a node gives up the leadership, and does not campaign.
 func (c *Core) diskHangs() bool { return c.persist.stalledTicks >= c.cfg.ElectionTicks }
 
-// takeUpdate hands out the next write under a new token. Entries always go with the current commit
-// index, so a node that restarts with a membership change in its log knows that the previous change
-// is committed (change.go).
+// takeUpdate puts all that has to be written into rd, as one write with a new token. It does
+// nothing if there is nothing to write. Every write includes the current commit index. So a node
+// that restarts with a membership change in its log knows that the previous change is committed
+// (change.go).
 func (c *Core) takeUpdate(rd *Ready) {
 	entries := c.log.unsaved()
 	hardStateChanged := c.persist.dirty || c.persist.commit
@@ -153,9 +158,10 @@ func (c *Core) takeUpdate(rd *Ready) {
 	c.log.issue(t)
 }
 
-// Persisted says that everything handed out under t and earlier tokens is durable and visible in
-// the LogReader. Messages that waited for it leave with the next Ready; a candidate's own vote
-// counts from now on, and so does a leader's own log.
+// Persisted tells the core that the writes with the token t and all earlier tokens are durable, and
+// visible in the LogReader. The messages that have waited for them leave with the next Ready. A
+// candidate counts its vote for itself only from now on, and a leader likewise counts the written
+// entries of its own log towards a commit.
 func (c *Core) Persisted(t Token) {
 	assert.That(t <= c.persist.issued, "I15: a token is durable that was never handed out")
 	if c.err != nil || t <= c.persist.done {
@@ -200,9 +206,9 @@ func (c *Core) releaseHeld() {
 // trimLog drops the oldest of them there. They stay on disk.
 //
 // It normally drops the entries that were handed out to be applied. If the tail exceeds
-// maxTailBytes, it drops all durable ones. A leader even then keeps its uncommitted entries,
-// because releaseUncommitted needs their sizes when they commit. An entry that is not durable is
-// never dropped.
+// maxTailBytes, it drops all durable ones. A leader even then keeps its uncommitted entries. It
+// tracks their total size, and must subtract each entry's size when that commits
+// (releaseUncommitted). An entry that is not durable is never dropped.
 func (c *Core) trimLog() {
 	upTo := c.apply.handedOut
 	if c.log.bytes > maxTailBytes {

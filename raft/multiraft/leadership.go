@@ -10,9 +10,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// publishLeadership publishes the role, term and leader of rd, the latest output of g's core, and
-// reacts if they changed. To publish is to replace g.view, the immutable summary of the replica
-// that other goroutines read.
+// This file deals with changes of a group's leader. Its first half publishes such a change and
+// starts what depends on it. Its second half, from the type tenure on, limits how long proposals
+// wait for a leader that has been replaced.
+//
+// A worker is the goroutine that runs the Raft cores of some groups. Other goroutines must not
+// touch a core. They read g.view instead, an immutable summary of the replica. To publish is to
+// replace that view.
+//
+// publishLeadership publishes the role, term and leader in rd, the latest output of g's core, and
+// reacts if they have changed.
 func (w *worker) publishLeadership(g *group, rd *raft.Ready) {
 	if v := g.view.Load(); rd.Role != v.role || rd.Term != v.term || rd.Leader != v.leader {
 		g.publish(&view{role: rd.Role, term: rd.Term, leader: rd.Leader, members: v.members})
@@ -50,9 +57,10 @@ func (w *worker) leadershipMoved(g *group, before *view, rd *raft.Ready) {
 	w.e.checkReady(g)
 }
 
-// campaignEarly has a replica with GroupConfig.Campaign stand for election without waiting for its
-// timeout. It repeats that every campaignInterval ticks, for at most one election timeout. It stops
-// earlier when the term changes or a leader is known.
+// campaignEarly makes a replica that was created with GroupConfig.Campaign stand for election
+// without waiting for its election timeout. It is called at each tick, and campaigns every
+// campaignInterval ticks, for at most one election timeout. It stops earlier when the term changes
+// or a leader is known, because leadershipMoved then sets campaignTicks to 0.
 func (g *group) campaignEarly(core *raft.Core) {
 	if g.campaignTicks == 0 {
 		return
@@ -67,8 +75,8 @@ func (g *group) campaignEarly(core *raft.Core) {
 
 // bumpEpoch proposes the command of Config.EpochBump, once for each term in which this node leads
 // group 0. That command raises the cluster's epoch, which counts the leaderships of group 0.
-// bumpEpoch is first called in the turn in which the new leader sends its empty first entry. If the
-// core has no capacity for the command then, a later turn tries again.
+// bumpEpoch is called with every output of the leader's core. So if the core refuses the command
+// for lack of capacity, a later call tries again.
 func (w *worker) bumpEpoch(g *group, term wire.Term) {
 	if w.e.cfg.EpochBump == nil || g.bumpedTerm == term {
 		return
@@ -79,10 +87,11 @@ func (w *worker) bumpEpoch(g *group, term wire.Term) {
 	}
 }
 
-// tickDeposed counts the ticks since this replica lost the leadership with proposals pending. The
-// new leader's first commit shows whether their entries have survived. If that does not arrive
-// within two election timeouts, they fail with CodeUnknownOutcome. They fail immediately if this
-// replica could not apply them anyway, because its disk or machine hangs.
+// tickDeposed is called at each tick after this replica has lost the leadership while proposals
+// were pending. The new leader's first commit will show whether their entries have survived. If it
+// does not arrive within two election timeouts, the proposals fail with CodeUnknownOutcome. They
+// fail immediately if this replica could not apply them anyway, because its disk or machine hangs
+// (Serves is false).
 func (g *group) tickDeposed() {
 	g.deposedTicks++
 	if int(g.deposedTicks) > 2*g.e.cfg.electionTicks() || !g.localCondition().Serves() {
@@ -93,8 +102,9 @@ func (g *group) tickDeposed() {
 	}
 }
 
-// checkReady closes the channel of Ready once group 0 has applied an entry of the current leader's
-// term. For any other group it does nothing, so only one worker ever closes the channel.
+// checkReady closes the channel that Engine.Ready returns, once g is group 0 and has applied an
+// entry of the current leader's term. For any other group it does nothing, so only one worker ever
+// closes the channel.
 func (e *Engine) checkReady(g *group) {
 	if g.id != wire.MetadataGroup || e.isReady.Load() {
 		return
@@ -110,21 +120,23 @@ func (e *Engine) checkReady(g *group) {
 // leader's term. It stays closed.
 func (e *Engine) Ready() <-chan struct{} { return e.ready }
 
-// tenure bounds how long a proposal waits for a leader that has been replaced. It stands for the
-// leadership of one term, as one replica sees it, and a proposal waits within the tenure of the
-// leader that it went to.
+// tenure bounds how long a proposal waits for a leader that has been replaced. A tenure stands for
+// one leader in one term, as this replica sees it. A proposal that goes to that leader waits only
+// until the tenure's context ends.
 //
-// A leader that was replaced usually still answers what it had accepted. One whose state machine
-// hangs never does, although its node is alive. So a tenure has three stages:
+// A leader that was replaced usually still answers the proposals that it had accepted, so the wait
+// should not end immediately. But a leader whose state machine hangs never answers, although its
+// node is alive. So a tenure has three stages:
 //
 //  1. It is current while its leader is the known one.
 //  2. It has expired when there is no leader, or one of another term. Proposals still wait, and the
-//     tenure ages. It becomes current again if its leader is back in the same term.
+//     tenure ages by one with each tick. It becomes current again if its leader is back in the
+//     same term.
 //  3. It has ended at the age of two election timeouts. Its context is cancelled, and its proposals
 //     fail with an unknown outcome.
 //
 // A tenure does not age while this replica is still applying the entries of its term, because the
-// former leader may be doing the same.
+// former leader may be doing the same, and will answer afterwards.
 type tenure struct {
 	g    *group
 	term wire.Term
@@ -133,7 +145,7 @@ type tenure struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
-	// Owned by the worker.
+	// Only the worker uses the remaining fields.
 	expired bool // it is in worker.expiredTenures, or has ended
 	age     int  // ticks that it has aged since it expired
 }
@@ -148,8 +160,9 @@ func (t *tenure) context() context.Context {
 
 func (t *tenure) ended() bool { return t.age > 2*t.g.e.cfg.electionTicks() }
 
-// tenureAfter returns the tenure of view v, which replaces old, and lets the old tenure expire if
-// its leader is gone. While there is no leader, a view keeps the tenure of the last one.
+// tenureAfter returns the tenure for the view v, which is about to replace the view old. If old's
+// leader is gone, it marks old's tenure as expired. If v has no leader, it keeps that tenure, since
+// its leader may come back.
 func (g *group) tenureAfter(old, v *view) *tenure {
 	t := old.tenure
 	if t != nil && !t.expired && (v.leader == wire.NoNode || v.term != t.term) {

@@ -7,9 +7,10 @@ import (
 	"math"
 )
 
-// Sentinels that a DecodeError wraps.
+// These are the errors that a DecodeError wraps.
 var (
-	// ErrShort says that the input ends before the value does, or declares more than is left of it.
+	// ErrShort means that the input ends in the middle of a value, or that a length in it exceeds
+	// the bytes that are left.
 	ErrShort = errors.New("input too short")
 	// ErrKind says that the input has another kind of msgpack value than was expected.
 	ErrKind = errors.New("unexpected kind of value")
@@ -21,17 +22,17 @@ var (
 	ErrTrailing = errors.New("trailing bytes")
 )
 
-// DecodeError says where and why bytes from outside cannot be understood.
+// DecodeError says where and why a Reader's input cannot be decoded.
 type DecodeError struct {
-	// Offset is that of the offending value in the Reader's input.
+	// Offset is the position of the offending value in the Reader's input.
 	Offset int
-	// What was being read.
+	// What names the kind of value that was being read.
 	What string
 	// Err is one of ErrShort, ErrKind, ErrLimit, ErrInvalid, ErrTrailing.
 	Err error
 }
 
-// Error names what, where and why.
+// Error implements the error interface.
 func (e *DecodeError) Error() string {
 	return fmt.Sprintf("decode %s at byte %d: %v", e.What, e.Offset, e.Err)
 }
@@ -42,22 +43,26 @@ func (e *DecodeError) Unwrap() error { return e.Err }
 // Reader reads msgpack values one by one from a byte slice. It allocates only for strings and
 // failures, and checks every declared length against the bytes left.
 //
-// The first failure sticks: every later call returns the zero value, so a decoder reads all its
-// fields and looks at Err once. A count is 0 after a failure, so loops over it end.
+// In msgpack, each value begins with one byte, its code, which says what kind of value it is. For a
+// small number, or a short string or array, the code itself holds the number or the length. These
+// are the "fix" forms. Otherwise the number or the length follows the code, in big-endian order.
 //
-// Integers are accepted in any width and as non-negative signed ones too, as other encoders
-// write them.
+// After the first failure, every later call returns the zero value. So a decoder can read all its
+// fields, and check Err once at the end. A count is 0 after a failure, so loops over it end.
+//
+// An integer is accepted in any width, and also in a signed form if it is not negative, because
+// other encoders write it so.
 type Reader struct {
 	buf []byte
 	off int
 	err *DecodeError
 }
 
-// NewReader returns a Reader over b, which must not change while the Reader or what aliases it is
-// in use.
+// NewReader returns a Reader over b. The caller must not change b while it uses the Reader, or a
+// slice that Bytes has returned.
 func NewReader(b []byte) *Reader { return &Reader{buf: b} }
 
-// Reset makes r read b from its start, without a failure.
+// Reset makes r read b from its start, and clears any failure.
 func (r *Reader) Reset(b []byte) { *r = Reader{buf: b} }
 
 // Err returns the first failure, always a *DecodeError, or nil.
@@ -132,6 +137,7 @@ func (r *Reader) Uint() uint64 {
 	return r.wideUint()
 }
 
+// wideUint reads an integer whose value follows its code, in 1, 2, 4 or 8 bytes.
 func (r *Reader) wideUint() uint64 {
 	off := r.off
 	c := r.code("uint")
@@ -172,7 +178,8 @@ func (r *Reader) UintMax(limit uint64) uint64 {
 	return v
 }
 
-// Bytes reads binary or nil and returns it aliasing the input, its capacity cut to its length.
+// Bytes reads a binary value or nil. The result points into the input. Its capacity equals its
+// length, so appending to it does not overwrite the input.
 func (r *Reader) Bytes() []byte {
 	if r.Nil() {
 		return nil
@@ -230,8 +237,9 @@ func (r *Reader) length(what string, lo, hi, code8, code16, code32 byte) uint64 
 	return 0
 }
 
-// code reads the byte that says what kind of value follows. After a failure it returns 0, which no
-// caller accepts.
+// code reads the first byte of the next value. After a failure it returns 0, which is the code of
+// the small number 0. No caller accepts that, since Uint handles small numbers without
+// calling code.
 func (r *Reader) code(what string) byte {
 	if r.Len() == 0 {
 		r.Fail(what, ErrShort)
@@ -241,7 +249,7 @@ func (r *Reader) code(what string) byte {
 	return r.buf[r.off-1]
 }
 
-// number reads size bytes of big endian number, size in 1, 2, 4, 8.
+// number reads a big-endian number of size bytes. size is 1, 2, 4 or 8.
 func (r *Reader) number(what string, size int) uint64 {
 	if r.Len() < size {
 		r.Fail(what, ErrShort)

@@ -34,20 +34,22 @@ type route struct {
 	keyspace string
 	// endpoints are client URLs with the scheme of this port. There is at least one.
 	endpoints []url.URL
-	// tls says that the port has TLS. anonymous says that it admits unknown callers without a
-	// certificate, who reach only keyspaces that are open or have Auth on. A plain port on loopback
-	// has both fields false, because it trusts all its callers.
+	// tls is true if the port has TLS. anonymous is true if it admits callers without a certificate
+	// but does not trust them, so that they reach only keyspaces that are open or have Auth on. A
+	// port without TLS on loopback has both fields false, because it trusts all its callers.
 	tls, anonymous bool
-	// otherCA says that clients are shown the operator's server certificate, which the cluster's CA
-	// does not verify.
+	// otherCA is true if the port presents a server certificate that the operator has supplied
+	// (--etcd-cert). Clients cannot verify that one with the cluster's CA.
 	otherCA bool
-	// These describe the keyspace. auth says that it has Auth on, and is valid unless authUnknown
-	// is set. isNew says that it was just created.
+	// The remaining fields describe the keyspace. trustsCAs is true if it accepts the client
+	// certificates of further CAs. auth is true if it has Auth on, and means nothing if authUnknown
+	// is set. isNew is true if it was just created.
 	open, trustsCAs, suspended, auth, authUnknown bool
 	isNew                                         bool
 }
 
-// serveInstructions serves ops.ConnectService. It wakes no sleeping keyspace.
+// serveInstructions answers a call of ops.ConnectService with the snippets for one keyspace. It
+// does not wake the keyspace if that sleeps.
 func (s *Server) serveInstructions(
 	ctx context.Context,
 	_ flotilla.NodeID,
@@ -70,12 +72,14 @@ func (s *Server) serveInstructions(
 		isNew:     q.New,
 	}
 	if r.tls {
+		// See which certificate a client of the first endpoint would be shown: the node's own, or
+		// another.
 		node := &s.host.TLS().Current().Certificate
 		r.otherCA = s.cfg.certificateFor(serverNameFor(r.endpoints[0]), node) != node
 	}
 
-	// Find out whether Auth is on, if clients may come without a certificate. A new keyspace has
-	// it off.
+	// If clients may come without a certificate, the snippets depend on whether Auth is on, so ask
+	// the keyspace. A new keyspace has it off.
 	if !q.New && (!r.tls || r.anonymous) {
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.ElectionTimeout/2)
 		defer cancel()
@@ -89,7 +93,8 @@ func (s *Server) serveInstructions(
 	return ops.Instructions{Snippets: r.snippets()}, nil
 }
 
-// listedEndpoints returns the client URLs of the first nodes whose port is like this one's.
+// listedEndpoints returns the client URLs of up to maxListedEndpoints nodes whose etcd port has the
+// same scheme as this one. If it finds none, it returns this port's own address.
 func (s *Server) listedEndpoints() (urls []url.URL) {
 	scheme := "https"
 	if s.cfg.Plain {
@@ -109,6 +114,8 @@ func (s *Server) listedEndpoints() (urls []url.URL) {
 	return urls
 }
 
+// snippets returns all snippets for r, beginning with any steps that are needed before a client can
+// connect.
 func (r route) snippets() (all []ops.Snippet) {
 	if r.suspended {
 		all = append(all, ops.Snippet{
@@ -128,11 +135,12 @@ func (r route) snippets() (all []ops.Snippet) {
 	return append(all, r.inPlainText()...)
 }
 
-// withCertificate returns the snippets for a port with TLS. They use a certificate of the cluster,
-// which reaches its keyspace under any host name, with Auth on or off.
+// withCertificate returns the snippets for a port with TLS. They use a client certificate from the
+// cluster's CA. Such a certificate names its keyspace, and so works under any host name, with Auth
+// on or off.
 func (r route) withCertificate() []ops.Snippet {
 	dir := r.keyspace
-	if dir == "ca" { // the tenant gets this directory, and ca has the CA's key
+	if dir == "ca" { // the tenant is given dir, and must not get the directory ca with the CA's key
 		dir = "ca-client"
 	}
 
@@ -235,7 +243,7 @@ func (r route) kubernetesInPlainText() ops.Snippet {
 }
 
 // etcdctl returns the snippet for etcdctl. It uses flags and no environment variables, because a
-// variable that was left from another keyspace would lead there.
+// variable that was left over from another keyspace's snippet would lead to that keyspace.
 func (r route) etcdctl(flags, note string) ops.Snippet {
 	action := "endpoint health"
 	if r.isNew {
@@ -248,6 +256,8 @@ func (r route) etcdctl(flags, note string) ops.Snippet {
 	}
 }
 
+// goClient returns the Go statement that creates a client. fields is the source text of further
+// fields of its Config, beginning with a comma.
 func (r route) goClient(fields string) string {
 	var quoted []string
 	for _, u := range r.endpoints {

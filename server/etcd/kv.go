@@ -8,8 +8,13 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// kvPut serves etcd's Put. The request stays encoded until the machine applies it, in mvcc/put.go.
-// The package comment describes the whole path.
+// This file serves etcd's KV service. A call is one request of a client, with its keyspace already
+// chosen. Requests and responses stay in protobuf's encoding: this server only checks a request,
+// and the keyspace's state machine decodes it and builds the answer. answerOf decodes the machine's
+// result, and c.reply puts etcd's response header in front of it. The type encoded is a response in
+// several pieces. The package comment describes the whole path.
+//
+// kvPut serves etcd's Put.
 func (c *call) kvPut(request []byte) (encoded, error) { return c.serveOp(mvccwire.OpPut, request) }
 
 // kvRange serves etcd's Range.
@@ -22,9 +27,9 @@ func (c *call) kvDeleteRange(request []byte) (encoded, error) {
 	return c.serveOp(mvccwire.OpDeleteRange, request)
 }
 
-// kvTxn serves etcd's Txn. This server tags its own transactions for Lock and Campaign with a
-// mvccwire.ClaimMark, and replicas trust such a tag without checking the caller's rights. So kvTxn
-// drops any tags that a client has sent.
+// kvTxn serves etcd's Txn. This server marks its own transactions for Lock and Campaign with a
+// mvccwire.ClaimMark, and replicas trust such a mark without checking the caller's rights. So kvTxn
+// removes any marks that a client has put into its request.
 func (c *call) kvTxn(request []byte) (encoded, error) {
 	return c.serveOp(mvccwire.OpTxn, mvccwire.WithoutMarks(request))
 }
@@ -38,7 +43,8 @@ func (c *call) kvCompact(request []byte) (encoded, error) {
 // change something, and else as a query.
 func (c *call) serveOp(op mvccwire.Op, message []byte) (encoded, error) {
 	// A large transaction can have many small parts (comparisons and operations), and each takes
-	// memory when it is decoded. Reserve that memory first.
+	// about partMemory bytes when it is decoded. Reserve that memory first. A message of up to
+	// minCounted bytes is too small to matter.
 	if op == mvccwire.OpTxn && len(message) > minCounted {
 		if err := c.awaitMemory(countParts(message, 0) * partMemory); err != nil {
 			return nil, err
@@ -56,7 +62,8 @@ func (c *call) serveOp(op mvccwire.Op, message []byte) (encoded, error) {
 	defer c.countRead(time.Now())
 
 	var answer mvccwire.Answer
-	// A request that may read many keys runs as a scan, which has its own limits.
+	// A request that may read many keys runs as a scan, for which there are separate limits. A read
+	// of one key is short, and gets no extra time (the last argument).
 	if op == mvccwire.OpTxn || op == mvccwire.OpRange && hasRangeEnd(message) {
 		answer, err = answerOf(c.scan(request, traits.Serializable))
 	} else {
@@ -66,7 +73,8 @@ func (c *call) serveOp(op mvccwire.Op, message []byte) (encoded, error) {
 	return c.reply(answer, err)
 }
 
-// countRead counts a client's read of keys that ends now.
+// countRead records the duration of a read that has begun at the time began and ends now. It goes
+// into the keyspace's statistics, and to the callback Config.Read.
 func (c *call) countRead(began time.Time) {
 	took := time.Since(began)
 	c.keyspace.tenant.Meter.Read(took)
@@ -75,13 +83,15 @@ func (c *call) countRead(began time.Time) {
 	}
 }
 
+// hasRangeEnd reports whether an encoded RangeRequest asks for a range of keys, and not for a
+// single key.
 func hasRangeEnd(rangeRequest []byte) bool {
 	var fields [etcdfield.RangeRequestRangeEnd + 1][]byte
 	return mvccwire.Decode(rangeRequest, nil, fields[:]) == nil && len(fields[etcdfield.RangeRequestRangeEnd]) > 0
 }
 
-// rangeStream serves etcd's RangeStream. It reads each chunk only when the client has taken the
-// previous one.
+// rangeStream serves etcd's RangeStream, which returns a range of keys in several responses, called
+// chunks. It reads each chunk only when the client has taken the previous one.
 func (c *call) rangeStream() error {
 	message, err := c.recvRequest()
 	if err != nil {
@@ -103,7 +113,9 @@ func (c *call) rangeStream() error {
 		if last {
 			header = c.appendHeader(nil, chunk.Revision)
 		}
-		// Wrap the chunk as the RangeResponse inside a RangeStreamResponse, without copying it.
+		// A RangeStreamResponse has one field, which holds a RangeResponse. To avoid copying the
+		// chunk, send it after a separate piece, head, with that field's tag and length and the
+		// response header.
 		size := len(header) + len(chunk.Message)
 		head := mvccwire.AppendLength(nil, etcdfield.RangeStreamResponseRangeResponse, size)
 		head = append(head, header...)

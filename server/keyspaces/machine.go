@@ -17,17 +17,18 @@ import (
 )
 
 const (
-	// unmeteredBytes is the memory of a query or a batch that is too small to be worth reserving.
+	// unmeteredBytes is how much memory a query or a batch of commands may use without
+	// reserving it.
 	unmeteredBytes = 8 << 10
-	// guaranteedAnswerBytes is the memory that the responses to a batch of commands always get. So
-	// even while large reads have used up a keyspace's memory, its ordinary transactions are
-	// answered.
+	// guaranteedAnswerBytes is how much memory the responses to a batch of commands get even if the
+	// keyspace has none left. So ordinary transactions are answered even while large reads have
+	// used it up.
 	guaranteedAnswerBytes = 8 << 20
-	// changeCopies is how many times a change is counted in memory. It allows for the lists that
-	// are kept to undo the change and to write it.
+	// changeCopies is the factor by which the size of a change is multiplied when its memory is
+	// counted. It allows for the lists that are kept to undo the change and to write it.
 	changeCopies = 2
-	// queryWait bounds one wait of a query for memory. A replica cannot restore a snapshot while a
-	// query waits.
+	// queryWait bounds how long a query waits for memory at a time. The bound is needed because a
+	// replica cannot restore a snapshot while a query waits.
 	queryWait = 5 * time.Second
 )
 
@@ -36,9 +37,9 @@ const (
 //
 // tenant has the keyspace's accounts at this node: Memory is its part of the memory budget, Share
 // its part of the processors, and Meter measures its load. For each batch or query, machine makes a
-// memoryMeter. mvcc.Machine tells that meter before it allocates, and the meter takes the memory
-// from the account, as a reservation. A query also holds a slot, which is its turn at the
-// processors.
+// memoryMeter, which is unrelated to that Meter. mvcc.Machine tells the memoryMeter before it
+// allocates, and the memoryMeter takes the memory from the account, as a reservation. A query also
+// holds a slot, which is its turn at the processors.
 type machine struct {
 	*mvcc.Machine
 	node     *Node
@@ -64,11 +65,12 @@ func (n *Node) openMachine(id flotilla.GroupID) (flotilla.StateMachine, error) {
 }
 
 // Apply applies a batch of committed commands, and then notifies the parts of the node that track
-// them. It never waits for the memory budget. After it returns, the memory of a response is counted
-// by the node that delivers it to the client.
+// them. It never waits for the memory budget. The responses' memory is counted here only until
+// Apply returns. After that, the node that delivers a response to its client counts it.
 func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
-	// Pace holds the batch back while the keyspace's file does not keep up with its writes. It
-	// comes before Applying.Start, because that pause must not count as load.
+	// Pace sleeps if the keyspace's changes come faster than they can be written to its file. It is
+	// called before Applying.Start, which begins to measure the time spent applying, because that
+	// pause must not count as load.
 	m.Pace()
 	// A response counts twice, because the engine copies results.
 	meter := &memoryMeter{account: m.tenant.Memory, guaranteed: guaranteedAnswerBytes, copies: 2}
@@ -84,9 +86,9 @@ func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	after := m.Summary()
 	m.node.recordApplied(m.group, before, after)
 	// A recovery, or the promotion of a keyspace that follows a source, raises (bumps) the revision
-	// by a large step, and compacts up to there. The node derives the keyspace's rate of writes
-	// from its revision, so restart that measurement. Otherwise the step would show as a burst
-	// of writes.
+	// by a large step, and compacts up to there. That shows as a compact revision beyond the
+	// revision before the batch. The node derives the keyspace's rate of writes from its revision,
+	// so restart that measurement. Otherwise the step would show as a burst of writes.
 	if after.Compacted > before.Revision && slices.ContainsFunc(batch, mayBump) {
 		m.node.meters.begin(m.group, after.Revision)
 	}
@@ -107,8 +109,9 @@ func mayBump(c flotilla.Command) bool {
 		(mvccwire.Op(c.Data[0]) == mvccwire.OpRecover || mvccwire.Op(c.Data[0]) == mvccwire.OpLink)
 }
 
-// Restore loads a snapshot. While keyspaces compete for the processors, it pauses between its
-// reads. That matters because an import makes every replica of the keyspace restore at once.
+// Restore loads a snapshot. While keyspaces compete for the processors, Share.Reader pauses between
+// the reads, so that this keyspace takes only its share. That matters because an import makes all
+// replicas of the keyspace restore at the same time.
 func (m machine) Restore(at flotilla.Index, from io.Reader) error {
 	err := m.Machine.Restore(at, m.tenant.Share.Reader(m.node.ctx, from))
 	if err == nil {
@@ -117,8 +120,8 @@ func (m machine) Restore(at flotilla.Index, from io.Reader) error {
 	return err
 }
 
-// FreezeToCompare returns the state for a check of the replicas. Hashing that state counts as the
-// keyspace's work.
+// FreezeToCompare returns the state that is hashed when the replicas check that they are equal. It
+// wraps the state so that hashing it takes only the keyspace's share of the processors.
 func (m machine) FreezeToCompare() (flotilla.Frozen, string, error) {
 	state, format, err := m.Machine.FreezeToCompare()
 	if err != nil {
@@ -127,7 +130,7 @@ func (m machine) FreezeToCompare() (flotilla.Frozen, string, error) {
 	return fairFrozen{state, m}, format, nil
 }
 
-// fairFrozen is a state whose writing yields while keyspaces compete for the processors.
+// fairFrozen is a frozen state whose WriteTo pauses while keyspaces compete for the processors.
 type fairFrozen struct {
 	flotilla.Frozen
 	machine machine
@@ -138,11 +141,11 @@ func (f fairFrozen) WriteTo(w io.Writer) (int64, error) {
 	return f.Frozen.WriteTo(f.machine.tenant.Share.Writer(f.machine.node.ctx, w))
 }
 
-// QueryContext implements multiraft.ContextQuerier. A query that is refused memory waits for it and
-// runs again. The caller may pass an empty budget.Reservation in ctx. The response's memory then
-// stays reserved in it, until the caller closes it.
+// QueryContext implements multiraft.ContextQuerier. If the query is refused memory, QueryContext
+// waits for that memory and runs it again. The caller may pass an empty budget.Reservation in ctx.
+// The response's memory then stays reserved in it, until the caller closes it.
 func (m machine) QueryContext(ctx context.Context, request []byte) ([]byte, error) {
-	stack.Grow8KiB() // a query usually runs in a new goroutine
+	stack.Grow8KiB() // a query's goroutine is usually new; grow its stack in one step
 	meter := &memoryMeter{
 		ctx:         ctx,
 		account:     m.tenant.Memory,

@@ -15,18 +15,26 @@ import (
 	"flotilla/raft/wire"
 )
 
+// This file exports a keyspace that has lost its quorum, so that an operator can restore it. An
+// export is a file with the keyspace's state. A node with a replica makes it and holds it under an
+// exportHandle, and the node that serves the operator fetches it from there. Without a quorum, no
+// replica can catch up first. So the export must come from the surviving replica that has got
+// furthest, which survivorSearch finds.
+//
 // replicaProgress says how far one replica has applied its log, and what its quota is.
 type replicaProgress struct {
 	Index           flotilla.Index
 	Revision, Quota int64
 }
 
-// membersOf returns the nodes that have a replica of a group, or are to get one.
+// membersOf returns the nodes that have a replica of a group (g.Members), or are to get one
+// (g.Voters), sorted.
 func (n *Node) membersOf(id flotilla.GroupID) []flotilla.NodeID {
 	g, _ := n.host.View().FindGroup(id)
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(g.Members.Members(), g.Voters))))
 }
 
+// serveProgress answers a peer's call of progressService.
 func (n *Node) serveProgress(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (replicaProgress, error) {
 	machine, err := n.localMachine(ctx, id)
 	if err != nil {
@@ -36,7 +44,8 @@ func (n *Node) serveProgress(ctx context.Context, _ flotilla.NodeID, id flotilla
 	return replicaProgress{index, revision, machine.Summary().Quota}, nil
 }
 
-// localMachine returns this node's machine, however far behind it is.
+// localMachine returns the state machine of this node's replica, however far behind it is. It fails
+// with CodeUnknownGroup if there is no replica here, or if it is out of service.
 func (n *Node) localMachine(_ context.Context, id flotilla.GroupID) (*mvcc.Machine, error) {
 	machine := n.store.Lookup(id)
 	if s, here := n.host.Replica(id); machine == nil || !here || s.Err != nil {
@@ -49,10 +58,10 @@ func (n *Node) localMachine(_ context.Context, id flotilla.GroupID) (*mvcc.Machi
 	return machine, nil
 }
 
-// ExportRemains implements steward.Restorer: it exports a keyspace that has no quorum from its best
-// surviving replica. It asks all reachable nodes, and not only the members that the local catalog
-// lists. A replica may have moved just before the quorum was lost, and the catalog may never learn
-// of that.
+// ExportRemains implements steward.Restorer. It writes to w an export of a keyspace that has no
+// quorum, from its best surviving replica. It asks all reachable nodes, and not only the members
+// that the local catalog lists. A replica may have moved just before the quorum was lost, and the
+// catalog may never learn of that.
 func (n *Node) ExportRemains(ctx context.Context, id flotilla.GroupID, w io.Writer) (revision int64, err error) {
 	nodes := slices.Compact(slices.Sorted(slices.Values(slices.Concat(n.membersOf(id), n.host.Reached()))))
 	handle, err := exportFurthest(ctx, n.host, nodes, id)
@@ -82,13 +91,14 @@ type survivorSearch struct {
 	group flotilla.GroupID
 	// progress has the last response of each replica. A node that stops answering stays in it.
 	progress map[flotilla.NodeID]replicaProgress
-	// ends has where the logs of those replicas end, if their nodes have said so.
+	// ends has the term and index of the last entry in each replica's log, if its node has
+	// reported them.
 	ends map[flotilla.NodeID]logEnd
 	// failures has the last error of each node that was asked for the export.
 	failures map[flotilla.NodeID]error
 }
 
-// exportFurthest has the most advanced replica among nodes make an export.
+// exportFurthest finds the most advanced replica among nodes, and makes it write an export.
 func exportFurthest(
 	ctx context.Context,
 	via peerrpc.Caller,
@@ -141,7 +151,7 @@ func exportFurthest(
 				return handle, nil
 			}
 			search.failures[node] = err
-			// Waiting for a busy node does not count towards exportTimeout.
+			// Waiting for a busy node does not count towards exportTimeout, so restart that clock.
 			if flotilla.CodeOf(err) == wire.CodeOverloaded {
 				since = time.Now()
 			}
@@ -150,9 +160,10 @@ func exportFurthest(
 	}
 }
 
-// survey updates the progress of each replica. A node that refuses only for the moment, because it
-// is overloaded or in another epoch, is asked again. The first round alone takes queryTimeout if a
-// node is silent, so the retries go on for twice that time.
+// survey asks the nodes for their replicas' progress and for the ends of their logs, and records
+// the answers. A node that refuses only for the moment, because it is overloaded or in another
+// epoch, is asked again. If a node is silent, the first round alone takes queryTimeout. So that
+// there is time for retries even then, they go on for twice that long.
 func (search *survivorSearch) survey(ctx context.Context, nodes []flotilla.NodeID) {
 	for since := time.Now(); ; {
 		var again []flotilla.NodeID
@@ -182,8 +193,8 @@ func (search *survivorSearch) survey(ctx context.Context, nodes []flotilla.NodeI
 	}
 }
 
-// exportAt has node make an export. It refuses an export that is older than the progress that the
-// node reported, which happens if the replica is being rebuilt.
+// exportAt asks node to make an export. It refuses an export that is older than the progress that
+// the node has reported, which happens if the replica has been emptied to be rebuilt since.
 func (search *survivorSearch) exportAt(ctx context.Context, node flotilla.NodeID) (exportHandle, error) {
 	handle, err := staleExportService.Call(ctx, search.via, node, search.group)
 	if err != nil || handle.Revision >= search.progress[node].Revision {
@@ -199,9 +210,10 @@ func (search *survivorSearch) exportAt(ctx context.Context, node flotilla.NodeID
 	}
 }
 
-// best returns the nodes with the newest log, sorted. A node before version 0.4 does not report the
-// end of its log, and exports only what it has applied. Such a node is among the best only if no
-// other log goes beyond that.
+// best returns the nodes whose exports would have the newest state, sorted. Those are the nodes
+// with the newest log. A node before version 0.4 does not report the end of its log, and exports
+// only what it has applied. Such a node is among the best only if it has applied at least as far as
+// the newest log reaches.
 func (search *survivorSearch) best() []flotilla.NodeID {
 	var newest logEnd
 	for node := range search.progress {

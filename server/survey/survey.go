@@ -1,11 +1,12 @@
 // Package survey merges the reports of nodes into one view of their cluster, and evaluates its
-// health. A report is the status that one node gives of itself. The command line, /v1/status and
-// the status page only display the result. The package does no I/O and reads no clock.
+// health. A report is the status that one node gives of itself. Reports and the view have the same
+// type, protocol.Status. The command line, /v1/status and the status page only display the view.
+// The package does no I/O and reads no clock.
 //
 // The same reports give the same view, whichever node merges them. The exceptions are the fields
 // that protocol.Status defines as those of the answering node, which is the node that the client
-// has asked. A node of an older version gives a report without a verdict on its health. Such a
-// report still has leaders and indexes.
+// has asked. A node of an older version gives a report without a verdict on its health, but the
+// leaders and log indexes in that report are still used.
 package survey
 
 import (
@@ -18,14 +19,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// merger holds the input of Merge, and the view as it grows. A report is the status that one node
-// gives of itself, and the view is the merged status of the cluster.
+// merger holds the input of Merge, and the view as it grows. The lists of groups and nodes are
+// copied from the report with the newest catalog. Each entry is then completed from the other
+// reports.
 type merger struct {
-	// own is the report of the answering node. reports has it too.
+	// own is the report of the answering node. reports has all reports by node, including own.
 	own       *protocol.Status
 	reports   map[wire.NodeID]*protocol.Status
-	reporters []wire.NodeID // sorted
-	// failures says why the nodes that were asked gave no report.
+	reporters []wire.NodeID // the keys of reports, sorted
+	// failures has an error for each node that was asked and gave no report.
 	failures map[wire.NodeID]error
 	// up has the nodes that have reported, or that some reporter is connected to.
 	up   map[wire.NodeID]bool
@@ -35,9 +37,9 @@ type merger struct {
 	fenced []string
 }
 
-// Merge returns the view of the cluster. own is the report of the answering node, and failures says
-// why nodes that were asked gave none. Groups in reports must be sorted by id. The reports are not
-// changed.
+// Merge returns the view of the cluster. own is the report of the answering node, others are the
+// reports of other nodes, and failures has an error for each node that was asked and gave none. The
+// groups in each report must be sorted by id. The reports are not changed.
 func Merge(own *protocol.Status, others []*protocol.Status, failures map[wire.NodeID]error) *protocol.Status {
 	m := merger{
 		own:      own,
@@ -52,7 +54,7 @@ func Merge(own *protocol.Status, others []*protocol.Status, failures map[wire.No
 			Transfers: own.Transfers,
 		},
 	}
-	newest := own // the report with the newest catalog
+	newest := own // the report with the newest catalog, which is group 0's state
 	for _, r := range others {
 		m.reports[r.Node] = r
 		if groupIn(r, wire.MetadataGroup).Applied > groupIn(newest, wire.MetadataGroup).Applied {
@@ -88,7 +90,8 @@ func Merge(own *protocol.Status, others []*protocol.Status, failures map[wire.No
 	return m.view
 }
 
-// addReport adds the connections, transfers and traffic of one report.
+// addReport adds one report's connections to m.up, and its snapshot transfers and traffic to
+// the view.
 func (m *merger) addReport(r *protocol.Status) {
 	m.up[r.Node] = true
 	for _, n := range r.Nodes {
@@ -124,7 +127,8 @@ func (m *merger) receives(node, sender wire.NodeID, g wire.GroupID) bool {
 }
 
 // mergeNode completes n, which is a copy from the report with the newest catalog. What the node
-// says about itself takes precedence. It counts as up if any reporter reaches it.
+// says about itself in its own report takes precedence. The node counts as up if any reporter
+// reaches it.
 func (m *merger) mergeNode(n *protocol.NodeStatus) {
 	self := nodeIn(m.reports[n.ID], n.ID)
 	n.Report, n.Version = self.Report, cmp.Or(self.Version, n.Version)
@@ -135,7 +139,8 @@ func (m *merger) mergeNode(n *protocol.NodeStatus) {
 	}
 }
 
-// count fills the summary, and the replicas and leaderships of each node.
+// count fills in the view's summary, and each node's number of replicas and of groups that
+// it leads.
 func (m *merger) count() {
 	sum := &m.view.Summary
 	replicas := map[wire.NodeID]int{}
@@ -145,7 +150,8 @@ func (m *merger) count() {
 		for _, r := range g.Replicas {
 			replicas[r.Node]++
 		}
-		// Count the group once, however many voters it lacks.
+		// g.Short is the number of working voters that the group lacks. Count the group once,
+		// however many those are.
 		sum.GroupsShort += min(g.Short, 1)
 	}
 
@@ -165,7 +171,8 @@ func (m *merger) count() {
 // unlisted stands for a group that a report does not have. It is never changed.
 var unlisted protocol.GroupStatus
 
-// groupIn returns group id of r, which may be nil.
+// groupIn returns the entry of group id in the report r. It returns &unlisted if there is none, or
+// if r is nil.
 func groupIn(r *protocol.Status, id wire.GroupID) *protocol.GroupStatus {
 	if r != nil {
 		i, found := sort.Find(len(r.Groups), func(i int) int {
@@ -178,7 +185,8 @@ func groupIn(r *protocol.Status, id wire.GroupID) *protocol.GroupStatus {
 	return &unlisted
 }
 
-// nodeIn returns node id of r, or the zero value. r may be nil.
+// nodeIn returns the entry of node id in the report r. It returns the zero value if there is none,
+// or if r is nil.
 func nodeIn(r *protocol.Status, id wire.NodeID) protocol.NodeStatus {
 	if r != nil {
 		if i := slices.IndexFunc(r.Nodes, func(n protocol.NodeStatus) bool { return n.ID == id }); i >= 0 {

@@ -8,8 +8,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The commands that recover group 0. They work at any level, because the level cannot be raised
-// without that group.
+// This file defines the administrative commands that bring groups back after they have permanently
+// lost their quorum, with their requests and replies. NewCommand[Request, Reply] declares a
+// command, and its Op says who may send it (Rights), whether a client may repeat it (Retry), how it
+// is audited, and which upgrade level the cluster needs. Each command has a twin that only returns
+// the plan.
+//
+// The nodes that are lost are called gone, and the others survivors. A recovery continues from the
+// survivor with the most up-to-date replica, called the source. A data group is any group but
+// group 0.
+//
+// PlanRecovery and Recover are for group 0. They work at any upgrade level, because the level
+// cannot be raised without that group.
 var (
 	PlanRecovery = NewCommand[LostNodes, Recovery](Op{
 		Name:   "cluster recover --dry-run",
@@ -34,12 +44,12 @@ var (
 // LostNodes names the nodes that are permanently lost, sorted.
 type LostNodes struct {
 	Nodes []wire.NodeID
-	// WithQuorum accepts a group 0 that has its quorum, which then removes the nodes by ordinary
-	// commits. Version 0.4 does not know it.
+	// WithQuorum lets the recovery go ahead even if group 0 still has its quorum. The group then
+	// removes the nodes by ordinary commits. Version 0.4 does not know this field.
 	WithQuorum bool `record:",optional"`
 }
 
-// NodeList writes ids as the flag --gone takes them: 1,2,3.
+// NodeList formats ids as the flag --gone takes them: 1,2,3.
 func NodeList(ids []wire.NodeID) string {
 	return strings.ReplaceAll(strings.Trim(fmt.Sprint(ids), "[]"), " ", ",")
 }
@@ -52,37 +62,39 @@ func NodePhrase(ids []wire.NodeID) string {
 	return "nodes " + NodeList(ids)
 }
 
-// Recovery describes a recovery of group 0 that is planned, or Done.
+// Recovery describes a recovery of group 0. It is a plan, unless Done is set.
 type Recovery struct {
 	Done      bool          `json:"done"`
 	Gone      []wire.NodeID `json:"gone"`
 	Survivors []wire.NodeID `json:"survivors"`
-	// Source is the node with the most up-to-date replica, in a plan. Changes after the entry
-	// KeptUpTo of its log may be missing.
+	// Source is the node with the most up-to-date replica, and is set only in a plan. KeptUpTo is
+	// the index up to which group 0's log is kept. Later changes may be lost.
 	Source   wire.NodeID `json:"source,omitzero"`
 	KeptUpTo wire.Index  `json:"kept_up_to"`
-	// NewestKeyspace is the one that was created last among those that are kept.
+	// NewestKeyspace is the name of the most recently created keyspace that the recovered
+	// catalog has.
 	NewestKeyspace string `json:"newest_keyspace,omitzero" cut:"text"`
 	Epoch          uint64 `json:"epoch"`
 	// FirstFree is the lowest id for new groups, once the recovery is done.
 	FirstFree wire.GroupID `json:"first_free_group,omitzero"`
-	// Finalizes says that the recovery raises the upgrade level.
+	// Finalizes is true if the recovery raises the cluster's upgrade level.
 	Finalizes bool `json:"finalizes_upgrade"`
 	// Serving counts the data groups that have a quorum. WithoutQuorum lists the others, and
-	// MoreWithoutQuorum counts the overflow.
+	// MoreWithoutQuorum counts those that did not fit into that list.
 	Serving           uint64               `json:"groups_with_majority"`
 	WithoutQuorum     []GroupWithoutQuorum `json:"without_majority,omitzero" max:"groups"`
 	MoreWithoutQuorum uint64               `json:"more_without_majority,omitzero"`
 	// Unknown are the groups that a survivor has a replica of although the catalog does not
 	// know them.
 	Unknown []wire.GroupID `json:"unknown_groups,omitzero" cut:"groups"`
-	// KeptQuorum says that group 0 needs no election, and so loses nothing. It is set only in the
-	// reply to LostNodes.WithQuorum.
+	// KeptQuorum is true if group 0 still has its quorum, and so loses nothing. It is set only in
+	// the reply to a request with WithQuorum.
 	KeptQuorum bool `json:"group_0_kept_quorum,omitzero" record:",optional"`
 }
 
-// The commands that recover a group of kv whose majority was removed. They store nothing that an
-// earlier version cannot read.
+// PlanGroupRecovery and RecoverGroup are for one group of package kv, after the nodes with a
+// majority of its voters have been removed from the cluster. They work at any upgrade level,
+// because they store nothing that an earlier version cannot read.
 var (
 	PlanGroupRecovery = NewCommand[LostGroup, GroupRecovery](Op{
 		Name:   "group recover --dry-run",
@@ -111,36 +123,41 @@ type LostGroup struct {
 	AcceptEmpty bool
 }
 
-// GroupRecovery describes the recovery of a data group. Done says that the group, or its Successor,
-// has a quorum.
+// GroupRecovery describes the recovery of a data group. Done is true if the group, or its
+// Successor, has a quorum.
 type GroupRecovery struct {
 	Group     wire.GroupID  `json:"group"`
 	Done      bool          `json:"done"`
 	Survivors []wire.NodeID `json:"replicas_left,omitzero"`
-	// Source has the most up-to-date replica, if one is needed and survives. Writes after the entry
-	// KeptUpTo of its log are lost.
+	// Source is the node with the most up-to-date replica, if one is needed and survives. Writes
+	// after the entry KeptUpTo of its log are lost.
 	Source   wire.NodeID `json:"source,omitzero"`
 	KeptUpTo wire.Index  `json:"kept_up_to,omitzero"`
-	// Successor is the empty group that has taken over the shards.
+	// Successor is the new, empty group that has taken over the lost group's shards of kv's keys,
+	// or 0.
 	Successor wire.GroupID `json:"successor,omitzero"`
-	// NewIncarnation says that the backup has begun a new life (a separate history), because it may
-	// have had a later state of the group than Source.
+	// NewIncarnation is true if the backup has begun a new life (a separate history), because it
+	// may have had a later state of the group than Source. It has nothing to do with a node's
+	// incarnation.
 	NewIncarnation bool `json:"new_backup_life,omitzero"`
 
-	// Keyspace is empty for any other group.
+	// Keyspace is the group's name if it is a keyspace, and otherwise empty.
 	Keyspace string `json:"keyspace,omitzero" cut:"text" record:",optional"`
-	// From is what the group comes back from. It is empty if the group has a quorum.
+	// From says where the group's state is recovered from, as one of the constants below. It is
+	// empty if the group has a quorum.
 	From string `json:"from,omitzero" cut:"text" record:",optional"`
-	// Problem says why the group cannot come back or has not, and what to do.
+	// Problem says why the group cannot be recovered, or why its recovery has failed, and what
+	// to do.
 	Problem string `json:"problem,omitzero" cut:"text" record:",optional"`
-	// Revision is the last one that Source has applied, if its replica says so. Its log may have
-	// later ones, which are kept.
+	// Revision is the last revision that Source has applied, or 0 if its replica has not reported
+	// one. Its log may have later revisions, which are kept.
 	Revision int64 `json:"revision,omitzero" record:",optional"`
-	// Follows says that the keyspace follows a source, and Switching that it was about to take over
-	// from it.
+	// Follows is true if the keyspace is a copy that follows an etcd or another keyspace, which is
+	// unrelated to the field Source. Switching is true if it was about to take over from that
+	// original.
 	Follows   bool `json:"follows,omitzero" record:",optional"`
 	Switching bool `json:"switching,omitzero" record:",optional"`
-	// Backup is zero if the backup has nothing of the group.
+	// Backup describes what the backup has of the group. It is zero if it has nothing.
 	Backup BackupCopy `json:"backup,omitzero" record:",optional"`
 }
 
@@ -152,7 +169,7 @@ const (
 	FromNothing  = "nothing"  // it does not come back, and Problem says why
 )
 
-// Name returns what an operator calls the group.
+// Name returns the group's name for messages: "keyspace NAME" or "group ID".
 func (g *GroupRecovery) Name() string {
 	if g.Keyspace != "" {
 		return "keyspace " + g.Keyspace
@@ -160,8 +177,8 @@ func (g *GroupRecovery) Name() string {
 	return fmt.Sprint("group ", g.Group)
 }
 
-// The commands that recover all groups that have lost their quorum. Package disaster calls them
-// around Recover.
+// PlanGroups and RecoverGroups are for all data groups that have lost their quorum. Package
+// disaster uses them together with Recover, to recover a whole cluster.
 var (
 	PlanGroups = NewCommand[LostGroups, GroupPlans](Op{
 		Name:   "cluster recover groups --dry-run",
@@ -187,11 +204,11 @@ var (
 // even if each has a Problem.
 const MaxGroupsPerRequest = 1000
 
-// LostGroups asks for many groups at once.
+// LostGroups is the request of PlanGroups and RecoverGroups. A long plan is fetched in pages.
 type LostGroups struct {
 	// Gone are the nodes that a plan treats as removed, although they may not be yet.
 	Gone []wire.NodeID
-	// After is GroupPlans.Next of the page before, or 0.
+	// After is GroupPlans.Next of the previous page, or 0 for the first page.
 	After wire.GroupID
 	// Groups are those to recover. A plan ignores them.
 	Groups []wire.GroupID `max:"groups"`
@@ -199,20 +216,23 @@ type LostGroups struct {
 	WithoutBackup bool
 }
 
-// GroupPlans describes the recovery of many groups. A plan has only those without a quorum.
+// GroupPlans describes the recovery of many groups. A plan lists only the groups that have
+// no quorum.
 type GroupPlans struct {
 	Groups []GroupRecovery `max:"groups"`
 	// Next is where the next page of a plan begins, or 0 after the last.
 	Next wire.GroupID
-	// Finalizes says that a keyspace among Groups needs a higher upgrade level than the
-	// cluster has.
+	// Finalizes is true if the recovery raises the cluster's upgrade level, because a keyspace
+	// among Groups needs a higher one.
 	Finalizes bool
 	// BackupError says why the backup cannot be read.
 	BackupError string `cut:"text"`
 	// OnlyInBackup are the keyspaces that the catalog has lost. Only the first page of a plan
 	// has them.
 	OnlyInBackup []GroupRecovery `max:"groups"`
-	// Listed, unless 0, says that BackupError is a StillListing, and has its Objects.
+	// Listed is not 0 if BackupError means only that the node is still listing the backup
+	// (StillListing). It is then the number of objects listed so far, and the request should be
+	// repeated.
 	Listed uint64 `record:",optional"`
 }
 

@@ -13,13 +13,19 @@ import (
 )
 
 const (
-	// deletesAtOnce is the most that S3 deletes in one request.
+	// deletesAtOnce is the largest number of objects that S3 deletes in one request.
 	deletesAtOnce = 1000
 	// singleDeletes is how many deletions run concurrently at a server that cannot delete in bulk.
 	// The S3 client keeps that many connections.
 	singleDeletes = 16
 )
 
+// Delete removes the objects with the given keys. It is no error if an object does not exist.
+//
+// S3 has a bulk request that deletes many objects, but not all compatible servers support it. So
+// Delete tries that request first (deleteTogether), and falls back to one request for each object
+// (deleteEach). b.do repeats a call while the server throttles it. missing reports whether an error
+// means "no such object".
 func (b *s3) Delete(ctx context.Context, keys []string) error {
 	for some := range slices.Chunk(keys, deletesAtOnce) {
 		if err := b.do(ctx, func() error { return b.deleteSome(ctx, some) }); err != nil {
@@ -29,12 +35,13 @@ func (b *s3) Delete(ctx context.Context, keys []string) error {
 	return nil
 }
 
-// deleteSome deletes keys with one bulk request, and falls back to a request for each key if the
-// server refuses that. The next call tries the bulk request again, because status 400 also has
-// transient causes.
+// deleteSome deletes up to deletesAtOnce keys with one bulk request, and falls back to a request
+// for each key if the server refuses that. The refusal is not remembered, because status 400 also
+// has transient causes.
 func (b *s3) deleteSome(ctx context.Context, keys []string) error {
-	// For Google's storage, the S3 client turns a bulk request into one deletion after the other,
-	// and reports no result for the keys that are gone. deleteTogether needs a result for each key.
+	// Do not use the bulk request for Google's storage. There the S3 client turns it into one
+	// deletion after the other, and reports no result for the keys that are gone already.
+	// deleteTogether would take those for failures.
 	if s3utils.IsGoogleEndpoint(*b.client.EndpointURL()) {
 		return b.deleteEach(ctx, keys)
 	}
@@ -53,7 +60,8 @@ func (b *s3) deleteSome(ctx context.Context, keys []string) error {
 // answers with status 200 even if it has deleted none.
 func (b *s3) deleteTogether(ctx context.Context, keys []string) error {
 	objects := make([]minio.ObjectInfo, len(keys))
-	left := map[string]bool{} // the keys without a result, since the S3 client drops some errors
+	// the keys without a result so far; the client drops some errors silently
+	left := map[string]bool{}
 	for i, key := range keys {
 		objects[i].Key = b.prefix + key
 		left[objects[i].Key] = true
@@ -66,9 +74,9 @@ func (b *s3) deleteTogether(ctx context.Context, keys []string) error {
 
 	for r := range results {
 		delete(left, r.ObjectName)
-		// Keep the first error. Ignore "no such key" for a single key, which is deleted already.
-		// But if that error has an HTTP status, it is the answer to the whole request, and nothing
-		// was deleted.
+		// Keep the first error. "No such object" is normally the result for one key, and is
+		// ignored, since that object is gone. But if that error has an HTTP status, it is the
+		// answer to the whole request, and nothing was deleted.
 		if !missing(r.Err) || minio.ToErrorResponse(r.Err).StatusCode != 0 {
 			err = cmp.Or(err, r.Err)
 		}
@@ -81,6 +89,7 @@ func (b *s3) deleteTogether(ctx context.Context, keys []string) error {
 	return err
 }
 
+// deleteEach deletes keys with one request each, several at a time, and stops at the first error.
 func (b *s3) deleteEach(ctx context.Context, keys []string) error {
 	group, running := errgroup.WithContext(ctx)
 	group.SetLimit(singleDeletes)

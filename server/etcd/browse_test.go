@@ -138,11 +138,11 @@ func TestTheBrowserPagesThroughKeysAndVersions(t *testing.T) {
 
 		versions := func(revision int) string {
 			page := etcdcaller.Browse(s, fmt.Sprint("default/history?key=k&revision=", revision), "")
-			text := ""
+			var text strings.Builder
 			for _, k := range page.Keys {
-				text += string(k.Value) + " "
+				text.WriteString(string(k.Value) + " ")
 			}
-			return fmt.Sprint(text, page.Older, page.Compacted)
+			return fmt.Sprint(text.String(), page.Older, page.Compacted)
 		}
 		wantError(t, equal(versions(0), "11 10 9 8 7 6 5 4 3 2 3 false"), nil)
 		wantError(t, equal(versions(3), "1 0 0 false"), nil)

@@ -10,17 +10,26 @@ import (
 )
 
 const (
-	// maxFirstPassHits is how many hits the first pass over a range keeps. If there are more, the
-	// keys are scanned a second time.
+	// This file answers etcd's Range. A first pass counts the keys and measures the response. If
+	// the range is short, that pass has kept all its keys, and the response is built from them.
+	// Otherwise a second pass builds it. So the memory grows with the response, and not with the
+	// range. The file uses these words:
+	//   - A draft is the working copy of the keyspace's state on which a request runs. d.out is its
+	//     response, and d.work counts its effort, in steps.
+	//   - A span is a range of keys.
+	//   - A candidate is a key of the range that passes the request's filters.
+	//   - A pair is the encoded key and value, as a response has them.
+	//
+	// maxFirstPassHits is how many candidates the first pass keeps.
 	maxFirstPassHits = 1024
 	// hitBytes is the size of a hit in memory.
 	hitBytes = 72
 )
 
 // hit is a key that a request has matched, with its version. A version comes from the index, and
-// has all that is known of one change of the key except its value. The value is in the change's
-// record, which is read only when the response is built. A "pair" is the encoded key and value, as
-// a response has them.
+// has all that is known of one change of the key except its value. Its field count is what etcd
+// calls the key's version. The value is in the change's record, which is read only when the
+// response is built.
 type hit struct {
 	key []byte
 	version
@@ -45,6 +54,7 @@ func (d *draft) readAt(revision int64) (int64, error) {
 	return revision, d.checkRevision(revision)
 }
 
+// filtered reports whether r sets any of the four filters on revisions. 0 means not set.
 func (r *rangeRequest) filtered() bool { return r.minMod|r.maxMod|r.minCreate|r.maxCreate != 0 }
 
 // ordered reports whether r names a sort order that differs from ascending keys. A request with a
@@ -59,16 +69,13 @@ func (r *rangeRequest) admits(v version) bool {
 		(r.maxMod == 0 || v.revision <= r.maxMod) && (r.maxCreate == 0 || v.created <= r.maxCreate)
 }
 
-// counter counts the keys of a span at a revision. A transaction passes countKeys, and a Range on
-// its own passes countCached.
+// counter counts the keys of a span at a revision. A Range on its own passes countCached, which
+// uses counts that this replica has cached. A transaction passes countKeys, because its work must
+// be the same on all replicas.
 type counter func(s span, revision int64) int64
 
 // rangeKeys answers a Range. As in etcd, the count in the response ignores the limit and the
 // filters.
-//
-// A first pass counts the keys and measures the response. If the range is short, that pass has kept
-// all its keys, and the response is built from them. Otherwise a second pass builds it. So the
-// memory grows with the response, and not with the range.
 func (d *draft) rangeKeys(r *rangeRequest, count counter) error {
 	revision, err := d.readAt(r.revision)
 	if err != nil {
@@ -78,7 +85,7 @@ func (d *draft) rangeKeys(r *rangeRequest, count counter) error {
 	defer d.keepHits(stats.hits)
 	switch {
 	case int64(len(stats.hits)) == stats.candidates:
-		// The first pass has kept all candidates, which are the keys that pass the filters.
+		// The first pass has kept all candidates.
 		err = d.appendHits(r, d.sortAndLimit(r, stats.hits))
 	case r.sorts():
 		err = d.sortedRange(r, &stats)
@@ -99,20 +106,20 @@ func appendMoreAndCount(b []byte, more bool, count int64) []byte {
 	return mvccwire.AppendInt(b, etcdfield.RangeResponseCount, count)
 }
 
-// rangeStats is the result of the first pass over a range.
+// rangeStats is the result of the first pass over a range. count is the number of all keys in the
+// range, and candidates the number of candidates that the pass has gathered.
 //
-// The candidates are the keys that pass the filters, from which the response is chosen. count is
-// the number of all keys in the range. If the response is in the order of the keys, the pass stops
-// gathering after limit+1 candidates, of which the last only shows that there are more. It also
-// stops there for a request that has a sort target, but neither a sort order nor a filter. etcd
-// sorts only those first keys in that case too.
+// If the response is in the order of the keys, the pass stops gathering after limit+1 candidates.
+// The last of them only shows that there are more. The pass also stops there for a request that has
+// a sort target, but neither a sort order nor a filter. In that case etcd, too, sorts only those
+// first keys.
 type rangeStats struct {
 	revision          int64
 	count, candidates int64
 	hits              []hit       // the first candidates
 	responseSize      encodedSize // the size of a response with the candidates up to the limit
 	smallest, largest int64       // the sizes of the candidates' pairs
-	keyBytes          int64       // of all candidates
+	keyBytes          int64       // the total size of the candidates' keys
 }
 
 // more reports whether the range has candidates beyond the limit.
@@ -124,6 +131,7 @@ func (stats *rangeStats) more(r *rangeRequest) bool { return r.limit > 0 && stat
 func (d *draft) firstPass(r *rangeRequest, revision int64, count counter) rangeStats {
 	stats := rangeStats{revision: revision, hits: d.hits[:0], smallest: math.MaxInt64}
 	if !r.keysOnly {
+		// noPairs is the size of a response that has no stored pairs yet.
 		stats.responseSize = noPairs
 	}
 
@@ -132,6 +140,7 @@ func (d *draft) firstPass(r *rangeRequest, revision int64, count counter) rangeS
 	// empty for a single key, which has no rest.
 	needsAll := r.limit <= 0 || r.ordered() || r.filtered() && r.target != byKey
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
+		// Record whether the request has read a key that has a lease.
 		d.noteLease(v, r.revision)
 		enough := r.countOnly || !needsAll && stats.more(r)
 		if enough && len(r.end) > 0 {
@@ -153,7 +162,8 @@ func (d *draft) addCandidate(r *rangeRequest, stats *rangeStats, h hit) {
 	if len(stats.hits) < maxFirstPassHits {
 		stats.hits = appendHit(stats.hits, h)
 	}
-	// Sorting by anything but the key costs more work, and yet more if the values are compared.
+	// Sorting by anything but the key costs lookupSteps for each candidate. Sorting by value adds
+	// the steps for reading and comparing the value.
 	if r.target != byKey {
 		d.work += lookupSteps + boolToInt(r.target == byValue)*h.valueSteps()
 	}
@@ -191,10 +201,12 @@ func (d *draft) candidatesAgain(r *rangeRequest, stats *rangeStats) iter.Seq[hit
 	}
 }
 
-// longRange answers a range in the order of its keys, without gathering them.
+// longRange answers a range in the order of its keys. It writes each pair to the response during
+// the second pass, without gathering the hits first.
 func (d *draft) longRange(r *rangeRequest, stats *rangeStats) error {
 	build, err := d.reserveResponse(stats.responseSize)
-	// The response is too large, or is only being measured.
+	// The response is too large, which is an error, or there is no memory for it, and only its
+	// length was counted.
 	if !build {
 		return err
 	}
@@ -221,7 +233,7 @@ func appendHit(hits []hit, h hit) []hit {
 	return append(hits, h)
 }
 
-// keepHits saves the memory of hits for the next range.
+// keepHits clears hits, and keeps the slice for the next range to reuse.
 func (d *draft) keepHits(hits []hit) {
 	clear(hits)
 	d.hits = hits
@@ -241,7 +253,8 @@ func (d *draft) appendHits(r *rangeRequest, hits []hit) error {
 	})
 }
 
-// keyPair returns a pair without its value. It is valid until the next use of d.pair.
+// keyPair returns the pair of h without its value. The result is in the buffer d.pair, and valid
+// until the next use of that.
 func (d *draft) keyPair(r *rangeRequest, h hit) []byte {
 	kv := mvccwire.KeyValue{
 		Key:            h.key,

@@ -7,20 +7,20 @@ import (
 )
 
 const (
-	// maxSortBytes bounds the values that a sort keeps in memory. The sort asks the meter for
-	// sortStep bytes at a time.
+	// maxSortBytes limits the memory of the values that a sort by value caches. The sort reserves
+	// that memory in steps of sortStep bytes.
 	maxSortBytes = 256 << 20
 	sortStep     = 1 << 20
-	// valueOverhead is the memory of a kept value besides its bytes.
+	// valueOverhead is the memory that a cached value takes besides its bytes.
 	valueOverhead = 96
 
 	// A sort with a limit gathers at most this many candidates (keys that pass the filters), and
-	// then drops all but the best. With fewer candidates, ties come out in the same order as
-	// in etcd.
+	// then drops all but those that sort first. With fewer candidates, ties come out in the same
+	// order as in etcd.
 	//
-	// With more, the order of ties may differ. In a command that must not change the outcome, and
-	// it does not: a transaction that has read maxSortedByCommand keys has exceeded its bound on
-	// work, so none of its later operations depends on that order.
+	// With more, the order of ties may differ. The outcome of a command must not depend on that,
+	// and it does not. A transaction that has read maxSortedByCommand keys has exceeded its limit
+	// on work, so none of its later operations depends on that order.
 	maxSortedByQuery   = 1 << 16
 	maxSortedByCommand = 1 << 20
 )
@@ -28,27 +28,33 @@ const (
 // sorts reports whether the response to r has another order than that of the keys.
 func (r *rangeRequest) sorts() bool { return r.target != byKey || r.order == orderDescend }
 
-// sortedRange answers a range request that asks for another order than that of the keys. A first
-// pass (range.go) has counted the candidates, which are the keys that pass the filters, and has
-// measured their sizes in stats. There were too many to keep, so sortedRange gathers them in a
-// second pass. Each becomes a hit, which is a key's version without its value. The encoded key and
-// value in the response are called a pair.
+// sortedRange answers a range request that asks for another order than that of the keys. r.target
+// is the field to sort by. d is the draft, the working copy of the keyspace's state on which the
+// request runs.
+//
+// A first pass (range.go) has counted the candidates, which are the keys that pass the filters, and
+// has measured their sizes in stats. There were too many to keep, so sortedRange gathers them in a
+// second pass. Each becomes a hit, which has all about the key except its value. The encoded key
+// and value in the response are called a pair.
 //
 // Without a limit, all hits are gathered and sorted together. With a limit, the list is sorted and
-// cut to the limit whenever it is full, so its memory is bounded. That memory is reserved as
-// scratch, and counts until d.scratch is reset.
+// cut to the limit whenever it is full, so its memory is bounded.
+//
+// That memory is reserved as scratch, which counts until d.scratch is reset. reserveScratch may
+// deny it. The response is then only measured: its length is added to d.skipped, and nothing is
+// built. requireScratch may fail a query, but never a command.
 func (d *draft) sortedRange(r *rangeRequest, stats *rangeStats) error {
 	defer func() { d.scratch = 0 }()
 	bytesPerHit, capacity := int64(hitBytes), stats.candidates
 	if r.keysOnly {
-		// With keysOnly, each hit keeps its key. The key points into a tree node, and keeps that
-		// in memory.
+		// With keysOnly, each hit keeps its key. The key points into a node of the index tree, and
+		// so keeps that node in memory. Add the mean size of a key and its overhead there.
 		bytesPerHit += stats.keyBytes/stats.candidates + recordOverhead
 	}
 
-	// All candidates are in the response, so its length is known without a sort. If the response is
-	// only being measured (d.skipped counts the bytes that were left out), or the sort gets no
-	// memory, just add that length.
+	// The limit cuts nothing off. All candidates are in the response, so its length is known
+	// without a sort. If the response is already only being measured, or the sort gets no memory,
+	// just add that length.
 	if !stats.more(r) {
 		if err := d.checkLimit(stats.responseSize); err != nil {
 			return err
@@ -57,9 +63,9 @@ func (d *draft) sortedRange(r *rangeRequest, stats *rangeStats) error {
 			return nil
 		}
 	} else {
-		// Only the best r.limit candidates are in the response. Refuse early if the response would
-		// be too large even with the smallest pairs. The list must hold a quarter more than the
-		// limit, so that each cut makes room.
+		// Only the r.limit candidates that sort first are in the response. Refuse early if the
+		// response would be too large even with the smallest pairs. The list must hold at least a
+		// quarter more than the limit, so that each cut makes room.
 		if err := d.checkLimit(encodedSize{counted: r.limit * stats.smallest}); err != nil {
 			return err
 		}
@@ -74,7 +80,9 @@ func (d *draft) sortedRange(r *rangeRequest, stats *rangeStats) error {
 		if len(hits) == cap(hits) {
 			hits = d.sortAndLimit(r, hits)
 			if r.target == byKey {
-				slices.Reverse(hits) // back into the order of keys
+				// sortAndLimit has reversed the hits, and needs them in the order of their
+				// keys again.
+				slices.Reverse(hits)
 			}
 		}
 		if !r.keysOnly {
@@ -87,17 +95,17 @@ func (d *draft) sortedRange(r *rangeRequest, stats *rangeStats) error {
 	return d.appendHits(r, d.sortAndLimit(r, hits))
 }
 
-// sortedAtOnce returns how many candidates a sort with a limit may gather before it drops
-// the worst.
+// sortedAtOnce returns how many candidates a sort with a limit may gather before it cuts the list
+// to the limit.
 func (d *draft) sortedAtOnce(r *rangeRequest, stats *rangeStats) int64 {
 	// longest is the size of the response if all its pairs are as large as the largest candidate.
 	switch longest := (encodedSize{counted: responseTail + r.limit*(stats.largest+pairFraming)}); {
 	case d.isQuery || r.target == byKey:
 		return maxSortedByQuery
 	case stats.smallest != stats.largest && d.checkLimit(longest) != nil:
-		// The pairs differ in size, and the response may exceed its bound. Then the order of ties
-		// may decide whether the command is refused, and replicas of all releases must decide that
-		// alike. So sort all candidates together, which is what the other releases do.
+		// The pairs differ in size, and the response may exceed its size limit. Then the order of
+		// ties may decide whether the command is refused. Replicas that run different releases must
+		// decide that alike. The other releases sort all candidates together, so do the same.
 		return stats.candidates
 	}
 	return maxSortedByCommand
@@ -121,9 +129,11 @@ func (d *draft) sortAndLimit(r *rangeRequest, hits []hit) []hit {
 // sort orders hits by r's target. It uses the same unstable algorithm as package sort, so that ties
 // come out as in etcd.
 func (d *draft) sort(r *rangeRequest, hits []hit) {
+	// At the end, give back the memory that the cache of values has reserved.
 	defer func(scratch int64) { d.scratch = scratch }(d.scratch)
 	valueOf := d.valueCache()
 	slices.SortFunc(hits, func(a, b hit) int {
+		// Count the comparison, which lets a long query be stopped.
 		d.step()
 		if r.order == orderDescend {
 			a, b = b, a
@@ -141,8 +151,9 @@ func (d *draft) sort(r *rangeRequest, hits []hit) {
 	})
 }
 
-// valueCache returns a function that reads the value of a record, and keeps it for later
-// comparisons. Values for which there is no memory are read again each time.
+// valueCache returns a function that reads the value of the record at a position, and caches it for
+// later comparisons. Once there is no more memory, further values are read again each time. After a
+// failed read of the file (d.data.Err), the function reads nothing more.
 func (d *draft) valueCache() func(position) []byte {
 	values := map[position][]byte{}
 	usedBytes := 0

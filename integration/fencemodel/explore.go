@@ -11,28 +11,29 @@ import (
 	"flotilla/raft/wire"
 )
 
-// World bounds the model of the epoch fence, and says what can go wrong in it. Explore tries every
-// order of steps within these bounds.
+// World sets the bounds of a model of the epoch fence, and says what can go wrong in it. Explore
+// tries every order of steps within these bounds, and checks the Properties in each state.
+//
+// The epoch counts the leaderships of group 0. A node's fence refuses the frames of nodes that have
+// missed a new epoch. Every frame between nodes carries a stamp with two epochs of its sender: the
+// highest that it has heard of (Observed), and the one that it has applied (Applied). A fence
+// admits a frame only if Observed is at least the receiver's applied epoch. It grants "authority",
+// which a forwarded request needs, only if Applied is too.
 //
 // The model has three nodes and the committed log of group 0. A "bump" is the entry with which a
 // new leader raises the epoch. Each node has a disk, with its applied index and the epoch at that
 // index. It also has a fence in memory.
 //
-// Every frame between nodes carries a stamp with two epochs of its sender: the highest that it has
-// heard of (Observed), and the one that it has applied (Applied). A fence admits a frame only if
-// Observed is at least the receiver's applied epoch. It grants "authority", which a forwarded
-// request needs, only if Applied is too.
-//
-// A state of the model holds each node's fence as a plain stamp, so that states can be compared.
-// s.fence makes a real fence from that stamp, with the product's own Code. A step works on that
-// fence, and stores its new stamp.
+// The model drives the product's own code, which it gets as a Code. But states must be comparable,
+// so a state holds each node's fence as a plain stamp. A step calls state.fence to make a real
+// fence from that stamp, works on that fence, and stores its new stamp.
 type World struct {
-	// Terms is the number of elections of group 0, Entries the number of its committed entries, and
-	// Crashes the number of restarts.
+	// Terms limits the number of elections of group 0, Entries the number of its committed entries,
+	// and Crashes the number of restarts.
 	Terms   wire.Term
 	Entries int
 	Crashes int
-	// Forger is a fourth party with a valid certificate, which stamps its frames as it likes.
+	// Forger adds a fourth party with a valid certificate, which stamps its frames as it likes.
 	Forger bool
 }
 
@@ -63,6 +64,8 @@ func (v *Violation) Error() string {
 }
 
 // walk is one exploration. It is breadth first, so the path to a violation is a shortest one.
+// Methods such as log, save and frames each copy the present state, change the copy, and add it as
+// a successor with step.
 type walk struct {
 	World
 	code  *Code
@@ -99,7 +102,8 @@ func (w World) Explore(code Code) (states int, violation *Violation) {
 	return len(x.seen), x.found
 }
 
-// step records s as a successor of the present state.
+// step records s as a successor of the present state. format and args describe the step that leads
+// there. The nodes are interchangeable, so it sorts them, which makes equivalent states equal.
 func (x *walk) step(s state, format string, args ...any) {
 	s.sort()
 	if _, seen := x.seen[s]; !seen {
@@ -122,8 +126,10 @@ func (x *walk) require(property string, ok bool, format string, args ...any) {
 }
 
 // log explores the steps of group 0's log. A new leader is elected, or the leader commits an entry.
-// The entry is the leader's own bump (perhaps a second time), a bump that was delayed since an
-// earlier term, or any other command, for which bump is 0.
+// The variable bump is the term that the entry names:
+//   - the present term, for the leader's own bump, perhaps a second time;
+//   - an earlier term, for a bump that was delayed;
+//   - 0, for any other command.
 func (x *walk) log() {
 	if s := x.at; s.term < x.Terms {
 		s.term++
@@ -137,8 +143,9 @@ func (x *walk) log() {
 	}
 }
 
-// save lets node n apply its next entry. The node first commits the catalog's transaction, and then
-// raises its fence. It may crash in the transaction, or between the two.
+// save lets node n apply its next entry. The node first saves the entry's effect on its disk, in a
+// transaction of the catalog, and then raises its fence. It may crash in the transaction, or
+// between the two.
 func (x *walk) save(n int) {
 	s := x.at
 	before := s.nodes[n].disk
@@ -147,7 +154,8 @@ func (x *walk) save(n int) {
 	}
 
 	command := s.next(n)
-	// A planted fault: the fence is raised before the entry is on disk.
+	// FenceFirst is a fault that tests plant, to see that the model finds it: the fence is raised
+	// before the entry is on disk.
 	if x.code.FenceFirst {
 		fence := s.fence(x.code, n)
 		fence.Apply(apply(before, command).Epoch)
@@ -216,8 +224,8 @@ func (x *walk) frames(n int) {
 // forgedStamps returns the forged stamps that are worth trying on a node with this applied epoch.
 func forgedStamps(applied epoch.Epoch) []epoch.Stamp {
 	var all []epoch.Stamp
-	// Try the next epoch, both sides of the highest claim that a fence finds plausible, and the
-	// largest number.
+	// Try the next epoch, the highest one that a fence accepts as plausible (MaxJump ahead), the
+	// one after that, and the largest number.
 	for _, e := range []epoch.Epoch{applied + 1, applied + epoch.MaxJump, applied + epoch.MaxJump + 1, math.MaxUint64} {
 		all = append(
 			all,
@@ -267,8 +275,8 @@ func (x *walk) checkResync(n int) {
 }
 
 // quiesce checks that all nodes catch up from the present state, if no more elections and crashes
-// happen. A forger goes on forging. The leader's log has all entries, so the leader may be the node
-// that has applied least or the one that has applied most.
+// happen. A forger goes on forging. The model does not say which node leads, so quiesce tries two
+// extremes: the node that has applied least, and the one that has applied most.
 func (x *walk) quiesce() {
 	// The nodes are sorted by their applied index, so those two are the first and the last.
 	for _, lead := range []int{0, nodes - 1} {
@@ -319,7 +327,9 @@ func (x *walk) follow(s state, leader int) {
 	}
 }
 
-// search visits every state that can be reached from the zero value, until one breaks a property.
+// search is a simpler exploration, for the other models of this package. It visits every state that
+// can be reached from the zero value. It stops at the first state for which broken returns the name
+// of a property.
 func search[State comparable](
 	successors func(State) []State,
 	broken func(State) string,

@@ -10,20 +10,24 @@ import (
 	"flotilla/internal/recovery/revisions"
 )
 
+// maxBump is the most by which an operator may ask to raise the revision in a promotion.
 const maxBump = restore.MaxBumpRevision
 
-// promote makes the keyspace writable without its source, which the operator has declared lost.
+// promote makes the keyspace writable without its source, which the operator has declared lost. The
+// runner is the part of the keyspace's leader that does the work of its link to the source.
 //
 // The keyspace is a copy that has followed the source. A normal switch first fences the source, so
 // that it takes no more writes, and copies the rest. A promotion can do neither, so the writes that
 // have not reached the copy are lost. If the source comes back, watchFence fences it then.
 //
-// promote runs its checks, and stops if one has failed. That is no error: the caller sees it in
-// result.Checks. Otherwise it raises the keyspace's revision and commits the promotion. In the
-// result, Final is the last revision taken from the source, and Revision is the keyspace's own.
+// promote first runs its checks, each of which passes, warns or fails. If one fails, promote stops
+// without an error, and the caller sees the failure in result.Checks. Otherwise it raises the
+// keyspace's revision and commits the promotion. In the result, Final is the last revision taken
+// from the source, and Revision is the keyspace's revision after the raise.
 func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchResult, err error) {
 	own := r.checkOwnAlarms(ctx)
-	// only warn of the keyspace's alarms: there is no source to fall back on
+	// An alarm of the keyspace prevents a normal switch. Here it only causes a warning, because
+	// there is no source to stay with.
 	if own.Verdict == Failed {
 		own.Verdict = Warned
 	}
@@ -45,6 +49,7 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 		return result, errInterrupted
 	}
 
+	// Refusal is not nil if a check has failed.
 	if result.Refusal() != nil || ctx.Err() != nil {
 		return result, ctx.Err()
 	}
@@ -59,7 +64,8 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 		linkwire.LeaseWarning("a lease that the source granted in its last seconds"),
 		"a source that is only cut off takes writes until one of the keyspace's voters can reach and fence it: keep clients away from it",
 	}
-	// Warn if the new revision has more than 14 digits, which clients in Lua round.
+	// Warn if the new revision has more than 14 digits. Clients that are written in Lua round such
+	// numbers.
 	if revisions.Long(report.Revision + bump) {
 		result.Notes = append(result.Notes, revisions.Warning)
 	}
@@ -78,8 +84,9 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 	return result, nil
 }
 
-// checkPromotable checks that the copy has data, and warns if the data is doubtful or the
-// keyspace's clients may be writing to yet another place.
+// checkPromotable checks that the copy has data. It warns if the copy has diverged from its source.
+// It also warns if the keyspace's clients (its tenant) may have moved to a third place, and write
+// there instead of at the source.
 func (r *runner) checkPromotable() Check {
 	switch l := r.link(); l.State {
 	case linkwire.Copying:
@@ -93,13 +100,14 @@ func (r *runner) checkPromotable() Check {
 	return passed("the keyspace has the source's data up to revision %d", r.revision())
 }
 
-// mayBeMissing describes the data loss of a promotion.
+// mayBeMissing returns a note that tells the operator which writes a promotion loses.
 func mayBeMissing(r Report) string {
 	text := fmt.Sprintf("whatever the source wrote after revision %d is missing", r.Revision)
 	if r.SourceRevision > r.Revision {
 		text += fmt.Sprintf(", and it had reached at least revision %d", r.SourceRevision)
 	}
-	// r.Lag, the age of the copy, is known only once this leader has seen the copy catch up.
+	// r.Lag is the age of the copy. It is known only if r.Confirmed, which says that this leader
+	// has seen the copy catch up with the source.
 	if !r.Confirmed {
 		return text + "; this leader has never seen the keyspace caught up, so it cannot tell how old that revision is"
 	}

@@ -7,6 +7,17 @@ import (
 	"flotilla/raft/wire"
 )
 
+// This file reads the logs of the groups. The store is a series of files, the segments. Each commit
+// writes one blob to a segment, under a sequence number (seq). A blob has one record for each
+// group's update. An index in memory says where each group's entries are. It is made of spans, each
+// of which locates some consecutive entries in one record.
+//
+// State, Bounds and Term are answered from memory. Entries looks up the spans under the store's
+// lock (plan), and then reads the records without it (collector).
+//
+// A group is quarantined if the store cannot serve it any more, for example after damage. Term and
+// Entries then return the cause.
+//
 // State returns the state of group id, and whether the store holds that group.
 func (s *Store) State(id wire.GroupID) (wire.GroupState, bool) {
 	s.mu.RLock()
@@ -18,8 +29,8 @@ func (s *Store) State(id wire.GroupID) (wire.GroupState, bool) {
 	return g.state(), true
 }
 
-// Bounds returns the first and last index held of group id; last is first-1 when there are none,
-// and both are 0 for a group that is not held.
+// Bounds returns the first and the last index of the log of group id. If the log has no entries,
+// last is first-1. Both are 0 for a group that the store does not hold.
 func (s *Store) Bounds(id wire.GroupID) (first, last wire.Index) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -29,8 +40,9 @@ func (s *Store) Bounds(id wire.GroupID) (first, last wire.Index) {
 	return 0, 0
 }
 
-// Term returns the term of the entry at i. i may be one before the first index. Errors:
-// wire.ErrCompacted, wire.ErrUnavailable, ErrClosed, or the cause of the group's quarantine.
+// Term returns the term of the entry at i, which may be one before the first index. It fails with
+// wire.ErrCompacted for a lower index, and with wire.ErrUnavailable for an index beyond the end or
+// an unknown group. Other errors are ErrClosed and the cause of the group's quarantine.
 func (s *Store) Term(id wire.GroupID, i wire.Index) (wire.Term, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -46,8 +58,7 @@ func (s *Store) Term(id wire.GroupID, i wire.Index) (wire.Term, error) {
 	return g.term(i), nil
 }
 
-// readable returns group id, or the reason why it cannot be read. A group that is quarantined, such
-// as after damage, returns the cause of that. The caller holds mu.
+// readable returns group id, or the reason why it cannot be read. The caller holds mu.
 func (s *Store) readable(id wire.GroupID) (*group, error) {
 	if s.mu.closed {
 		return nil, ErrClosed
@@ -59,10 +70,12 @@ func (s *Store) readable(id wire.GroupID) (*group, error) {
 	return g, g.quarantineErr()
 }
 
-// Entries appends to dst the entries of [lo, hi): at least one if lo < hi, then as long as the sum
-// of their Size stays within maxBytes. Errors: wire.ErrCompacted below the log's start,
-// wire.ErrUnavailable above its end, ErrClosed, *CorruptionError, or why the group is quarantined.
-// After an error, dst is returned as it was.
+// Entries appends the entries of [lo, hi) to dst. It always appends the first, and then further
+// ones as long as the sum of their Size stays within maxBytes.
+//
+// It fails with wire.ErrCompacted if the range begins before the log, and with wire.ErrUnavailable
+// if it ends after the log. Other errors are ErrClosed, *CorruptionError and the cause of the
+// group's quarantine. After an error, dst is returned as it was.
 func (s *Store) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wire.Entry, error) {
 	// First find the entries in the index, under the lock. Then read them without it.
 	plan, err := s.plan(id, lo, hi, maxBytes)
@@ -85,15 +98,11 @@ func (s *Store) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, ma
 
 // segmentSpans is the part of a read that falls into one segment.
 //
-// The log is a series of files, the segments. Each commit writes one blob to a segment, under a
-// sequence number. A blob has one record for each group's update. The index in memory is made of
-// spans, each of which locates some consecutive entries of a group in one record.
-//
 // A segment's source is its open file. The source is acquired for the read, so that it stays open
-// without the store's lock. The reader must release it.
+// without the store's lock. Whoever gets a segmentSpans must release the source.
 type segmentSpans struct {
 	spans   []span
-	minSeq  uint64 // the lowest blob sequence among the spans
+	minSeq  uint64 // the lowest seq among the spans
 	segment segment
 }
 
@@ -116,7 +125,8 @@ func (s *Store) plan(id wire.GroupID, lo, hi wire.Index, maxBytes int) ([]segmen
 	return s.locate(g.spansIn(nil, lo, hi, maxBytes)), nil
 }
 
-// locate divides spans by segment and acquires the sources. The caller holds mu.
+// locate groups consecutive spans by their segment, and acquires the source of each. The caller
+// holds mu.
 func (s *Store) locate(spans []span) (plan []segmentSpans) {
 	for len(spans) > 0 {
 		part := segmentSpans{minSeq: spans[0].seq, segment: *s.mu.segments[spans[0].segment]}
@@ -131,7 +141,8 @@ func (s *Store) locate(spans []span) (plan []segmentSpans) {
 	return plan
 }
 
-// collector gathers the entries [lo, hi) of a group, limited by maxBytes as in Store.Entries.
+// collector gathers the entries [lo, hi) of a group, limited by maxBytes as in Store.Entries. used
+// is the size of the entries so far.
 type collector struct {
 	id             wire.GroupID
 	lo, hi         wire.Index
@@ -143,7 +154,8 @@ type collector struct {
 // entry, which is returned even if maxBytes is 0.
 func (c *collector) full() bool { return c.used > 0 && c.used >= c.maxBytes }
 
-// read collects the entries of part's spans, in at most one bbolt transaction.
+// read collects the entries of part's spans. withRecords supplies a function that fetches a record,
+// and opens at most one transaction of the segment's bbolt database for all of them.
 func (c *collector) read(part *segmentSpans) error {
 	return part.segment.source.withRecords(part.minSeq, func(record recordReader) error {
 		for i := 0; i < len(part.spans) && !c.full(); i++ {

@@ -9,11 +9,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// transferWait is a caller that waits for a group's leadership to move to the node to.
+// transferWait is a caller that waits for a group's leadership to move to the node to. That move is
+// called a transfer or a hand-over. The embedded caller receives the outcome, through respond.
 //
-// A transfer takes these steps:
-//   - The caller's goroutine queues a transferWait for the group's worker (request.beginTransfer).
-//   - The worker adds it to the list group.transfer, and tells the group's Raft core to hand over
+// Each group belongs to one worker, the only goroutine that may use the group's Raft core. A
+// transfer takes these steps:
+//   - The caller's goroutine queues a transferWait for the worker (request.beginTransfer).
+//   - The worker adds it to the list group.transfer, and tells the core to hand over
 //     (worker.beginTransfer).
 //   - When this node learns that another node leads, completeTransfers answers the callers in the
 //     list. A caller has succeeded if the new leader is the node that it asked for.
@@ -21,6 +23,9 @@ import (
 //
 // The node also gives up leaderships without a caller, as when it shuts down or its disk stalls.
 // See handOver.
+//
+// The worker calls the core through withActiveCore, which makes it carry out what the core then
+// asks for. g.view is the latest published copy of the group's role, leader and members.
 type transferWait struct {
 	caller
 	to  wire.NodeID
@@ -34,8 +39,8 @@ func (e *Engine) TransferLeader(ctx context.Context, id wire.GroupID, to wire.No
 	return err
 }
 
-// TransferLeaderAt asks the node with the id at to run TransferLeader. If that node does not lead
-// the group, it does not forward the request to the leader.
+// TransferLeaderAt asks the node at to run TransferLeader. If that node does not lead the group,
+// the request fails, and is not passed on to the leader.
 func (e *Engine) TransferLeaderAt(ctx context.Context, at wire.NodeID, id wire.GroupID, to wire.NodeID) error {
 	_, err := e.forward(ctx, e.ctx, at, forwardRequest{
 		group: id,
@@ -63,6 +68,7 @@ func (w *worker) beginTransfer(g *group, t *transferWait) {
 	if !t.accept() {
 		return
 	}
+	// The node's log has failed permanently.
 	if w.halted {
 		t.respond(outcome{err: g.haltedError()})
 		return
@@ -73,8 +79,8 @@ func (w *worker) beginTransfer(g *group, t *transferWait) {
 		return
 	}
 
-	// Refuse another voter that is behind. Proposals wait during a hand-over, and the hand-over
-	// would last until that voter has caught up.
+	// Refuse the transfer if its target is another voter whose log is behind. Proposals wait during
+	// a hand-over, and the hand-over would last until that voter has caught up.
 	if t.to != w.e.cfg.Self && g.view.Load().members.IsVoter(t.to) && slices.Contains(g.membersBehind(), t.to) {
 		t.respond(outcome{
 			err: g.errorf(wire.CodeUnreachable, "node %d is behind: try again when it has caught up", t.to),
@@ -82,8 +88,8 @@ func (w *worker) beginTransfer(g *group, t *transferWait) {
 		return
 	}
 
-	// List t before calling the core. If the core panics, the replica is taken out of service,
-	// which answers all callers in the list.
+	// Add t to the list before calling the core. If the core panics, the replica is taken out of
+	// service, which answers all callers in the list.
 	g.transfer = append(g.transfer, t)
 	w.withActiveCore(g, func(core *raft.Core) {
 		if err := core.TransferTo(t.to); err != nil {
@@ -120,8 +126,8 @@ func (g *group) completeTransfers(leader wire.NodeID) {
 	g.transfer = kept
 }
 
-// ageTransfers counts a tick, and fails all waiting transfers once one has waited for two election
-// timeouts.
+// ageTransfers is called at each tick. It fails all waiting transfers once one of them has waited
+// for two election timeouts.
 func (g *group) ageTransfers() {
 	for _, t := range g.transfer {
 		t.age++
@@ -139,8 +145,8 @@ func (g *group) endTransfers(why *wire.Error) {
 	g.transfer = nil
 }
 
-// handOver offers every group of this worker that this node leads to the group's best follower. It
-// returns the number of those groups.
+// handOver starts a transfer to the best follower in each of this worker's groups that this node
+// leads. It returns the number of those groups.
 func (w *worker) handOver() (led int) {
 	for _, g := range w.groups {
 		if g.core == nil || g.view.Load().role != raft.Leader {
@@ -160,9 +166,11 @@ func (w *worker) handOver() (led int) {
 // successor returns the voter that is best suited to take over, NoNode when there is none.
 func successor(core *raft.Core) wire.NodeID { return bestFollower(core).Node }
 
-// bestFollower returns the status of the voter that is best suited to take over. A voter that is
-// fit to lead and answers heartbeats comes first, then the one with the longest log, then the one
-// that was heard last. The result is zero if there is no other voter.
+// bestFollower returns the status of the voter that is best suited to take over, or zero if there
+// is no other voter. The criteria are, in this order:
+//  1. The voter is willing: it has not declared itself Unfit to lead, and has answered recently.
+//  2. It has the longest log (Match).
+//  3. It was heard most recently (the fewest QuietTicks).
 func bestFollower(core *raft.Core) (best raft.FollowerStatus) {
 	willing := func(f raft.FollowerStatus) int64 {
 		return oneIf(!f.Unfit && f.QuietTicks <= responsiveTicks)

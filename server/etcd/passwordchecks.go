@@ -19,28 +19,31 @@ const (
 	// maxVerified bounds the number of right passwords that a node remembers for one keyspace, and
 	// maxNodeVerified the number for all keyspaces. Further passwords are hashed at each login.
 	maxVerified, maxNodeVerified = 1024, 1 << 14
-	// checksPerUser is the number of a user's latest checks that a login can share.
+	// checksPerUser is the number of slots that each user has for checks (see passwordChecks).
 	checksPerUser = 4
 )
 
 // passwordRequest asks whether a password matches a hash. A busy node may send it to another node,
 // through passwordService.
 type passwordRequest struct {
+	// Group is the keyspace of the login.
 	Group flotilla.GroupID
 	// Anonymous says that the keyspace does not know the caller's connection. The checks of such
 	// callers wait in a separate queue, so that a flood of them does not delay the other callers.
 	Anonymous bool
 	// Name is the SHA-256 of the user name in the login. It keeps the checks of different names
-	// apart even if their Hash is the same, as it is for all users that do not exist. If the logins
-	// of such users shared checks, the timing would reveal that they do not exist.
+	// apart even if their Hash is the same. A login of a user that does not exist is checked
+	// against one stand-in hash. If the logins of such users shared checks, the timing would reveal
+	// that they do not exist.
 	Name           []byte
 	Hash, Password []byte
 }
 
 func (q passwordRequest) queue() queueName { return queueName{q.Group, q.Anonymous} }
 
-// checkedUser is whom a check is for. It includes the hash, which each login reads from the
-// keyspace, so the checks of an old password are never found once it is changed.
+// checkedUser identifies the user whom a check is for. It includes the hash of the user's password,
+// which each login reads from the keyspace. So once the password is changed, the checks of the old
+// one are never found again.
 type checkedUser struct {
 	queue      queueName
 	name, hash string
@@ -57,13 +60,18 @@ type checkedUser struct {
 // are taken. Every guess takes a slot, and gives it back only when it has been hashed. Guesses that
 // wait or were abandoned thus evict the right password, which then has to be hashed like any other.
 //
-// A check is closed (closeCheck) once it can never be shared again: it has ended without being
-// remembered, has expired, or was evicted. A closed check may still occupy its slot.
+// A check is in one of these states:
+//   - Running: open is true, and expiry is nil.
+//   - Abandoned: it still runs, but all its logins have left. open is false, and mac is set.
+//   - Remembered: open is true, and expiry is set.
+//   - Closed: it can never be shared again, because it has ended without being remembered, has
+//     expired, or was evicted. mac is nil. A closed check may still occupy its slot.
 type passwordChecks struct {
 	// ctx ends all checks, and running counts their goroutines.
 	ctx     context.Context
 	running sync.WaitGroup
-	// key is the key of the HMAC that stands for a password in memory. It never leaves the process.
+	// key is a random key for HMACs. A check is identified by the HMAC of its password, so that the
+	// password itself need not be kept. The key never leaves the process.
 	key []byte
 
 	mu sync.Mutex
@@ -91,18 +99,19 @@ type passwordCheck struct {
 	matches bool
 	err     error
 
-	// Under passwordChecks.mu.
+	// passwordChecks.mu guards the following fields.
 
 	// open says that further logins may share the check. It is false for a closed check, and for
 	// one that still runs after all its logins have left.
-	open    bool
+	open bool
+	// waiters counts the logins that wait for the outcome.
 	waiters int
-	// expiry is set while the password is remembered.
+	// expiry is the timer that closes a remembered check. It is nil in all other states.
 	expiry *time.Timer
 }
 
-// comparer computes the outcome of a check. Its context ends when no login waits for it any more.
-// It catches its own panics.
+// comparer compares the password with the hash, for one check. Its context ends when no login waits
+// for it any more. It must catch its own panics.
 type comparer func(context.Context) (matches bool, _ error)
 
 func newPasswordChecks(ctx context.Context) *passwordChecks {
@@ -206,8 +215,8 @@ func (p *passwordChecks) finish(user checkedUser, check *passwordCheck) {
 	p.underWay--
 	position := slices.Index(p.latest[user], check)
 	switch {
-	// The check was evicted, or ended without a result. If it has a slot it keeps it, because its
-	// password was not hashed.
+	// The check was evicted, or has failed. A failed check keeps its slot, because its password was
+	// not hashed, and such a guess must not be free.
 	case position < 0 || check.err != nil:
 	case check.matches && p.countVerified(user.queue.keyspace):
 		// The password is right, and the limits allow one more to be remembered.
@@ -260,8 +269,10 @@ func (p *passwordChecks) pending() int {
 	return p.underWay
 }
 
-// wait returns when all checks have ended. p.ctx must have ended. join looks at p.ctx under the
-// lock, so no check begins after pending has taken that lock.
+// wait returns when all checks have ended. p.ctx must have ended before the call.
+//
+// join looks at p.ctx under the lock before it begins a check. pending takes that lock too. So no
+// check can be added to p.running while wait is waiting for it.
 func (p *passwordChecks) wait() {
 	if p.pending() > 0 {
 		p.running.Wait()

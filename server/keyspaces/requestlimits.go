@@ -16,26 +16,34 @@ import (
 )
 
 const (
-	// MaxRequestBytes is the largest request of a client that a keyspace's log takes. It leaves 1
-	// KiB of a command for what the node adds to the request.
+	// Each node limits the requests at its etcd port, and an operator can set those limits for each
+	// node. Data that comes from elsewhere, such as an imported etcd, may have been written under
+	// higher limits. Its clients would then be refused here. This file finds the lowest limits of
+	// all nodes, and compares them with the largest writes in such data, to warn the operator.
+	//
+	// MaxRequestBytes is the size of the largest client request that fits into a keyspace's log. It
+	// is 1 KiB less than the largest command, because the node adds a little to each request.
 	MaxRequestBytes = MaxCommand - 1<<10
 	// reuseLimitsFor is how long the nodes' limits are remembered, so that the checks of many
 	// keyspaces share one round of calls.
 	reuseLimitsFor = 2 * time.Second
 )
 
-// RequestLimits are the limits on one request that etcd has too: its size, and the operations of a
-// transaction. They are exported for flotilla's own packages.
+// RequestLimits holds the two limits on one request that etcd has too: its size, and the number of
+// operations in a transaction. The type is exported for flotilla's own packages.
 type RequestLimits struct{ Bytes, TxnOps int64 }
 
-// DefaultRequestLimits returns those of etcd: 1.5 MiB and 128 operations.
+// DefaultRequestLimits returns etcd's defaults: 1.5 MiB and 128 operations.
 func DefaultRequestLimits() RequestLimits { return RequestLimits{Bytes: 3 << 19, TxnOps: 128} }
 
-// requestLimits has the limits of this node's etcd port, and the lowest of all nodes.
+// requestLimits holds the limits of this node's etcd port, and caches the lowest limits of
+// all nodes.
 type requestLimits struct {
-	own atomic.Pointer[RequestLimits] // nil without a port
+	own atomic.Pointer[RequestLimits] // nil if the node has no etcd port
 
-	gate   *fair.Gate // guards the fields below
+	// gate is a lock whose wait can be canceled. It guards lowest, and asked, the time at which the
+	// nodes were last asked.
+	gate   *fair.Gate
 	lowest RequestLimits
 	asked  time.Time
 }
@@ -47,9 +55,9 @@ func (n *Node) serveRequestLimits(context.Context, flotilla.NodeID, peerrpc.None
 	return n.requestLimits.own.Load(), nil
 }
 
-// LowestRequestLimits returns the limits within which every node takes a request. It leaves out the
-// nodes that are down, and those before version 0.5, which do not answer. If none has an etcd port,
-// the defaults count.
+// LowestRequestLimits returns the limits within which every node accepts a request. It leaves out
+// the nodes that are down, and those before version 0.5, which do not answer the call. If no node
+// has an etcd port, it returns the defaults.
 func (n *Node) LowestRequestLimits(ctx context.Context) (RequestLimits, error) {
 	r := &n.requestLimits
 	if err := r.gate.Acquire(ctx, 1); err != nil {
@@ -78,7 +86,8 @@ func (n *Node) LowestRequestLimits(ctx context.Context) (RequestLimits, error) {
 }
 
 // LargestWrites returns the sizes of the largest writes that this node's replica of g still has in
-// its keys and history. It reads all of them.
+// its keys and history. It reads the replica's whole state for that, within the keyspace's share of
+// the CPUs.
 func (n *Node) LargestWrites(ctx context.Context, g flotilla.GroupID) (largest etcdfile.Largest, _ error) {
 	m := n.store.Lookup(g)
 	if m == nil {
@@ -97,9 +106,10 @@ func (n *Node) LargestWrites(ctx context.Context, g flotilla.GroupID) (largest e
 	return largest, err
 }
 
-// Excess returns a sentence for each of the limits l that one of the largest writes of some data
-// has exceeded. Clients that repeat such a write would be refused, so each sentence says which flag
-// to raise.
+// Excess returns a warning for each limit in l that the writes described by largest exceed. Clients
+// that repeat such a write would be refused, so each warning says which flag to raise. In largest,
+// PairBytes is about one key with its value, and the other fields are about all puts of one
+// revision.
 //
 // The data shows only what each revision has stored, and not the request that made it. That is a
 // strong hint, but no proof. Nested transactions can put more keys than the limit on operations,
@@ -120,8 +130,8 @@ func (l RequestLimits) Excess(largest etcdfile.Largest) (sentences []string) {
 	return sentences
 }
 
-// BytesAdvice returns the end of a sentence about requests of needed bytes, which is above
-// the limit.
+// BytesAdvice returns the second half of a warning about requests that are too large. needed is the
+// size of such a request.
 func (l RequestLimits) BytesAdvice(needed int64) string {
 	text := fmt.Sprintf("and this cluster refuses requests over %s: raise --etcd-max-request-bytes at every node",
 		textutil.FormatSize(l.Bytes))
@@ -131,7 +141,7 @@ func (l RequestLimits) BytesAdvice(needed int64) string {
 	return text
 }
 
-// TxnOpsAdvice ends a sentence about transactions with more operations than the limit.
+// TxnOpsAdvice returns the second half of a warning about transactions with too many operations.
 func (l RequestLimits) TxnOpsAdvice() string {
 	return fmt.Sprintf("and this cluster refuses transactions of over %d operations: raise --etcd-max-txn-ops at every node",
 		l.TxnOps)

@@ -20,10 +20,17 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// ServerName is the name by which a client chooses a keyspace.
+// This file connects tests to a keyspace, in two ways. Client, ClientAs and Cluster.Connect return
+// etcd's own client, which retries calls and rewrites errors. The function and the method Dial
+// return a bare gRPC connection, which does neither. The functions use no TLS. The methods of
+// Cluster use it if the cluster was started with the option Secure, and then present the
+// administrator's certificate.
+//
+// ServerName returns the host name by which a client selects a keyspace.
 func ServerName(keyspace string) string { return keyspace + testbed.Domain }
 
-// dialOptions choose the keyspace, and find a restarted node soon.
+// dialOptions returns the options that select the keyspace, and make a connection find a restarted
+// node soon.
 func dialOptions(keyspace string) []grpc.DialOption {
 	return []grpc.DialOption{
 		grpc.WithAuthority(ServerName(keyspace)),
@@ -44,12 +51,12 @@ func Client(keyspace string, endpoints ...string) (*clientv3.Client, error) {
 	return ClientAs("", "", keyspace, endpoints...)
 }
 
-// ClientAs is Client with a login, unless user is empty.
+// ClientAs is like Client, but logs in as user, unless that is empty.
 func ClientAs(user, password, keyspace string, endpoints ...string) (*clientv3.Client, error) {
 	return newClient(nil, user, password, keyspace, endpoints)
 }
 
-// Connect is ClientAs, with the administrator's certificate if the cluster is Secure.
+// Connect is like ClientAs, but uses TLS if the cluster is Secure.
 func (c *Cluster) Connect(user, password, keyspace string, endpoints ...string) (*clientv3.Client, error) {
 	secure, err := c.clientTLS(keyspace)
 	if err != nil {
@@ -58,7 +65,8 @@ func (c *Cluster) Connect(user, password, keyspace string, endpoints ...string) 
 	return newClient(secure, user, password, keyspace, endpoints)
 }
 
-// clientTLS returns nil unless the cluster is Secure.
+// clientTLS returns the TLS configuration with the administrator's certificate, or nil if the
+// cluster is not Secure.
 func (c *Cluster) clientTLS(keyspace string) (*tls.Config, error) {
 	if !c.Secure {
 		return nil, nil
@@ -72,7 +80,8 @@ func newClient(secure *tls.Config, user, password, keyspace string, endpoints []
 	return clientv3.New(cfg)
 }
 
-// Config aims etcd's client at a keyspace. secure is nil for a port without TLS.
+// Config returns the configuration with which etcd's client reaches a keyspace. secure is nil for a
+// port without TLS.
 func Config(secure *tls.Config, keyspace string, endpoints ...string) clientv3.Config {
 	return clientv3.Config{
 		Endpoints:   endpoints,
@@ -83,8 +92,8 @@ func Config(secure *tls.Config, keyspace string, endpoints ...string) clientv3.C
 }
 
 // AddUser adds a user with a role of the same name, which has the given right to the keys below
-// prefix. An empty prefix grants no keys, which suits root. Without a password the user can only
-// come in by certificate.
+// prefix. With an empty prefix, the role gets no right. That suits root, which needs none. With an
+// empty password, the user can authenticate only by certificate.
 func AddUser(
 	ctx context.Context,
 	auth clientv3.Auth,
@@ -108,7 +117,7 @@ func AddUser(
 	return err
 }
 
-// EnableAuth adds the user root and switches Auth on.
+// EnableAuth adds the user root, and turns etcd's authentication on.
 func EnableAuth(ctx context.Context, auth clientv3.Auth, rootPassword string) error {
 	if err := AddUser(ctx, auth, "root", rootPassword, "", 0); err != nil {
 		return err
@@ -117,8 +126,7 @@ func EnableAuth(ctx context.Context, auth clientv3.Auth, rootPassword string) er
 	return err
 }
 
-// ClientTLS loads the directory of a client certificate as etcd's tools do. serverName may
-// be empty.
+// ClientTLS loads a client certificate from dir as etcd's tools do. serverName may be empty.
 func ClientTLS(dir, serverName string) (*tls.Config, error) {
 	return transport.TLSInfo{
 		TrustedCAFile: filepath.Join(dir, "ca.crt"),
@@ -128,13 +136,13 @@ func ClientTLS(dir, serverName string) (*tls.Config, error) {
 	}.ClientConfig()
 }
 
-// Dial returns a bare connection to a keyspace, which retries no call and rewrites no error. Calls
-// wait until it is up.
+// Dial returns a bare connection to a keyspace, without TLS. Its calls wait until the connection
+// is up.
 func Dial(keyspace, endpoint string) (*grpc.ClientConn, error) {
 	return dial(nil, keyspace, endpoint)
 }
 
-// Dial is the function Dial, with the administrator's certificate if the cluster is Secure.
+// Dial is like the function Dial, but uses TLS if the cluster is Secure.
 func (c *Cluster) Dial(keyspace, endpoint string, more ...grpc.DialOption) (*grpc.ClientConn, error) {
 	secure, err := c.clientTLS(keyspace)
 	if err != nil {
@@ -153,8 +161,8 @@ func dial(secure *tls.Config, keyspace, endpoint string, more ...grpc.DialOption
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(math.MaxInt32)))...)
 }
 
-// Wait blocks until every node has answered a linearizable read of the keyspace Default. With Auth
-// on, ctx must carry a token.
+// Wait blocks until every node has answered a linearizable read of the keyspace "default". If
+// authentication is on, ctx must carry a login token.
 func (c *Cluster) Wait(ctx context.Context) error {
 	secure, err := c.clientTLS(Default)
 	if err != nil {

@@ -16,32 +16,38 @@ import (
 	"flotilla/internal/util/budget"
 )
 
-// Config describes a source.
+// Config describes a source, which is the etcd or the keyspace of another cluster that a keyspace
+// follows. The nodes of a source are called its members.
 type Config struct {
 	// Endpoints are the client URLs of its members, as ParseEndpoints returns them.
 	Endpoints []string
-	// Credentials is the absolute path of a directory, or empty.
+	// Credentials is the absolute path of a directory with the certificates or the password for the
+	// source. It is empty if none are needed.
 	Credentials string
-	// ClusterID is the id that every answer must have. If it is 0, the first answer sets it.
+	// ClusterID is the cluster id that every answer of the source must have. If it is 0, the id of
+	// the first answer is adopted.
 	ClusterID uint64
-	// Tenant is the tenant id that the source must have, if it is a keyspace of flotilla that
-	// reports one. With 0 any will do.
+	// Tenant is the tenant id that the source must have. That id identifies a keyspace of flotilla
+	// even across restores, and is checked only if the source reports one. 0 accepts any.
 	Tenant uint64
-	// Account is the memory account from which the events of watches are reserved. It also bounds
-	// the size of all answers. If it is nil, nothing is counted.
+	// Account is the memory budget against which the events of watches count. It also limits the
+	// size of any answer. If it is nil, there is no limit.
 	Account *budget.Account
 	// Dial opens a connection to HOST:PORT. The default is TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// Client calls a source, and fails over between its members. A view is a Client that has only one
-// of those members; see Members and Pin. A Client is safe for concurrent use.
+// Client calls a source. If one member fails, it tries the next. A Client is safe for
+// concurrent use.
+//
+// A view is a Client that is restricted to one member, and so never fails over. Members and Pin
+// return views.
 type Client struct {
 	cluster *cluster
-	members []*member // all of the cluster's, or one
+	members []*member // all members of the source, or one in a view
 }
 
-// cluster is what a Client shares with its views of single members.
+// cluster is the state that a Client shares with its views.
 type cluster struct {
 	cfg         Config
 	credentials credentialDir
@@ -53,6 +59,7 @@ type cluster struct {
 
 // New returns a client, which connects when it is first used.
 func New(cfg Config) (*Client, error) {
+	// false makes http the scheme if no URL has one.
 	endpoints, err := ParseEndpoints(cfg.Endpoints, false)
 	if err != nil {
 		return nil, err
@@ -93,8 +100,8 @@ func (c *Client) Close() {
 	}
 }
 
-// Members returns a view of each member, in the order of the endpoints. A view never fails over. It
-// shares c's connection, so it must not be closed.
+// Members returns a view of each member, in the order of the endpoints. A view shares c's
+// connection, so it must not be closed.
 func (c *Client) Members() []*Client {
 	views := make([]*Client, len(c.members))
 	for i, m := range c.members {
@@ -103,8 +110,8 @@ func (c *Client) Members() []*Client {
 	return views
 }
 
-// Pin returns the view of a member that has just answered a linearizable read, and the revision of
-// that read.
+// Pin makes a linearizable read at any member. It returns a view of the member that has answered,
+// and the revision of the read.
 func (c *Client) Pin(ctx context.Context) (view *Client, revision int64, err error) {
 	err = c.do(ctx, func(s *session) (err error) {
 		revision, err = s.revision(ctx)
@@ -134,14 +141,16 @@ func (c *Client) do(ctx context.Context, work func(*session) error) error {
 	first := int(c.cluster.preferred.Load())
 	for i := range c.members {
 		s := &session{member: c.members[(first+i)%len(c.members)], timeout: failoverTimeout}
+		// The last member gets more time, since there is none left to fail over to.
 		if i == len(c.members)-1 {
 			s.timeout = lastTimeout
 		}
 
 		began := time.Now()
 		err := s.run(ctx, work)
-		// markSuspect lets later calls begin at the next member. Do not blame this member if the
-		// caller's context has ended before the member has had suspectAfter to answer.
+		// If the error is the member's fault, mark it as suspect, which lets later calls begin at
+		// the next member. But do not blame it if the caller's context has ended less than
+		// suspectAfter into the attempt.
 		if isMemberFault(err) && (!ended(ctx) || time.Since(began) >= suspectAfter) {
 			s.markSuspect()
 		}
@@ -161,7 +170,7 @@ func (c *Client) do(ctx context.Context, work func(*session) error) error {
 	return worst
 }
 
-// doValue is Client.do for work with a result.
+// doValue is like Client.do, for work that returns a result.
 func doValue[T any](
 	ctx context.Context,
 	c *Client,
@@ -174,8 +183,8 @@ func doValue[T any](
 	return result, err
 }
 
-// ended reports whether ctx has ended. gRPC can see a deadline pass before the context's timer
-// has fired.
+// ended reports whether ctx has ended, or its deadline has passed. gRPC can fail a call for its
+// deadline before the context's own timer has fired.
 func ended(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
 	return ctx.Err() != nil || ok && time.Until(deadline) <= 0
@@ -187,7 +196,8 @@ func (c *cluster) maxMessage() int {
 	return int(min(c.cfg.Account.MaxReservation()/messageCopies, math.MaxInt32))
 }
 
-// inParallel calls work for each number below n, and stops at the first error.
+// inParallel calls work for each i from 0 to n-1, up to parallelCalls at a time. It stops at the
+// first error.
 func inParallel(ctx context.Context, n int, work func(ctx context.Context, i int) error) error {
 	if n == 1 {
 		return work(ctx, 0)

@@ -9,16 +9,22 @@ import (
 )
 
 const (
-	// helpAllFlag asks for the help with everything that --help abridges or leaves out.
+	// The help of a command has its usage line, examples, lists of its subcommands and flags, and a
+	// foot that says where to find more. The lists are divided into titled groups. To stay short,
+	// --help shows only the names for some groups, and leaves others out. --help-all describes
+	// them all.
+	//
+	// helpAllFlag is the flag that asks for the full help.
 	helpAllFlag = "--help-all"
 	// helpWidth is the width of a common terminal.
 	helpWidth = 80
-	// maxTermWidth bounds the left column of a list. A longer term gets a line of its own.
+	// maxTermWidth limits the left column of a list, which has the terms (see helpRow). A longer
+	// term gets a line of its own.
 	maxTermWidth = 24
 )
 
-// SetExamples gives commands the lines that their help and the manual page show. The key is a
-// command's path, like "kv put". The lines are kept in the command's Description.
+// SetExamples sets the example lines that each command's help and the manual page show. The key of
+// the map is a command's path, like "kv put". The lines are stored in the command's Description.
 func SetExamples(app *cli.App, examples map[string][]string) {
 	EachCommand(app.Commands, func(path string, c *cli.Command) {
 		c.Description = strings.Join(examples[path], "\n")
@@ -33,19 +39,20 @@ type helpPage struct {
 	all, abridged bool
 }
 
-// helpText returns the help of the command c at path, or that of the program if c is nil.
+// helpText returns the help of the command c at path, or that of the program if c is nil. all
+// selects the full help of --help-all.
 func helpText(app *cli.App, path string, c *cli.Command, all bool) string {
-	p, call := helpPage{all: all}, strings.TrimSpace("flotilla "+path)
+	p, commandLine := helpPage{all: all}, strings.TrimSpace("flotilla "+path)
 	if c == nil {
 		c = &cli.Command{Subcommands: app.Commands}
 		p.wrap("", "", app.Usage)
 	} else {
-		p.wrap("", "  ", call+" - "+c.Usage)
+		p.wrap("", "  ", commandLine+" - "+c.Usage)
 	}
 	if c.Action == nil {
-		p.wrap("\nUsage: ", "  ", call+" COMMAND [arguments] [flags]")
+		p.wrap("\nUsage: ", "  ", commandLine+" COMMAND [arguments] [flags]")
 	} else {
-		p.wrap("\nUsage: ", "  ", call+" "+c.ArgsUsage+" [flags]")
+		p.wrap("\nUsage: ", "  ", commandLine+" "+c.ArgsUsage+" [flags]")
 	}
 
 	p.writeExamples(c.Description)
@@ -53,14 +60,16 @@ func helpText(app *cli.App, path string, c *cli.Command, all bool) string {
 		return helpRow{name: sub.Name, term: sub.Name, text: summary(sub)}
 	})
 	writeGroups(&p, flagGroups(app, path, c), p.flagRow)
-	p.writeFoot(call, c)
+	p.writeFoot(commandLine, c)
 	return p.String()
 }
 
-// helpRow is a command or a flag in a list. term is its name with any placeholder. The first row of
-// a group has a heading.
+// helpRow is a command or a flag in a list. name is its bare name. term is the left column, which
+// for a flag includes the placeholder of its value, and text is the description on the right. Only
+// the first row of a group has a heading.
 type helpRow struct{ heading, name, term, text string }
 
+// flagRow returns the row of a flag. The full help also names the flag's environment variable.
 func (p *helpPage) flagRow(f cli.Flag) helpRow {
 	t := describeFlag(f)
 	row := helpRow{name: "--" + f.Names()[0], term: t.syntax, text: t.withDefault()}
@@ -121,8 +130,8 @@ func (p *helpPage) writeRows(indent string, rows []helpRow) {
 	}
 }
 
-// writeExamples breaks a long example before a flag, with a backslash, so that it can still
-// be pasted.
+// writeExamples writes the examples, one to a line. It breaks a long example before a flag, with a
+// backslash, so that it can still be pasted into a shell.
 func (p *helpPage) writeExamples(examples string) {
 	if examples == "" {
 		return
@@ -137,10 +146,12 @@ func (p *helpPage) writeExamples(examples string) {
 	}
 }
 
-func (p *helpPage) writeFoot(call string, c *cli.Command) {
+// writeFoot writes the last lines, which say where to find more. commandLine is the words that
+// run c.
+func (p *helpPage) writeFoot(commandLine string, c *cli.Command) {
 	var rows []helpRow
 	if len(c.Subcommands) > 0 {
-		rows = append(rows, helpRow{term: "Flags and examples:", text: call + " COMMAND --help"})
+		rows = append(rows, helpRow{term: "Flags and examples:", text: commandLine + " COMMAND --help"})
 	}
 
 	// Use the first flag that has an environment variable as the example for all.
@@ -155,7 +166,7 @@ func (p *helpPage) writeFoot(call string, c *cli.Command) {
 		})
 	}
 	if p.abridged {
-		rows = append(rows, helpRow{term: "The full list:", text: call + " " + helpAllFlag})
+		rows = append(rows, helpRow{term: "The full list:", text: commandLine + " " + helpAllFlag})
 	}
 	p.writeRows("", rows)
 }

@@ -8,36 +8,41 @@ import (
 )
 
 // Shared is a StateMachine that is designed to serve several groups as one object. The groups call
-// it concurrently, each with indexes and snapshots of its own. If a constructor returns any other
-// machine with state for a second group, the node logs an error.
+// it concurrently, each with indexes and snapshots of its own. If the program's constructor returns
+// the same machine for a second group, and that machine has state and does not implement Shared,
+// the node logs an error.
 type Shared interface {
 	StateMachine
-	// SharedByGroups is never called.
+	// SharedByGroups only marks the type. It is never called.
 	SharedByGroups()
 }
 
-// ErrSharedMachine says that a constructor has returned one Durable machine for two groups, and
-// that its applied index cannot be that of the second. That group is out of service on this node,
-// because repairing it would erase the state of both.
+// ErrSharedMachine says that a constructor has returned the same Durable machine for two groups,
+// and that the machine's applied index does not fit the second group's log. The second group is
+// then out of service on this node. It is not repaired, because that would erase the state of
+// both groups.
 var ErrSharedMachine = errors.New("one state machine was returned for several groups")
 
 const sharedMachineAdvice = "have the constructor return a separate machine for each group, or found the cluster with Config.Groups = 1 in an empty directory"
 
-// machineUsers knows which groups use which object as their machine.
+// machineUsers detects groups that share one state machine.
 //
 // A program gives the host a constructor, which is to return a new machine for each group. A common
 // mistake is to return the same machine each time. Groups then call it concurrently, and a snapshot
 // of one group replaces the state of all. To detect that, the host derives a key from each machine,
-// which stands for the memory that holds its state (objectOf). That key is called its object. Two
-// groups with the same object share a machine.
+// which stands for the memory that holds its state (objectOf). That key is called the machine's
+// object. Two groups with the same object share a machine.
+//
+// objects maps each group to its object, and groups maps each object to the set of groups that
+// use it.
 type machineUsers struct {
 	mu      sync.Mutex
 	objects map[GroupID]any
 	groups  map[any]map[GroupID]bool
 }
 
-// add records that group id uses object. It returns one of the other groups that use it, and how
-// many others there are. other means nothing if there are none.
+// add records that group id uses object. others is the number of other groups that use it. If that
+// is not 0, other is one of them.
 func (u *machineUsers) add(id GroupID, object any) (other GroupID, others int) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -57,7 +62,8 @@ func (u *machineUsers) add(id GroupID, object any) (other GroupID, others int) {
 	return other, len(u.groups[object]) - 1
 }
 
-// remove forgets the machine of group id, which may then be collected or serve another group.
+// remove forgets the machine of group id, so that it can be garbage-collected or serve
+// another group.
 func (u *machineUsers) remove(id GroupID) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -79,7 +85,7 @@ func (h *Host) registerMachine(id GroupID, m StateMachine) bool {
 		return false
 	}
 	other, others := h.machineUsers.add(id, object)
-	// Log only for the second group, and so once for each machine.
+	// Log only when the second group arrives, so that there is one message for each machine.
 	if _, meant := m.(Shared); others == 1 && !meant {
 		h.alertLog.Error("one state machine was returned for several groups: they call it concurrently, and a snapshot of one replaces the state of all",
 			"groups", []GroupID{other, id}, "type", fmt.Sprintf("%T", m), "next",
@@ -88,7 +94,8 @@ func (h *Host) registerMachine(id GroupID, m StateMachine) bool {
 	return others > 0
 }
 
-// maxWrappers bounds how deep objectOf looks, because pointers can form a cycle.
+// maxWrappers is the largest number of wrappers that objectOf looks through. A limit is needed
+// because pointers can form a cycle.
 const maxWrappers = 8
 
 // objectOf returns a map key that is equal for two machines if they have their state in the same

@@ -9,21 +9,22 @@ import (
 
 // pendingView is a view that a batch of commands is changing. A View is the catalog's whole state.
 // Once it is published, others read it without a lock, so its slices must never be written to. A
-// pendingView starts as a shallow copy of the published view. Groups and Names are copied on the
-// first write, so at most once for each batch.
+// pendingView starts as a shallow copy of the published view. Its slices Groups, which is sorted by
+// id, and Names are copied on the first write, and so at most once for each batch.
 type pendingView struct {
 	*View
 	index     wire.Index // the log index of the command that is being applied
 	owned     bool       // no other view shares Groups
 	ownsNames bool       // no other view shares Names
-	// table is the slice that groups were last appended to. The Catalog keeps it from batch to
-	// batch, so that creating a group need not copy the table. If Groups is a prefix of table, the
-	// next group is appended in place. That is safe because no published view is longer
-	// than Groups.
+	// table lets a new group be appended without copying all of Groups. It is the slice to which
+	// groups were last appended, with its spare capacity, and the Catalog keeps it from batch to
+	// batch. If Groups is a prefix of table, the next group goes into that spare capacity. That is
+	// safe because no published view is longer than Groups, so none can see the new element.
 	table []Group
 }
 
-// ownGroups makes the elements of s.Groups writable. The lists within them stay shared.
+// ownGroups copies s.Groups if another view shares it, so that its elements may be written. The
+// slices within the elements stay shared.
 func (s *pendingView) ownGroups() {
 	if !s.owned {
 		s.Groups = slices.Clone(s.Groups)
@@ -32,7 +33,7 @@ func (s *pendingView) ownGroups() {
 	}
 }
 
-// putGroup adds g or replaces it, and raises the topology's version.
+// putGroup adds g, or replaces the group with its id. It also raises the topology's version.
 func (s *pendingView) putGroup(g Group) {
 	s.indexName(&g)
 	// Spreading marks an imported keyspace that has yet to reach a majority of its voters.
@@ -49,7 +50,8 @@ func (s *pendingView) putGroup(g Group) {
 		// g has the highest id. Append it in place if Groups lies in the array of table, and
 		// otherwise start a new table.
 		if !extends(s.table, s.Groups) {
-			s.table, s.owned = slices.Clip(s.Groups), true // clipped, so that append copies it
+			// Clip makes the append below copy the array
+			s.table, s.owned = slices.Clip(s.Groups), true
 		}
 		s.table = append(s.table[:i], g)
 		s.Groups = slices.Clip(s.table)
@@ -57,9 +59,12 @@ func (s *pendingView) putGroup(g Group) {
 	s.Topology.Version++
 }
 
-// ChangedSince yields the groups of s that are missing or different in was, in the order of their
-// ids. The rows that the two views share in memory are skipped without comparing them. Then it
-// yields a tombstone for each group that exists in was and was garbage-collected in s.
+// ChangedSince yields the groups that have changed from the earlier view was to s.
+//
+// It first yields the groups of s that are missing or different in was, in the order of their ids.
+// Rows that the two views share in memory are skipped without comparing them. It then yields a
+// group with only ID and Deleted set for each group that is live in was, and whose row is gone
+// from s.
 func (s *View) ChangedSince(was *View) iter.Seq[*Group] {
 	return func(yield func(*Group) bool) {
 		now, old := s.Groups, was.Groups
@@ -78,8 +83,9 @@ func (s *View) ChangedSince(was *View) iter.Seq[*Group] {
 				return
 			}
 		}
-		// A deleted group is a tombstone in the table, until that row is garbage-collected (Swept).
-		// Each collection raises Spent, so there is nothing more to yield if Spent is the same.
+		// A deleted group stays in the table as a tombstone, until that row is garbage-collected
+		// (Swept). Each collection raises the counter Spent. So if Spent is unchanged, no row
+		// has gone.
 		if s.Spent == was.Spent {
 			return
 		}
@@ -117,7 +123,8 @@ func (g *Group) equal(o *Group) bool {
 		g.Standby.Equal(o.Standby)
 }
 
-// equalMembers compares memberships that are not joint.
+// equalMembers compares two memberships. It ignores the outgoing voters, so neither may be a joint
+// configuration.
 func equalMembers(a, b *wire.Membership) bool {
 	return a.Index == b.Index && equalLists(a.Voters, b.Voters) && equalLists(a.Learners, b.Learners)
 }
@@ -127,5 +134,6 @@ func equalLists[T comparable](a, b []T) bool {
 	return len(a) == len(b) && (extends(a, b) || slices.Equal(a, b))
 }
 
-// extends reports whether b is a prefix of a in the same array.
+// extends reports whether b is a prefix of a in memory, which means that both begin at the same
+// element of one array. It compares no values. An empty b is a prefix of any slice.
 func extends[T any](a, b []T) bool { return len(a) >= len(b) && (len(b) == 0 || &a[0] == &b[0]) }

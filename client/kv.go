@@ -13,12 +13,14 @@ import (
 type Result struct {
 	// Revision is the group's revision after the write. For a put, it is also the key's.
 	Revision Revision
-	// Group holds the key, Epoch is the epoch the answering node had applied.
+	// Group is the group that holds the key. Epoch is the cluster's epoch, which counts the
+	// leaderships of group 0, as the answering node had applied it.
 	Group wire.GroupID
 	Epoch uint64
 }
 
-// Item is a key's value.
+// Item is a key with its value. Revision is that of the key's last write, and Group is the group
+// that holds the key.
 type Item struct {
 	Key      []byte
 	Value    []byte
@@ -31,8 +33,9 @@ func (c *Client) Put(ctx context.Context, key, value []byte) (Result, error) {
 	return c.write(ctx, "put", protocol.Request{Kind: protocol.KindPut, Key: key, Value: value})
 }
 
-// PutIf sets key to value if the key's revision is expected, 0 meaning that it must not exist.
-// Otherwise it fails with ErrPrecondition and the present revision in the *Error.
+// PutIf sets key to value if the key's revision equals expected. An expected of 0 means that the
+// key must not exist. Otherwise PutIf fails with ErrPrecondition, and the *Error has the key's
+// present revision.
 func (c *Client) PutIf(ctx context.Context, key, value []byte, expected Revision) (Result, error) {
 	return c.write(ctx, "put", protocol.Request{
 		Kind:    protocol.KindPut,
@@ -42,12 +45,12 @@ func (c *Client) PutIf(ctx context.Context, key, value []byte, expected Revision
 	})
 }
 
-// Delete removes key; ErrNotFound if it does not exist. Errors are *Error.
+// Delete removes key. It fails with ErrNotFound if the key does not exist. Errors are *Error.
 func (c *Client) Delete(ctx context.Context, key []byte) (Result, error) {
 	return c.write(ctx, "delete", protocol.Request{Kind: protocol.KindDelete, Key: key})
 }
 
-// DeleteIf removes key if its revision is expected, like PutIf.
+// DeleteIf removes key if its revision equals expected. Otherwise it fails as PutIf does.
 func (c *Client) DeleteIf(ctx context.Context, key []byte, expected Revision) (Result, error) {
 	return c.write(ctx, "delete", protocol.Request{
 		Kind:    protocol.KindDelete,
@@ -56,8 +59,8 @@ func (c *Client) DeleteIf(ctx context.Context, key []byte, expected Revision) (R
 	})
 }
 
-// Get reads key linearizably: it sees every write acknowledged before the call. ErrNotFound if it
-// does not exist.
+// Get reads key linearizably: it sees every write that was acknowledged before the call. It fails
+// with ErrNotFound if the key does not exist.
 func (c *Client) Get(ctx context.Context, key []byte) (Item, error) {
 	return c.get(ctx, key, protocol.Linearizable)
 }
@@ -82,6 +85,7 @@ func (c *Client) get(ctx context.Context, key []byte, consistency protocol.Consi
 	case r.Kind != protocol.ReplyValue:
 		return Item{}, noEffectError("get", key, errUnexpected)
 	case r.Outcome != protocol.OutcomeOK:
+		// A read has no present revision and no precondition to report, hence the zeros.
 		return Item{}, refused("get", key, r.Outcome, 0, 0)
 	}
 	return Item{Key: key, Value: r.Value, Revision: r.Revision, Group: r.Group}, nil
@@ -124,14 +128,15 @@ func (c *Client) write(ctx context.Context, op string, q protocol.Request) (Resu
 		s := c.session(q.Group)
 		t, err := c.acquireTicket(ctx, s)
 		if err != nil {
-			return Result{}, noEffectError(op, q.Key, err) // a write not sent had no effect
+			// a write that was not sent had no effect
+			return Result{}, noEffectError(op, q.Key, err)
 		}
 		result, err := c.writeOnce(ctx, op, s, t, &delay, &q)
 		s.finish(t)
 		if err != errNewTicket {
 			return result, err
 		}
-		// Forget the last refusal, which was about the old ticket.
+		// The backoff remembers the last refusal. Forget it, because it was about the old ticket.
 		delay.refusal = nil
 	}
 }
@@ -140,9 +145,12 @@ func (c *Client) write(ctx context.Context, op string, q protocol.Request) (Resu
 // or the key moved.
 var errNewTicket = errors.New("the write needs a new ticket")
 
-// writeOnce tries q under ticket t until the outcome is known or ctx ends. All tries use the same
-// sequence, which the group applies at most once. After a try of unknown outcome, only the group's
-// answer is conclusive; a later refusal is not.
+// writeOnce sends q under the ticket t, and tries again until the outcome is known or ctx ends. All
+// tries have the same sequence number, so the group applies at most one of them.
+//
+// A try may end with an unknown outcome, for example if its answer is lost. From then on, only a
+// result from the group's state machine settles the matter. If a node merely refuses a later try,
+// the earlier one may still have been applied.
 func (c *Client) writeOnce(
 	ctx context.Context,
 	op string,
@@ -167,9 +175,10 @@ func (c *Client) writeOnce(
 			return Result{Revision: r.Revision, Group: r.Group, Epoch: r.Epoch}, nil
 		case r.Outcome == protocol.OutcomeSessionExpired, r.Outcome == protocol.OutcomeAcknowledged,
 			r.Outcome == protocol.OutcomeWindow:
-			// The group does not know the session, or the sequence number lies before or after the
-			// window of numbers that it accepts. The latter means that another client uses the same
-			// session id. Either way, the session cannot be used any more.
+			// The group does not know the session (SessionExpired), or the sequence number lies
+			// before (Acknowledged) or after (Window) the numbers that it accepts. A wrong number
+			// means that another client uses the same session id. In each case the session cannot
+			// be used any more.
 			s.expire(t)
 			if unknown {
 				return Result{}, uncertainWrite(op, q.Key, errors.New("the session expired meanwhile"))

@@ -10,9 +10,12 @@ import (
 	"flotilla/internal/sys/fileutil"
 )
 
-// A disk needs no dry run if its free space is at least ampleTimes the size of the input, plus
-// ampleBytes. The factor covers the worst case: a keyspace's file can hold a key seven times, a
-// restore holds most of that twice, and the spool file and the archive hold it once each.
+// A save certainly fits if the free space is at least ampleTimes the size of its input, plus
+// ampleBytes. checkSpace then needs no dry run.
+//
+// The factor covers the worst case, in which the data consists of long keys. A keyspace's file can
+// hold a key seven times. While that file is being built, most of it exists twice, which makes 14.
+// The temporary spool file and the archive hold the key once each, which makes 16.
 const (
 	ampleTimes = 16
 	ampleBytes = 1 << 20
@@ -26,7 +29,8 @@ func (c *byteCounter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// baseBytes is the size of the state at which h begins.
+// baseBytes returns the size of the saved state with which the history h begins. That is the state
+// in a replica's file, or else a snapshot. It returns 0 if h begins with an empty state.
 func (h *history) baseBytes() int64 {
 	switch {
 	case h.diskState != nil:
@@ -37,16 +41,17 @@ func (h *history) baseBytes() int64 {
 	return 0
 }
 
-// checkSpace refuses a save that does not fit on the archive's disk.
+// checkSpace returns an error if the save would not fit on the archive's disk.
 //
 // A save rebuilds each group from its history, which is a saved state (the base) and the log
-// entries after it. It restores the base into a machine, whose files lie beside the archive, and
-// applies the entries. It writes the resulting state to a temporary spool file, and copies that
+// entries after it. It restores the base into a state machine, whose files lie beside the archive,
+// and applies the entries. It writes the resulting state to a temporary spool file, and copies that
 // into the archive.
 //
 // The size of that state is hard to foresee, because one entry can delete most of it. An estimate
-// would refuse some saves that do fit. So checkSpace decides only the clear cases by size: a
-// keyspace's base alone does not fit, or the space is ample. It leaves the others to a dry run.
+// would refuse some saves that do fit. So checkSpace decides only two clear cases by size: a
+// keyspace's base alone does not fit, or the space is ample. In all other cases it makes a dry run
+// (measureSpace).
 func (j *job) checkSpace(ctx context.Context) error {
 	if j.cfg.FreeSpace == nil {
 		return nil
@@ -60,6 +65,7 @@ func (j *job) checkSpace(ctx context.Context) error {
 	var input int64
 	for _, h := range j.histories {
 		base := h.baseBytes()
+		// A group with a name is a keyspace, whose machine keeps the base in a file.
 		if base > free && j.catalog.NameOf(h.group) != "" {
 			return fmt.Errorf("for the scratch copy of group %d alone: %w",
 				h.group, &fileutil.LowSpaceError{Dir: dir, Free: free, Need: base})
@@ -86,9 +92,9 @@ func (j *job) checkSpace(ctx context.Context) error {
 	return err
 }
 
-// measureSpace is the dry run. It rebuilds each group, and returns the most that job.write will
-// have in dir at one time: the archive so far, the group's spool file and the machine's files. free
-// is the free space before any of those exist.
+// measureSpace is the dry run. It rebuilds each group, but only counts the bytes of its state. It
+// returns the most space that the real save will take in dir at one time: the archive so far, the
+// group's spool file and the machine's files. free is the free space before any of those exist.
 func (j *job) measureSpace(ctx context.Context, dir string, free int64) (need int64, _ error) {
 	var archived int64
 	for _, h := range j.histories {
@@ -102,7 +108,8 @@ func (j *job) measureSpace(ctx context.Context, dir string, free int64) (need in
 			return 0, err
 		}
 		archived += int64(size)
-		// The spool file has the state once more, and the machine's files take free-left.
+		// The spool file holds the group's state a second time. The machine's files take as much as
+		// the free space has shrunk, which is free minus left.
 		need = max(need, archived+int64(size)+free-left)
 	}
 	return need, nil

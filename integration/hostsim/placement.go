@@ -18,13 +18,18 @@ import (
 //
 // This file gives the simulated stewards the inputs for that: the nodes' zones, which nodes are
 // down, and the load that each node reports. A steward keeps the last two in its conditions
-// (placement.Conditions), from which the leader of group 0 plans where the replicas should be.
+// (placement.Conditions), from which the leader of group 0 plans where the replicas should be. The
+// cluster's settings are called Wishes in the catalog. One of them, the leader zones, says in which
+// zones leaders should be.
 //
-// chance(r, n) is true n times in a thousand. pick draws one of its arguments, between draws a
-// duration from a range, and fault does the same but often returns 0 for "never".
+// Random choices use these functions:
+//   - chance(r, n) is true n times in a thousand.
+//   - pick returns one of its arguments.
+//   - between returns a duration from a range.
+//   - fault is like between, but often returns 0, which means "never".
 type Placement struct {
-	// Zones is the number of zones, though some nodes may be in none. With 0, the cluster behaves
-	// as one of version 0.2, and the other fields are unused.
+	// Zones is the number of zones. Some nodes may be in no zone. If Zones is 0, the cluster
+	// behaves like one of version 0.2, and the other fields are unused.
 	Zones int
 	// ReplaceAfter is the cluster's setting for how long a node may be down before its replicas are
 	// replaced. It is so short here that many crashes and partitions outlast it.
@@ -35,8 +40,8 @@ type Placement struct {
 	ZoneCrashInterval, SettingInterval, LoadInterval time.Duration
 }
 
-// drawPlacement draws the plan's zones and load. It has its own random source, so that changing it
-// does not change the rest of a seed's plan.
+// drawPlacement chooses p.Placement at random. It has its own random source, so that a change to
+// this function does not change the rest of a seed's plan.
 func (p *Plan) drawPlacement() {
 	r := rand.New(rand.NewPCG(p.Seed, 0x8ebc6af09c88c6e3))
 	if !p.Managed || chance(r, 400) {
@@ -59,7 +64,8 @@ type load struct {
 
 func zoneName(i int) string { return string(rune('a' + i)) }
 
-// setInitialZones gives the catalog of a bootstrap node its zones and settings.
+// setInitialZones sets the zones and ReplaceAfter in c, the first catalog of a node that founds the
+// cluster. It also marks the cluster as upgraded beyond version 0.2, which has neither.
 func (p *Plan) setInitialZones(c *catalog.View) {
 	if p.Zones == 0 {
 		return
@@ -82,7 +88,8 @@ func (s *Sim) crashZone() {
 	}
 }
 
-// changeSetting puts a node into another zone or into none, or changes the leader zones.
+// changeSetting proposes a random change. It either puts a node into another zone or into none, or
+// changes the leader zones.
 func (s *Sim) changeSetting() {
 	m := s.randomReadyMember()
 	if m == nil {
@@ -128,6 +135,7 @@ func (s *Sim) skewLoad() {
 
 // reading returns the load that h reports.
 func (s *Sim) reading(h *host) placement.Reading {
+	// A disk has 1 TiB, or 2 GiB if it is to be nearly full.
 	freeBytes := int64(1 << 40)
 	work := map[wire.GroupID]int64{}
 	sizes := map[wire.GroupID]int64{}
@@ -146,11 +154,12 @@ func (s *Sim) reading(h *host) placement.Reading {
 	return placement.NewReading(freeBytes, work, sizes)
 }
 
-// collectLoad has h, if it leads group 0, collect the load of all nodes and weigh it, which turns
-// the readings into the planner's input. It schedules the next round. The calls to the other nodes
-// take no time. As in the product, each call also tells the node the leader's last results: which
-// nodes are short of disk space (Tight), and how many replicas and leaderships each has gained or
-// lost in moves for load (Shifts).
+// collectLoad runs periodically at each host h. If h leads group 0, it collects the load of all
+// nodes and weighs it, which turns the readings into the planner's input.
+//
+// The calls to the other nodes take no simulated time. As in the product, each call also tells the
+// node the leader's last results: which nodes are short of disk space (Tight), and how many
+// replicas and leaderships each has gained or lost in moves for load (Shifts).
 func (s *Sim) collectLoad(h *host) {
 	h.after(steward.WeighEvery, func() { s.collectLoad(h) })
 	readings := map[wire.NodeID]placement.Reading{}
@@ -182,8 +191,9 @@ func (s *Sim) collectLoad(h *host) {
 	h.steward.weighed = own.Load != nil
 }
 
-// observeConditions adds the absent nodes and the load to o, as the product's steward does. If the
-// absent nodes have changed, it resets o.Balanced, so that the placement is planned again.
+// observeConditions adds the absent nodes and the load to o, as the product's steward does. An
+// absent node is Down, and also Overdue once it has been down for ReplaceAfter. If those lists have
+// changed, observeConditions resets o.Balanced, so that the placement is planned again.
 func (s *Sim) observeConditions(h *host, o *steward.Observation) {
 	if s.plan.Zones == 0 {
 		return
@@ -198,7 +208,8 @@ func (s *Sim) observeConditions(h *host, o *steward.Observation) {
 	o.Conditions, o.Weighed = *c, h.steward.weighed
 }
 
-// pendingPlacement returns what the leader of group 0 has yet to propose, or "".
+// pendingPlacement describes a change of placement that the leader of group 0 has yet to propose.
+// It returns "" if there is none.
 func (s *Sim) pendingPlacement(v *catalog.View) string {
 	var c placement.Conditions
 	for _, h := range s.remainingMembers() {
@@ -216,8 +227,8 @@ func (s *Sim) pendingPlacement(v *catalog.View) string {
 }
 
 // replaceDeadNode takes a node of a healed cluster down until its replicas have been rebuilt
-// elsewhere, and lets the cluster heal once more. It does so once in a run, and reports whether it
-// has begun.
+// elsewhere, and then lets the cluster heal once more. It does so at most once in a run, and only
+// if there is a spare node for the replicas. It reports whether it has begun.
 func (s *Sim) replaceDeadNode() bool {
 	active := nodesIn(s.newestCatalog(), catalog.NodeActive)
 	if s.plan.Zones == 0 || s.stats.DeadReplaced > 0 || len(active) <= s.plan.Replicas {

@@ -15,15 +15,17 @@ import (
 // piece is one stored part of a group's history. It is either a whole object in the group's folder,
 // or one section of a pack (an object with the recent data of many keyspaces). Its extent says what
 // it covers: the log indexes after From up to To, the Revision at To, and the times from First to
-// Last in Unix milliseconds. For a base, Last is the time of its state.
+// Last in Unix milliseconds. For a base, which is a full copy of the state, Last is the time of
+// that state.
 type piece struct {
 	extent
 	object bucket.Object
 	// packed is set for a section of a pack.
 	packed *locatedSection
-	// after is set for the changes in a chain, to the index that the chain has reached before this
-	// piece. An object in a folder may consist of several sections, and a replay skips those that
-	// end at or before this index. They are not needed, and may be encrypted to another key.
+	// after is set when the piece is one of the changes of a chain. It is the index that the chain
+	// has reached before this piece. An object in a folder may consist of several sections, and a
+	// replay skips those that end at or before this index. They are not needed, and may be
+	// encrypted to another key.
 	after wire.Index
 }
 
@@ -52,8 +54,9 @@ type piece struct {
 //     pieces agree, unless the folder mixes two histories (see ErrMixed).
 type keyspaceHistory struct{ pieces []piece }
 
-// eachHistory lists a folder, and calls visit with the history of each group in it. It does not
-// look into packs.
+// eachHistory lists a folder, and calls visit with the history of each group in it. life is the id
+// under which the cluster's objects are stored, and objects with other keys are ignored.
+// eachHistory does not look into packs.
 func eachHistory(
 	ctx context.Context,
 	b bucket.Bucket,
@@ -119,9 +122,9 @@ func (history *keyspaceHistory) chainFrom(base piece) chain {
 			break
 		}
 		p.after = c.end.To
-		// If p is clearly older than the piece before it, the leader's clock has been set back. The
-		// chain's end then takes the lower time. If it kept the maximum, one wrong time in the
-		// future would remain its end, whatever follows.
+		// If p is more than ordinarySkew older than the piece before it, the leader's clock has
+		// been set back. The chain's end then takes p's lower time. Otherwise one wrong time in the
+		// future would remain the chain's end, whatever follows.
 		if n := len(c.changes); n > 0 && p.Last < c.changes[n-1].Last-ordinarySkew {
 			c.end.Last = p.Last
 		}
@@ -136,9 +139,12 @@ func (history *keyspaceHistory) chainFrom(base piece) chain {
 		if p.To <= c.end.To {
 			lastBaseTime = max(lastBaseTime, p.Last)
 		} else if c.afterGap == nil || p.First < c.afterGap.First || p.To == c.afterGap.From {
-			// A base beyond the end also shows a gap. It becomes afterGap if no such piece is known
-			// yet, or if it is older than the known piece. It also does if the known piece
-			// continues right from this base, although the times of those changes may be earlier.
+			// A base beyond the end of the chain also shows a gap. It becomes afterGap in
+			// three cases:
+			//   - No piece after the gap is known yet.
+			//   - It is older than the known piece.
+			//   - The known piece continues right from this base. Its times may then be earlier
+			//     than the base's.
 			c.afterGap = &p
 		}
 	}
@@ -180,8 +186,8 @@ var ErrNoMoment = errors.New("not found in the backup")
 
 func timeAt(ms int64) time.Time { return time.UnixMilli(ms).UTC() }
 
-// formatTime keeps the milliseconds, so that a time in a message leads to the same state when it is
-// given as a Moment.
+// formatTime formats a time for a message. It keeps the milliseconds, so that a user who gives that
+// time as a Moment gets the same state.
 func formatTime(ms int64) string { return timeAt(ms).Format("2006-01-02T15:04:05.000Z07:00") }
 
 // gapError returns the error for a moment that lies in the gap after c.
@@ -234,9 +240,9 @@ func chooseChain(histories []*keyspaceHistory, m Moment) (chain, error) {
 			break // This history ends before the revision, but an earlier history may have it.
 		}
 
-		// If this history had the name at m, an earlier history would be the wrong keyspace, so
-		// fail. The exception is a time that the user has copied from the listed spans of an
-		// earlier history.
+		// If this history's keyspace had the name at the moment m, an earlier history would be the
+		// wrong keyspace, so fail. The exception is a time that the user has copied from the list
+		// of an earlier history's spans.
 		if history.lacksBaseFor(m) && !slices.ContainsFunc(histories[:historyIndex], m.isListedFor) {
 			return chain{}, fmt.Errorf("%w: the base snapshot for that time has expired, is missing, "+
 				"or was not taken yet; it has %s", ErrNoMoment, describeSpans([]*keyspaceHistory{history}))
@@ -245,9 +251,9 @@ func chooseChain(histories []*keyspaceHistory, m Moment) (chain, error) {
 	return chain{}, fmt.Errorf("%w: it has %s", ErrNoMoment, describeSpans(histories))
 }
 
-// precedes reports whether m comes before p. A time is compared with the time of a base's state, or
-// with that of the first command of changes. A revision is compared with the revision at the end
-// of p.
+// precedes reports whether m comes before p. If m is a time, it is compared with the time of the
+// state for a base, and with the time of the first command for changes. If m is a revision, it is
+// compared with the revision at the end of p. The zero Moment precedes nothing.
 func (m Moment) precedes(p piece) bool {
 	if !m.Time.IsZero() && p.Kind == kindBase {
 		return m.Time.UnixMilli() < p.Last
@@ -268,9 +274,11 @@ func (m Moment) isListedFor(history *keyspaceHistory) bool {
 }
 
 // lacksBaseFor reports whether the keyspace existed at m, although the history has no base that
-// early. A restore must not fall back to an earlier history of the name then. Three things show
-// that the keyspace existed: changes from that time, a marker that the retention has left in place
-// of the first base (kindBegan), and the field First of the first base.
+// early. A restore must not fall back to an earlier history of the name then. Any of three things
+// shows that the keyspace existed:
+//   - There are changes from that time.
+//   - The retention has removed the first base, and has left a marker in its place (kindBegan).
+//   - m lies between the keyspace's creation and its first base (see awaited).
 func (history *keyspaceHistory) lacksBaseFor(m Moment) bool {
 	has := func(k kind) bool {
 		return slices.ContainsFunc(history.pieces, func(p piece) bool {
@@ -289,8 +297,8 @@ func (history *keyspaceHistory) lacksBaseFor(m Moment) bool {
 type Span struct {
 	Name  string       `json:"name"`
 	Group wire.GroupID `json:"group"`
-	// To is the time of the last change that the span has. Unless another span follows, the state
-	// after it holds until today.
+	// From is the time of the span's first state, and To is the time of its last change. Unless
+	// another span follows, the state after that change is still the current one.
 	From time.Time `json:"from"`
 	To   time.Time `json:"to"`
 	// The revisions at From and at To.
@@ -298,8 +306,8 @@ type Span struct {
 	ToRevision   int64 `json:"to_revision"`
 	// Gap says that the group has later changes, but that the commands in between are missing.
 	Gap bool `json:"gap,omitzero"`
-	// Lost says that later changes of the group were shipped, and that none of them is left. Only
-	// List sets it.
+	// Lost says that later changes of the group were once uploaded, and that none of them is left.
+	// Only Reader.List sets it.
 	Lost bool `json:"lost,omitzero"`
 	// Deleted says that the group is gone, so the span disappears once the retention has passed.
 	Deleted bool `json:"deleted,omitzero"`
@@ -318,7 +326,8 @@ func (history *keyspaceHistory) spans() (spans []Span) {
 			FromRevision: c.base.Revision,
 			ToRevision:   c.end.Revision,
 			Gap:          c.afterGap != nil,
-			Deleted:      len(history.ofKind(kindEnded)) > 0,
+			// A piece of kindEnded is a marker that the group was deleted.
+			Deleted: len(history.ofKind(kindEnded)) > 0,
 		}
 		for _, p := range history.pieces {
 			if c.base.To <= p.To && p.To <= c.end.To && p.Kind != kindEnded {

@@ -183,8 +183,8 @@ func (t *countingTransport) threshold() time.Duration {
 // recordAfter waits in the background until the download d has ended, and then records the request
 // if it was slow. The download counts as time for sending.
 func (s *Server) recordAfter(d *download, k *keyspace, r diagnose.Request, timing diagnose.Timing) {
-	// r refers to the request's buffer, which is not valid after the call has ended. Detach copies
-	// what r needs.
+	// r refers to the request's buffer, and is needed after the call has ended. Detach copies what
+	// r needs, so that the buffer does not stay in memory.
 	r.Detach()
 	d.then(func() {
 		defer s.guard.Recover(k.id, panicLabelRequest, nil)

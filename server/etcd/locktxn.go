@@ -15,9 +15,11 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// This file has the transactions and watches on which locks and elections are built.
+// This file has the transactions and watches on which etcd's locks and elections are built. The
+// node makes them itself, on behalf of the client's call c, and they are subject to the same rights
+// and limits as the client's own requests.
 
-// lockQueueBytes bounds the events that are queued for one caller that waits for a lock, or that
+// lockQueueBytes is the size of the queue of events for one caller that waits for a lock, or that
 // observes an election.
 const lockQueueBytes = 16 << 10
 
@@ -37,7 +39,8 @@ func rangeOp(r *pb.RangeRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
 }
 
-// txnResult is the result of transact. found has the key-value pairs of all its ranges.
+// txnResult is the result of a transaction. succeeded says that its conditions held. found has the
+// key-value pairs that all its reads have returned.
 type txnResult struct {
 	revision  int64
 	succeeded bool
@@ -49,8 +52,9 @@ func (c *call) transact(conditions []*pb.Compare, ops ...*pb.RequestOp) (txnResu
 	return c.transactTagged(nil, &pb.TxnRequest{Compare: conditions, Success: ops})
 }
 
-// transactTagged is transact for a whole TxnRequest. tag, unless it is nil, is the encoded
-// mvccwire.ClaimMark that says which lock request the transaction belongs to.
+// transactTagged is like transact, but takes a whole TxnRequest. tag, unless it is nil, is an
+// encoded mvccwire.ClaimMark, which says to which lock request the transaction belongs. It is put
+// in front of the encoded request.
 func (c *call) transactTagged(tag []byte, t *pb.TxnRequest) (txnResult, error) {
 	request, err := proto.MarshalOptions{}.MarshalAppend(slices.Clip(tag), t)
 	if err != nil {
@@ -69,9 +73,10 @@ func (c *call) transactTagged(tag []byte, t *pb.TxnRequest) (txnResult, error) {
 	return out, err
 }
 
-// watchUntil passes the events of a watch to handle, until handle reports done or fails. r.Start
-// must directly follow a revision that the caller has read. If the events are compacted, the watch
-// is canceled and watchUntil returns nil too, so the caller must read the keys again.
+// watchUntil passes the events of the watch r to handle, until handle reports done or fails.
+// r.Start must directly follow a revision that the caller has read. watchUntil also returns nil if
+// a compaction has removed events that the watch needs. So the caller must read the keys again
+// afterwards.
 //
 // The keyspace's feed hands each new event to the watch's stream, which queues it and signals
 // woken. The loop below empties that queue. A watch that starts in the past, or whose queue has
@@ -88,10 +93,10 @@ func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, 
 	woken, done := make(chan struct{}, 1), false
 	queue := c.openQueue(feed, lockQueueBytes, func() { syncutil.Notify(woken) })
 	defer queue.reservation.Close()
-	// Also wake the loop if the feed fails, which ends feed.Life.
+	// Also wake the loop if the feed fails, which ends the context feed.Life.
 	defer context.AfterFunc(feed.Life(), func() { syncutil.Notify(woken) })()
 
-	// The stream is changed only inside feed.Do, which excludes the feed's own work.
+	// The stream may be changed only inside feed.Do, which keeps the feed from using it meanwhile.
 	feed.Do(func(*watch.Hub) { queue.stream.Create(r, watch.Position{Revision: r.Start - 1}) })
 	defer feed.Do(func(*watch.Hub) { queue.stream.Close() })
 	handleAll := func(responses []watch.Response) (err error) {
@@ -115,8 +120,8 @@ func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, 
 			return err
 		}
 		if behind {
-			// CatchUp fails after a panic, which guard.Aborted recognizes. Any other error means
-			// that c.ctx has ended, and the loop then ends too.
+			// CatchUp fails in two cases. After a panic, which guard.Aborted recognizes, return the
+			// error. Any other error means that c.ctx has ended, and the loop then ends too.
 			if err := feed.CatchUp(c.ctx, queue.stream, from); guard.Aborted(err) {
 				return err
 			}

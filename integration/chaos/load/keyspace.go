@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	// adminTimeout bounds one try to create or delete a keyspace.
+	// adminTimeout is the timeout of one attempt to create or delete a keyspace.
 	adminTimeout = 5 * time.Second
-	// compactInterval is the time between the compactions of a long-lived keyspace. Each one keeps
-	// the history since the previous one.
+	// compactInterval is the time between the compactions of a long-lived keyspace. Each compaction
+	// keeps the history that was written since the previous compaction.
 	compactInterval = 20 * time.Second
 )
 
@@ -33,13 +33,17 @@ const (
 // delete it afterwards. Others use a long-lived one, which is compacted now and then, and whose
 // hashes are compared at the end. A check that fails is recorded with board.Reject, which fails
 // the run.
+//
+// Loops call Load.pace between their requests. It sleeps, waits while the load is paused, and
+// returns false once the given context has ended.
 type keyspace struct {
 	load *Load
 	name string
 	// nodes returns the nodes that the keyspace's clients may ask.
 	nodes func() []Node
 	conns *pool[*grpc.ClientConn]
-	// asRoot adds to a context what a request needs if Auth is on.
+	// asRoot returns a context with the credentials of the user root, for a keyspace that requires
+	// a login. By default it returns the context unchanged.
 	asRoot func(context.Context, *grpc.ClientConn) (context.Context, error)
 }
 
@@ -73,7 +77,8 @@ func (l *Load) longLivedKeyspace(ctx context.Context, name string) (*keyspace, e
 
 	k := l.newKeyspace(name, l.cfg.Nodes)
 	l.keyspaces = append(l.keyspaces, k)
-	// At the end of the run, the nodes' hashes of the keyspace are compared.
+	// The functions in readBacks run at the end of the run. This one compares the nodes' hashes of
+	// the keyspace.
 	l.readBacks = append(l.readBacks, k.compareHashes)
 	// Wait until every node serves the keyspace.
 	for _, n := range l.cfg.Nodes() {
@@ -89,7 +94,8 @@ func (l *Load) longLivedKeyspace(ctx context.Context, name string) (*keyspace, e
 }
 
 // deleteKeyspace deletes the keyspace of a round. It retries until the keyspace is gone or the run
-// is abandoned, because leftover keyspaces would pile up and eventually stop the rounds.
+// is abandoned, because leftover keyspaces would pile up and eventually stop the rounds. Each
+// attempt is reported as a write to group 0, which holds the list of keyspaces.
 func (l *Load) deleteKeyspace(name string) {
 	var err error
 	for l.pace(l.ctx, retryDelay) {
@@ -109,7 +115,8 @@ func (l *Load) deleteKeyspace(name string) {
 	}
 }
 
-// connTo returns a connection to n that is up, or errNotSent.
+// connTo returns a working connection to n. If the connection does not come up, it returns
+// errNotSent.
 func (k *keyspace) connTo(ctx context.Context, n Node) (*grpc.ClientConn, error) {
 	conn, err := k.conns.to(ctx, n)
 	if err != nil {
@@ -131,7 +138,8 @@ func (k *keyspace) rootConnTo(ctx context.Context, n Node) (context.Context, *gr
 // sender sends one request on a connection.
 type sender func(context.Context, *grpc.ClientConn) error
 
-// request is Load.request at one node.
+// request makes one request to node n by calling send, and reports it as a sample. s has the fields
+// of that sample that are known in advance.
 func (k *keyspace) request(s Sample, n Node, timeout time.Duration, send sender) (history.Outcome, error) {
 	s.Group, s.Node = k.name, n.ID
 	return k.load.request(s, timeout, func(ctx context.Context) error {
@@ -143,18 +151,19 @@ func (k *keyspace) request(s Sample, n Node, timeout time.Duration, send sender)
 	})
 }
 
-// read and write are request with the usual timeout.
+// read makes a request of the workload w with the usual timeout, and reports it as a read.
 func (k *keyspace) read(w Workload, n Node, send sender) error {
 	_, err := k.request(Sample{Workload: w}, n, requestTimeout, send)
 	return err
 }
 
+// write is like read, but reports the request as a write.
 func (k *keyspace) write(w Workload, n Node, send sender) error {
 	_, err := k.request(Sample{Workload: w, Write: true}, n, requestTimeout, send)
 	return err
 }
 
-// kvOf returns etcd's client on a connection of ours.
+// kvOf returns etcd's own key-value client, working over conn.
 func kvOf(conn *grpc.ClientConn) clientv3.KV {
 	return clientv3.NewKVFromKVClient(pb.NewKVClient(conn), nil)
 }
@@ -186,8 +195,8 @@ func (l *Load) compactedKeyspace(ctx context.Context, name string) (*keyspace, e
 	return k, err
 }
 
-// keepCompacting compacts the keyspace now and then, to keep its history short. It is not a
-// workload, so it reports no samples.
+// keepCompacting compacts the keyspace now and then, to keep its history short, until the clients
+// are told to stop. It is not a workload, so it reports no samples.
 func (k *keyspace) keepCompacting() {
 	r := k.load.random("compact", k.name)
 	// earlier is the revision that the previous iteration has read, or 0 if it could not.
@@ -203,8 +212,8 @@ func (k *keyspace) keepCompacting() {
 	}
 }
 
-// compareHashes asks every node for its hash at one revision. A node without a replica forwards the
-// request.
+// compareHashes asks every node for its hash of the keyspace at one revision, and hands the hashes
+// to the board, which checks that they are equal. A node without a replica forwards the request.
 func (k *keyspace) compareHashes() {
 	err := retry(k.load.ctx, adminTimeout, func(ctx context.Context) error {
 		nodes := k.nodes()

@@ -11,14 +11,15 @@ import (
 	"time"
 )
 
-// Sizes are in the units of the picture, which is 1,200 wide.
+// These sizes are in the units of the SVG picture, which is 1,200 units wide. The plot lies between
+// plotLeft and plotRight, and the lanes' names are to its left. minBar is the least width of a bar.
 const (
 	plotLeft, plotRight = 130.0, 1180.0
 	rowHeight           = 16.0
 	minBar              = 2.0
 	stripeHeight        = 5.0
-	letterWidth         = 6.2 // a generous mean, for deciding whether a text fits
-	maxLabel            = 19  // letters of a lane's name
+	letterWidth         = 6.2 // a generous mean width of a letter, to decide whether a text fits
+	maxLabel            = 19  // the most letters in a lane's name
 	maxTicks            = 12
 	maxLeaderLanes      = 8
 )
@@ -40,7 +41,7 @@ const (
 type timeline struct {
 	Caption string
 	Height  float64
-	Back    []shape // behind all others
+	Back    []shape // the shapes that are drawn behind all others
 	Shapes  []shape
 	Texts   []text
 
@@ -88,9 +89,11 @@ func (t *timeline) x(at time.Duration) float64 {
 	return tenths(plotLeft + min(max(share, 0), 1)*(plotRight-plotLeft))
 }
 
+// tenths rounds a coordinate to one decimal place.
 func tenths(v float64) float64 { return math.Round(v*10) / 10 }
 
-// bar returns the path of a rectangle, which is wide enough to be seen and pointed at.
+// bar returns the SVG path of a rectangle that covers the time during. It is at least minBar wide,
+// so that it can be seen and pointed at.
 func (t *timeline) bar(during span, top, height float64) string {
 	w := tenths(max(t.x(during.to)-t.x(during.from), minBar))
 	return fmt.Sprintf("M%g %gh%gv%gh%gz", t.x(during.from), tenths(top), w, tenths(height), -w)
@@ -101,15 +104,17 @@ func (t *timeline) write(class, s string, x, y float64) {
 	t.Texts = append(t.Texts, text{class, s, tenths(x), tenths(y)})
 }
 
-// fits reports whether a text fits into a bar.
+// fits reports whether the text s fits into the bar for the time during.
 func (t *timeline) fits(s string, during span) bool {
 	return width(s) <= t.x(during.to)-t.x(during.from)
 }
 
+// width estimates the width of a text, with a small margin.
 func width(s string) float64 { return float64(len(s))*letterWidth + 5 }
 
-// placeLabel puts a fault's name into its bar, or else after it, or else before it. It returns the
-// x at which the name starts, and the range of x that name and bar take together.
+// placeLabel decides where a fault's name goes: into its bar, or else after it, or else before it.
+// name is the x at which the text starts. left and right are the range of x that text and bar take
+// together.
 func (t *timeline) placeLabel(f Fault) (name, left, right float64) {
 	left, right = t.x(f.Start), max(t.x(f.end()), t.x(f.Start)+minBar)
 	switch w := width(f.Kind); {
@@ -139,7 +144,7 @@ func (t *timeline) heading(s string) {
 	t.Height += 26
 }
 
-// lane names the next lane, and returns its top.
+// lane adds a lane of the given name and height, and returns the y of its top.
 func (t *timeline) lane(name string, height float64) (top float64) {
 	top = t.Height
 	t.write("name", shorten(name, maxLabel), plotLeft-8, top+height/2+3)
@@ -167,7 +172,7 @@ func (t *timeline) axis() {
 
 // faults draws a lane of faults for each node, and one for the faults without a node.
 func (t *timeline) faults(faults []Fault) {
-	const cluster = math.MaxInt // the last lane
+	const cluster = math.MaxInt // a made-up node id that sorts last, for faults without a node
 	byNode := map[int][]Fault{}
 	byStart := func(a, b Fault) int { return cmp.Compare(a.Start, b.Start) }
 	for _, f := range slices.SortedStableFunc(slices.Values(faults), byStart) {
@@ -228,7 +233,8 @@ func (t *timeline) faultLane(name string, faults []Fault) {
 }
 
 // rows returns the row of each fault of a lane: the first row that is free at the fault's position.
-// In a dense picture each family has a row of its own instead, or the colours would mix.
+// In a dense picture, each family gets a row of its own instead, because the colours would
+// otherwise mix.
 func (t *timeline) rows(faults []Fault) (rows []int) {
 	var taken []float64 // for each row, the x up to which it is taken
 	for _, f := range faults {
@@ -301,7 +307,8 @@ func (t *timeline) gaps(outages []outage) {
 		longest = outages[0].Length().Seconds()
 	}
 
-	// y turns a number of seconds into a vertical position.
+	// Add a chart that is 56 units high. y turns a number of seconds into a vertical position
+	// in it.
 	y := t.linearChart("Gaps in service, seconds", 56, longest)
 	// labelled has the x of each label so far. The longest outages come first, and a label is left
 	// out if it would run into an earlier one.

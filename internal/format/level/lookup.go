@@ -6,13 +6,15 @@ import (
 	"strings"
 )
 
-// A cluster's upgrade level says which features all of its nodes know. table has a row for each
-// level, from Base to Top, with the things that this level has added: commands, settings, fields
-// and formats. The functions in this file look up the level that a thing needs. Their result listed
-// says whether the table has the thing at all.
+// A cluster's upgrade level says which features all of its nodes know. The variable table has a row
+// for each level, from the lowest (Base) to the highest that this program knows (Top). The row
+// lists what that level has added: commands, settings, fields and formats. The functions in this
+// file look up the lowest level at which such a feature may be used. Their result listed says
+// whether the table has the feature at all.
 
-// find returns the lowest level whose row satisfies has. If there is none, it returns Top. So a
-// feature whose entry was forgotten is refused while the cluster may have older nodes.
+// find returns the lowest level for whose row has returns true. If there is none, it returns Top
+// and false. So a feature that was left out of the table by mistake is refused as long as the
+// cluster may have older nodes.
 func find(has func(*additions) bool) (_ Level, listed bool) {
 	for l := Base; l <= Top; l++ {
 		if has(&table[l]) {
@@ -22,18 +24,18 @@ func find(has func(*additions) bool) (_ Level, listed bool) {
 	return Top, false
 }
 
-// OfCommand returns the level of a kind of command of group 0. Its fields may need more: see
-// OfFields.
+// OfCommand returns the level that the command of group 0 with this name needs. A particular
+// command may need a higher level because of the fields that are set in it (see OfFields).
 func OfCommand(name string) (_ Level, listed bool) {
 	return find(func(a *additions) bool { return slices.Contains(a.commands, name) })
 }
 
-// OfSetting returns the level of a setting of the cluster or of keyspaces.
+// OfSetting returns the level that a setting of the cluster or of a keyspace needs.
 func OfSetting(name string) (_ Level, listed bool) {
 	return find(func(a *additions) bool { return slices.Contains(a.settings, name) })
 }
 
-// OfKeyspaceOp returns the level of an mvccwire.Op.
+// OfKeyspaceOp returns the level that an operation on a keyspace needs. op is an mvccwire.Op.
 func OfKeyspaceOp(op byte) (_ Level, listed bool) {
 	return keyspaceOps[op].level, keyspaceOps[op].listed
 }
@@ -43,8 +45,8 @@ type opLevel struct {
 	listed bool
 }
 
-// keyspaceOps holds the level of each keyspace operation. It is an array, because every write to a
-// keyspace looks it up.
+// keyspaceOps holds the level of each keyspace operation. It is computed in advance, because every
+// write to a keyspace looks it up.
 var keyspaceOps = func() (ops [256]opLevel) {
 	for op := range ops {
 		ops[op].level, ops[op].listed = find(func(a *additions) bool {
@@ -54,8 +56,9 @@ var keyspaceOps = func() (ops [256]opLevel) {
 	return ops
 }()
 
-// OfField returns the level of a field of a record, which is a struct that is stored or sent. Every
-// field that is added to an existing record is optional, so any other field has the level Base.
+// OfField returns the level that a field of a record needs. A record is a struct that is stored or
+// sent. A field that was added to an existing record is always tagged "optional", so a field
+// without that tag has the level Base.
 func OfField(record reflect.Type, field reflect.StructField) (_ Level, listed bool) {
 	if !strings.Contains(field.Tag.Get("record"), "optional") {
 		return Base, true
@@ -64,7 +67,8 @@ func OfField(record reflect.Type, field reflect.StructField) (_ Level, listed bo
 	return find(func(a *additions) bool { return slices.Contains(a.fields, name) })
 }
 
-// OfFields returns the highest level among the fields that are set in a record, at any depth.
+// OfFields returns the highest level that any non-zero field of record needs, including the fields
+// of nested values.
 func OfFields(record any) Level { return ofValue(reflect.ValueOf(record)) }
 
 func ofValue(v reflect.Value) Level {
@@ -94,8 +98,11 @@ func OfFormat(name string, number uint64) (_ Level, listed bool) {
 }
 
 // Format returns the highest version number of a stored format that a cluster at l may write, or 0
-// if it may not write that format at all. Code that writes a format of a level above LastAutomatic
-// must get the number from here. A test refuses such a number as a constant in the code.
+// if it may not write that format at all.
+//
+// The levels above LastAutomatic are reached only when the operator finalizes an upgrade. So code
+// that writes a format of such a level must get its version number from here. A test fails if the
+// code has such a number as a constant.
 func (l Level) Format(name string) (number uint64) {
 	for i := Base; i <= l; i++ {
 		number = max(number, table[i].formats[name])

@@ -20,11 +20,18 @@ import (
 // This file checks that our core takes these shortcuts only when they are safe. It does not trust
 // the core's state for that, but keeps its own record of the delivered messages. In a message, read
 // is the number of a read. A round is one of the numbered rounds of heartbeats with which a leader
-// confirms reads.
+// confirms reads. The record is in these fields of a pair:
+//
+//   - asked has the reads that were asked at this node.
+//   - readIndex is the highest read index that a follower has got from its leader.
+//   - rounds has a leader's rounds in each term, and answered has the highest round that each
+//     follower has answered.
+//   - arrivals has, for each forwarded read, the last round that had begun when it arrived.
 
-// recordReadMessage updates the harness' record of reads for m, which is about to be delivered to
-// p. A follower records the read indexes that it is given. A leader records which heartbeat rounds
-// each follower has answered, and during which round each forwarded read arrived.
+// recordReadMessage updates the record of reads for the message m, which is about to be delivered
+// to p. For a follower it records the read indexes that the follower is given. For a leader it
+// records which rounds each follower has answered, and during which round each forwarded read
+// arrived.
 func (p *pair) recordReadMessage(m *message) {
 	switch {
 	case m.term != p.now.term:
@@ -55,6 +62,7 @@ func (p *pair) recordReadMessage(m *message) {
 // which began after the request arrived.
 func (p *pair) confirmedWithAsker(m *message) bool {
 	arrivalRound, askerCounts := p.arrivals[m.read]
+	// A nodeSet has bit n for node n. The reply's receiver, m.to, is the asker.
 	confirmers := setOf([]wire.NodeID{p.id, m.to})
 	for n, round := range p.answered {
 		if round > arrivalRound {
@@ -78,9 +86,11 @@ func (w *simulation) applyReadIndex(p *pair, m *message) {
 		return
 	}
 	ours := p.ours.core.Status().Commit
+	// theirs points to the unexported field that holds the reference's commit index.
 	theirs := theirCommit.in(p.theirs.node)
 
-	// The log equals the leader's up to p.verified. An append extends that to its last entry.
+	// p's log is known to equal the leader's up to p.verified. An append extends that to its own
+	// last entry.
 	verified := max(p.verified, m.index+wire.Index(len(m.entries)))
 	if m.typ == wire.MsgReadIndexReply {
 		verified = p.verified

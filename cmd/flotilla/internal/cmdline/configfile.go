@@ -15,11 +15,18 @@ import (
 	"flotilla/internal/util/yamlflags"
 )
 
-// configFile holds a YAML file's settings by flag name.
+// configFile holds the settings of the file that --config names, by flag name.
+//
+// The file is YAML. Each key is the name of one of the command's flags, and each entry stands for
+// giving that flag. Most of this file's code looks for mistakes in such a file. It builds its
+// errors with Usagef, which takes a hint for the user, and returns a function that formats the
+// error itself.
 type configFile map[string]Setting
 
 // readConfigFile reads the YAML file at path, whose keys must all be among flags. An empty path
-// yields no settings. The value of an overridden flag is skipped without being checked.
+// yields no settings. overridden reports whether a flag is set in a way that takes precedence over
+// the file. The file's value for such a flag is skipped without being checked. If a key occurs
+// twice, the last entry counts.
 func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) bool) (configFile, error) {
 	if path == "" {
 		return nil, nil
@@ -50,6 +57,8 @@ func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) boo
 			continue
 		}
 
+		// e.Compound says that the value is a YAML list or mapping. That is fine for a flag that
+		// takes a list, and each item is then one part of the value.
 		parts := []string{e.Value}
 		if isList(f) && e.Items != nil {
 			parts, e.Compound = e.Items, false
@@ -81,15 +90,16 @@ func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) boo
 	return file, nil
 }
 
-// unknownKeyHint returns the hint for entries[0], whose key is unknown. If that key is etcd's, the
-// hint covers etcd's keys among the later entries too.
+// unknownKeyHint returns the hint for entries[0], whose key is unknown. known has the valid keys.
+// If the key is one of etcd's settings, the hint says what to use instead, and does the same for
+// etcd's settings among the later entries.
 func unknownKeyHint(entries []yamlflags.Entry, known []string) string {
 	var keys []string
 	for _, e := range entries {
 		keys = append(keys, e.Key)
 	}
-	// A command that runs a node may have been given etcd's configuration. A client command may
-	// have been given a node's.
+	// Only the commands that run a node have nodeFlag. Such a command may have been given etcd's
+	// configuration. A client command may have been given a node's.
 	if slices.Contains(known, nodeFlag) {
 		hint := etcdServerFlags.answerAll(keys, known, func(flag string) string { return flag })
 		if hint != "" {
@@ -122,17 +132,22 @@ func checkPath(path string, compound bool) error {
 	return nil
 }
 
+// invisible reports whether r is a control or format character, such as a zero-width space.
 func invisible(r rune) bool { return unicode.In(r, unicode.Cc, unicode.Cf) }
 
-// misreadDataDir returns the data directory that version 0.1 created for e, or "". That version
-// took a YAML indicator such as ">" or "|" for the value. Without this check, its node would start
-// from an empty directory after an upgrade.
+// misreadDataDir looks for a data directory that version 0.1 has created by misreading e, and
+// returns its name, or "".
+//
+// A YAML value may begin with an indicator such as ">" or "|". Version 0.1 took the indicator for
+// the value, and so kept its data in a directory with a name like ">". This version reads the real
+// value. Without this check, the node would start from an empty directory after an upgrade.
 func misreadDataDir(e yamlflags.Entry) string {
 	// Marked says that the value has such an indicator.
 	if e.Key != "data" || !e.Marked {
 		return ""
 	}
-	if found, _ := filepath.Glob("[>|&*!]*/catalog.db"); len(found) > 0 { // the pattern is valid
+	// Glob fails only for a bad pattern
+	if found, _ := filepath.Glob("[>|&*!]*/catalog.db"); len(found) > 0 {
 		return filepath.Dir(found[0])
 	}
 	return ""

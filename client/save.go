@@ -15,35 +15,38 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// Saving is the progress of a Save.
+// Saving describes the progress of a Save, which writes one snapshot of each group into an archive.
 type Saving struct {
-	// Header describes the current snapshot, which is number Nth of Of snapshots in all. While the
-	// node is still writing it, only Header.Group is set. Of is 1 until group 0 is saved, because
-	// only its catalog tells how many groups there are.
-	Header  snapshotstream.Header
+	// Header describes the snapshot that is being saved. While the node is still making that
+	// snapshot, only Header.Group is set.
+	Header snapshotstream.Header
+	// Nth is the number of that snapshot, counted from 1, and Of is the number of snapshots in all.
+	// Of is 1 until group 0 is saved, because only its catalog tells how many groups there are.
 	Nth, Of int
-	// Done counts the bytes received; Total is an estimate.
+	// Done is the number of bytes received so far, of all snapshots. Total is an estimate of their
+	// final size.
 	Done, Total int64
-	// Saved says that the whole of the snapshot is in the file.
+	// Saved says that the current snapshot is completely in the file.
 	Saved bool
 	// Keyspace is the name of the group, if it is a keyspace.
 	Keyspace string
 }
 
-// Save exports all groups into f and commits f. Each snapshot contains every write acknowledged
-// before the call. If progress is not nil, the calling goroutine reports progress to it. Errors
-// come from Export or from f; after one, the caller must abort f.
+// Save writes a snapshot of every group into the archive f, and commits f. Each snapshot contains
+// every write acknowledged before the call. If progress is not nil, it is called in the calling
+// goroutine as the work advances. Save returns the errors of Export or of f. After an error, the
+// caller must abort f.
 func (c *Client) Save(ctx context.Context, f *archive.File, progress func(Saving)) ([]snapshotstream.Header, error) {
 	return c.SaveWithout(ctx, f, nil, progress)
 }
 
-// SaveWithout is Save for a cluster in which the groups ids cannot be saved. The archive has them
-// as deleted, with two exceptions:
+// SaveWithout is like Save, but leaves out the groups ids, for example because they have no quorum.
+// The archive's catalog shows them as deleted, with two exceptions:
 //
-//   - For group 0, the archive gets the newest catalog that a node can reach, which may lack the
-//     last changes.
-//   - The keys of kv must be routed somewhere. So if all their groups are among ids, one of those
-//     stays as an empty group of package kv.
+//   - An archive needs a catalog. So if ids has group 0, the archive gets the newest catalog that a
+//     node can reach, which may lack the last changes.
+//   - The keys of the key-value store (package kv) must be routed to some group. So if all of its
+//     groups are among ids, one of them is saved as an empty group.
 //
 // SaveWithout fails if ids has every data group.
 func (c *Client) SaveWithout(
@@ -53,8 +56,8 @@ func (c *Client) SaveWithout(
 	progress func(Saving),
 ) ([]snapshotstream.Header, error) {
 	s := &saveRun{file: f, progress: progress, current: Saving{Of: 1}, without: ids}
-	// If all groups to which the keys of kv are routed are left out, one of them is saved empty.
-	// emptied is that group. Otherwise it is MetadataGroup, which stands for none here.
+	// emptied is the group of kv that is saved empty, if all groups of kv are left out. Otherwise
+	// it is MetadataGroup, which stands for none here.
 	emptied := wire.MetadataGroup
 	routed := c.routes.Load().groups
 	isSaved := func(g wire.GroupID) bool { return !slices.Contains(ids, g) }
@@ -68,7 +71,7 @@ func (c *Client) SaveWithout(
 	cluster := c.clusterID()
 	fetch := newFetcher(c)
 	defer fetch.close()
-	// The fetcher gets snapshots ahead of time. It must not ask for the emptied group.
+	// The fetcher requests snapshots before they are needed. It must not ask for the emptied group.
 	fetch.skipped = emptied
 	hasData := false
 	// The archive says which group it needs next: first group 0, and then the groups that the saved
@@ -87,10 +90,12 @@ func (c *Client) SaveWithout(
 			err = fetch.export(ctx, f.Catalog(), g, s.addSnapshot)
 			hasData = hasData || g != wire.MetadataGroup
 		case g == wire.MetadataGroup:
-			// Group 0 cannot be saved as usual, so take the newest catalog that a node can reach.
+			// Take the newest catalog that a node can reach. NewestReachableCatalog is a special
+			// group id that asks for it.
 			err = fetch.export(ctx, nil, ops.NewestReachableCatalog, s.addSnapshot)
 		default:
-			// Of the other groups in ids, the archive asks only for the one that is saved empty.
+			// g is the emptied group. The archive does not ask for the other groups in ids, because
+			// its catalog shows them as deleted.
 			err = s.addEmpty(g)
 		}
 		if err != nil {
@@ -107,18 +112,19 @@ func (c *Client) SaveWithout(
 	return s.groups, f.Commit()
 }
 
-// saveRun is a Save under way.
+// saveRun is the state of one Save.
 type saveRun struct {
 	file     *archive.File
 	progress func(Saving)
-	groups   []snapshotstream.Header // already in the file
-	done     int64                   // their bytes
+	groups   []snapshotstream.Header // the snapshots that are already in the file
+	done     int64                   // their total size
 	current  Saving
 	// without are the groups that are left out.
 	without []wire.GroupID
 }
 
-// addSnapshot streams the next group's snapshot into the file. The file discards an incomplete one.
+// addSnapshot copies the next group's snapshot from r into the file. If it fails, the file discards
+// the incomplete snapshot.
 func (s *saveRun) addSnapshot(r io.Reader) (err error) {
 	// The first snapshot is the catalog. Rewrite it so that the groups which are left out appear as
 	// deleted. The archive then does not ask for them.
@@ -142,7 +148,8 @@ func (s *saveRun) addSnapshot(r io.Reader) (err error) {
 	size := current.Header.FileSize()
 	// The estimate assumes groups of similar size.
 	current.Total = (s.done + size) * int64(current.Of) / int64(current.Nth)
-	// Pass on the header and the rest. The copy that goes to s counts the bytes for the progress.
+	// Write the header and the rest to the file. The bytes also go to s.Write, which counts them
+	// for the progress.
 	h, err := s.file.Add(io.TeeReader(io.MultiReader(&headerBytes, r), s))
 	if err != nil {
 		return err
@@ -160,7 +167,8 @@ func (s *saveRun) addSnapshot(r io.Reader) (err error) {
 
 // addEmpty adds g to the file as a group of kv without keys.
 func (s *saveRun) addEmpty(g wire.GroupID) error {
-	// Take the members from group 0. Any will do, because a restore replaces them.
+	// A snapshot needs a membership, so take that of group 0. Any will do, because a restore
+	// replaces it.
 	meta := s.groups[0]
 	at := snapshotstream.State{
 		Group:      g,

@@ -8,8 +8,8 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// Settings returns the settings of the cluster by name, as Set takes them. It sees every change
-// that was acknowledged before the call.
+// Settings returns the settings of the cluster, as a map from name to value. The values have the
+// form that Set accepts. The result includes every change that was acknowledged before the call.
 func (c *Client) Settings(ctx context.Context) (map[string]string, error) {
 	r, err := c.read(ctx, nil, &protocol.Request{
 		Kind:  protocol.KindAdmin,
@@ -21,20 +21,23 @@ func (c *Client) Settings(ctx context.Context) (map[string]string, error) {
 	return parseSettings(r.Text), nil
 }
 
-// Set changes a setting of the cluster: compaction, replication, leader-zones, replace-after,
-// maintenance or balance. docs/reference/placement.md has their values. A wrong name or value is
-// ErrUsage, and one that the present nodes cannot meet is ErrPrecondition. It needs every node to
-// run a version after 0.2, and older ones cannot take part afterwards.
+// Set changes a setting of the cluster. The settings are compaction, replication, leader-zones,
+// replace-after, maintenance and balance. docs/reference/placement.md describes their values.
+//
+// Set returns ErrUsage for a wrong name or value, and ErrPrecondition for a value that the present
+// nodes cannot meet. Every node must run a version after 0.2. Once a setting has been changed,
+// nodes of 0.2 or older cannot take part in the cluster any more.
 func (c *Client) Set(ctx context.Context, name, value string) error {
 	text, err := settingText(protocol.OpSet.Action(), name, value)
 	if err == nil {
 		err = c.adminChange(ctx, protocol.Admin{Op: protocol.OpSet, Text: text})
 	}
+	// For a usage error, report the node's own message, without the general hint.
 	return plainUsage(err)
 }
 
-// KeyspaceSettings is Settings for one keyspace. If there is none of that name, the error is
-// ErrNotFound.
+// KeyspaceSettings is like Settings, for one keyspace. It returns ErrNotFound if there is no
+// keyspace of that name.
 func (c *Client) KeyspaceSettings(ctx context.Context, keyspace string) (map[string]string, error) {
 	op := ops.KeyspaceSettings.Action
 	r, err := c.read(ctx, nil, &protocol.Request{
@@ -50,7 +53,7 @@ func (c *Client) KeyspaceSettings(ctx context.Context, keyspace string) (map[str
 	return parseSettings(r.Text), nil
 }
 
-// SetKeyspace is Set for one keyspace, which has the settings compaction, replication,
+// SetKeyspace is like Set, for one keyspace. A keyspace has the settings compaction, replication,
 // leader-zones, read-replicas and audit-writes.
 func (c *Client) SetKeyspace(ctx context.Context, keyspace, name, value string) error {
 	text, err := settingText(ops.SetKeyspace.Action, name, value)
@@ -66,8 +69,9 @@ func (c *Client) SetKeyspace(ctx context.Context, keyspace, name, value string) 
 	return err
 }
 
-// settingText encodes a setting as NAME=VALUE. It refuses a name or a value that would not arrive
-// unchanged.
+// settingText encodes a setting as NAME=VALUE. It fails if the text is too long for the protocol,
+// or if name contains "=", where the node would split the text. op names the operation in
+// the error.
 func settingText(op, name, value string) (string, error) {
 	text := name + "=" + value
 	if len(text) > protocol.MaxTextBytes || strings.Contains(name, "=") {
@@ -84,6 +88,7 @@ func settingText(op, name, value string) (string, error) {
 	return text, nil
 }
 
+// parseSettings parses lines of the form NAME=VALUE.
 func parseSettings(text string) map[string]string {
 	settings := map[string]string{}
 	for line := range strings.Lines(text) {

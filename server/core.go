@@ -11,9 +11,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// propose has group g apply an encoded command of package kv, and returns the result. Like get and
-// scan, it waits a while if the group has no leader (withLeader). r says whether a redirect to
-// another node is returned to the client, or retried at this node.
+// propose has group g apply an encoded command of package kv, and returns the result.
+//
+// propose, get and scan are the three requests that the server makes of a key-value group. If the
+// group has no leader, they wait a while and try again (withLeader). If this node cannot serve the
+// request and names another node, r decides whether that redirect is returned to the client, or the
+// request is retried here. Their errors have a wire.Code, which tells the client whether the
+// request may have had an effect.
 func (s *Server) propose(
 	ctx context.Context,
 	g wire.GroupID,
@@ -31,7 +35,7 @@ func (s *Server) propose(
 	}
 
 	result, err := kv.DecodeResult(encoded)
-	if err != nil { // applied, but the result is unreadable
+	if err != nil { // the command was applied, but its result cannot be decoded
 		return kv.Result{}, &wire.Error{
 			Code:   wire.CodeUnknownOutcome,
 			Group:  g,
@@ -42,7 +46,8 @@ func (s *Server) propose(
 	return result, nil
 }
 
-// get reads a key with an encoded query of package kv. The bool says whether the key exists.
+// get reads a key with an encoded query of package kv. c says whether the read must be
+// linearizable. The bool result says whether the key exists.
 func (s *Server) get(
 	ctx context.Context,
 	g wire.GroupID,
@@ -80,8 +85,8 @@ func (s *Server) scan(
 	return page, queryError(g, err)
 }
 
-// commandError returns err as a *wire.Error. An error of any other type becomes an unknown outcome,
-// because the command may have been applied.
+// commandError returns the error of a command as a *wire.Error. An error of any other type gets
+// CodeUnknownOutcome, because the command may have been applied.
 func commandError(g wire.GroupID, err error) *wire.Error {
 	if e, ok := errors.AsType[*wire.Error](err); ok {
 		return e
@@ -94,8 +99,9 @@ func commandError(g wire.GroupID, err error) *wire.Error {
 	}
 }
 
-// queryError returns err, which may be nil, as a *wire.Error. A query changes nothing, so an error
-// of any other type becomes a timeout or an internal error, and never an unknown outcome.
+// queryError returns the error of a query as a *wire.Error, or nil if err is nil. A query changes
+// nothing, so an error of any other type becomes a timeout or an internal error, and never an
+// unknown outcome.
 func queryError(g wire.GroupID, err error) *wire.Error {
 	switch e, typed := errors.AsType[*wire.Error](err); {
 	case typed, err == nil: // e is nil if err is
@@ -119,7 +125,7 @@ func notServing(err error) *wire.Error {
 	return &wire.Error{Code: wire.CodeNoLeader, Detail: "the node does not serve yet", Cause: err}
 }
 
-// checkKey refuses keys over their limits before anything is replicated.
+// checkKey returns an error if key is empty or too long.
 func checkKey(key []byte) *wire.Error {
 	if len(key) == 0 {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: "the key is empty"}
@@ -133,7 +139,7 @@ func checkKey(key []byte) *wire.Error {
 	return nil
 }
 
-// checkValue refuses values over their limit.
+// checkValue returns an error if a value of n bytes is too long.
 func checkValue(n int) *wire.Error {
 	if n > protocol.MaxValueBytes {
 		return &wire.Error{
@@ -147,8 +153,9 @@ func checkValue(n int) *wire.Error {
 // groupOf returns the group of a key.
 func (s *Server) groupOf(key []byte) wire.GroupID { return s.host.GroupOf(wire.ShardOf(key)) }
 
-// storesKeys reports whether keys are routed to group g. Other groups may run another kind of
-// machine, which a key-value command could take out of service on all nodes.
+// storesKeys reports whether any shard of the keys is routed to group g. A group without shards may
+// run another kind of state machine. A key-value command could make that machine fail on all nodes,
+// so it must not be sent there.
 func (s *Server) storesKeys(g wire.GroupID) bool {
 	for shard := range wire.Shard(wire.Shards) {
 		if s.host.GroupOf(shard) == g {

@@ -8,29 +8,36 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Unmet lists the groups that are not safe from the loss of a zone, or that cannot be placed as
-// their settings (catalog.Wishes) ask. Each list of groups is sorted by id.
+// Unmet lists the groups whose placement falls short, for the cluster's status. Such a group would
+// not survive the loss of a zone, or cannot be placed as its settings ask. A zone is a set of nodes
+// that may fail together. The settings of a group or of the cluster are called Wishes in the
+// catalog. Each list of groups is sorted by id.
 type Unmet struct {
-	// AtRisk has, for each zone, the groups that would lose their majority if the zone failed. It
+	// AtRisk lists, for each zone, the groups that would lose their majority if the zone failed. It
 	// is empty unless there are two zones or more.
 	AtRisk map[string][]wire.GroupID
-	// Voters and ReadReplicas have the groups that cannot get their configured number of voters or
+	// Voters and ReadReplicas list the groups that cannot get their configured number of voters or
 	// read replicas, because there are too few nodes.
 	Voters, ReadReplicas []wire.GroupID
-	// LeaderZones has the groups whose settings confine the leader to certain zones, while no node
-	// in those zones is both up and eligible for replicas.
+	// LeaderZones lists the groups whose settings confine the leader to certain zones, but which
+	// have no possible leader there. A possible leader is a node that is up and may be given
+	// replicas.
 	LeaderZones []wire.GroupID
 }
 
-// Unmet checks the cluster v against its zones and settings. A setting is listed only if the
-// available nodes cannot meet it, and not while replicas are merely still moving. AtRisk goes by
-// the present voters instead, so it lists a group until the move that ends the risk is complete.
+// Unmet returns the groups in the catalog v whose placement falls short, given the nodes' current
+// conditions c.
+//
+// A group is listed for a setting only if the available nodes cannot meet it. It is not listed just
+// because its replicas are still moving. AtRisk is different: it looks at the group's actual
+// voters, so it lists a group until the move that ends the risk is complete.
 func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
-	if !v.Upgraded { // the catalog's older format has no zones and settings
+	if !v.Upgraded { // a catalog in the format of version 0.2 has no zones or settings
 		return u
 	}
 	p := newPlanner(v, c)
-	// up are the nodes that are reachable and may be given replicas.
+	// The planner's nodeTable describes every node. up are the nodes that are reachable, and may be
+	// given replicas (eligible).
 	up := slices.DeleteFunc(slices.Clone(p.nodeTable), func(node nodeLoad) bool {
 		return !node.eligible || node.down
 	})
@@ -50,12 +57,12 @@ func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
 		}
 	}
 
-	// p.data are all live groups but group 0. g.want is the number of voters that the planner aims
-	// at, given the nodes that there are.
+	// p.data lists all groups except group 0. g.want is the number of voters that the planner aims
+	// at, which is less than the configured number if there are too few nodes.
 	for i := range p.data {
 		g := &p.data[i]
 		// Too few voters are reported only if an operator has set their number, for the group or
-		// for the cluster. 0 means that it is not set.
+		// for the cluster. A Replication of 0 means that it is not set.
 		configured := g.Wishes.Replication > 0 || v.Wishes().Replication > 0
 		if configured && g.want < int(v.ReplicationOf(g.Group)) {
 			u.Voters = append(u.Voters, g.ID)
@@ -70,7 +77,7 @@ func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
 	return u
 }
 
-// fatalZones returns the zones without which the voters ids have no quorum.
+// fatalZones returns each zone whose failure would leave the voters ids without a quorum.
 func (p *planner) fatalZones(ids []wire.NodeID) (zones []string) {
 	for _, id := range ids {
 		node := p.nodeTable.find(id)

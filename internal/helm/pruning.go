@@ -6,18 +6,25 @@ import (
 	"maps"
 )
 
-// InstanceLabel has the name of the release.
+// InstanceLabel is the Kubernetes label whose value is the name of the Helm release.
 const InstanceLabel = "app.kubernetes.io/instance"
 
-// Labels returns the labels of every object in a release's namespace. The manual's uninstall
-// deletes objects by these labels.
+// Labels returns the labels of every object that belongs to a release. The manual's instructions
+// for uninstalling delete objects by these labels.
 func Labels(release string) map[string]string {
 	return map[string]string{"app.kubernetes.io/name": "flotilla", InstanceLabel: release}
 }
 
-// KeepAnnotations returns the annotations for an object that has Labels but is not in the chart's
-// templates. If Argo CD tracks by label, it takes such an object for a leftover of the release.
-// Without the annotations it would prune the object, and delete it with the Application.
+// KeepAnnotations returns the annotations that stop Argo CD from deleting an object.
+//
+// Some objects of a release are not in the chart's templates, because the chart's jobs or
+// Kubernetes create them. Examples are the Secrets with certificates, and the nodes' volume claims.
+// They still have the release's Labels. Argo CD can be set to recognise a release's objects by
+// label. It then takes such an object for a leftover, and deletes (prunes) it. It also deletes the
+// object together with the Application, which is its resource for the release.
+//
+// The functions below add the annotations to existing objects. Their argument list is the roster,
+// which lists the release's pods by their ordinals.
 func KeepAnnotations() map[string]string {
 	return map[string]string{
 		"argocd.argoproj.io/sync-options":    "Prune=false,Delete=false",
@@ -26,7 +33,8 @@ func KeepAnnotations() map[string]string {
 }
 
 // keepSecrets adds the KeepAnnotations to the Secrets that an earlier version has written without
-// them. If an Issuer is named, cert-manager writes the Secrets and annotates them itself.
+// them. It does nothing if the release names an Issuer, because cert-manager then writes the
+// Secrets and annotates them itself.
 func (r *Release) keepSecrets(ctx context.Context, list *roster) error {
 	if r.Issuer.Name != "" {
 		return nil
@@ -40,8 +48,8 @@ func (r *Release) keepSecrets(ctx context.Context, list *roster) error {
 
 // keepClaims adds the KeepAnnotations to the PersistentVolumeClaims of the nodes. The annotations
 // cannot be added to the StatefulSet's template for claims, because Kubernetes allows no change of
-// that template. A failure is only logged, because the Role of an earlier chart has no rights
-// to claims.
+// that template. A failure is only logged, because the job may still run with the Role of an
+// earlier chart, which gives no access to claims.
 func (r *Release) keepClaims(ctx context.Context, list *roster) {
 	for ordinal := range list.IDs {
 		if err := r.keep(ctx, claimKind, r.claim(ordinal)); err != nil {
@@ -50,7 +58,8 @@ func (r *Release) keepClaims(ctx context.Context, list *roster) {
 	}
 }
 
-// keep adds the KeepAnnotations that an object lacks, if it exists and has the release's label.
+// keep adds the missing KeepAnnotations to an object. It does nothing if the object does not exist,
+// or does not have this release's label.
 func (r *Release) keep(ctx context.Context, kind Kind, name string) error {
 	var object struct {
 		Metadata struct{ Labels, Annotations map[string]string }

@@ -13,25 +13,30 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// A link ties a keyspace, the copy, to the source that it follows. It "pins" two ids of that
-// source, which means that it stores them and refuses answers with other ids:
-//   - etcd's cluster id stands for one history. Every answer must have it.
+// A link ties a keyspace, the copy, to the source that it follows. It must notice if something else
+// has taken the source's place. So it "pins" two ids of that source, which means that it stores
+// them and refuses answers with other ids:
+//   - etcd's cluster id stands for one history. Every answer of the source has it.
 //   - The tenant id exists only if the source is a flotilla keyspace. A restore begins another
 //     history with another cluster id, but keeps the tenant id. A keyspace that is deleted and
 //     created again gets a new tenant id.
 //
 // The cluster id is a field of the link. The tenant id is in its leaderState, the part of the link
 // in which the keyspace's leaders keep what they have learned about the source.
+//
+// In a switch, the copy takes over from the source. Each try at that is an attempt, with an id.
 
 // ClusterID returns the cluster id that etcd's clients see for keyspace id.
 func ClusterID(view *catalog.View, id flotilla.GroupID) uint64 {
 	return catalog.EtcdClusterID(view.Identity.ClusterID, id)
 }
 
-// IdentityOf returns what keyspace id, as a source, tells the links that ask for its status. It
-// needs the keyspace's quorum. If the keyspace follows a source itself, the result names that
-// source. Otherwise it describes the switch by which the keyspace has taken over, if it still has
-// that link.
+// IdentityOf returns the description of keyspace id that other clusters get when they follow it. It
+// needs the keyspace's quorum.
+//
+// If the keyspace follows a source itself, the result names that source. If it has taken over from
+// a source and still has that link, the result describes the switch: its Attempt, and the last
+// revision (Final) and Auth revision that were copied.
 func IdentityOf(ctx context.Context, n *keyspaces.Node, id flotilla.GroupID) (linkwire.Identity, error) {
 	l, _, err := n.ReadLink(ctx, id)
 	if err != nil {
@@ -39,8 +44,9 @@ func IdentityOf(ctx context.Context, n *keyspaces.Node, id flotilla.GroupID) (li
 	}
 	view := n.Host().View()
 	g, _ := view.FindGroup(id)
-	// Retired says that a restore has replaced the keyspace, and that this node's catalog does not
-	// show that yet (Until is still 0).
+	// A keyspace is retired once a restore has replaced it. The catalog then gives it an Until, the
+	// time at which it is deleted. Retired is set only if this node's catalog does not show
+	// that yet.
 	i := linkwire.Identity{Tenant: view.TenantOf(id), Retired: g.Until == 0 && n.Retired(ctx, id)}
 	if l.Follows() {
 		i.Source = cmp.Or(leaderStateOf(l).Tenant, l.ClusterID)
@@ -55,22 +61,23 @@ func IdentityOf(ctx context.Context, n *keyspaces.Node, id flotilla.GroupID) (li
 // sameTenant reports whether a keyspace with the tenant id got is a link's source, or has replaced
 // that source in a restore. tenant and clusterID are the ids that the link has pinned.
 //
-// If tenant is 0, the source may have stored no tenant id either. A keyspace that replaces such a
-// source takes the source's cluster id as its tenant id, so got is compared with clusterID then.
+// tenant is 0 if the source had no tenant id when the link was made. A keyspace that replaces such
+// a source takes the source's cluster id as its tenant id, so got is compared with clusterID then.
 func sameTenant(got, tenant, clusterID uint64) bool {
 	return got != 0 && got == cmp.Or(tenant, clusterID)
 }
 
-// Pins reports whether l is a link to exactly the keyspace with these ids. It is false for an
-// earlier or later keyspace of the same tenant. A tenant id of 0 on either side is unknown, and is
-// not compared.
+// Pins reports whether l is a link to exactly the keyspace with these ids. It is false for a
+// keyspace that has only the same tenant id, such as one restored from the source. A tenant id of 0
+// on either side is unknown, and is not compared.
 func Pins(l linkwire.Link, clusterID, tenant uint64) bool {
 	pinned := leaderStateOf(l).Tenant
 	return l.ClusterID == clusterID && (pinned == 0 || tenant == 0 || pinned == tenant)
 }
 
 // storableTenant returns tenant if it may be stored in the leaderState, and otherwise 0. It may not
-// while a node of version 0.4 can become the leader, because that node could not read the field.
+// be stored while a node of version 0.4 can become the leader, because that node could not read
+// the field.
 func (m *Manager) storableTenant(tenant uint64) uint64 {
 	if m.host.View().Level() < level.Version05 {
 		return 0
@@ -78,12 +85,14 @@ func (m *Manager) storableTenant(tenant uint64) uint64 {
 	return tenant
 }
 
-// learnTenant pins the tenant id of a source whose history is known to continue the copy's. The
-// link lacks that id if either side was at version 0.4 when the link was made.
+// learnTenant pins the tenant id that the source has reported in s. The link lacks that id if
+// either side was at version 0.4 when the link was made. The caller must have checked that the
+// source's history continues the copy's.
 func (r *runner) learnTenant(ctx context.Context, s source.Standing) error {
 	if s.Tenant == 0 {
 		return nil
 	}
+	// From now on, the client of the source refuses answers with other ids.
 	r.source.Accept(s.ClusterID, s.Tenant)
 	if tenant := r.m.storableTenant(s.Tenant); tenant != leaderStateOf(r.link()).Tenant {
 		return r.configure(ctx, func(_ *linkwire.Source, n *leaderState) { n.Tenant = tenant })
@@ -99,8 +108,8 @@ func (r *runner) learnTenant(ctx context.Context, s source.Standing) error {
 // it, even after the link has ended. The tag has only 31 bits, which keeps the id's sign bit clear.
 func fenceTag(tenant uint64) uint64 { return tenant >> 33 }
 
-// newAttemptID returns a random id with this tenant's fenceTag. It is never 0, which stands for no
-// attempt.
+// newAttemptID returns a random id for an attempt, with this keyspace's fenceTag in its upper half.
+// The lowest bit is set, because 0 stands for no attempt.
 func (r *runner) newAttemptID() uint64 {
 	return fenceTag(r.m.host.View().TenantOf(r.id))<<32 | uint64(rand.Uint32()) | 1
 }

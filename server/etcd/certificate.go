@@ -14,13 +14,13 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// certificateFor returns the server certificate that a client is shown. There are two candidates:
-// the node's own, and the one that the operator may have configured for etcd's clients
-// (Config.Certificate). The configured one is preferred, unless only the node's covers what the
-// client has dialled.
+// certificateFor returns the server certificate to present to a client that has dialled serverName.
+// There are two candidates: node, which is the node's own certificate, and the one that the
+// operator may have configured for etcd's clients (Config.Certificate). The configured one is used,
+// unless only the node's is valid for serverName.
 //
-// serverName is empty if the client has dialled an IP address. Which address is not known then, so
-// any certificate with an IP address counts as covering it.
+// serverName is empty if the client has dialled an IP address, because TLS does not transmit those.
+// Any certificate that lists some IP address then counts as valid.
 func (c *Config) certificateFor(serverName string, node *tls.Certificate) *tls.Certificate {
 	if c.Certificate == nil {
 		return node
@@ -38,7 +38,8 @@ func (c *Config) certificateFor(serverName string, node *tls.Certificate) *tls.C
 	return configured
 }
 
-// serverNameFor returns the name that a client sends in the TLS handshake when it dials u.
+// serverNameFor returns the server name that a client sends in the TLS handshake when it dials u.
+// That is "" for an IP address.
 func serverNameFor(u url.URL) string {
 	if isAddress(u.Hostname()) {
 		return ""
@@ -46,7 +47,7 @@ func serverNameFor(u url.URL) string {
 	return hostOf(u.Host)
 }
 
-// certifiedNames returns the host names in the certificates that clients are shown.
+// certifiedNames returns the DNS names in the node's own certificate and in the configured one.
 func (s *Server) certifiedNames() []string {
 	names := s.host.TLS().Current().Certificate.Leaf.DNSNames
 	if s.cfg.Certificate == nil {
@@ -55,19 +56,21 @@ func (s *Server) certifiedNames() []string {
 	return slices.Concat(names, s.cfg.Certificate.Current().Leaf.DNSNames)
 }
 
-// renewalOverdue reports whether a server certificate expires within pki.WarnBefore, and is also in
-// the last quarter of its lifetime. Without the second condition, a short-lived certificate would
-// always be overdue.
+// renewalOverdue reports whether a server certificate expires within the period pki.WarnBefore, and
+// is also in the last quarter of its lifetime. Without the second condition, a short-lived
+// certificate would always be overdue.
 func renewalOverdue(leaf *x509.Certificate) bool {
 	return time.Until(leaf.NotAfter) < min(pki.WarnBefore, leaf.NotAfter.Sub(leaf.NotBefore)/4)
 }
 
-// Findings reports three kinds of problems: server certificates that clients cannot verify, now or
-// soon; client certificates that are due for renewal; and clients whose access is set up wrongly.
+// Findings returns this server's warnings for the cluster's status. Each has a text, and advice for
+// the operator (phrase.Next). There are three kinds:
+//   - A server certificate cannot be verified by clients, now or soon.
+//   - A client's certificate is due for renewal.
+//   - A client's access is set up wrongly. s.notices collects those cases as calls arrive.
 func (s *Server) Findings() (found []protocol.Finding) {
 	self := s.host.NodeID()
-	// A port without TLS has no certificates. s.notices has the findings about wrongly set up
-	// clients.
+	// A port without TLS has no certificates, so only the third kind applies.
 	if s.cfg.Plain {
 		return s.notices.findings(self)
 	}
@@ -77,7 +80,8 @@ func (s *Server) Findings() (found []protocol.Finding) {
 	}
 	advertised := s.advertised(self)
 	host := advertised.Hostname()
-	// Check the certificate that a client is shown when it dials the advertised URL.
+	// The advertised URL is the one that this node tells clients to dial. Check that the
+	// certificate which they get there is valid for its host.
 	if host != "" &&
 		s.cfg.certificateFor(
 			serverNameFor(advertised), &s.host.TLS().Current().Certificate,
@@ -95,6 +99,7 @@ func (s *Server) Findings() (found []protocol.Finding) {
 		}
 	}
 
+	// keyspaceCerts holds the server certificates of single keyspaces, from --etcd-cert-dir.
 	for _, problem := range s.listener.keyspaceCerts.problems() {
 		warn(findings.EtcdCertificate, phrase.Of("at node %d, %s", self, problem),
 			phrase.Next("correct_directory", "correct the files in --etcd-cert-dir, and send SIGHUP"))

@@ -15,8 +15,8 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// hostChoice caches, for one connection, the keyspace that a host header names. keyspace is "" if
-// it names none.
+// hostChoice caches the result of namedByHost for one connection. keyspace is the keyspace that was
+// selected for a call with this host header, or "" if there was none.
 type hostChoice struct{ hostHeader, keyspace string }
 
 // namedByHost returns the name of the keyspace that the dialled host selects, or "". The keyspace
@@ -24,11 +24,14 @@ type hostChoice struct{ hostHeader, keyspace string }
 //
 // As a rule, the host's first label is the keyspace: shop.etcd.example.com selects shop. But
 // clients also reach the cluster under names that mean no keyspace, such as that of a load
-// balancer. keyspaceIn tells the two apart from the names in the node's certificate. Where that
-// leaves a doubt, the catalog decides: the host selects a keyspace only if one of that name exists
-// or has existed. The local catalog may lag, so the node asks group 0 before it concludes that
-// there is none. It then remembers the label as an alias, which is just another name for the
-// cluster.
+// balancer. These are told apart in steps:
+//
+//  1. keyspaceIn compares the host with the names in the node's certificate. Usually that decides.
+//  2. If a doubt remains, the host selects a keyspace only if one of that name exists or has
+//     existed (IsKeyspaceName).
+//  3. The local catalog may lag, so the node asks group 0 before it concludes that there is no such
+//     keyspace (catchUpOnHost). It then remembers the label as an alias, which is just another name
+//     for the cluster.
 //
 // Two things take precedence over the host: a keyspace named in the gRPC path (pathKeyspace), and a
 // keyspace whose own server certificate the client was shown (certifiedFor).
@@ -53,10 +56,10 @@ func (c *call) namedByHost() (string, error) {
 	return name, nil
 }
 
-// confirmHost makes sure that the local catalog is not merely lagging when it has no keyspace of
-// the dialled name. It is called for a client with a foreign certificate, which is one from a CA
-// outside the cluster. If the name is no keyspace, such a client gets the default keyspace of its
-// CA. With a lagging catalog, that would be the wrong keyspace.
+// confirmHost brings the local catalog up to date if it has no keyspace with the dialled name. It
+// is called for a client whose certificate is from a CA outside the cluster. If the name is no
+// keyspace, such a client gets the default keyspace of its CA. With a lagging catalog, that would
+// be the wrong keyspace.
 //
 // Group 0 is not asked if the name is a known keyspace, a known alias, or not valid for a keyspace.
 func (c *call) confirmHost(name string) error {
@@ -71,9 +74,10 @@ func (c *call) confirmHost(name string) error {
 // group 0 confirms that there is none, the name is remembered as an alias of the cluster.
 func (c *call) catchUpOnHost(name string) error {
 	aliases := &c.server.host.Names().Aliases
-	// With bestEffort, the newest catalog in reach decides while group 0 has no leader. That is
-	// enough for a known alias, a health check or an anonymous caller. Such an answer may be out of
-	// date, so it adds no alias.
+	// If group 0 has no leader, lookUp normally fails. With bestEffort it uses the newest catalog
+	// that it can reach instead. That is good enough for a known alias, and for a health check or
+	// an anonymous caller (acceptsStaleNames). Such an answer may be out of date, so it adds
+	// no alias.
 	bestEffort := c.acceptsStaleNames() || aliases.Has(name)
 	if _, err := c.lookUp(name, bestEffort); status.Code(err) != codes.NotFound {
 		return err
@@ -95,9 +99,10 @@ func (c *call) dialled() string {
 
 // keyspaceIn returns the keyspace that a host name selects, or "".
 //
-// A host that is spelled out in the node's certificate may be a load balancer's. For such a host
-// ifItExists is set: it selects the keyspace only if that exists or has existed. Any other host
-// always selects a keyspace, so that a mistyped name fails instead of reaching another keyspace.
+// A host that the node's certificate lists by its full name, and not only by a wildcard, may be a
+// load balancer. For such a host ifItExists is true: it selects the keyspace only if that exists or
+// has existed. Any other host always selects a keyspace, so that a mistyped name fails instead of
+// reaching another keyspace.
 func (s *Server) keyspaceIn(host string) (name string, ifItExists bool) {
 	// These select no keyspace: text that is no host name, an IP address, and the node's own names.
 	if !hostName.MatchString(host) ||
@@ -124,9 +129,9 @@ func (s *Server) keyspaceIn(host string) (name string, ifItExists bool) {
 // hostName matches what a user may have typed as the name of a host, in lower case.
 var hostName = regexp.MustCompile(`^[\pL\pN_-][\pL\pN_.-]*$`)
 
-// firstAddress returns the host and port in a host header. Some gRPC libraries put more there:
-// etcdctl 3.4 a URL, gRPC's C core a list of addresses, and etcd's client 3.5.0 its endpoints as
-// "#initially=[A;B]".
+// firstAddress returns the first host and port in a host header. Some gRPC libraries put more than
+// that into the header. etcdctl 3.4 sends a URL. gRPC's C core sends a list of addresses. etcd's
+// client 3.5.0 sends its endpoints as "#initially=[A;B]".
 func firstAddress(header string) string {
 	if plain, err := url.PathUnescape(header); err == nil {
 		header = plain

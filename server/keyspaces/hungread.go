@@ -10,18 +10,19 @@ import (
 	"flotilla/server/internal/stack"
 )
 
-// hungCheckInterval is how often a read of history that takes long checks the condition of its
-// replica.
+// hungCheckInterval is how often readOrAbandon checks, during a slow read, that the replica is
+// still in service.
 const hungCheckInterval = 100 * time.Millisecond
 
-// hungReads counts, by machine, the reads of history that were abandoned at an unhealthy replica
-// and have yet to return.
+// hungReads counts the reads of a keyspace's history that hang in the disk. It has a count for each
+// state machine. A read counts from the moment when readOrAbandon gives it up because its replica
+// has gone out of service, until it returns.
 type hungReads struct {
 	mu        sync.Mutex
 	byMachine map[*mvcc.Machine]int
 }
 
-// add changes the count of m, and returns it.
+// add adds change to the count of m, and returns the new count.
 func (r *hungReads) add(m *mvcc.Machine, change int) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -36,16 +37,16 @@ func (r *hungReads) add(m *mvcc.Machine, change int) int {
 	return count
 }
 
-// readOrAbandon calls read and returns its result. read uses the file of m, the local replica's
-// machine, and takes roughly the given number of bytes of memory.
+// readOrAbandon calls read and returns its result. read reads events from the file of m, the state
+// machine of this node's replica of g. It takes roughly the given number of bytes of memory.
 //
 // Nothing can interrupt a read of a disk that hangs, so read runs in its own goroutine.
 // readOrAbandon abandons it, which means that it stops waiting, in two cases:
 //   - ctx ends.
-//   - The read takes long, and the replica is out of service meanwhile. The read then counts as
-//     hung. m gets no further read until it returns, so that hanging reads do not pile up.
+//   - The replica goes out of service during the read. The read then counts as hung. m gets no
+//     further read until the hung one returns, so that such reads do not pile up.
 //
-// In both cases, the memory of the read stays counted until it returns.
+// In both cases, the read's memory stays charged to the keyspace's budget until the read returns.
 func (n *Node) readOrAbandon(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -61,6 +62,7 @@ func (n *Node) readOrAbandon(
 		slice  mvcc.Slice
 		failed error
 	)
+	// The context returned serves only as a signal. It ends when read has returned.
 	returned, done := context.WithCancel(context.Background())
 	go func() {
 		// Grow the new goroutine's stack in one step, instead of several times during the read.
@@ -69,8 +71,8 @@ func (n *Node) readOrAbandon(
 		defer n.guard.Recover(g, "reading the history", &failed)
 		slice, failed = read()
 	}()
-	// abandon keeps the read's memory counted until the read returns. For that time it also adds
-	// hung, which is 0 or 1, to the hung reads of m.
+	// abandon charges the read's memory to the keyspace until the read returns. feedMemory covers
+	// the goroutine. If hung is 1, the read also counts as hung for that time.
 	abandon := func(hung int) {
 		reservation := n.Tenant(g).Memory.Reservation()
 		reservation.Count(int64(bytes) + feedMemory)
@@ -88,6 +90,8 @@ func (n *Node) readOrAbandon(
 			abandon(0)
 			return mvcc.Slice{}, ctx.Err()
 		case <-checks:
+			// servingMachine returns nil if the replica is out of service, and another machine if
+			// it has been restarted.
 			if now, _ := n.servingMachine(g); now != m {
 				abandon(1)
 				return mvcc.Slice{}, notServing(g)

@@ -10,32 +10,43 @@ import (
 )
 
 const (
+	// sessionVersion is the version of the frames of a session, in which one node sends a snapshot
+	// to another. frameKind describes the protocol.
 	sessionVersion = 1
-	// framePrefix is the size of the fields before a frame's payload: version u8, kind u8, two zero
-	// bytes, length of the payload u32, observed epoch u64, applied epoch u64, CRC32C u32.
+	// framePrefix is the size of the fields before a frame's payload. With their sizes in bytes,
+	// they are: version (1), kind (1), zeros (2), length of the payload (4), observed epoch (8),
+	// applied epoch (8), and a CRC32C (4). Numbers are big-endian.
 	framePrefix = 28
-	// responseFixed is the size of a response without its detail. A response is: outcome u8, reason
-	// u8, length of the detail u16, offset u64, window u64, detail, CRC32C u32.
+	// responseFixed is the size of a response without its detail. With their sizes in bytes, a
+	// response's fields are: outcome (1), reason (1), length of the detail (2), offset (8), window
+	// (8), the detail, and a CRC32C (4).
 	responseFixed = 24
-	// maxDetail bounds the text of a response in bytes: a sentence with its next step.
+	// maxDetail is the most bytes of text in a response. That suffices for a sentence and
+	// some advice.
 	maxDetail = 512
 )
 
+// corrupt returns the error for malformed input. offset is the position of the bad field in what.
 func corrupt(what string, offset uint64, err error) error {
 	return &snapshotstream.CorruptError{What: what, Offset: offset, Err: err}
 }
 
 // frameKind is the kind of a frame in a session, the part of a transfer that moves the snapshot.
 //
-// A snapshot file consists of a header, the chunks of its body, and a trailer, and the sender's
-// frames carry exactly those. The sender begins with an offer. The receiver responds with the
-// offset from which it needs the body, and with a window, which is how many bytes it takes next.
-// The sender writes that many bytes of chunks and waits for the next response. After the last chunk
-// it writes a done frame, and the receiver responds that the snapshot is stored. Any response may
-// be a refusal instead.
+// A snapshot file consists of a header, the chunks of its body, and a trailer. The sender's frames
+// carry exactly those:
 //
-// Every frame begins with a prefix of fixed size, which has the epochs of its writer (an
-// epoch.Stamp).
+//  1. The sender writes an offer, with the header.
+//  2. The receiver responds with the offset from which it needs the body, and with a window, which
+//     is the number of bytes that it wants next.
+//  3. The sender writes that many bytes of chunks, and waits for the next response. Steps 2 and 3
+//     repeat until the body is complete.
+//  4. The sender writes a done frame, with the trailer. The receiver responds that the snapshot
+//     is stored.
+//
+// Any response may be a refusal instead. Every frame begins with a prefix of fixed size. It has the
+// epochs of its writer (an epoch.Stamp), by which the other node refuses a writer that is out
+// of date.
 type frameKind uint8
 
 const (
@@ -63,12 +74,15 @@ func readPrefix(r io.Reader, kind frameKind) (n int, s epoch.Stamp, err error) {
 	case err != nil:
 		return 0, s, &linkError{what: "read frame", err: err}
 	case !snapshotstream.Intact(b):
+		// The checksum at the end of the prefix is wrong.
 		return 0, s, corrupt("frame", 0, snapshotstream.ErrChecksum)
 	case b[0] != sessionVersion:
 		return 0, s, &snapshotstream.VersionError{What: "session", Version: uint32(b[0])}
 	case b[2] != 0 || b[3] != 0:
+		// The reserved bytes are not zero.
 		return 0, s, corrupt("frame", 2, snapshotstream.ErrCanonical)
 	case frameKind(b[1]) != kind:
+		// This kind of frame is not expected here, which is what ErrPlace means.
 		return 0, s, corrupt("frame", 1, snapshotstream.ErrPlace)
 	}
 
@@ -95,10 +109,10 @@ const (
 // response is the payload of a frameResponse.
 type response struct {
 	outcome outcome
-	reason  snapshotstream.Reason // of a refusal
-	offset  uint64                // of outcomeContinue
-	window  uint64                // of outcomeContinue: bytes of the body until the next response
-	detail  string                // of a refusal
+	reason  snapshotstream.Reason // set for outcomeRefused
+	offset  uint64                // set for outcomeContinue
+	window  uint64                // set for outcomeContinue: how many bytes of the body to send
+	detail  string                // set for outcomeRefused: the text of the error
 }
 
 func appendResponse(dst []byte, resp *response) []byte {

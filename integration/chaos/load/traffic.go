@@ -15,7 +15,8 @@ import (
 	"flotilla/internal/testutil/history"
 )
 
-// roundPrefix begins all keys of a round. There are only a few keys, so that clients collide.
+// roundPrefix is the prefix of all keys that the clients of a round use; see actor. There are only
+// a few such keys, so that the clients' writes conflict.
 const roundPrefix = "/r/"
 
 var (
@@ -23,22 +24,23 @@ var (
 	roundPrefixes = []string{roundPrefix, roundPrefix, "/r/pods/", "/r/nodes/", "/r/pods/a"}
 )
 
-// deletedKey is put in the same transaction as a delete, with a unique value. The round's log then
-// shows which request made the delete.
+// deletedKey is written in the same transaction as a delete, with a unique value. A delete has no
+// value of its own, so this shows in the round's log which request has made it.
 const deletedKey = "/r/deleted"
 
-// actor is one client of a round, pinned to a node. It makes one request at a time.
+// actor is one client of a round. It sends its requests to one node, one request at a time.
 //
 // A round is the life of one keyspace. Its actors read and write a few keys, while a watch records
-// every event in the round's log (round.seen.Log). At the end the round is judged. These records
-// serve that purpose:
+// every event in the round's log (round.seen.Log). round.logged is the revision up to which that
+// log is complete. At the end the round is judged, from these records:
 //
 //   - history has each of the actor's requests and answers, with their times. etcd's model checks
 //     that they are linearizable.
 //   - round.seen.Refused has the values of writes that were refused. Every value is unique, so none
 //     of those may appear in the log.
 //   - round.revisions checks that no answer has a lower revision than one that was known before the
-//     request began.
+//     request began. BeginRequest returns a function, onResponse, for the answer. That takes the
+//     answer's revision, and the least amount by which it must have risen.
 type actor struct {
 	round   *round
 	node    Node
@@ -47,10 +49,12 @@ type actor struct {
 	// known holds the revision of each key as last seen, like the cache of a controller in
 	// Kubernetes.
 	known map[string]int64
-	// compacted is the revision of the actor's latest try to compact.
+	// compacted is the revision up to which the actor has last tried to compact.
 	compacted int64
 }
 
+// newActor returns an actor that uses the node n. role and seat, its number in that role, only seed
+// its random choices.
 func (r *round) newActor(role string, seat int, n Node) *actor {
 	return &actor{
 		round: r, node: n, random: r.load.random(r.name, role, seat),
@@ -58,12 +62,13 @@ func (r *round) newActor(role string, seat int, n Node) *actor {
 	}
 }
 
-// repeat calls act with random pauses until ctx ends, and then submits the actor's history.
+// repeat calls act with random pauses until ctx ends. It then adds the actor's history to the
+// round's records.
 func (a *actor) repeat(ctx context.Context, pause time.Duration, act func(*actor)) {
 	defer a.submitHistory()
 	for a.round.load.pace(ctx, jitter(a.random, pause)) {
-		// Choose another node if the actor's has left the cluster, or if the clients have moved to
-		// the other site, the standby cluster.
+		// Choose another node if the actor's node is no longer one of the round's. It may have left
+		// the cluster, or the keyspace may have moved to the standby cluster.
 		if nodes := a.round.nodes(); !slices.Contains(nodes, a.node) {
 			a.node = pick(a.random, nodes)
 		}
@@ -79,8 +84,8 @@ func (a *actor) submitHistory() {
 
 func (a *actor) now() time.Duration { return time.Since(a.round.began) }
 
-// read makes one read: of a key, a prefix, a first page, a past revision, or two keys in a
-// transaction.
+// read makes one random read. It reads a key, a prefix, the first two keys of a prefix, a prefix at
+// a past revision, or two keys in a transaction.
 func (a *actor) read() {
 	prefix := pick(a.random, roundPrefixes)
 	switch a.random.IntN(6) {
@@ -102,8 +107,8 @@ func (a *actor) read() {
 	}
 }
 
-// write makes one write: a put, Kubernetes' update or delete by compare-and-swap, or a transaction
-// over two keys.
+// write makes one random write. That is a put, an update or delete by compare-and-swap as
+// Kubernetes makes them, or a transaction over two keys.
 func (a *actor) write() {
 	// Choose two different keys.
 	i := a.random.IntN(len(roundKeys))
@@ -129,6 +134,7 @@ func (a *actor) write() {
 	}
 }
 
+// list is like rangeOf, for all keys with a prefix.
 func (a *actor) list(prefix string, revision, limit int64) (*pb.RangeResponse, error) {
 	return a.rangeOf(prefix, clientv3.GetPrefixRangeEnd(prefix), revision, limit)
 }
@@ -173,8 +179,7 @@ func (a *actor) put(key string) {
 	}
 	if outcome == history.OK {
 		a.known[key] = got.Header.Revision
-		// A put must raise the revision by at least 1. Reads and transactions pass 0, since they
-		// need not.
+		// A put must raise the revision by at least 1.
 		onResponse(got.Header.Revision, 1)
 	}
 }
@@ -222,9 +227,11 @@ func (a *actor) learn() {
 	}
 }
 
-// send makes a request that may put the given values, and records the values as refused if it is
-// refused. One write in four asks to be refused if the node has no leader, and gets a timeout that
-// is long enough for that refusal to arrive.
+// send makes a request by calling the function send. values are the values that the request may
+// put. If it is refused, they are recorded as refused.
+//
+// One write in four asks the node to refuse it if the node knows no leader. Such a write gets a
+// timeout that is long enough for the refusal to arrive.
 func (a *actor) send(values []string, send sender) (history.Outcome, error) {
 	needsLeader := len(values) > 0 && a.random.IntN(4) == 0
 	timeout := steadyTimeout
@@ -247,9 +254,9 @@ func (a *actor) send(values []string, send sender) (history.Outcome, error) {
 	return outcome, err
 }
 
-// compact compacts, at a random node, up to a revision that the round's log already has. Each try
-// names a higher revision than the one before, so no answer depends on whether an unanswered
-// compaction was applied.
+// compact compacts, at a random node, up to a revision that the round's log already has. A
+// compaction without an answer may or may not have been applied. Each try names a higher revision
+// than the one before, so its answer is the same in both cases.
 func (a *actor) compact() {
 	revision := a.round.logged.Load() - a.random.Int64N(40)
 	if revision <= a.compacted {

@@ -1,12 +1,13 @@
-// Package dryrun is a node's side of `flotilla apply`. It describes keyspaces, and tries declared
-// values on a copy of the catalog. It proposes nothing, and wakes no keyspace whose nodes all run
-// this version.
+// Package dryrun is a node's side of `flotilla apply`, the command that makes a cluster match the
+// settings and keyspaces that a file declares. The package describes the current keyspaces, and
+// tries the declared values on a copy of the catalog. It proposes no change. It also wakes no
+// sleeping keyspace, unless some of that keyspace's nodes run an older version.
 //
-//	dryrun.go  answers ops.Describe, a page at a time
-//	settings.go   tries settings, and finds an order in which they can be set
-//	sizes.go      reads quotas and sizes, which only the replicas of a keyspace know
-//	past.go       says which free names had data
-//	site.go       describes the whole cluster for its standby
+//	dryrun.go    answers ops.Describe, a page at a time
+//	settings.go  tries settings, and finds an order in which they can be set
+//	sizes.go     reads quotas and sizes, which only the replicas of a keyspace know
+//	past.go      says which unused names once had data
+//	site.go      describes the whole cluster for its standby
 package dryrun
 
 import (
@@ -25,26 +26,28 @@ import (
 )
 
 const (
-	// pageKeyspaces bounds the work of one request.
+	// pageKeyspaces is the most keyspaces in one reply, which is called a page.
 	pageKeyspaces = 256
 	// pageBytes is the size after which a page takes no further keyspace. It is half of the limit
 	// of a reply, so that even the largest keyspace fits if it is added last.
 	pageBytes = ops.MaxReplyBytes / 2
 )
 
-// dryRun has the catalog as it is, and as it would be with the declared settings of the cluster.
+// dryRun is the state of one call of Describe. now is the current catalog, and after is the catalog
+// as it would be with the declared settings of the cluster.
 type dryRun struct {
 	admin      *flotilla.Admin
 	now, after *catalog.View
 	// creates says that some declared keyspace does not exist yet. trusts says that some declared
-	// CA would change something.
+	// CA would change the catalog. Describe then reports how much room the catalog has for more
+	// groups, or for more CAs.
 	creates, trusts bool
 }
 
-// Describe carries out ops.Describe. The request q has what an operator's file declares: settings
-// of the cluster, and keyspaces with their settings and trusted CAs. The reply has the present
-// state of those things, and says which of the changes would be refused. The client makes its plan
-// from that.
+// Describe answers the administrative operation ops.Describe. The request q has what an operator's
+// file declares: settings of the cluster, and keyspaces with their settings and trusted CAs. The
+// reply has the present state of those things, and says which of the changes would be refused. The
+// client makes its plan from that.
 //
 // The keyspaces come a page at a time, and More in the reply says that some were left out. If q.All
 // is set, the page has the existing keyspaces whose names sort after q.After, instead of the
@@ -61,7 +64,9 @@ func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.
 		Settings: settingsOf(r.now, &meta),
 		Standby:  meta.Standby,
 	}
-	// meta.Missing lists what a restore of the cluster has not brought back.
+	// meta is the record of group 0, which holds the settings of the whole cluster. meta.Missing
+	// lists what a restore of the cluster has not brought back. Report whether that includes the
+	// declaration that the cluster is a standby of another.
 	d.StandbyMissing = slices.ContainsFunc(meta.Missing, func(m catalog.Missing) bool {
 		return m.Name == property.Standby
 	})
@@ -94,8 +99,10 @@ func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.
 }
 
 // keyspacesAfter returns the keyspaces whose names sort after name. It returns one more than fit on
-// a page, so that the caller can tell whether more follow. It leaves out the keyspaces that a
-// restore has set aside under a temporary name. Those are deleted automatically, at the time Until.
+// a page, so that the caller can tell whether more follow.
+//
+// It leaves out the keyspaces that a restore has set aside under a temporary name. Only those have
+// an Until, the time at which they are deleted automatically.
 func keyspacesAfter(v *catalog.View, name string) (page []ops.DeclaredKeyspace) {
 	all := v.Keyspaces()
 	first := sort.Search(len(all), func(i int) bool { return all[i].Name > name })
@@ -111,7 +118,8 @@ func keyspacesAfter(v *catalog.View, name string) (page []ops.DeclaredKeyspace) 
 // declared settings and CAs would be accepted.
 func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspace {
 	k := ops.DescribedKeyspace{Name: want.Name}
-	// This placeholder stands for a keyspace that does not exist yet.
+	// g is a placeholder with default settings, and with an id that no group has. It is replaced
+	// below if the keyspace exists.
 	g := catalog.Group{ID: wire.MaxNumber, Name: want.Name}
 	if id, exists := r.now.Keyspace(want.Name); exists {
 		g, _ = r.now.FindGroup(id)
@@ -123,7 +131,7 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 		})
 	} else {
 		r.creates = true
-		// Try the settings on a copy of g. g itself must keep the defaults, which are
+		// new(g) is a copy of g, which tryAll changes. g itself must keep the defaults, which are
 		// reported below.
 		k.Trials = tryAll(r.after, new(g), want.Settings)
 		if _, taken := r.now.NameHolder(want.Name); taken {
@@ -131,9 +139,10 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 		} else if warning := r.admin.NameWarning(want.Name); warning != "" {
 			k.Warnings = append(k.Warnings, warning)
 		}
-		// WasDeleted takes a revocation of the name's certificates as a sign of a deletion. But a
-		// restore records those revocations before its data arrives. So a name that is being
-		// restored (NameRefusal is set) does not count as deleted.
+		// Report whether a keyspace of this name was deleted. WasDeleted also concludes that from
+		// revoked certificates of the name. But a restore records such revocations before the
+		// keyspace's data arrives. So a name that is being restored (NameRefusal is set) does not
+		// count as deleted.
 		k.Deleted = k.NameRefusal == "" && certauth.WasDeleted(r.now, want.Name)
 	}
 
@@ -173,6 +182,7 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 	return k
 }
 
+// freeTrustBytes returns how many more bytes of CA certificates the catalog can hold.
 func freeTrustBytes(v *catalog.View) uint64 {
 	free := catalog.MaxTrustBytes
 	for g := range v.Live() {

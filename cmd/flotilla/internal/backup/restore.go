@@ -98,33 +98,37 @@ type restoreResult struct {
 	Withheld  []string `json:"withheld,omitempty"`
 }
 
-// restorer is one run of "keyspace restore". It reads a state from the continuous backup
+// restorer is one run of "keyspace restore". It reads a saved state from the continuous backup
 // (fromBackup) or from a file (fromFile), and streams it to the cluster (send). Package
 // keyspacerestore has the safety rules; restorer adds the warnings and confirmations.
 //
 // Most warnings say that the restore would lose writes. They come from comparing three things:
 //
-//   - state is what was read from the backup.
-//   - live is the keyspace of that name in the running cluster.
-//   - x.newest is what the cluster has found in the backup for a keyspace that it cannot serve.
+//   - state is what was read from the backup. state.Latest says that the backup has nothing later
+//     of its group.
+//   - live is the keyspace of that name in the running cluster. live.Backup says how far it has
+//     been uploaded, and is nil if that is unknown.
+//   - x.newest is the newest state that the cluster itself has found in the backup. The cluster
+//     looks for that only if it cannot serve the keyspace.
 //
-// Each has a Group. A keyspace gets a new group whenever it is restored or created again, so
-// different groups mean different keyspaces of one name. A life is one history of the whole cluster
-// in the backup, and a change is shipped once it is uploaded there. A Moment is the point to
-// restore to, and the zero Moment asks for the latest state.
+// Each of the three has a Group. A keyspace gets a new group whenever it is restored or created
+// again, so different groups mean different keyspaces of one name.
+//
+// A life is one history of the whole cluster in the backup. A change is shipped once it is uploaded
+// there. A Moment is the point to restore to, and the zero Moment asks for the latest state.
 type restorer struct {
 	sh *shell.Shell
 	connect.Connection
-	// name is the keyspace in the backup, and as is the name that it gets: that of --as, or
-	// the same.
+	// name is the keyspace's name in the backup. as is the name that the restored keyspace gets,
+	// which is the value of --as, or else name.
 	name, as      string
 	options       client.RestoreOptions
 	yes, dataOnly bool
 	source        keyspacerestore.Source
-	// saved describes what is restored, as far as that is known.
+	// saved collects what is known about the restored state, for the command's result.
 	saved restoreResult
-	// head is the header of the saved state, with its Auth settings. It is nil for a snapshot of
-	// etcd, which only the cluster parses.
+	// head is the header of the saved state, which says whether the keyspace checks users' rights.
+	// It is nil for a snapshot of etcd, which only the cluster parses.
 	head *state.Head
 	// newest is the newest state that the backup has of the keyspace. It is set only if the
 	// keyspace has no quorum, or was lost in a recovery. laterWrites holds the warnings to print if
@@ -171,8 +175,8 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		}
 
 		// A recovery of the cluster starts a new life in the backup. A keyspace that has had no
-		// quorum since then is only in the earlier life. Read that life, unless the user has named
-		// a backup.
+		// quorum since then is only in the earlier life (newest.Earlier). Read that life, unless
+		// the user has named a backup.
 		inEarlierLife := x.newest.Earlier && source.URL == "" && source.Cluster == "" && source.Life == ""
 		if inEarlierLife {
 			source.Life = x.newest.Life
@@ -193,8 +197,8 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 			return err
 		}
 		defer r.Close()
-		// own says that the running cluster writes the backup that is being read, and has the
-		// keyspace. It can then say how far the keyspace is shipped.
+		// own says that the backup which is being read is the running cluster's own, and that the
+		// cluster still has the keyspace. The cluster can then say how far the keyspace is shipped.
 		own := !x.isLostKeyspace(r) && (inEarlierLife || isOwnBackup(c, r, source))
 		return classifyBackupError(x.fromBackup(r, moment, own))
 	})
@@ -209,8 +213,10 @@ func (x *restorer) isLostKeyspace(r *backup.Reader) bool {
 // recoverHint names the command that recovers a keyspace from a surviving replica.
 const recoverHint = "run 'flotilla cluster recover' with the nodes that are gone"
 
-// survivorNotes warns if restoring the latest state, at revision saved, would lose writes that a
-// replica without a quorum still has. That happens if the replica's node could not upload them.
+// survivorNotes returns a warning if a recovery would lose fewer writes than this restore. That is
+// so if the user restores the latest state, whose revision is saved, while the keyspace has no
+// leader and a surviving replica has a later revision. The replica's node could not upload
+// those writes.
 func survivorNotes(live protocol.KeyspaceStatus, m backup.Moment, saved int64) []string {
 	if m != (backup.Moment{}) || live.State != protocol.GroupLeaderless || live.Revision <= saved {
 		return nil
@@ -234,8 +240,8 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own b
 	bar := x.sh.Progress()
 	defer bar.End()
 	// live is the status of the running keyspace. It stays zero unless the backup is the cluster's
-	// own and the keyspace exists. Before reading, wait until the changes up to the time wanted
-	// have been shipped.
+	// own and the keyspace exists. wanted is the time up to which the changes must have been
+	// shipped. awaitShipping waits a limited time for that before the backup is read.
 	var live protocol.KeyspaceStatus
 	wanted := cmp.Or(moment.Time, time.Now())
 	bar.Waiting("reading the backup")
@@ -257,7 +263,7 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own b
 		return suggestOtherLives(x.BaseCtx, reader, x.name, err)
 	}
 	defer state.Close()
-	// The latest state is that of a keyspace that was never written to.
+	// The user wants the latest state, and that is of a keyspace that was never written to.
 	if moment == (backup.Moment{}) && state.Revision == backup.EmptyRevision {
 		if err := x.checkNewcomer(reader); err != nil {
 			return err
@@ -266,15 +272,16 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own b
 
 	bar.End()
 
-	// The state is of an earlier keyspace of this name than the live one. A state of x.newest's
-	// group does not count as that, since it may be of a later keyspace that the cluster has lost.
+	// If the state's group is not the live one, the state is of an earlier keyspace of this name.
+	// The exception is x.newest's group, which may be a later keyspace that the cluster has lost.
 	if live.Group != 0 && state.Group != live.Group && state.Group != x.newest.Group {
 		if err := x.checkPredecessor(state, live, moment); err != nil {
 			return err
 		}
 	}
-	// The state is the last that the backup has of the live keyspace. Refuse if objects with later
-	// revisions have gone missing, and warn if later writes were never shipped.
+	// The state is the last that the backup has of the live keyspace. Refuse if the cluster has
+	// shipped later revisions, whose objects must then have gone missing. Warn if later writes were
+	// never shipped.
 	if state.Latest && state.Group == live.Group && moment.Revision == 0 {
 		if err := missingObjects(live, state.Revision); err != nil {
 			return exit.New(exit.Corrupt, err, fmt.Sprintf(
@@ -294,12 +301,15 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own b
 	isNewest := state.Group == x.newest.Group && state.Revision >= x.newest.Revision
 	nodeCannotRead := own && x.newest.Life == ""
 	if earlierOnPurpose || isNewest || nodeCannotRead {
-		// Drop the warnings about later writes in three cases. The user has chosen an earlier point
-		// on purpose. Or this is the newest state. Or the node could not read the backup, and so
-		// has warned without knowing, while this command has read it.
+		// Drop the cluster's warnings about later writes in these cases:
+		//   - The user has chosen an earlier point on purpose.
+		//   - The state is the newest one, so there are no later writes.
+		//   - The node could not read the backup, and has warned only as a precaution. This command
+		//     has been able to read it.
 		x.laterWrites = nil
 	}
-	// Successor is a later group of this name, of which the backup has no data.
+	// A Successor is a later group of this name, of which the backup has no data. It is 0 if there
+	// is none.
 	if state.Successor != 0 {
 		note := fmt.Sprintf("%s was restored or re-created after this state, and the backup has nothing of that group %d",
 			x.name, state.Successor)
@@ -353,9 +363,11 @@ func (x *restorer) checkNewcomer(r *backup.Reader) error {
 // checkPredecessor is called if state belongs to an earlier keyspace of the same name. Restoring it
 // is right only if the live keyspace did not exist yet at m.
 func (x *restorer) checkPredecessor(state *backup.State, live protocol.KeyspaceStatus, m backup.Moment) error {
-	// Refuse if the user wants the latest state. Also refuse a time that the live keyspace's backup
-	// has not reached, if nothing of that keyspace has been shipped at all. In both cases the
-	// earlier keyspace was found only because the backup lacks the live one.
+	// The earlier keyspace may have been found only because the backup lacks the live one. Refuse
+	// in the two cases where that is so:
+	//   - The user wants the latest state.
+	//   - The user wants a time that the live keyspace's backup has not reached, and nothing of
+	//     that keyspace has been shipped at all.
 	wantsLatest := m == (backup.Moment{})
 	if wantsLatest || !m.Time.IsZero() && lagsBehind(live.Backup, m.Time) && live.Backup.Shipped.IsZero() {
 		return exit.New(
@@ -415,7 +427,8 @@ func (x *restorer) fromFile(path string) error {
 }
 
 // send streams the state from in to the cluster, once the user has confirmed the restore, and
-// prints the result. what describes the state in messages.
+// prints the result. size is the state's size for the progress bar, or 0 if it is unknown. what
+// describes the state in messages.
 func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 	if x.options.State {
 		x.head, in, err = peekHead(in)

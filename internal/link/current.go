@@ -12,10 +12,12 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// A standby is a keyspace that keeps a copy of a source, which is another cluster. The tenant is
-// the application whose data that is. If the tenant's clients have moved from the source to yet
-// another cluster, the source makes no more revisions, and the standby seems to have no lag
-// although it is out of date. This file looks for three signs of such a move:
+// A standby is a keyspace that keeps a copy of a source, which is another cluster. Its link records
+// the source and the state of the copying. The tenant is the application whose data is copied.
+//
+// If the tenant's clients have moved from the source to yet another cluster, the source makes no
+// more revisions. The standby then seems to have no lag, although it is out of date. This file
+// looks for three signs of such a move:
 //
 //   - Another keyspace has taken over from the source, and has fenced it: it has raised the alarm
 //     CORRUPT there, so that the source refuses writes.
@@ -23,31 +25,32 @@ import (
 //   - The source's members disagree, so they are no longer one cluster.
 //
 // The first two are the source's "standing", for which one member is asked. The third takes a read
-// at every member. The checks belong to the runner, which works on the link at the standby's
-// leader. While a sign shows, the runner reports the problem Moved, and lets the reported lag grow.
+// at every member. The checks belong to the runner, which does the copying at the standby's leader.
+// While any sign is present, the runner reports the problem Moved, and lets the reported lag grow.
 
-// Moved means that the copy has everything from its source, but the tenant's clients may be writing
-// elsewhere.
+// Moved is the kind of problem in which the copy has everything from its source, but the tenant's
+// clients may be writing elsewhere.
 var Moved = Kind(findings.SourceMoved.Code)
 
 const (
-	// These name the two checks as activities of the runner, each of which can have a problem.
+	// The runner keeps at most one problem for each of its activities. These are the names of the
+	// activities for the two checks.
 	checkingStanding = "checking that the source takes writes"
 	checkingMembers  = "checking the source's other members"
 )
 
 const retiredSource = "a restore has replaced the source, and the node that answers has not heard of it"
 
-// sourceWatch finds out whether the source is still where its tenant writes. Its fields belong to
-// the goroutine of runner.watchSource.
+// sourceWatch checks whether the tenant still writes to the source. Its fields belong to the
+// goroutine of runner.watchSource.
 type sourceWatch struct {
 	*runner
 	// standingChecked is when the source was last asked whether it is fenced or retired (its
 	// source.Standing), and membersChecked when its other members were last read. nextSearch is the
 	// earliest time for seekSuccessor to look again.
 	standingChecked, membersChecked, nextSearch time.Time
-	// searchDelay and copyDelay are the last backoffs after a search that has found nothing, and
-	// after a copy that has failed.
+	// searchDelay is the current backoff after seekSuccessor has found no successor. copyDelay is
+	// the current backoff after copying a successor has failed.
 	searchDelay, copyDelay time.Duration
 }
 
@@ -64,9 +67,11 @@ func (r *runner) watchSource(ctx context.Context) {
 	}
 }
 
-// step checks the source if the link follows it normally. If the source is known to have been
-// restored or replaced (checkSourceUnchanged fails), and the keyspace still wants its data, step
-// looks for the source's successor.
+// step does one round of watchSource. What it does depends on the link:
+//   - If the standby has taken over from the source (Switched), there is nothing to check.
+//   - If the standby follows the source normally, step runs the checks that are due.
+//   - If the source is known to have been restored or replaced (checkSourceUnchanged fails), and
+//     the standby still wants its data, step looks for the source's successor.
 func (w *sourceWatch) step(ctx context.Context) {
 	switch l, s := w.link(), w.verified.Load(); {
 	case l.State == linkwire.Switched:
@@ -80,7 +85,8 @@ func (w *sourceWatch) step(ctx context.Context) {
 			w.seekSuccessor(ctx)
 		}
 	case l.State == linkwire.Following && s != nil && s.ctx.Err() == nil:
-		// s is the running watch at one member of the source, whose history has been verified.
+		// s is the session through which the runner is receiving events from one member of the
+		// source. It has verified that this member's history continues the copy's.
 		w.checkCurrent(ctx, s)
 	case w.checkSourceUnchanged() != nil && (l.State == linkwire.Following || w.wantsCopy(l)):
 		w.seekSuccessor(ctx)
@@ -90,14 +96,16 @@ func (w *sourceWatch) step(ctx context.Context) {
 // checkCurrent runs the checks that are due. A check that gets no answer keeps its last result.
 func (w *sourceWatch) checkCurrent(ctx context.Context, s *session) {
 	now := time.Now()
-	// This function runs once per idleProbeInterval. Half of that is allowed as slack, so that a
-	// check which is almost due does not slip by a whole round.
+	// The standing is checked every mirrorInterval, and this function runs once per
+	// idleProbeInterval. Half of the latter is allowed as slack, so that a check which is almost
+	// due does not slip by a whole round.
 	if now.Sub(w.standingChecked) > mirrorInterval-idleProbeInterval/2 {
 		before := w.link()
 		standing, err := s.member.Standing(ctx)
 		if err != nil {
 			return
 		}
+		// Record the source's tenant id in the link, if an older version has left it out.
 		_ = w.learnTenant(ctx, standing) // after a failure, the next check tries again
 		w.recordMoved(checkingStanding, whyNoWrites(standing, before, w.link()), w.standingChecked)
 		w.standingChecked = now
@@ -114,10 +122,13 @@ func (w *sourceWatch) checkCurrent(ctx context.Context, s *session) {
 	}
 }
 
-// whyNoWrites returns why a source takes no writes, or "". A fence carries the id of the attempt to
-// take over that has raised it. The link's own attempts, current or aborted (Unlifted), do not
-// count. One may have begun or ended while the source was asked, so before and after are the link
-// at both times.
+// whyNoWrites returns why a source takes no writes, or "" if it does.
+//
+// s.Fences has the member id of each alarm CORRUPT. When a keyspace attempts to take over, it
+// raises the alarm with the attempt's id in place of a member id. The alarms of this link's own
+// attempts do not count: the current one (Attempt), and aborted ones whose alarm is still raised
+// (Unlifted). An attempt may have begun or ended while the source was asked, so before and after
+// are the link at both times.
 func whyNoWrites(s source.Standing, before, after linkwire.Link) string {
 	if s.Retired {
 		return retiredSource
@@ -132,9 +143,9 @@ func whyNoWrites(s source.Standing, before, after linkwire.Link) string {
 	return ""
 }
 
-// whyMembersDiffer describes how one of the source's URLs leads to writes that the followed member
-// lacks, or returns "". It considers only members that serve a linearizable read, since no others
-// take writes.
+// whyMembersDiffer checks whether another of the source's URLs leads to writes that the followed
+// member lacks. It returns a description of that, or "". It considers only members that serve a
+// linearizable read, since no others take writes.
 func (w *sourceWatch) whyMembersDiffer(ctx context.Context, followed *source.Client) (string, error) {
 	var ahead *source.Client
 	var highest int64
@@ -179,8 +190,7 @@ func (w *sourceWatch) recordMoved(work, reason string, lastChecked time.Time) {
 	}
 }
 
-// movedProblem returns a *Problem while the tenant's clients may write elsewhere than at
-// the source.
+// movedProblem returns the runner's problem of the kind Moved, or nil if there is none.
 func (r *runner) movedProblem() error {
 	for _, p := range r.problemSet.all() {
 		if p.Kind == Moved {
@@ -190,8 +200,9 @@ func (r *runner) movedProblem() error {
 	return nil
 }
 
-// checkSoleWriter fails if the tenant may be taking writes that the followed member lacks, which a
-// switch would lose. It ignores the source's alarms, which checkSourceAlarms covers.
+// checkSoleWriter returns an error if the tenant may be writing somewhere other than at the
+// followed member. Taking over from the source would lose those writes. It ignores the source's
+// alarms, which checkSourceAlarms covers.
 func (r *runner) checkSoleWriter(ctx context.Context) error {
 	if p := r.problemSet.all()[checkingMembers]; p.Kind != "" {
 		return &p

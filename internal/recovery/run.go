@@ -20,8 +20,8 @@ const (
 	stepInterval = 100 * time.Millisecond
 	// callTimeout is how long a node may take to answer before it counts as unreachable.
 	callTimeout = 5 * time.Second
-	// refusalTimeout is how long a reason to refuse must persist before it is reported. A node that
-	// has just died still looks connected for a moment.
+	// refusalTimeout is how long a reason to refuse the recovery must persist before it is
+	// reported. For example, a node that has just died still looks connected for a moment.
 	refusalTimeout = 2 * time.Second
 )
 
@@ -39,7 +39,8 @@ var (
 	leadService = peerrpc.NewService("flotilla.recovery.lead", peerrpc.Record[Order](&codec), peerrpc.Empty)
 )
 
-// Serve has s answer the calls of Plan, Run and Groups.
+// Serve registers the handlers with which s answers the calls that Plan, Run and Groups make to
+// each survivor.
 func (s *Survivor) Serve(at peerrpc.Server) {
 	type none = peerrpc.None
 	reportService.Serve(at, func(context.Context, wire.NodeID, none) (Report, error) {
@@ -60,13 +61,14 @@ func (s *Survivor) Serve(at peerrpc.Server) {
 	s.serveDataGroups(at)
 }
 
-// Node is the survivor that directs a recovery. A *flotilla.Host is one.
+// Node is the survivor that directs a recovery, by calling all survivors including itself. A
+// *flotilla.Host implements it.
 type Node interface {
 	peerrpc.Caller
 	NodeID() wire.NodeID
 }
 
-// Plan returns what Run would do, or its refusal. It changes nothing.
+// Plan returns what Run would do, or the error with which Run would refuse. It changes nothing.
 func Plan(ctx context.Context, at Node, q ops.LostNodes) (ops.Recovery, error) {
 	q.Nodes = union(q.Nodes)
 	step, reports, err := decide(ctx, at, q)
@@ -76,15 +78,20 @@ func Plan(ctx context.Context, at Node, q ops.LostNodes) (ops.Recovery, error) {
 	return summarize(ctx, at, q, reports, step.Done)
 }
 
-// Run recovers group 0 without the lost nodes. If that has been done, it only describes the result.
-// Errors are *wire.Error, and after any of them Run may be called again, at any survivor.
+// Run recovers group 0 after the nodes q.Nodes were lost permanently. The other nodes are the
+// survivors. If the recovery has been done already, Run only describes the result. An error is a
+// *wire.Error, and after any error Run may be called again, at any survivor.
 //
-// Run keeps no plan. It repeatedly collects a report from each survivor, derives the next Step from
-// the reports, and carries it out. First every survivor shuts out the lost nodes, which means that
-// it refuses their connections. Then one survivor is ordered to lead, and removes them. If group 0
-// still has its quorum, it removes them by ordinary commits instead (Step.Remove).
+// Run keeps no state between its steps. It repeatedly collects a report from each survivor, derives
+// the next Step from the reports, and carries it out:
+//  1. Every survivor shuts out the lost nodes, which means that it refuses their connections.
+//  2. One survivor is ordered to lead group 0, and removes the lost nodes from it. If group 0 still
+//     has its quorum, it removes them by ordinary commits instead (Step.Remove).
 func Run(ctx context.Context, at Node, q ops.LostNodes) (ops.Recovery, error) {
 	q.Nodes = union(q.Nodes)
+	// union, above, has sorted the nodes and dropped duplicates. begun says that a step has been
+	// carried out, so that an error must tell the operator to repeat the command. removed says that
+	// some step was a Step.Remove.
 	for begun, removed := false, false; ; begun = true {
 		step, reports, err := decide(ctx, at, q)
 		removed = removed || step.Remove
@@ -108,8 +115,9 @@ func Run(ctx context.Context, at Node, q ops.LostNodes) (ops.Recovery, error) {
 	}
 }
 
-// runStep carries out a step. It returns only refusals, which have the code CodeUnsafe. The next
-// reports show what any other failure has left undone.
+// runStep carries out a step. It returns an error only if a survivor refuses its order, with the
+// code CodeUnsafe. It ignores other failures, because the next reports will show what is left
+// to do.
 func runStep(ctx context.Context, at Node, gone []wire.NodeID, step *Step) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -132,8 +140,9 @@ func runStep(ctx context.Context, at Node, gone []wire.NodeID, step *Step) error
 	return nil
 }
 
-// decide collects the survivors' reports and returns the next step. It waits for nodes that are
-// starting, and returns a refusal only after refusalTimeout.
+// decide collects the survivors' reports, and returns the next step together with the reports. It
+// waits while any survivor is still starting. If the reports give a reason to refuse the recovery,
+// it keeps asking, and returns that refusal only after refusalTimeout.
 func decide(ctx context.Context, at Node, q ops.LostNodes) (Step, []Report, error) {
 	gone, next := q.Nodes, Next
 	if q.WithQuorum {
@@ -173,6 +182,7 @@ func collectReports(ctx context.Context, at Node, gone []wire.NodeID) (reports [
 		}
 		all, _ := merge(reports)
 		asked = union(asked, next)
+		// Go on with the survivors that the merged reports name, and that were not asked yet.
 		next = without(toAsk(gone, &all), asked)
 	}
 	slices.SortFunc(reports, func(a, b Report) int { return cmp.Compare(a.Node, b.Node) })
@@ -180,7 +190,8 @@ func collectReports(ctx context.Context, at Node, gone []wire.NodeID) (reports [
 }
 
 // gather calls service at each of the nodes, and returns the replies that arrive within
-// callTimeout. It retries a node that rejects the call because our epoch is behind.
+// callTimeout. If a node rejects the call because this node has not yet learned of the latest
+// leadership of group 0 (its epoch is stale), gather calls it again.
 func gather[Request, Reply any](
 	ctx context.Context,
 	at Node,

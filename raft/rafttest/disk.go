@@ -11,14 +11,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Disk is one replica's log, on a simulated disk that can crash. A core hands out each update with
-// a token, which is a rising number. Write queues the updates in that order, Sync makes them
-// durable one at a time, and Crash forgets those still queued. Disk is also its core's LogReader,
-// which sees only durable entries.
+// Disk is one replica's log, on a simulated disk that can crash. A Raft core does no I/O itself. It
+// hands out each update of its log together with a token, which is a rising number that identifies
+// the write. Write queues the updates in that order, Sync makes them durable one at a time, and
+// Crash forgets those still queued. Disk is also its core's LogReader, and the core reads only
+// durable entries through it.
 //
 // Disk also checks the core: Write refuses an update that breaks the rules of a log, and Sync
 // notices if the core has changed an update meanwhile.
 type Disk struct {
+	// store has what is durable, under the fixed group id Group. pending has the queued writes,
+	// oldest first.
 	store   *logstoretest.Memory
 	pending []write
 	// broken, if set, is the error that reads return.
@@ -40,13 +43,14 @@ func NewDisk(initial wire.Membership) *Disk {
 	return d
 }
 
-// Restore returns what a host finds when it opens the disk.
+// Restore returns the durable hard state (term, vote and commit index) and membership, from which a
+// core is restarted.
 func (d *Disk) Restore() (wire.HardState, wire.Membership) {
 	state, _ := d.store.State(Group)
 	return state.HardState, cloneMembership(state.Membership)
 }
 
-// Break makes every read answer err; nil repairs the disk.
+// Break makes Term and Entries fail with err. Break(nil) makes them work again.
 func (d *Disk) Break(err error) { d.broken = err }
 
 // Bounds returns the first and the last durable index.
@@ -75,7 +79,7 @@ func (d *Disk) Pending() int { return len(d.pending) }
 // Token returns the token of queued write i, counted from 0.
 func (d *Disk) Token(i int) raft.Token { return d.pending[i].token }
 
-// Queued returns write i of those queued, counted from 0.
+// Queued returns the update of queued write i, counted from 0.
 func (d *Disk) Queued(i int) wire.LogUpdate { return d.pending[i].copied }
 
 // Write queues one update. The error says which rule of wire.LogUpdate the core broke.
@@ -91,8 +95,9 @@ func (d *Disk) Write(token raft.Token, u wire.LogUpdate) error {
 // store's rules, tokens must rise, and nothing committed may be undone.
 func (d *Disk) legal(token raft.Token, u *wire.LogUpdate) error {
 	state, _ := d.store.State(Group)
-	// shape is a log's bounds and hard state without its entries. Its Apply enforces the store's
-	// rules. Bring it to the state after all queued writes; newest becomes the token of the last.
+	// shape has a log's bounds and hard state, without its entries. shape.Apply updates it, and
+	// fails if an update breaks the store's rules. Bring shape to the state after all queued
+	// writes. newest becomes the token of the last of them.
 	shape, newest := logstore.ShapeOf(state), raft.Token(0)
 	for _, w := range d.pending {
 		_ = shape.Apply(&w.copied) // checked when it was queued

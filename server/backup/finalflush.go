@@ -22,47 +22,51 @@ var (
 	// finalFlushService tells a member that a keyspace is about to be deleted. The member answers
 	// CodeConflict to refuse the deletion.
 	finalFlushService = peerrpc.NewService("backup.farewell", peerrpc.GroupID, peerrpc.Empty)
-	// shipNowService has a node do a round now.
+	// shipNowService asks a node to do a round of uploads immediately.
 	shipNowService = peerrpc.NewService("backup.hurry", peerrpc.Empty, peerrpc.Empty)
 )
 
 const (
 	// shipNowTimeout is how long a deletion, or the end of the backup, waits for a round.
 	shipNowTimeout = time.Second
-	// finalFlushTTL is the time after which a keyspace that still serves is no longer expected to
-	// be deleted.
+	// finalFlushTTL is how long a final flush waits for the deletion of its keyspace. If the
+	// keyspace still serves after that time, the deletion is assumed to have failed, and the flush
+	// is dropped.
 	finalFlushTTL = 2 * time.Minute
 	// maxFinalFlushBytes bounds the commands that a node holds for all deleted keyspaces.
 	maxFinalFlushBytes = maxPackBytes
 )
 
-// finalFlush holds in memory the commands of a keyspace that are not yet shipped (uploaded to the
-// backup) when it is deleted, because the Raft log is deleted with the keyspace (ADR 0050). The
+// finalFlush saves the last commands of a keyspace that is being deleted (ADR 0050).
+//
+// The backup ships (uploads) a keyspace's commands from its Raft log, in periodic rounds. The
 // group's position is the log index up to which it has been shipped, and its backlog is the
-// commands after that. A round is one of the shipper's periodic uploads. The steps are:
+// commands after that. The log is deleted with the keyspace, so the backlog would be lost. A
+// finalFlush holds it in memory instead:
 //  1. BeforeDelete calls serveFinalFlush on each member, which copies the backlog from its log.
-//  2. Commands appends whatever the keyspace applies until it closes.
+//  2. keyspaceObserver.Commands appends whatever the keyspace applies until it closes.
 //  3. Once the catalog shows the deletion, a round uploads the commands (shipFinalFlushes).
 type finalFlush struct {
+	// to is where the backup was stored when the flush began.
 	to    backupLocation
 	began time.Time
-	// extent describes the commands, which have no hole. Its Kind is 0 until the backlog has
-	// been added.
+	// extent gives the range of log indexes that commands covers, without a hole. Its Kind is 0
+	// until the backlog has been added. parentHash identifies the log entry before that range.
 	extent     extent
 	parentHash parentHash
 	commands   []flotilla.Command
 	bytes      int
 	// full says that no further commands are accepted.
 	full bool
-	// until is the time up to which the commands are known to be complete, in Unix milliseconds,
-	// or 0.
+	// until is a time before which all acknowledged commands are known to be included, in Unix
+	// milliseconds. It is 0 if no such time is known.
 	until int64
 }
 
-// finalFlushes has the final flushes of one node. Every replica keeps one, so the last commands
-// survive an outage of the bucket unless all replicas stop during the outage.
+// finalFlushes has the final flushes of one node. Every replica of a deleted keyspace keeps one. So
+// the last commands survive an outage of the bucket, unless all those nodes stop during the outage.
 type finalFlushes struct {
-	// any lets Apply skip the lock while there are no final flushes.
+	// any says that there is a final flush. It lets Commands skip the lock in the usual case.
 	any   atomic.Bool
 	mu    sync.Mutex
 	of    map[flotilla.GroupID]*finalFlush
@@ -104,7 +108,8 @@ func (fs *finalFlushes) copyLocked(f *finalFlush, commands []flotilla.Command) (
 	return commands, true
 }
 
-// Commands keeps what a keyspace applies between the start of its final flush and its closing.
+// Commands is called with each batch that a keyspace has applied. If the keyspace has a final
+// flush, it appends the batch to that.
 func (o keyspaceObserver) Commands(g flotilla.GroupID, batch []flotilla.Command) {
 	fs := &o.finalFlushes
 	if !fs.any.Load() {
@@ -131,8 +136,9 @@ func (o keyspaceObserver) Commands(g flotilla.GroupID, batch []flotilla.Command)
 	}
 }
 
-// BeforeDelete asks the members of a keyspace to ship or keep the commands that the backup lacks. A
-// member that does not answer does not delay the deletion.
+// BeforeDelete asks the members of a keyspace to ship or keep the commands that the backup lacks.
+// It returns an error if one of them refuses the deletion. A member that does not answer does not
+// prevent the deletion.
 func (o keyspaceObserver) BeforeDelete(ctx context.Context, id flotilla.GroupID) (refusal error) {
 	g, _ := o.host.View().FindGroup(id)
 	// There is no backup, or the group is not a keyspace.
@@ -163,7 +169,8 @@ func (s *Shipper) serveFinalFlush(
 	id flotilla.GroupID,
 ) (none peerrpc.None, _ error) {
 	m := s.node.Store().Lookup(id)
-	// A closed replica keeps the final flush that it has.
+	// There is no replica in service to copy from. If the replica was already closed for the
+	// deletion, it keeps the final flush that it has.
 	if r, here := s.host.Replica(id); m == nil || !here || r.Err != nil {
 		return none, nil
 	}
@@ -197,7 +204,8 @@ func (s *Shipper) serveFinalFlush(
 	// Register f before calling Latest, so that no command falls between the two.
 	s.finalFlushes.set(id, f)
 	latest, revision := m.Latest()
-	_ = s.host.Group(id).Wait(ctx, latest) // Without this wait, the backlog could come out short.
+	// Commands reads only up to the commit index that the engine reports.
+	_ = s.host.Group(id).Wait(ctx, latest)
 	backlog, last, err := s.host.Group(id).Commands(at.Index, latest, maxFinalFlushBytes)
 	if err == nil && last >= latest && s.finalFlushes.addBacklog(f, at, backlog, last, revision) {
 		return none, nil
@@ -227,7 +235,7 @@ func (fs *finalFlushes) addBacklog(
 ) bool {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	if fs.of[at.Group] != f { // A second deletion has taken over.
+	if fs.of[at.Group] != f { // A second attempt to delete has replaced f.
 		return true
 	}
 
@@ -270,8 +278,8 @@ func (s *Shipper) dueFinalFlushes(view *catalog.View) (list []finalFlush) {
 	return list
 }
 
-// shipFinalFlushes stores the last commands of deleted keyspaces, and watermarks that say up to
-// when each keyspace is complete.
+// shipFinalFlushes uploads the last commands of deleted keyspaces. It also uploads their
+// watermarks, which record up to what time each keyspace's backup is complete.
 func (s *Shipper) shipFinalFlushes(ctx context.Context, t *target, list []finalFlush) error {
 	ctx, cancel := context.WithTimeout(ctx, putTimeout)
 	defer cancel()
@@ -306,7 +314,7 @@ func (s *Shipper) shipFinalFlushes(ctx context.Context, t *target, list []finalF
 	return cmp.Or(s.putWatermarks(ctx, t, watermarks), panicked)
 }
 
-// shipNow triggers a round now, and waits a while for its end.
+// shipNow asks for a round immediately, and waits for its end, but no longer than shipNowTimeout.
 func (s *Shipper) shipNow(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, shipNowTimeout)
 	defer cancel()

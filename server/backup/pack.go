@@ -23,9 +23,10 @@ const (
 	probeBytes    = 64 << 10
 	// maxPackedBase is the size of the largest keyspace whose base goes into a pack.
 	maxPackedBase = 256 << 10
-	// A keyspace gets a new base when the commands since the last base are as large as the
-	// keyspace, and at least minRenewal bytes. This bounds the time of a restore. It also gets one
-	// after a quarter of the retention period or after maxBaseAge, so that the old base can expire.
+	// A keyspace gets a new base (full copy) when the commands since the last base are as large as
+	// the keyspace, and at least minRenewal bytes. This bounds the time of a restore. It also gets
+	// one when the last base is older than a quarter of the retention period or than maxBaseAge, so
+	// that the old base can be deleted in time.
 	minRenewal = 4 << 20
 	maxBaseAge = 7 * 24 * time.Hour
 	// putTimeout bounds the upload of a pack.
@@ -68,8 +69,10 @@ type dueKeyspace struct {
 	machine *mvcc.Machine
 }
 
-// shipPack uploads one pack with what the keyspaces led here have applied, and reports whether more
-// is left to ship. t is the bucket and the folder in it.
+// shipPack uploads one pack with the new commands of the keyspaces that this node ships, and
+// reports whether more is left. t is the bucket and the folder in it.
+//
+// s.workErrors keeps the last error of each kind of work, such as workShipping, for the status.
 func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (more bool) {
 	p := &pack{objectWriter: t.writer(), bytesLeft: maxPackBytes}
 	p.out = &p.bytes
@@ -110,15 +113,17 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 	if ctx.Err() == nil {
 		s.workErrors.record(workShipping, errors.Join(append(failures, err)...))
 	}
-	// The renewal of a base is repeated only with the keyspace's next change, which may never come.
+	// Clear the error of a base whose upload the bucket has throttled. The renewal of a base is
+	// tried again only with the keyspace's next change, which may never come, so the error could
+	// otherwise stay for ever.
 	if err == nil && s.jobs.areIdle() {
 		s.workErrors.endThrottling(workBases)
 	}
 	return p.more && err == nil
 }
 
-// addGuarded adds all that is due of one keyspace. After a panic the pack is as it was before, so
-// the others are still shipped.
+// addGuarded adds all that is due of one keyspace to the pack. If that panics, it restores the pack
+// to what it was before, so the other keyspaces are still shipped.
 func (s *Shipper) addGuarded(p *pack, t *target, due dueKeyspace) error {
 	size := p.bytes.Len()
 	sections := p.index.Sections
@@ -154,13 +159,14 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		beingCreated := machine == nil && g.Hosted(s.host.NodeID())
 		beingImported := g.Name == "" && machine != nil && !isDeleted(view, id)
 		if beingCreated || beingImported {
-			return // The replica is being created, or the keyspace is being imported.
+			return
 		}
 		// There is nothing to ship in three cases:
 		//   - The node has no replica.
 		//   - The group has no name, and so is no keyspace.
-		//   - The keyspace is set aside for a restore's swap of names (Until, the time of its
-		//     deletion, is set), was never shipped, and only ever had a temporary name.
+		//   - The keyspace was made by a restore that has not finished, and was never shipped. Such
+		//     a keyspace has only ever had a temporary name, and has Until set, the time of its
+		//     deletion.
 		if machine == nil || g.Name == "" || !known && g.Until != 0 && !s.hadRealName(&g) {
 			s.tracker.markIdle(id, wire.MaxNumber)
 			return
@@ -189,10 +195,10 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 			!g.Spreading &&
 			!s.isUnverified(id) &&
 			(leads || old && r.Leader == wire.NoNode || s.tracker.hasTakenOver(id, time.Now().UnixMilli()))
-		// A life is one history of the cluster in the bucket. Life is set if the bucket has another
-		// life of this cluster already. That life may have later writes than this replica, yet a
-		// first base in the new life would pass for the newest state. So only a leader that reaches
-		// a majority may ship that base.
+		// A life is one history of the cluster in the bucket. Life is set if the bucket has an
+		// earlier life of this cluster. That life may have later writes than this replica. A
+		// restore would nevertheless take a first base in the new life for the newest state. So
+		// only a leader that reaches a majority may ship that base.
 		if ships && !known && t.settings.Life != "" {
 			ships = leads && hasMajority(r.Voters, s.host.Reached())
 		}
@@ -240,8 +246,9 @@ func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 	}
 
 	commands, last, err := s.host.Group(at.Group).Commands(at.Index, index, min(p.bytesLeft, maxShareBytes))
-	// The local log has lost the commands. Let a replica that still has them ship them, or else
-	// start again from a base, which leaves a gap. Each gap is logged once.
+	// The local log was compacted beyond the position, so it lacks commands that are not shipped.
+	// Ask a replica that still has them to ship them (findTakeOver). If there is none, start again
+	// from a base, which leaves a gap in the backup. Each gap is logged once.
 	if errors.Is(err, flotilla.ErrCompacted) {
 		if s.findTakeOver(t, due, at) {
 			return nil
@@ -279,6 +286,8 @@ func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 		}
 	}
 
+	// The section also gets a hash of the log entry before it, its parent hash. From that, a
+	// restore can tell whether two sections belong to the same history.
 	content := encodeChanges(&e, commands, appliedPoints)
 	if err := p.addSmall(e, s.parentHashAt(e.Group, e.From), content); err != nil {
 		return err
@@ -346,9 +355,9 @@ func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (extent, pos
 	}
 
 	// The new BaseAt must be later than that of any earlier base, even if this node's clock says
-	// otherwise. That includes a base that was dated by a clock that was ahead, and one that the
-	// audit has found missing. Otherwise the new base would not count as its replacement, and each
-	// round would ship another.
+	// otherwise. An earlier base may have been dated by a clock that was ahead, and the audit may
+	// have found one missing. If the new base were not later, it would not count as their
+	// replacement, and each round would ship another.
 	if at.BaseAt > now {
 		at.BaseAt++
 	}

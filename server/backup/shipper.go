@@ -22,15 +22,15 @@ import (
 )
 
 const (
-	// shipInterval is the time between two packs of a node. The loss of all nodes costs about that
-	// many seconds of writes.
+	// shipInterval is the time between two uploads of a node. If all nodes are lost, the writes of
+	// about this much time are lost with them.
 	shipInterval = 5 * time.Second
 	// pollInterval is how often a node checks whether a round should come early.
 	pollInterval = shipInterval / 10
 	// lateAfter is the lag from which status says that a keyspace's backup is behind.
 	lateAfter = time.Minute
-	// closeTimeout is how long Close tries to ship the last changes, and then how long it waits for
-	// a directory that hangs.
+	// closeTimeout is how long Close tries to ship the last changes. It is also how long Close then
+	// waits for its goroutines, which may hang on a backup directory that does not answer.
 	closeTimeout = 2 * time.Second
 	// panicLabel names the work of this package in the report of a panic.
 	panicLabel = "the backup"
@@ -66,19 +66,20 @@ type Shipper struct {
 	followed  catalog.Backup
 	following sync.Mutex
 	// firstSeries is the series with which the node has started. The keys of everFollowed are all
-	// series that the node knows it has followed.
+	// series that this node is known to have worked on.
 	firstSeries  uint64
 	everFollowed sync.Map
 	// replacedEarlier has the keyspaces that were replaced before the series began. named has when
 	// this node saw a restored keyspace get its name, in Unix milliseconds. following guards both.
 	replacedEarlier map[flotilla.GroupID]bool
 	named           map[flotilla.GroupID]int64
-	// shipments counts the packs and bases of all nodes that this one knows of, and requests its
-	// own requests to the bucket.
+	// shipments counts the packs and bases that any node is known here to have uploaded. requests
+	// counts this node's own requests to the bucket.
 	shipments atomic.Uint64
 	requests  atomic.Int64
-	// reconciled holds a value of type reconciliation. It names the last recovery of group 0 with
-	// which the backup's folder is known to agree.
+	// reconciled holds a value of type reconciliation. A recovery of group 0 may lose changes that
+	// the backup has. The value names the last such recovery with which the backup's folder is
+	// known to agree.
 	reconciled atomic.Value
 
 	// The goroutine of the rounds owns the following fields. target is where the rounds ship to.
@@ -94,6 +95,15 @@ type Shipper struct {
 	// repeated warning, since every round of an outage finds the gap again.
 	gaps map[flotilla.GroupID]flotilla.Index
 
+	// Each of these has its own file:
+	//   - jobs tracks the uploads that run in the background.
+	//   - workErrors has the last error of each kind of work.
+	//   - forkDetector notices if the folder has a later history than this cluster's disks.
+	//   - audits has the results of checking what the bucket really holds.
+	//   - finalFlushes has the last commands of deleted keyspaces.
+	//   - leftBehind tracks the cluster's earlier histories in the bucket.
+	//   - comparisons and past serve searches in the backup.
+	//   - jumps notices jumps of the wall clock.
 	jobs         jobs
 	workErrors   workErrors
 	forkDetector forkDetector
@@ -115,28 +125,29 @@ type Shipper struct {
 // target is the destination of a backup: its settings, with the bucket opened and the keys parsed.
 type target struct {
 	settings catalog.Backup
-	// cluster is the id of the cluster's present life, which names the folder.
+	// cluster is the id that names the folder in the bucket. The folder holds one history of the
+	// cluster, which is called a life.
 	cluster    wire.ClusterID
 	bucket     bucket.Bucket
 	recipients []age.Recipient
-	// audits is notified of damage, unless it is nil. forkMarked says that the folder has the
-	// object which marks a fork, that is, a later history in the folder than the cluster's
-	// disks have.
+	// audits is notified of damage, unless it is nil. forkMarked says that the folder has a marker
+	// object, which records that the folder has a later history than the cluster's disks.
 	audits     *audits
 	forkMarked bool
-	// registered says that the life needs no further announcement in the bucket (see
-	// registerFirst).
+	// registered says that the bucket has the record which names this life as the latest, or needs
+	// none (see registerFirst).
 	registered bool
 }
 
+// keep returns the retention period.
 func (t *target) keep() time.Duration { return time.Duration(t.settings.KeepSeconds) * time.Second }
 
 func (t *target) writer() objectWriter {
 	return objectWriter{recipients: t.recipients, index: index{Cluster: t.cluster}}
 }
 
-// Start begins to follow the backup of the cluster that node belongs to. dir is the node's data
-// directory, and log may be nil. Call it at every node, right after keyspaces.Node.Start.
+// Start returns a running Shipper for node. dir is the node's data directory, and log may be nil.
+// Call it at every node, right after keyspaces.Node.Start.
 func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s := &Shipper{
 		node:  node,
@@ -180,7 +191,8 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	return s
 }
 
-// keyspaceObserver implements keyspaces.Shipper.
+// keyspaceObserver implements the interface keyspaces.Shipper, through which the node's keyspaces
+// tell the Shipper what they apply.
 type keyspaceObserver struct{ *Shipper }
 
 func (o keyspaceObserver) Applied(g flotilla.GroupID, index flotilla.Index, revision int64) {
@@ -203,8 +215,9 @@ func (o keyspaceObserver) Shipped(g flotilla.GroupID) (flotilla.Index, bool) {
 
 func (s *Shipper) cluster() wire.ClusterID { return s.host.View().Identity.ClusterID }
 
-// followSeries returns the series of the present settings. If the series has changed, it first has
-// the tracker begin the new one.
+// followSeries returns the series of the backup's present settings. If the series has changed, it
+// first makes the tracker begin the new one. The tracker keeps its positions if only the encryption
+// keys have changed, and otherwise starts from nothing.
 func (s *Shipper) followSeries() uint64 {
 	s.following.Lock()
 	defer s.following.Unlock()
@@ -394,8 +407,8 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 		s.target = t
 	}
 
-	// Ship nothing until the folder is known to hold this cluster's history. The check can move the
-	// cluster to another folder, so the settings are compared again after it.
+	// Ship nothing until the folder is known to hold this cluster's history (ownsFolder). The check
+	// can make the cluster change to another folder, so the settings are compared again after it.
 	err := s.checkHistory(ctx, s.target)
 	if err != nil && ctx.Err() == nil {
 		s.workErrors.record(workShipping, err)
@@ -410,12 +423,14 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 		return false
 	}
 	s.workErrors.record(workFinalFlushes, s.shipFinalFlushes(ctx, s.target, finalFlushes))
+	// Groups that are not keyspaces are saved as snapshots, in the background.
 	s.saveOtherGroups(s.target, view)
 	return s.shipPack(ctx, s.target, view)
 }
 
-// findNew has the next pack check the keyspaces that have changed in the catalog. A new one needs a
-// base even if it is never written to.
+// findNew marks the keyspaces that have changed in the catalog, so that the next pack checks them.
+// That is needed because a new keyspace must get a base even if it is never written to. findNew
+// also forgets what is recorded about deleted keyspaces.
 func (s *Shipper) findNew(view *catalog.View) {
 	now, deleted := time.Now().UnixMilli(), false
 	for g := range view.ChangedSince(s.seen) {

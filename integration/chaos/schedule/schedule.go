@@ -1,17 +1,17 @@
-// Package schedule decides which faults a run injects, and when. Plan is a pure function, so a seed
-// and the flags repeat a schedule.
+// Package schedule decides which faults a chaos run injects, and when. Plan is a pure function, so
+// the same seed and flags give the same schedule.
 //
 // A schedule is a sequence of steps. The faults of a step overlap, and the cluster heals before the
 // next step begins. That keeps the faults within what flotilla promises to survive: whatever a step
 // destroys is intact on other nodes, and is repaired before anything else is destroyed.
 //
-// Who leads is known only during the run. So a fault names its nodes by rank. At the start of each
-// step, the program that runs the schedule puts the members in an order, and a node's rank is its
-// position in that order.
+// Which node leads is known only during the run. So a fault names its nodes by rank. At the start
+// of each step, the program that runs the schedule puts the members in an order, and a node's rank
+// is its position in that order.
 //
-// Kinds are dealt from a shuffled deck, not drawn one by one, so that every long run has enough of
-// each. The kinds of the family "outage" take long, so they have a deck of their own and come at
-// even distances.
+// The kinds of faults are dealt from a shuffled deck, like cards, and not drawn independently. So
+// every long run has enough of each kind. The kinds called outages (Kind.IsOutage) take long, so
+// they have a deck of their own and come at regular intervals.
 package schedule
 
 import (
@@ -26,16 +26,17 @@ import (
 type Config struct {
 	Seed uint64
 	Time time.Duration
-	// Nodes is the number of initial nodes, 3 at least. The cluster has that many members, or
-	// one more.
+	// Nodes is the number of initial nodes, at least 3. During the run the cluster has that many
+	// members, or one more.
 	Nodes       int
 	Replication int
-	Kinds       []Kind
+	// Kinds are the kinds of faults that may be injected.
+	Kinds []Kind
 	// Alone gives each fault a step of its own, so that a gap in service has one cause. All kinds
 	// are then equally frequent, and all aim at a leader.
 	Alone bool
-	// Spare exempts the last rank from faults that end a process, so that one process lives long
-	// enough to show a leak.
+	// Spare exempts the node of the last rank from faults that end a process, so that one process
+	// lives long enough to show a leak.
 	Spare bool
 }
 
@@ -45,13 +46,15 @@ type Step struct {
 	At time.Duration
 	// Members is how many nodes there are to rank.
 	Members int
-	// AtLeader gives rank 0 to the leader of a group.
+	// AtLeader says that the leader of some group gets rank 0, so that the faults hit it.
 	AtLeader bool
 	// Asleep stops the load until the groups sleep, and resumes it when the faults are in place.
 	Asleep bool
-	// SlowSyncs gives all nodes the syncs of a network disk, until the cluster has healed.
+	// SlowSyncs makes the syncs of all nodes as slow as on a network disk, until the cluster
+	// has healed.
 	SlowSyncs bool
-	// AwaitReport holds the step's only fault until status and health have reported it.
+	// AwaitReport makes the step's only fault last until the cluster's status and health check have
+	// reported it.
 	AwaitReport bool
 	// Seed seeds the choices that need the running cluster: the group, and the other ranks.
 	Seed   uint64
@@ -61,37 +64,40 @@ type Step struct {
 // Fault is one fault of a step.
 type Fault struct {
 	Kind Kind
-	// Variant is the kind of file, the crash point or the direction.
+	// Variant refines the Kind. Depending on that, it is a kind of file, a crash point, or the
+	// direction of a network fault.
 	Variant string
 	// Ranks are the nodes that it hits. For a fault that cuts links, they are the nodes on one side
 	// of the cut. For the kind Bridge, the last of them is the node that still reaches both sides.
 	Ranks []int
-	// After counts from the start of the step. For is how long the fault lasts, or its nodes
-	// stay down.
+	// After is when the fault begins, counted from the start of the step. For is how long the fault
+	// lasts, or how long its nodes stay down.
 	After, For time.Duration
-	// Seed seeds its other choices, such as a bit or a delay.
+	// Seed seeds the fault's other choices, such as which bit to flip or how long a delay is.
 	Seed uint64
 }
 
 const (
-	// warmUp lets the load write something that a fault could lose.
+	// warmUp is the time before the first step, in which the load writes something that a fault
+	// could lose.
 	warmUp = 3 * time.Second
 	// healTime is the time planned for the cluster to heal after a step, and to serve for a moment.
 	healTime = 5 * time.Second
 	// sleepTime and reportTime are planned for groups to fall asleep, and for status to notice
 	// a fault.
 	sleepTime, reportTime = 3 * time.Second, 2 * time.Second
-	// stagger bounds Fault.After. It is about an election, so that later faults meet the
+	// stagger bounds Fault.After. It is about as long as an election, so that later faults meet the
 	// consequences of the first.
 	stagger = 2 * time.Second
 	// maxFaults bounds the faults that a step takes from the deck.
 	maxFaults = 6
-	// Every outageInterval-th step is an outage. The interval exceeds the number of steps that an
-	// upgrade takes.
+	// Every outageInterval-th step is an outage. The interval is longer than the number of steps
+	// that an upgrade takes.
 	outageInterval = 14
 )
 
-// Plan returns the steps that begin within c.Time. A longer time only adds steps.
+// Plan returns the steps that begin within c.Time. With a longer time, it returns the same steps
+// followed by more.
 func Plan(c Config) (steps []Step) {
 	ordinary := planner{
 		Config:  c,
@@ -104,8 +110,8 @@ func Plan(c Config) (steps []Step) {
 		ordinary.old = c.Nodes
 	}
 
-	// A second planner deals the outages. With Alone it has no kinds, and the ordinary planner
-	// deals them too.
+	// A planner deals steps from a deck of its Kinds. The second one, outages, deals the outages.
+	// With Alone it has no kinds, and the ordinary planner deals the outages too.
 	outages := planner{Config: c, rand: rand.New(rand.NewPCG(c.Seed, 1)), turns: ordinary.turns}
 	outages.Kinds = nil
 	if !c.Alone {
@@ -135,7 +141,8 @@ func Plan(c Config) (steps []Step) {
 	return steps
 }
 
-// length is the time planned for s.
+// length returns the time planned for s, including the healing after it. Kind.extra is the time
+// that a kind needs in addition to Fault.For.
 func (s Step) length() (d time.Duration) {
 	for _, f := range s.Faults {
 		d = max(d, f.After+f.For+f.Kind.extra())

@@ -26,7 +26,7 @@ type encoded struct {
 
 var encodings = sync.Pool{New: func() any { return new(encoded) }}
 
-// encode has the library write v. The caller calls release.
+// encode returns a buffer with the library's encoding of v. The caller must call release.
 func encode(v any) *encoded {
 	e := encodings.Get().(*encoded)
 	e.bytes.Reset()
@@ -72,11 +72,12 @@ func (e *encoded) write(dst []byte, s *shape) (_ []byte, zero bool) {
 		}
 		return dst, n == 0
 	}
+	// The value is a struct.
 	return e.writeStruct(dst, s, nil)
 }
 
-// writeStruct is write for a struct. The numbers in head, such as a version, come first in the
-// struct's array. Optional fields at the end that are zero are left out.
+// writeStruct consumes a struct and appends it to dst, like write. The numbers in head, such as a
+// version, come first in the struct's array. Optional fields at the end that are zero are left out.
 func (e *encoded) writeStruct(dst []byte, s *shape, head []uint64) (_ []byte, zero bool) {
 	headerStart := len(dst)
 	dst = wire.AppendArray(dst, len(head)+e.arrayLen())

@@ -11,22 +11,25 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// side is a keyspace at one of the two clusters. Of the embedded fields, Known says that a replica
-// has answered, and Empty that the keyspace has no data. Fenced says that it refuses writes,
-// because another keyspace has taken over from it.
+// side is a keyspace at one of the two clusters that type comparison compares. Of the embedded
+// fields, Known says that a replica has answered, and Empty that the keyspace has no data. Fenced
+// says that it refuses writes, because another keyspace has taken over from it. link says which
+// keyspace it follows, or has followed.
 type side struct {
 	*ops.DescribedKeyspace
 	ops.Tenant
 	link linkwire.Link
-	// clusterID is the one that etcd's clients see.
+	// clusterID is the id under which the keyspace appears to etcd's clients.
 	clusterID uint64
 }
 
-// isLinkedTo reports whether k follows other, which may be nil, or has taken over from it.
+// isLinkedTo reports whether k follows other or has taken over from it. link.Pins compares ids, so
+// a later keyspace of the same name does not match. other may be nil.
 func (k *side) isLinkedTo(other *side) bool {
 	return other != nil && k.link.State != linkwire.None && link.Pins(k.link, other.clusterID, other.ID)
 }
 
+// sidesOf returns the keyspaces in s, the description of one cluster, by name.
 func sidesOf(s *ops.Site) map[string]*side {
 	sides := map[string]*side{}
 	for i, t := range s.Tenants {
@@ -38,9 +41,9 @@ func sidesOf(s *ops.Site) map[string]*side {
 	return sides
 }
 
-// deletedNames returns the names of the keyspaces that a cluster remembers having deleted. Those
-// are the names in s.Former, and the names whose certificates the cluster has revoked, because a
-// revocation takes a name out of Former. Names that are in use again are left out.
+// deletedNames returns the names of the keyspaces that a cluster remembers having deleted. The
+// cluster lists such a name in s.Former, until the keyspace's certificates are revoked. From then
+// on the name is among the revocations instead. Names that are in use again are left out.
 //
 // A revocation counts only if the cluster has made it itself (Origin is 0). A cluster that was
 // rebuilt copies revocations from its own standby, and those prove no deletion.
@@ -83,14 +86,15 @@ type comparison struct {
 	here, there *ops.Site
 	// local and remote have all keyspaces of the two clusters.
 	local, remote map[string]*side
-	// deleted has the names of the keyspaces that the source remembers to have deleted.
+	// deleted has the names of the keyspaces that the source remembers having deleted.
 	deleted map[string]bool
 
 	// follow has the keyspaces that need a link, or other addresses in their link. incomplete has
 	// the keyspaces that have no complete copy yet, and can get one.
 	follow, incomplete []string
-	// copies follow their original, and get its policy. outdated follow this source too, but their
-	// original has been replaced there by another keyspace of the same name.
+	// copies are the keyspaces that follow their original, and so are to get its policy. outdated
+	// follow this source too, but their original has been replaced there by another keyspace of the
+	// same name.
 	copies, outdated []pair
 	// primary has the keyspaces that take their writes here.
 	primary  []string
@@ -102,7 +106,7 @@ type comparison struct {
 //
 // The description there must have been read before the one here. In a switch, the standby takes
 // over first, and the old source begins to follow it afterwards. If the descriptions were read in
-// the other order, both could seem to follow each other.
+// the other order, the two keyspaces could seem to follow each other.
 func compare(d catalog.Standby, here, there *ops.Site, hadName func(string) bool) *comparison {
 	c := &comparison{
 		declared: d,
@@ -169,7 +173,8 @@ func (c *comparison) compareFollower(p pair) {
 	switch {
 	case p.here.isLinkedTo(p.there):
 		c.copies = append(c.copies, p)
-		// Following again would discard a diverged copy, which is the operator's decision.
+		// A diverged copy differs from its original. Following again would discard its data, and
+		// only the operator may decide that.
 		if l.State == linkwire.Diverged {
 			c.problems.add(diverged, p.name)
 			return
@@ -177,10 +182,10 @@ func (c *comparison) compareFollower(p pair) {
 		if l.State == linkwire.Copying {
 			c.incomplete = append(c.incomplete, p.name)
 		}
-		// Follow again to correct the addresses or credentials, or to adopt a link that came with a
-		// restored cluster (CauseInherited). Do not disturb a switch that is under way. Also leave
-		// a link alone that forwards writes to the source: its credentials can write, and those of
-		// the declaration may not.
+		// Set the link up again if its addresses or credentials differ from the declaration, or if
+		// it came with a restored cluster (CauseInherited). There are two exceptions. A switch that
+		// is under way must not be disturbed. And a link that forwards writes to the source needs
+		// credentials that can write, which those of the declaration may not.
 		asDeclared := slices.Equal(l.Endpoints, source.OfKeyspace(c.declared.Of, p.name)) &&
 			l.Credentials == c.declared.Credentials
 		if (!asDeclared || l.Cause == linkwire.CauseInherited) && !l.Forward && l.State != linkwire.Switching {
@@ -206,8 +211,8 @@ func (c *comparison) compareFollower(p pair) {
 	}
 }
 
-// namesSource reports whether the link of the keyspace here leads to its name at the
-// declared source.
+// namesSource reports whether the URLs in the link of the keyspace here point to the keyspace of
+// the same name at the declared source.
 func (c *comparison) namesSource(p pair) bool {
 	ports, keyspace := source.CutKeyspace(p.here.link.Endpoints)
 	return keyspace == p.name &&

@@ -16,12 +16,15 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// OutputFlag is -o.
+// OutputFlag returns the flag --output, or -o, which chooses the format of a command's result. That
+// format is called the mode in this package. Results go to sh.Out (stdout), and notes to sh.Err
+// (stderr).
 func OutputFlag() cli.Flag {
 	return cmdline.Text("output", "", "`FORMAT` of results: table or json (table on a terminal, json elsewhere)")
 }
 
-// OutputMode returns the mode asked for. The default is table on a terminal and json elsewhere.
+// OutputMode returns asked, unless it is empty. The default is "table" on a terminal and "json"
+// elsewhere.
 func OutputMode(asked string, sh *Shell) string {
 	switch {
 	case asked != "":
@@ -32,7 +35,8 @@ func OutputMode(asked string, sh *Shell) string {
 	return "json"
 }
 
-// ReadOutput reads -o.
+// ReadOutput returns the mode that --output selects. A mode that the command does not support is
+// recorded as an error in s.
 func ReadOutput(s *cmdline.Settings, sh *Shell) string {
 	formats := []string{"table", "json"}
 	if s.Command == "kv get" || s.Command == "etcd get" || s.Command == "etcd lease grant" {
@@ -46,7 +50,8 @@ func ReadOutput(s *cmdline.Settings, sh *Shell) string {
 	return OutputMode(s.Text("output"), sh)
 }
 
-// Printing adapts a command that has no setting to check but -o.
+// Printing turns fn into the action of a command whose only flag to check is --output. The action
+// returns any errors in the command line, and otherwise calls fn with the mode.
 func (sh *Shell) Printing(
 	fn func(sh *Shell, s *cmdline.Settings, mode string) error,
 ) func(context.Context, *cmdline.Settings) error {
@@ -59,7 +64,7 @@ func (sh *Shell) Printing(
 	}
 }
 
-// Show prints result as JSON, or else message and a line feed.
+// Show prints result as JSON if mode is "json". Otherwise it prints message and a line feed.
 func (sh *Shell) Show(mode, message string, result any) error {
 	if mode == "json" {
 		return PrintJSON(sh.Out, result)
@@ -68,14 +73,14 @@ func (sh *Shell) Show(mode, message string, result any) error {
 	return err
 }
 
-// PrintJSON writes one object and a line feed.
+// PrintJSON writes v as one line of JSON.
 func PrintJSON(w io.Writer, v any) error {
 	e := json.NewEncoder(w)
 	e.SetEscapeHTML(false)
 	return e.Encode(v)
 }
 
-// Table sets rows in columns.
+// Table collects rows of text, and prints them in aligned columns. The first line has the headings.
 type Table struct{ lines []string }
 
 // NewTable returns a table with these headings.
@@ -92,7 +97,8 @@ func (t *Table) Row(cells ...any) {
 	t.lines = append(t.lines, strings.Join(texts, "\t"))
 }
 
-// AppendColumns appends the columns of more, which has as many rows, and returns t.
+// AppendColumns adds the columns of more to the right of t, and returns t. Both must have the same
+// number of rows.
 func (t *Table) AppendColumns(more *Table) *Table {
 	for i := range t.lines {
 		t.lines[i] += "\t" + more.lines[i]
@@ -119,7 +125,7 @@ func (t *Table) String() string {
 	return strings.TrimSuffix(b.String(), "\n")
 }
 
-// FormatList prints ids as "1 2 3", or "-".
+// FormatList returns ids as "1 2 3", or "-" if there are none.
 func FormatList[T any](ids []T) string {
 	if len(ids) == 0 {
 		return "-"
@@ -127,7 +133,8 @@ func FormatList[T any](ids []T) string {
 	return strings.Trim(fmt.Sprint(ids), "[]")
 }
 
-// Columns returns the cells of a row, with the extra ones after them if wanted.
+// Columns returns cells, followed by extra if wanted is true. It is for tables with optional
+// columns.
 func Columns[T any](wanted bool, cells []T, extra ...T) []T {
 	if wanted {
 		return append(cells, extra...)
@@ -135,7 +142,8 @@ func Columns[T any](wanted bool, cells []T, extra ...T) []T {
 	return cells
 }
 
-// PrintRows prints one JSON object a line, or else t.
+// PrintRows prints each of rows as a line of JSON if mode is "json". Otherwise it prints the
+// table t.
 func PrintRows[T any](sh *Shell, mode string, rows []T, t *Table) error {
 	if mode != "json" {
 		return t.Print(sh.Out)
